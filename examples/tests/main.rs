@@ -3,7 +3,7 @@
 use std::env;
 use std::process::Command;
 
-use harness::{MemberSetup, PATIENCE, succeed};
+use harness::{MemberSetup, WAIT_MAX, succeed};
 
 fn example(name: &str) -> Command {
     let test = env::current_exe().expect("a running test has a path");
@@ -15,9 +15,9 @@ fn example(name: &str) -> Command {
 fn the_client_works_with_the_embedded_member() {
     let setup = MemberSetup::new("embedded");
     let member = setup.spawn(&mut example("embed"));
-    member.wait_for_line("the member serves clients", PATIENCE).expect("it starts");
+    member.wait_for_line("the member serves clients", WAIT_MAX).expect("it starts");
     let printed = succeed(example("client").arg(&setup.client_url));
     assert_eq!(printed, "read red\nreplaced: true\nsaw green\n");
     succeed(Command::new("sh").args(["-c", &format!("kill -INT {}", member.pid())]));
-    assert_eq!(member.end(), Some(0));
+    assert_eq!(member.wait_for_exit(), Some(0));
 }

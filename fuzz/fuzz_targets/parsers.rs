@@ -23,18 +23,18 @@ fn prepare() {
     // The library's hook aborts even at a panic that the parser of YAML catches. Without the hook,
     // the library still aborts at each panic that leaves a check.
     drop(panic::take_hook());
-    if let Some(folder) = env::var_os("ETCDD_FUZZ_SEEDS") {
-        write_seeds(Path::new(&folder)).expect("the folder is writable");
+    if let Some(dir) = env::var_os("ETCDD_FUZZ_SEEDS") {
+        write_seeds(Path::new(&dir)).expect("the folder is writable");
         process::exit(0);
     }
 }
 
-fn write_seeds(folder: &Path) -> io::Result<()> {
+fn write_seeds(dir: &Path) -> io::Result<()> {
     for target in TARGETS {
-        let folder = folder.join(target.name);
-        fs::create_dir_all(&folder)?;
+        let dir = dir.join(target.name);
+        fs::create_dir_all(&dir)?;
         for (number, seed) in target.seeds().iter().enumerate() {
-            fs::write(folder.join(format!("seed-{number}")), seed)?;
+            fs::write(dir.join(format!("seed-{number}")), seed)?;
         }
         println!("{}", target.name);
     }

@@ -16,7 +16,7 @@ use tls::rustls::pki_types::UnixTime;
 use self::der::{BIT_STRING, INTEGER, SEQUENCE, element, elements, sequence};
 use self::fields::{Subject, name, signed_fields, time};
 use self::signers::SIGNERS;
-use crate::input::{join, pick, several, split, word};
+use crate::input::{join, pick, pick_word, several, split};
 
 /// The time at which chains are verified: the beginning of 2030.
 pub const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_893_456_000));
@@ -32,7 +32,7 @@ pub struct Chain {
     /// The server's host, or an empty string if the chain is that of a client.
     pub host: String,
     /// The certificate to verify, and possible intermediate ones.
-    pub sent: Vec<Vec<u8>>,
+    pub presented: Vec<Vec<u8>>,
     /// The trusted certificates.
     pub trusted: Vec<Vec<u8>>,
 }
@@ -51,7 +51,7 @@ impl Chain {
             // The algorithm must be equal to the one among the signed fields.
             let algorithm = elements(fields).0.into_iter().find(|(tag, _)| *tag == SEQUENCE);
             let algorithm = element(SEQUENCE, algorithm.unwrap_or_default().1);
-            let list = if flags & TRUSTED == 0 { &mut chain.sent } else { &mut chain.trusted };
+            let list = if flags & TRUSTED == 0 { &mut chain.presented } else { &mut chain.trusted };
             list.push(sequence(&[signed, algorithm, element(BIT_STRING, signature)]));
         }
         chain
@@ -59,7 +59,7 @@ impl Chain {
 
     /// The common name if etcdd accepts the chain, or the reason why it does not.
     pub fn verify(&self) -> Result<String, String> {
-        tls::fuzzing::verify(&self.sent, &self.trusted, &self.host, NOW)
+        tls::fuzzing::verify(&self.presented, &self.trusted, &self.host, NOW)
             .map_err(|error| error.to_string())
     }
 }
@@ -68,11 +68,11 @@ impl Chain {
 pub fn chain(random: &mut Rng) -> Vec<u8> {
     let length = random.usize(2..=4);
     let subjects: Vec<_> = (0..length).map(|height| Subject::new(random, height)).collect();
-    let topic = pick(random, &fields::TOPICS);
+    let focus = pick(random, &fields::EXTENSION_GROUPS);
     let certify = |random: &mut Rng, subject: &Subject, issuer: usize, flags: u8| {
         let issuer = &subjects[issuer.min(length - 1)];
         let flags = if random.u8(..64) == 0 { flags | UNALIGNED } else { flags };
-        ([flags, issuer.signer as u8], signed_fields(random, subject, issuer, topic))
+        ([flags, issuer.signer as u8], signed_fields(random, subject, issuer, focus))
     };
     let mut certificates = Vec::new();
     for (height, subject) in subjects.iter().enumerate() {
@@ -90,7 +90,7 @@ pub fn chain(random: &mut Rng) -> Vec<u8> {
         certificates[chosen].1 = der::mutate(random, &certificates[chosen].1);
     }
     let hosts = "a.test A.test. b.a.test c.b.a.test 10.0.0.1 [::ffff:10.0.0.1]";
-    let host = if random.u8(..6) == 0 { word(random, hosts) } else { "" };
+    let host = if random.u8(..6) == 0 { pick_word(random, hosts) } else { "" };
     let sections = certificates.iter().map(|(head, fields)| [&head[..], fields].concat());
     join(&[host.into()].into_iter().chain(sections).collect::<Vec<Vec<u8>>>())
 }

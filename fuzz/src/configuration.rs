@@ -48,12 +48,12 @@ pub(crate) fn flags(random: &mut Rng) -> Vec<u8> {
 
 pub(crate) fn check_flags(input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);
-    let (variables, arguments): (Vec<_>, Vec<_>) =
+    let (env_vars, arguments): (Vec<_>, Vec<_>) =
         text.lines().map(str::to_owned).partition(|line| line.starts_with("ETCD_"));
     assert_eq!(redact_arguments(&arguments).len(), arguments.len());
-    let variables = variables.iter().filter_map(|line| line.split_once('='));
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    fuzzing::read_flags(arguments, variables.collect()).is_some_and(is_valid)
+    let env_vars = env_vars.iter().filter_map(|line| line.split_once('='));
+    let env_vars = env_vars.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    fuzzing::read_flags(arguments, env_vars.collect()).is_some_and(is_valid)
 }
 
 /// A configuration file in UTF-8 or UTF-16.

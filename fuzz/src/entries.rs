@@ -10,7 +10,7 @@ use prost_reflect::DescriptorPool;
 use state::{CommonVersion, Config, LeaseConfig, Level, Machine, Version};
 use units::{Entry, EntryKind, Index, NodeId, Term, Time};
 
-use crate::input::{join, number, pick, several, split, word};
+use crate::input::{join, number, pick, pick_word, several, split};
 use crate::protobuf::{delimited, message, numbers, varint};
 
 static POOL: LazyLock<DescriptorPool> =
@@ -73,12 +73,13 @@ fn entry(random: &mut Rng) -> Vec<u8> {
             return [vec![1], numbers(&[7, random.u64(..4), id]), delimited(4, member)].concat();
         }
         2 => {
-            let method = delimited(2, word(random, "PUT PUT POST DELETE SYNC QGET"));
-            let path = delimited(3, word(random, "/0/members/1/attributes /0/version /1/a /1/a/b"));
+            let method = delimited(2, pick_word(random, "PUT PUT POST DELETE SYNC QGET"));
+            let path =
+                delimited(3, pick_word(random, "/0/members/1/attributes /0/version /1/a /1/a/b"));
             let value = delimited(4, pick(random, &["3.5.0", &member]));
             return [vec![0], varint(1, 7), method, path, value].concat();
         }
-        3 => delimited(1300, delimited(1, word(random, "3.5.0 3.6.0 3.7.0"))),
+        3 => delimited(1300, delimited(1, pick_word(random, "3.5.0 3.6.0 3.7.0"))),
         4 => delimited(1301, [varint(1, id), delimited(2, delimited(1, "m"))].concat()),
         5 => delimited(1302, [varint(1, 1), delimited(2, "3.6.0")].concat()),
         choice => {

@@ -14,7 +14,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 use units::{Entry, Index};
 
-use crate::input::{join, number, pick, split, word};
+use crate::input::{join, number, pick, pick_word, split};
 use crate::protobuf::{delimited, numbers};
 
 /// The types of the log's records.
@@ -172,10 +172,10 @@ fn compare_reads(reader: &bolt::BoltReader) -> Result<(), bolt::Error> {
 
 /// A manifest, with or without the envelope that contains its checksum.
 pub(crate) fn manifest(random: &mut Rng) -> Vec<u8> {
-    let time = word(random, "2030-01-02T03:04:05.678Z 1969-12-31T23:59:59.9999+01:00");
+    let time = pick_word(random, "2030-01-02T03:04:05.678Z 1969-12-31T23:59:59.9999+01:00");
     let fields = json!({
         "number": number(random),
-        "kind": word(random, "changes first due v2_changed limits_changed"),
+        "kind": pick_word(random, "changes first due v2_changed limits_changed"),
         "time": time,
         "oldest_revision": 1,
         "revision": number(random).cast_signed(),

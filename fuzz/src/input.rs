@@ -50,17 +50,17 @@ pub(crate) fn pick<T: Clone>(random: &mut Rng, choices: &[T]) -> T {
 }
 
 /// One of the words between spaces.
-pub(crate) fn word(random: &mut Rng, words: &'static str) -> &'static str {
+pub(crate) fn pick_word(random: &mut Rng, words: &'static str) -> &'static str {
     pick(random, &words.split(' ').collect::<Vec<_>>())
 }
 
-/// Between one and `most` generated values.
+/// Between one and `count_max` generated values.
 pub(crate) fn several<T>(
     random: &mut Rng,
-    most: usize,
-    mut one: impl FnMut(&mut Rng) -> T,
+    count_max: usize,
+    mut generate: impl FnMut(&mut Rng) -> T,
 ) -> Vec<T> {
-    (0..random.usize(1..=most)).map(|_| one(random)).collect()
+    (0..random.usize(1..=count_max)).map(|_| generate(random)).collect()
 }
 
 /// A number that is usually small, and otherwise at the limit of a type.

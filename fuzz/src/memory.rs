@@ -7,34 +7,34 @@ use std::thread;
 
 /// Runs a function. Also returns the most bytes that it has held at a time.
 pub(crate) fn with_peak<T>(run: impl FnOnce() -> T) -> (T, usize) {
-    HELD_AND_PEAK.set((0, 0));
-    (run(), HELD_AND_PEAK.get().1)
+    LIVE_AND_PEAK.set((0, 0));
+    (run(), LIVE_AND_PEAK.get().1)
 }
 
 thread_local! {
-    static HELD_AND_PEAK: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
+    static LIVE_AND_PEAK: Cell<(usize, usize)> = const { Cell::new((0, 0)) };
 }
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 // SAFETY: `System` does the work. The counters neither allocate nor panic.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // The parser of YAML catches its library's panics. Their backtraces take megabytes.
         let bytes = if thread::panicking() { 0 } else { layout.size() };
-        let (held, peak) = HELD_AND_PEAK.get();
-        let held = held.saturating_add(bytes);
-        HELD_AND_PEAK.set((held, peak.max(held)));
+        let (live, peak) = LIVE_AND_PEAK.get();
+        let live = live.saturating_add(bytes);
+        LIVE_AND_PEAK.set((live, peak.max(live)));
         // SAFETY: the caller meets the same conditions.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        let (held, peak) = HELD_AND_PEAK.get();
-        HELD_AND_PEAK.set((held.saturating_sub(layout.size()), peak));
+        let (live, peak) = LIVE_AND_PEAK.get();
+        LIVE_AND_PEAK.set((live.saturating_sub(layout.size()), peak));
         // SAFETY: the caller got the pointer from `alloc` with this layout, and so from `System`.
         unsafe { System.dealloc(pointer, layout) }
     }

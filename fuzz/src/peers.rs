@@ -25,7 +25,7 @@ pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
     let frame = |random: &mut Rng| [vec![1], raft_message(random)].concat();
     let with_length = |frame: Vec<u8>| [&(frame.len() as u32).to_be_bytes(), &*frame].concat();
     match random.u8(..8) {
-        0 => pick(random, &questions()).into_wire().to_vec(),
+        0 => pick(random, &sample_requests()).into_wire().to_vec(),
         1 => [&[1; 32], &b"quic://a:1,quic://b:2"[..]].concat(),
         2 => {
             let binding = frame::TermBinding::new(units::Term(1), number(random), number(random));
@@ -40,18 +40,18 @@ pub(crate) fn native_stream(random: &mut Rng) -> Vec<u8> {
 /// Both transports find the same frames in any chunks. All contents survive being sent on.
 pub(crate) fn check_native_stream(input: &[u8]) -> bool {
     let mut frames = transport_grpc::fuzzing::decode_frames(input, FRAME_BYTES_MAX);
-    let of_quic = transport_quic::fuzzing::decode_frames(&chunks(input), FRAME_BYTES_MAX);
-    assert_eq!(of_quic, transport_quic::fuzzing::decode_frames(&[input], FRAME_BYTES_MAX));
+    let quic_frames = transport_quic::fuzzing::decode_frames(&chunks(input), FRAME_BYTES_MAX);
+    assert_eq!(quic_frames, transport_quic::fuzzing::decode_frames(&[input], FRAME_BYTES_MAX));
     // QUIC has no answers to pings, so it stops at the first.
-    assert!(frames.starts_with(&of_quic));
+    assert!(frames.starts_with(&quic_frames));
     if let Some(record) = reencode_hello(input) {
         assert_eq!(reencode_hello(&record), Some(record));
     }
-    if let Some(question) = PeerRequest::from_wire(input) {
-        assert_eq!(PeerRequest::from_wire(&question.into_wire()), Some(question));
+    if let Some(request) = PeerRequest::from_wire(input) {
+        assert_eq!(PeerRequest::from_wire(&request.into_wire()), Some(request));
     }
-    if let Some(answer) = PeerResponse::from_wire(input) {
-        check_answer(answer);
+    if let Some(response) = PeerResponse::from_wire(input) {
+        check_response(response);
     }
     frames.push(Bytes::copy_from_slice(input));
     check_frames(&frames)
@@ -86,13 +86,13 @@ pub(crate) fn check_etcd_stream(input: &[u8]) -> bool {
     let frames = frames_in(&[input]);
     assert_eq!(frames, frames_in(&chunks(input)));
     let body = Bytes::copy_from_slice(input);
-    let answers =
-        questions().map(|question| transport_etcd::fuzzing::decode_response(question, &body));
-    answers.into_iter().flatten().for_each(check_answer);
+    let responses =
+        sample_requests().map(|request| transport_etcd::fuzzing::decode_response(request, &body));
+    responses.into_iter().flatten().for_each(check_response);
     check_frames(&frames.concat()) || read_store(input).is_some()
 }
 
-fn questions() -> [PeerRequest; 4] {
+fn sample_requests() -> [PeerRequest; 4] {
     let lease = LeaseTtlQuery { id: 0, keys: true };
     [
         PeerRequest::KeepAlive(0),
@@ -145,8 +145,8 @@ fn check_frames(frames: &[Bytes]) -> bool {
     !messages.is_empty()
 }
 
-fn check_answer(answer: PeerResponse) {
-    assert_eq!(PeerResponse::from_wire(&answer.clone().into_wire()), Some(answer));
+fn check_response(response: PeerResponse) {
+    assert_eq!(PeerResponse::from_wire(&response.clone().into_wire()), Some(response));
 }
 
 /// The text form of a timeline.

@@ -4,7 +4,7 @@ use fastrand::Rng;
 use prost::encoding;
 use prost_reflect::{Kind, MessageDescriptor};
 
-use crate::input::{number, word};
+use crate::input::{number, pick_word};
 
 /// Enough for the operations of a nested transaction.
 const DEPTH_MAX: usize = 4;
@@ -48,8 +48,8 @@ fn nested(random: &mut Rng, kind: &MessageDescriptor, depth: usize) -> Vec<u8> {
             message.extend(match field.kind() {
                 Kind::Message(_) if depth == DEPTH_MAX => Vec::new(),
                 Kind::Message(inner) => delimited(tag, nested(random, &inner, depth + 1)),
-                Kind::Bytes => delimited(tag, word(random, "a b c \0")),
-                Kind::String => delimited(tag, word(random, "root root ann")),
+                Kind::Bytes => delimited(tag, pick_word(random, "a b c \0")),
+                Kind::String => delimited(tag, pick_word(random, "root root ann")),
                 Kind::Bool => varint(tag, 1),
                 Kind::Enum(names) => varint(tag, random.u64(..names.values().len() as u64)),
                 _ => varint(tag, number(random)),

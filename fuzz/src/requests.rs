@@ -15,7 +15,7 @@ use proto::Method;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use crate::input::{chunks, join, number, pick, several, split, word};
+use crate::input::{chunks, join, number, pick, pick_word, several, split};
 use crate::protobuf::message;
 
 static REQUEST_TYPES: LazyLock<Vec<MessageDescriptor>> =
@@ -38,7 +38,7 @@ pub(crate) fn json(random: &mut Rng) -> Vec<u8> {
     let kind = &REQUEST_TYPES[choice];
     let texts =
         several(random, 2, |random| write(kind, &message(random, kind)).expect("it is valid"));
-    let text = texts.join("\n").replace("\"1\"", word(random, "1 1.0 10e-1 null"));
+    let text = texts.join("\n").replace("\"1\"", pick_word(random, "1 1.0 10e-1 null"));
     [&[choice as u8], text.as_bytes()].concat()
 }
 
@@ -61,12 +61,16 @@ pub(crate) fn form(random: &mut Rng) -> Vec<u8> {
     const SWITCHES: &str =
         "dir noValueOnSuccess prevExist quorum recursive refresh sorted stream wait";
     let field = |random: &mut Rng| match random.u8(..3) {
-        0 => format!("{}={}", word(random, "prevIndex ttl waitIndex"), number(random)),
-        1 => format!("{}=a+b%20%ff", word(random, "prevValue value")),
-        _ => format!("{}={}", word(random, SWITCHES), random.bool()),
+        0 => format!("{}={}", pick_word(random, "prevIndex ttl waitIndex"), number(random)),
+        1 => format!("{}=a+b%20%ff", pick_word(random, "prevValue value")),
+        _ => format!("{}={}", pick_word(random, SWITCHES), random.bool()),
     };
     let header = pick(random, &["application/x-www-form-urlencoded", "Basic YTpi"]);
-    join(&[header, word(random, "/ /a/b/ /a/../_b//%2e"), &several(random, 4, field).join("&")])
+    join(&[
+        header,
+        pick_word(random, "/ /a/b/ /a/../_b//%2e"),
+        &several(random, 4, field).join("&"),
+    ])
 }
 
 /// A value survives being escaped.
@@ -80,11 +84,11 @@ pub(crate) fn check_form(input: &[u8]) -> bool {
 
 /// The header and the claims of a token as two sections, or the options of `--auth-token`.
 pub(crate) fn token(random: &mut Rng) -> Vec<u8> {
-    let header = json!({ "alg": word(random, "HS256 HS256 HS256 RS256 none"), "typ": "JWT" });
+    let header = json!({ "alg": pick_word(random, "HS256 HS256 HS256 RS256 none"), "typ": "JWT" });
     let claims =
         json!({ "exp": number(random), "nbf": 0.5, "revision": number(random), "username": "a" });
     match random.u8(..8) {
-        0 => word(random, "simple jwt,sign-method=ES256,ttl=1h2.5m").into(),
+        0 => pick_word(random, "simple jwt,sign-method=ES256,ttl=1h2.5m").into(),
         _ => join(&[header.to_string(), claims.to_string()]),
     }
 }

@@ -28,7 +28,7 @@ impl Cgroup {
     /// Runs the member in this cgroup from its next start on.
     pub fn add(&self, member: &mut Member) {
         let enter = r#"echo $$ >"$0/cgroup.procs" && exec "$@""#;
-        member.run_by(&["sh", "-c", enter, self.0.to_str().expect("the path is text")]);
+        member.set_launcher(&["sh", "-c", enter, self.0.to_str().expect("the path is text")]);
     }
 }
 

@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 const PAGE_LEN: i64 = 1_000;
 
 /// The error for a user that authenticates while authentication is disabled.
-const DISABLED: &str = "etcdserver: authentication is not enabled";
+const AUTH_NOT_ENABLED: &str = "etcdserver: authentication is not enabled";
 
 /// A client that sends requests to one of several members, and switches to the next member after a
 /// failure. It never repeats a request, so every request is executed at most once.
@@ -51,17 +51,17 @@ pub struct User(pub &'static str);
 
 /// How a client opens its gRPC connections. The default one uses no TLS.
 #[derive(Clone)]
-pub struct Dialer(Arc<dyn Fn(Endpoint) -> Dialing + Send + Sync>);
+pub struct Dialer(Arc<dyn Fn(Endpoint) -> DialFuture + Send + Sync>);
 
-type Dialing = Pin<Box<dyn Future<Output = Result<Channel, transport::Error>>>>;
+type DialFuture = Pin<Box<dyn Future<Output = Result<Channel, transport::Error>>>>;
 
-pub(crate) type Connection = InterceptedService<Channel, Token>;
+pub(crate) type Connection = InterceptedService<Channel, TokenInterceptor>;
 
 /// Adds the token of a user to each request; `None` if authentication is disabled.
 #[derive(Clone)]
-pub(crate) struct Token(Option<MetadataValue<Ascii>>);
+pub(crate) struct TokenInterceptor(Option<MetadataValue<Ascii>>);
 
-impl Interceptor for Token {
+impl Interceptor for TokenInterceptor {
     fn call(
         &mut self,
         mut request: tonic::Request<()>,
@@ -75,11 +75,11 @@ impl Interceptor for Token {
 
 /// Why a request failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum Failure {
+pub enum RequestError {
     /// The server answered with an error. After some errors, such as a timeout, the request may
     /// still have been executed.
     #[error("refused with code {code}: {message}")]
-    Refused {
+    Rejected {
         /// The gRPC status code.
         code: i64,
         /// etcd's error text.
@@ -87,7 +87,7 @@ pub enum Failure {
     },
     /// No valid answer was received, for this reason.
     #[error("no answer: {0}")]
-    Lost(String),
+    NoResponse(String),
 }
 
 /// Whether a read must see every write that was acknowledged before it.
@@ -137,7 +137,7 @@ impl Dialer {
     where
         F: Future<Output = Result<Channel, transport::Error>> + 'static,
     {
-        Self(Arc::new(move |endpoint: Endpoint| -> Dialing { Box::pin(dial(endpoint)) }))
+        Self(Arc::new(move |endpoint: Endpoint| -> DialFuture { Box::pin(dial(endpoint)) }))
     }
 }
 
@@ -194,13 +194,16 @@ impl Client {
     }
 
     /// Switches to the next member.
-    pub fn turn(&mut self) {
+    pub fn switch_member(&mut self) {
         self.current = (self.current + 1) % self.endpoints.len();
         self.connection = None;
     }
 
     /// Sends one request. After a failure, the next request goes to the next member.
-    pub(crate) fn call<T, F>(&mut self, ask: impl FnOnce(Connection) -> F) -> Result<T, Failure>
+    pub(crate) fn call<T, F>(
+        &mut self,
+        rpc: impl FnOnce(Connection) -> F,
+    ) -> Result<T, RequestError>
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
@@ -213,19 +216,22 @@ impl Client {
                     Some(connection) => connection,
                     None => connect(dialer, address, user).await?,
                 };
-                let answer = ask(connection.clone()).await.map_err(|status| refused(&status))?;
-                Ok((connection, answer.into_inner()))
+                let response =
+                    rpc(connection.clone()).await.map_err(|status| status_error(&status))?;
+                Ok((connection, response.into_inner()))
             };
             let ran = tokio::time::timeout(timeout, exchange).await;
-            ran.unwrap_or_else(|_| Err(Failure::Lost(format!("timed out after {timeout:?}"))))
+            ran.unwrap_or_else(|_| {
+                Err(RequestError::NoResponse(format!("timed out after {timeout:?}")))
+            })
         });
         match result {
-            Ok((connection, answer)) => {
+            Ok((connection, response)) => {
                 self.connection = Some(connection);
-                Ok(answer)
+                Ok(response)
             }
             Err(failure) => {
-                self.turn();
+                self.switch_member();
                 Err(failure)
             }
         }
@@ -237,11 +243,11 @@ impl Client {
     ///
     /// If the server rejects the request, or sends no valid answer. The next request then goes to
     /// the next member.
-    pub fn put(&mut self, key: &str, value: &str) -> Result<i64, Failure> {
+    pub fn put(&mut self, key: &str, value: &str) -> Result<i64, RequestError> {
         let (key, value) = (key.to_owned().into(), value.to_owned().into());
         let request = PutRequest { key, value, ..PutRequest::default() };
-        let answer = self.call(|channel| async { KvClient::new(channel).put(request).await })?;
-        Ok(answer.header.map_or(0, |header| header.revision))
+        let response = self.call(|channel| async { KvClient::new(channel).put(request).await })?;
+        Ok(response.header.map_or(0, |header| header.revision))
     }
 
     /// Reads a key.
@@ -249,14 +255,19 @@ impl Client {
     /// # Errors
     ///
     /// As [`Client::put`].
-    pub fn get(&mut self, key: &str, consistency: Consistency) -> Result<Option<Record>, Failure> {
+    pub fn get(
+        &mut self,
+        key: &str,
+        consistency: Consistency,
+    ) -> Result<Option<Record>, RequestError> {
         let request = RangeRequest {
             key: key.to_owned().into(),
             serializable: consistency == Consistency::Serializable,
             ..RangeRequest::default()
         };
-        let answer = self.call(|channel| async { KvClient::new(channel).range(request).await })?;
-        Ok(answer.kvs.into_iter().next().map(Record::from))
+        let response =
+            self.call(|channel| async { KvClient::new(channel).range(request).await })?;
+        Ok(response.kvs.into_iter().next().map(Record::from))
     }
 
     /// Reads all keys with this prefix, page by page at one revision. Returns that revision and the
@@ -269,12 +280,12 @@ impl Client {
         &mut self,
         prefix: &str,
         consistency: Consistency,
-    ) -> Result<(i64, Vec<Record>), Failure> {
+    ) -> Result<(i64, Vec<Record>), RequestError> {
         let mut end = prefix.as_bytes().to_vec();
         *end.last_mut().expect("a prefix is not empty") += 1;
         let mut from = prefix.to_owned();
         let mut revision = 0;
-        let mut found: Vec<Record> = Vec::new();
+        let mut records: Vec<Record> = Vec::new();
         loop {
             let request = RangeRequest {
                 key: from.into(),
@@ -284,16 +295,16 @@ impl Client {
                 serializable: consistency == Consistency::Serializable,
                 ..RangeRequest::default()
             };
-            let answer =
+            let response =
                 self.call(|channel| async { KvClient::new(channel).range(request).await })?;
             if revision == 0 {
-                revision = answer.header.map_or(0, |header| header.revision);
+                revision = response.header.map_or(0, |header| header.revision);
             }
-            found.extend(answer.kvs.into_iter().map(Record::from));
-            if !answer.more {
-                return Ok((revision, found));
+            records.extend(response.kvs.into_iter().map(Record::from));
+            if !response.more {
+                return Ok((revision, records));
             }
-            let last = found.last().expect("a page before the last one is not empty");
+            let last = records.last().expect("a page before the last one is not empty");
             from = format!("{}\0", last.key);
         }
     }
@@ -303,18 +314,18 @@ impl Client {
     /// # Errors
     ///
     /// As [`Client::put`].
-    pub fn status(&mut self) -> Result<Status, Failure> {
-        let answer = self.call(|channel| async {
+    pub fn status(&mut self) -> Result<Status, RequestError> {
+        let response = self.call(|channel| async {
             MaintenanceClient::new(channel).status(StatusRequest::default()).await
         })?;
-        let header = answer.header.unwrap_or_default();
+        let header = response.header.unwrap_or_default();
         Ok(Status {
             member_id: header.member_id,
-            leader: answer.leader,
+            leader: response.leader,
             revision: header.revision,
-            raft_term: answer.raft_term,
-            is_learner: answer.is_learner,
-            errors: answer.errors,
+            raft_term: response.raft_term,
+            is_learner: response.is_learner,
+            errors: response.errors,
         })
     }
 
@@ -323,7 +334,7 @@ impl Client {
     /// # Errors
     ///
     /// As [`Client::put`].
-    pub fn send(&mut self, path: &str, message: &[u8]) -> Result<Vec<u8>, Failure> {
+    pub fn send(&mut self, path: &str, message: &[u8]) -> Result<Vec<u8>, RequestError> {
         self.send_encoded(path, "identity", message)
     }
 
@@ -337,20 +348,20 @@ impl Client {
         path: &str,
         encoding: &str,
         message: &[u8],
-    ) -> Result<Vec<u8>, Failure> {
+    ) -> Result<Vec<u8>, RequestError> {
         self.call(|channel| crate::raw::send(channel, path, encoding, message))
     }
 
     /// The current member's hash at a revision, and the compacted revision at which it begins.
-    pub(crate) fn hash(&mut self, revision: i64) -> Result<(u32, i64), Failure> {
-        let answer = self.call(|channel| async move {
+    pub(crate) fn hash(&mut self, revision: i64) -> Result<(u32, i64), RequestError> {
+        let response = self.call(|channel| async move {
             MaintenanceClient::new(channel).hash_kv(HashKvRequest { revision }).await
         })?;
-        Ok((answer.hash, answer.compact_revision))
+        Ok((response.hash, response.compact_revision))
     }
 
     /// Asks the current member, which must lead, to transfer its leadership.
-    pub(crate) fn move_leader(&mut self, target_id: u64) -> Result<(), Failure> {
+    pub(crate) fn move_leader(&mut self, target_id: u64) -> Result<(), RequestError> {
         let moved = self.call(|channel| async move {
             MaintenanceClient::new(channel).move_leader(MoveLeaderRequest { target_id }).await
         });
@@ -363,19 +374,19 @@ impl Client {
     /// # Errors
     ///
     /// If no answer is received.
-    pub fn page(&self, path: &str) -> Result<(u16, String), Failure> {
-        let lost = |error: ureq::Error| Failure::Lost(error.to_string());
+    pub fn http_get(&self, path: &str) -> Result<(u16, String), RequestError> {
+        let no_response = |error: ureq::Error| RequestError::NoResponse(error.to_string());
         let url = format!("{}/{path}", self.endpoints[self.current]);
-        let mut response = self.agent.get(&url).call().map_err(lost)?;
-        let text = response.body_mut().read_to_string().map_err(lost)?;
+        let mut response = self.agent.get(&url).call().map_err(no_response)?;
+        let text = response.body_mut().read_to_string().map_err(no_response)?;
         Ok((response.status().as_u16(), text))
     }
 }
 
-impl Failure {
+impl RequestError {
     /// Whether the server answered with an error that contains this text.
-    pub fn says(&self, text: &str) -> bool {
-        matches!(self, Self::Refused { message, .. } if message.contains(text))
+    pub fn has_message(&self, text: &str) -> bool {
+        matches!(self, Self::Rejected { message, .. } if message.contains(text))
     }
 }
 
@@ -398,37 +409,39 @@ async fn connect(
     dialer: &Dialer,
     address: String,
     user: Option<User>,
-) -> Result<Connection, Failure> {
-    let endpoint = Endpoint::from_shared(address).map_err(|error| lost(&error))?;
-    let channel = (dialer.0)(endpoint).await.map_err(|error| lost(&error))?;
-    let Some(User(name)) = user else { return Ok(Connection::new(channel, Token(None))) };
+) -> Result<Connection, RequestError> {
+    let endpoint = Endpoint::from_shared(address).map_err(|error| connection_error(&error))?;
+    let channel = (dialer.0)(endpoint).await.map_err(|error| connection_error(&error))?;
+    let Some(User(name)) = user else {
+        return Ok(Connection::new(channel, TokenInterceptor(None)));
+    };
     let request = AuthenticateRequest { name: name.to_owned(), password: name.to_owned() };
     let token = match AuthClient::new(channel.clone()).authenticate(request).await {
-        Ok(answer) => {
-            let token = answer.into_inner().token.parse();
+        Ok(response) => {
+            let token = response.into_inner().token.parse();
             Some(token.expect("tokens consist of ASCII characters"))
         }
-        Err(status) if status.message() == DISABLED => None,
-        Err(status) => return Err(refused(&status)),
+        Err(status) if status.message() == AUTH_NOT_ENABLED => None,
+        Err(status) => return Err(status_error(&status)),
     };
-    Ok(Connection::new(channel, Token(token)))
+    Ok(Connection::new(channel, TokenInterceptor(token)))
 }
 
 /// Converts an error status. A status with a source comes from the connection, not from the server.
-fn refused(status: &tonic::Status) -> Failure {
+fn status_error(status: &tonic::Status) -> RequestError {
     if std::error::Error::source(status).is_some() {
-        return lost(status);
+        return connection_error(status);
     }
-    Failure::Refused { code: status.code() as i64, message: status.message().to_owned() }
+    RequestError::Rejected { code: status.code() as i64, message: status.message().to_owned() }
 }
 
 /// Converts an error of the connection, with all its causes.
-fn lost(error: &dyn std::error::Error) -> Failure {
-    let mut words = error.to_string();
+fn connection_error(error: &dyn std::error::Error) -> RequestError {
+    let mut message = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        words = format!("{words}: {error}");
+        message = format!("{message}: {error}");
         cause = error.source();
     }
-    Failure::Lost(words)
+    RequestError::NoResponse(message)
 }

@@ -6,14 +6,14 @@ use std::process::ExitStatus;
 use std::thread;
 use std::time::Duration;
 
-use harness::{PATIENCE, eventually};
+use harness::{WAIT_MAX, eventually};
 use tempfile::TempDir;
 
 use crate::client::{Client, Consistency, Dialer, Status, User};
 use crate::etcdctl::Etcdctl;
 use crate::load::Ledger;
 use crate::member::{Member, MemberNetwork};
-use crate::spoiled::HAD_ELECTION;
+use crate::retry::HAD_ELECTION;
 use crate::tools::{Server, Tools};
 
 /// How many lines of each member's log a failing test prints.
@@ -42,7 +42,7 @@ pub struct Cluster {
 
 /// How a new member joins.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Joining {
+pub enum JoinMode {
     /// As a learner, which has no vote until it is promoted.
     AsLearner,
     /// As a voter.
@@ -57,11 +57,11 @@ impl Cluster {
 
     /// Starts a cluster of the server under test, with additional flags.
     pub fn start_with(members: usize, flags: &[&str]) -> Self {
-        Self::start_of(Server::under_test(), members, flags)
+        Self::start_server(Server::under_test(), members, flags)
     }
 
     /// Starts a cluster of this server, with additional flags.
-    pub fn start_of(server: &Server, members: usize, flags: &[&str]) -> Self {
+    pub fn start_server(server: &Server, members: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::prepare(server, members, flags);
         cluster.start_all();
         cluster
@@ -69,27 +69,27 @@ impl Cluster {
 
     /// Prepares a cluster without starting it.
     pub fn prepare(server: &Server, members: usize, flags: &[&str]) -> Self {
-        Self::prepare_at(&[], server, members, flags)
+        Self::prepare_in_networks(&[], server, members, flags)
     }
 
     /// Prepares a cluster without starting it. The first members run in these places, and further
     /// members run in the network of this process.
-    pub fn prepare_at(
-        places: &[MemberNetwork],
+    pub fn prepare_in_networks(
+        networks: &[MemberNetwork],
         server: &Server,
         members: usize,
         flags: &[&str],
     ) -> Self {
         Self::prepare_each(server, members, flags, |position, member| {
-            if let Some(place) = places.get(position) {
-                member.move_to(place);
+            if let Some(network) = networks.get(position) {
+                member.move_to(network);
             }
         })
     }
 
     /// Prepares a cluster without starting it. Its members use TLS for clients and for each other.
     pub fn prepare_secured(server: &Server, members: usize, flags: &[&str]) -> Self {
-        Self::prepare_each(server, members, flags, |_, member| member.speak_tls())
+        Self::prepare_each(server, members, flags, |_, member| member.enable_tls())
     }
 
     /// Starts a cluster of genuine etcd, such as `3.6`.
@@ -132,9 +132,9 @@ impl Cluster {
         for (position, member) in members.iter_mut().enumerate() {
             prepare(position, member);
         }
-        let listing: Vec<String> = members.iter().map(Member::listing).collect();
+        let entries: Vec<String> = members.iter().map(Member::initial_cluster_entry).collect();
         for member in &mut members {
-            member.add_flag(format!("--initial-cluster={}", listing.join(",")));
+            member.add_flag(format!("--initial-cluster={}", entries.join(",")));
             member.add_flag("--initial-cluster-state=new".to_owned());
             member.add_flag("--initial-cluster-token=integration".to_owned());
         }
@@ -167,12 +167,12 @@ impl Cluster {
     pub fn start_all(&mut self) {
         let stopped: Vec<usize> =
             (0..self.members.len()).filter(|&i| !self.members[i].is_running()).collect();
-        self.start_these(&stopped);
+        self.start_members(&stopped);
     }
 
     /// Starts these members, and then waits until all of them serve clients. Members must be
     /// started together if none of them can serve alone.
-    pub fn start_these(&mut self, positions: &[usize]) {
+    pub fn start_members(&mut self, positions: &[usize]) {
         for &position in positions {
             self.members[position].spawn();
         }
@@ -192,8 +192,8 @@ impl Cluster {
     }
 
     /// The value of `--initial-cluster` for all members.
-    pub fn listing(&self) -> String {
-        self.members.iter().map(Member::listing).collect::<Vec<_>>().join(",")
+    pub fn initial_cluster(&self) -> String {
+        self.members.iter().map(Member::initial_cluster_entry).collect::<Vec<_>>().join(",")
     }
 
     /// The client URLs of the running members.
@@ -218,7 +218,7 @@ impl Cluster {
 
     /// The `etcdctl` of the same build as the server under test, with all members as endpoints.
     pub fn own_etcdctl(&self) -> Etcdctl {
-        let path = Server::under_test().beside("etcdctl");
+        let path = Server::under_test().sibling("etcdctl");
         Etcdctl { path, endpoints: self.endpoints(), flags: self.client_flags.clone() }
     }
 
@@ -235,7 +235,7 @@ impl Cluster {
 
     /// Waits until all running members report the same running leader. Returns its position.
     pub fn leader(&mut self) -> usize {
-        eventually(PATIENCE, "a leader that all members agree on", || {
+        eventually(WAIT_MAX, "a leader that all members agree on", || {
             let statuses = self.statuses()?;
             let agreed = |id: u64| statuses.iter().all(|(_, status)| status.leader == id);
             statuses
@@ -249,7 +249,7 @@ impl Cluster {
     /// Transfers the leadership to a member, and waits until all running members report that.
     pub fn make_leader(&mut self, position: usize) {
         let id = self.member_id(position);
-        eventually(PATIENCE, "a transfer of the leadership", || {
+        eventually(WAIT_MAX, "a transfer of the leadership", || {
             let leader = self.leader();
             if leader == position {
                 return Ok(());
@@ -270,9 +270,9 @@ impl Cluster {
         let leader_and_term = |cluster: &mut Self| {
             let leader = cluster.leader();
             let mut client = cluster.members[leader].client().with_user(cluster.user);
-            (leader, eventually(PATIENCE, "a status", || client.status()).raft_term)
+            (leader, eventually(WAIT_MAX, "a status", || client.status()).raft_term)
         };
-        eventually(PATIENCE, "a term without an election", || {
+        eventually(WAIT_MAX, "a term without an election", || {
             let before = leader_and_term(self);
             check(self, before.0)
                 .inspect_err(|why| assert_ne!(leader_and_term(self), before, "{why}"))
@@ -301,7 +301,7 @@ impl Cluster {
     /// The id of a running member.
     pub fn member_id(&mut self, position: usize) -> u64 {
         let mut client = self.members[position].client().with_user(self.user);
-        eventually(PATIENCE, "a status", || client.status()).member_id
+        eventually(WAIT_MAX, "a status", || client.status()).member_id
     }
 
     /// Kills the leader. Returns its position.
@@ -317,37 +317,37 @@ impl Cluster {
     }
 
     /// Adds a member to the running cluster and starts it. Returns its position.
-    pub fn grow(&mut self, joining: Joining) -> usize {
-        let position = self.add(joining);
+    pub fn add_and_start(&mut self, mode: JoinMode) -> usize {
+        let position = self.add(mode);
         self.members[position].start();
         position
     }
 
     /// Adds a member to the running cluster without starting it. Returns its position.
-    pub fn add(&mut self, joining: Joining) -> usize {
+    pub fn add(&mut self, mode: JoinMode) -> usize {
         let mut etcdctl = self.etcdctl("3.5.1").to(&self.running_endpoints());
         let name = format!("m{}", self.members.len());
         let mut member = Member::new(name.clone(), &self.server, self.path(), &self.flags);
         if !self.client_flags.is_empty() {
-            member.speak_tls();
+            member.enable_tls();
             member.dialer.clone_from(&self.members[0].dialer);
         }
         if member.peer_url.starts_with("quic") {
             // etcd's own `etcdctl` rejects URLs with this scheme.
-            etcdctl.path = self.server.beside("etcdctl");
+            etcdctl.path = self.server.sibling("etcdctl");
         }
         let peer_urls = format!("--peer-urls={}", member.peer_url);
         let mut arguments = vec!["member", "add", &name, &peer_urls];
-        if joining == Joining::AsLearner {
+        if mode == JoinMode::AsLearner {
             arguments.push("--learner");
         }
         // Shortly after a change of its members, a cluster rejects the next one as unhealthy.
-        let answer = eventually(PATIENCE, "member add", || etcdctl.attempt(&arguments));
-        let listing = answer
+        let output = eventually(WAIT_MAX, "member add", || etcdctl.try_run(&arguments));
+        let initial_cluster = output
             .lines()
             .find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="))
-            .unwrap_or_else(|| panic!("member add printed {answer:?}"));
-        member.add_flag(format!("--initial-cluster={}", listing.trim_matches('"')));
+            .unwrap_or_else(|| panic!("member add printed {output:?}"));
+        member.add_flag(format!("--initial-cluster={}", initial_cluster.trim_matches('"')));
         member.add_flag("--initial-cluster-state=existing".to_owned());
         self.members.push(member);
         self.members.len() - 1
@@ -358,8 +358,8 @@ impl Cluster {
     pub fn wait_until_listed(&mut self, position: usize) {
         for endpoint in self.running_endpoints() {
             let etcdctl = self.own_etcdctl().to(&[endpoint]);
-            eventually(PATIENCE, "the added member", || {
-                let listed = etcdctl.attempt(&["member", "list", "--consistency=s"])?;
+            eventually(WAIT_MAX, "the added member", || {
+                let listed = etcdctl.try_run(&["member", "list", "--consistency=s"])?;
                 listed.contains(&self.members[position].peer_url).then_some(()).ok_or(listed)
             });
         }
@@ -368,15 +368,15 @@ impl Cluster {
     /// Promotes a learner to a voter, as soon as it has caught up with the leader.
     pub fn promote(&mut self, position: usize) {
         let etcdctl = self.etcdctl("3.5.1").to(&self.running_endpoints());
-        self.promote_by(&etcdctl, position);
+        self.promote_with(&etcdctl, position);
     }
 
     /// As [`Cluster::promote`], with this program and its endpoints.
-    pub fn promote_by(&mut self, etcdctl: &Etcdctl, position: usize) {
+    pub fn promote_with(&mut self, etcdctl: &Etcdctl, position: usize) {
         let id = format!("{:x}", self.member_id(position));
         let mut client = self.members[position].client().with_user(self.user);
-        eventually(PATIENCE, "member promote", || {
-            match etcdctl.attempt(&["member", "promote", &id]) {
+        eventually(WAIT_MAX, "member promote", || {
+            match etcdctl.try_run(&["member", "promote", &id]) {
                 // An attempt that has timed out may have been executed.
                 Err(error) if client.status().ok().is_none_or(|status| status.is_learner) => {
                     Err(error)
@@ -392,7 +392,7 @@ impl Cluster {
         let mut others = self.running_endpoints();
         others.retain(|url| *url != self.members[position].client_url);
         self.etcdctl("3.5.1").to(&others).remove_member(&id);
-        self.members[position].wait_for_end()
+        self.members[position].wait_for_exit()
     }
 
     /// Waits until the running members have applied the same revision, and checks that their data
@@ -422,7 +422,7 @@ impl Cluster {
     ///
     /// If their hashes differ until the timeout.
     pub fn wait_for_same_hashes(&mut self) {
-        let statuses = eventually(PATIENCE, "the statuses of all members", || self.statuses());
+        let statuses = eventually(WAIT_MAX, "the statuses of all members", || self.statuses());
         let revisions = statuses.iter().map(|(_, status)| status.revision);
         let revision = revisions.max().expect("a member is running");
         let client = |position: usize| {
@@ -431,7 +431,7 @@ impl Cluster {
             client.with_dialer(member.dialer.clone()).with_user(self.user)
         };
         let mut clients: Vec<Client> = statuses.iter().map(|(at, _)| client(*at)).collect();
-        eventually(PATIENCE, &format!("equal hashes at revision {revision}"), || {
+        eventually(WAIT_MAX, &format!("equal hashes at revision {revision}"), || {
             let hashes: Vec<_> = clients.iter_mut().map(|client| client.hash(revision)).collect();
             let are_equal = hashes.iter().all(|hash| hash.is_ok() && *hash == hashes[0]);
             if are_equal { Ok(()) } else { Err(format!("the running members have {hashes:?}")) }
@@ -443,7 +443,7 @@ impl Cluster {
     pub fn check_only_writes(&mut self, ledger: &Ledger) {
         self.check_same_data();
         for member in &self.members {
-            ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
+            ledger.check_exclusive("load/", &mut member.client(), Consistency::Serializable);
         }
     }
 
@@ -452,18 +452,18 @@ impl Cluster {
         self.dir.as_ref().expect("the folder exists until the cluster is dropped").path()
     }
 
-    fn keep_logs(&self) -> std::io::Result<PathBuf> {
-        let kept = env::temp_dir()
+    fn save_logs(&self) -> std::io::Result<PathBuf> {
+        let log_dir = env::temp_dir()
             .join("etcdd-integration-logs")
             .join(self.path().file_name().expect("a temporary folder has a name"));
-        std::fs::create_dir_all(&kept)?;
+        std::fs::create_dir_all(&log_dir)?;
         for entry in std::fs::read_dir(self.path())? {
             let entry = entry?;
             if entry.file_type()?.is_file() {
-                std::fs::copy(entry.path(), kept.join(entry.file_name()))?;
+                std::fs::copy(entry.path(), log_dir.join(entry.file_name()))?;
             }
         }
-        Ok(kept)
+        Ok(log_dir)
     }
 }
 
@@ -476,8 +476,8 @@ impl Drop for Cluster {
             for member in &self.members {
                 eprintln!("── {} ──\n{}", member.name, member.log_tail(TAIL_LINES));
             }
-            match self.keep_logs() {
-                Ok(kept) => eprintln!("logs are kept in {}", kept.display()),
+            match self.save_logs() {
+                Ok(log_dir) => eprintln!("logs are kept in {}", log_dir.display()),
                 Err(error) => eprintln!("logs cannot be kept: {error}"),
             }
         }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use harness::{PATIENCE, Process, eventually};
+use harness::{Process, WAIT_MAX, eventually};
 use serde_json::Value;
 
 /// An `etcdctl` program and the members that it connects to.
@@ -26,18 +26,18 @@ impl Etcdctl {
 
     /// The same program for commands that wait for background work, such as `defrag`. Their
     /// duration grows with the load of the machine, so the timeout only ends a test that hangs.
-    pub fn patient(mut self) -> Self {
+    pub fn with_long_timeout(mut self) -> Self {
         self.flags.push("--command-timeout=10m".to_owned());
         self
     }
 
     /// Removes the member with this hexadecimal id, as soon as the cluster accepts the change.
     pub fn remove_member(&self, id: &str) {
-        let mut is_repeated = false;
-        eventually(PATIENCE, "member remove", || match self.attempt(&["member", "remove", id]) {
+        let mut may_have_succeeded = false;
+        eventually(WAIT_MAX, "member remove", || match self.try_run(&["member", "remove", id]) {
             // An attempt that has timed out may have been executed.
-            Err(error) if !(is_repeated && error.contains("member not found")) => {
-                is_repeated |= !error.contains("member not found");
+            Err(error) if !(may_have_succeeded && error.contains("member not found")) => {
+                may_have_succeeded |= !error.contains("member not found");
                 Err(error)
             }
             _ => Ok(()),
@@ -51,9 +51,9 @@ impl Etcdctl {
     ///
     /// If the change succeeds, or is refused for another reason.
     #[track_caller]
-    pub fn wait_for_refusal(&self, arguments: &[&str], reason: &str) {
-        eventually(PATIENCE, reason, || {
-            let error = self.attempt(arguments).expect_err(reason);
+    pub fn wait_for_rejection(&self, arguments: &[&str], reason: &str) {
+        eventually(WAIT_MAX, reason, || {
+            let error = self.try_run(arguments).expect_err(reason);
             let expected = [reason, "unhealthy cluster", "deadline exceeded", "request timed out"];
             assert!(expected.iter().any(|text| error.contains(text)), "{arguments:?}: {error}");
             if error.contains(reason) { Ok(()) } else { Err(error) }
@@ -77,7 +77,7 @@ impl Etcdctl {
     /// If the command fails.
     #[track_caller]
     pub fn run_with_input(&self, arguments: &[&str], input: &str) -> String {
-        match self.attempt_with_input(arguments, input) {
+        match self.try_run_with_input(arguments, input) {
             Ok(output) => output,
             Err(error) => panic!("etcdctl {arguments:?}: {error}"),
         }
@@ -88,16 +88,16 @@ impl Etcdctl {
     /// # Errors
     ///
     /// If the exit code is not 0: the exit status and the text on standard error.
-    pub fn attempt(&self, arguments: &[&str]) -> Result<String, String> {
-        self.attempt_with_input(arguments, "")
+    pub fn try_run(&self, arguments: &[&str]) -> Result<String, String> {
+        self.try_run_with_input(arguments, "")
     }
 
     /// Runs a command that may fail, with `input` on its standard input. Returns its output.
     ///
     /// # Errors
     ///
-    /// As [`Etcdctl::attempt`].
-    pub fn attempt_with_input(&self, arguments: &[&str], input: &str) -> Result<String, String> {
+    /// As [`Etcdctl::try_run`].
+    pub fn try_run_with_input(&self, arguments: &[&str], input: &str) -> Result<String, String> {
         let output = self.output(arguments, input);
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).into_owned())
@@ -130,12 +130,12 @@ impl Etcdctl {
     ///
     /// If their revisions differ until the timeout, or if their hashes differ.
     pub fn check_same_data(&self) {
-        let revision = eventually(PATIENCE, "the same revision on all members", || {
+        let revision = eventually(WAIT_MAX, "the same revision on all members", || {
             let revisions = self.revisions()?;
             let same = revisions.iter().all(|revision| *revision == revisions[0]);
             if same { Ok(revisions[0]) } else { Err(format!("revisions {revisions:?}")) }
         });
-        self.compare(revision);
+        self.check_same_hash(revision);
     }
 
     /// Checks that the data of the members is equal up to the newest revision that all of them have
@@ -145,13 +145,13 @@ impl Etcdctl {
     ///
     /// If their hashes differ.
     pub fn check_same_data_so_far(&self) {
-        let revisions = eventually(PATIENCE, "the revisions of all members", || self.revisions());
-        self.compare(revisions.into_iter().min().expect("there is at least one endpoint"));
+        let revisions = eventually(WAIT_MAX, "the revisions of all members", || self.revisions());
+        self.check_same_hash(revisions.into_iter().min().expect("there is at least one endpoint"));
     }
 
     /// The newest revision of each member.
     fn revisions(&self) -> Result<Vec<i64>, String> {
-        let output = self.attempt(&["--write-out=json", "endpoint", "status"])?;
+        let output = self.try_run(&["--write-out=json", "endpoint", "status"])?;
         let output: Value = serde_json::from_str(&output).map_err(|error| error.to_string())?;
         let statuses = output.as_array().ok_or("endpoint status printed no list")?.iter();
         let revisions = statuses.map(|one| one["Status"]["header"]["revision"].as_i64());
@@ -161,17 +161,17 @@ impl Etcdctl {
     }
 
     /// Checks that all members have the same hash at a revision.
-    fn compare(&self, revision: i64) {
+    fn check_same_hash(&self, revision: i64) {
         let revision = format!("--rev={revision}");
-        let answers = self.json(&["endpoint", "hashkv", &revision]);
-        let answers = answers.as_array().expect("hashkv prints a list");
+        let responses = self.json(&["endpoint", "hashkv", &revision]);
+        let responses = responses.as_array().expect("hashkv prints a list");
         let hash = |at: usize| {
-            let answer = &answers[at]["HashKV"];
-            (answer["hash"].clone(), answer["compact_revision"].clone())
+            let response = &responses[at]["HashKV"];
+            (response["hash"].clone(), response["compact_revision"].clone())
         };
-        assert!(answers.len() == self.endpoints.len() && hash(0).0.is_u64(), "{answers:?}");
-        for at in 1..answers.len() {
-            assert_eq!(hash(at), hash(0), "members differ at {revision}: {answers:?}");
+        assert!(responses.len() == self.endpoints.len() && hash(0).0.is_u64(), "{responses:?}");
+        for at in 1..responses.len() {
+            assert_eq!(hash(at), hash(0), "members differ at {revision}: {responses:?}");
         }
     }
 

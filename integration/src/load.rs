@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use harness::{PATIENCE, eventually, until};
+use harness::{WAIT_MAX, eventually, until};
 use parking_lot::Mutex;
 
 use crate::client::{Client, Consistency, Dialer};
@@ -37,11 +37,11 @@ pub struct Ledger {
 impl Load {
     /// Starts a number of writers. All keys have this prefix, and each writer has its own keys.
     pub fn start(prefix: &str, endpoints: Vec<String>, writers: usize) -> Self {
-        Self::start_over(&Dialer::default(), prefix, endpoints, writers)
+        Self::start_with_dialer(&Dialer::default(), prefix, endpoints, writers)
     }
 
     /// As [`Load::start`], with connections of this dialer.
-    pub fn start_over(
+    pub fn start_with_dialer(
         dialer: &Dialer,
         prefix: &str,
         endpoints: Vec<String>,
@@ -67,7 +67,7 @@ impl Load {
 
     /// Replaces the endpoints, for example after members were added. Each writer uses the new list
     /// after its next failure.
-    pub fn redirect(&self, endpoints: Vec<String>) {
+    pub fn set_endpoints(&self, endpoints: Vec<String>) {
         *self.endpoints.lock() = endpoints;
     }
 
@@ -88,14 +88,14 @@ impl Load {
     /// Stops the writers and merges their ledgers.
     pub fn finish(mut self) -> Ledger {
         self.stop.store(true, Ordering::Relaxed);
-        let mut whole = Ledger::default();
+        let mut merged = Ledger::default();
         for writer in std::mem::take(&mut self.writers) {
             let ledger = writer.join().expect("a writer does not panic");
-            whole.acknowledged.extend(ledger.acknowledged);
-            whole.unknown.extend(ledger.unknown);
+            merged.acknowledged.extend(ledger.acknowledged);
+            merged.unknown.extend(ledger.unknown);
         }
-        assert!(!whole.acknowledged.is_empty(), "no write to {} was acknowledged", self.prefix);
-        whole
+        assert!(!merged.acknowledged.is_empty(), "no write to {} was acknowledged", self.prefix);
+        merged
     }
 }
 
@@ -117,7 +117,7 @@ fn write(
     let mut known = members();
     let client_of = |urls| Client::with_timeout(urls, WRITE_TIMEOUT).with_dialer(dialer.clone());
     let mut client = client_of(known.clone());
-    (0..writer).for_each(|_| client.turn());
+    (0..writer).for_each(|_| client.switch_member());
     let mut ledger = Ledger::default();
     for sequence in 0_u64.. {
         if stop.load(Ordering::Relaxed) {
@@ -168,7 +168,7 @@ impl Ledger {
     /// If the keys do not match the ledger.
     pub fn check(&self, prefix: &str, client: &mut Client, consistency: Consistency) -> Vec<i64> {
         let (_, records) =
-            eventually(PATIENCE, "a read of all keys", || client.prefix(prefix, consistency));
+            eventually(WAIT_MAX, "a read of all keys", || client.prefix(prefix, consistency));
         let mut revisions = Vec::with_capacity(records.len());
         let mut found = BTreeSet::new();
         for record in records {
@@ -205,7 +205,7 @@ impl Ledger {
     /// # Panics
     ///
     /// If the keys do not match the ledger, or if a revision is missing.
-    pub fn check_alone(&self, prefix: &str, client: &mut Client, consistency: Consistency) {
+    pub fn check_exclusive(&self, prefix: &str, client: &mut Client, consistency: Consistency) {
         let revisions = self.check(prefix, client, consistency);
         for pair in revisions.windows(2) {
             assert_eq!(pair[0] + 1, pair[1], "no key has the revision after {}", pair[0]);

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use harness::{PATIENCE, Process, READY_LINE, free_address, output, own_host};
+use harness::{Process, READY_LINE, WAIT_MAX, free_address, loopback_ip, output};
 use tempfile::TempDir;
 
 use crate::etcdctl::Etcdctl;
@@ -17,13 +17,13 @@ pub struct Machine {
     /// Its address.
     pub host: String,
     /// The `etcdd` that it runs.
-    pub program: PathBuf,
+    pub binary: PathBuf,
     /// The client port. Peers use the next one.
     pub port: u16,
     /// The running `etcdd`.
     pub process: Option<Process>,
     /// The temporary directory that contains its files.
-    pub folder: TempDir,
+    pub dir: TempDir,
 }
 
 impl Machine {
@@ -32,14 +32,14 @@ impl Machine {
         let next = || free_address().rsplit(':').next()?.parse::<u16>().ok();
         let mut pairs = std::iter::from_fn(|| next().zip(next()));
         let (port, _) = pairs.find(|(one, other)| one + 1 == *other).expect("ports are left");
-        let (host, program) = (own_host(), Server::under_test().path.clone());
+        let (host, binary) = (loopback_ip(), Server::under_test().path.clone());
         Self {
             name,
             host,
-            program,
+            binary,
             port,
             process: None,
-            folder: TempDir::new().expect("there is room"),
+            dir: TempDir::new().expect("there is room"),
         }
     }
 
@@ -59,18 +59,18 @@ impl Machine {
 
     /// Stops the running process, if there is one, and waits until it has exited.
     pub fn stop(&mut self) -> &mut Self {
-        self.process.take().inspect(Process::terminate).map(Process::end);
+        self.process.take().inspect(Process::terminate).map(Process::wait_for_exit);
         self
     }
 
     /// A path in the directory that `--dir` names.
     pub fn file(&self, name: &str) -> PathBuf {
-        self.folder.path().join("a $machine").join(name)
+        self.dir.path().join("a $machine").join(name)
     }
 
     /// `etcdd` with these arguments, of which the first is `init`, `join` or `move`.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = Command::new(&self.binary);
         command.args([arguments[0], "--address", &self.host]);
         if arguments[0] != "move" {
             command.args(["--name", self.name]);
@@ -90,7 +90,7 @@ impl Machine {
     /// Waits for a log line with this text, and returns it.
     #[track_caller]
     pub fn wait_for(&self, text: &str) -> String {
-        let line = self.process.as_ref().expect("it runs").wait_for_line(text, PATIENCE);
+        let line = self.process.as_ref().expect("it runs").wait_for_line(text, WAIT_MAX);
         line.unwrap_or_else(|why| panic!("{}: {why}", self.name))
     }
 
@@ -102,10 +102,10 @@ impl Machine {
 
     /// Checks that a command fails for this reason, and leaves no files.
     #[track_caller]
-    pub fn check_refused(&self, arguments: &[&str], reason: &str) {
-        let ran = output(&mut self.command(arguments), "", PATIENCE);
-        let error = String::from_utf8_lossy(&ran.stderr);
-        assert!(!ran.status.success() && error.contains(reason), "{error}");
+    pub fn check_rejected(&self, arguments: &[&str], reason: &str) {
+        let result = output(&mut self.command(arguments), "", WAIT_MAX);
+        let error = String::from_utf8_lossy(&result.stderr);
+        assert!(!result.status.success() && error.contains(reason), "{error}");
         assert!(!self.file("").exists(), "the refusal has left files");
     }
 
@@ -113,7 +113,7 @@ impl Machine {
     pub fn etcdctl_with(&self, certificate: PathBuf, key: PathBuf) -> Etcdctl {
         let files = [("cacert", self.file("ca.crt")), ("cert", certificate), ("key", key)];
         Etcdctl {
-            path: Server::under_test().beside("etcdctl"),
+            path: Server::under_test().sibling("etcdctl"),
             endpoints: vec![self.url()],
             flags: files.map(|(flag, path)| format!("--{flag}={}", path.display())).into(),
         }
@@ -121,13 +121,13 @@ impl Machine {
 
     /// `etcdctl` for this member, as the root user.
     pub fn etcdctl(&self) -> Etcdctl {
-        self.etcdctl_with(self.file("root.pem"), self.file("root.pem")).patient()
+        self.etcdctl_with(self.file("root.pem"), self.file("root.pem")).with_long_timeout()
     }
 
     /// Issues a certificate for the prefix `app/`. Returns `etcdctl` with it, for the member on
     /// `at`.
     pub fn issue(&self, user: &str, at: &Self) -> Etcdctl {
-        let directory = format!("--dir={}", self.folder.path().display());
+        let directory = format!("--dir={}", self.dir.path().display());
         let files = self.etcdctl().json(&["cert", "issue", user, "--prefix=app/", &directory]);
         let path = |name: &str| files[name].as_str().expect("a path").into();
         at.etcdctl_with(path("cert"), path("key"))

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
-use harness::{PATIENCE, Process, free_address, member_flags};
+use harness::{Process, WAIT_MAX, free_address, member_flags};
 use rustix::process::Signal;
 
 use crate::client::{Client, Dialer};
@@ -26,7 +26,7 @@ pub struct Member {
     server: Server,
     flags: Vec<String>,
     /// The command that runs the server in its [`MemberNetwork`]; empty if it has none.
-    prefix: Vec<String>,
+    launcher: Vec<String>,
     log: PathBuf,
     process: Option<Process>,
 }
@@ -59,29 +59,29 @@ impl Member {
             dialer: Dialer::default(),
             server: server.clone(),
             flags: flags.to_vec(),
-            prefix: Vec::new(),
+            launcher: Vec::new(),
             process: None,
             name,
         }
     }
 
     /// Moves the member to another network. Must be called before its first start.
-    pub(crate) fn move_to(&mut self, place: &MemberNetwork) {
-        self.prefix.clone_from(&place.prefix);
+    pub(crate) fn move_to(&mut self, network: &MemberNetwork) {
+        self.launcher.clone_from(&network.prefix);
         let scheme = self.peer_url.split("://").next().unwrap_or_default();
-        self.peer_url = format!("{scheme}://{}:{PEER_PORT}", place.peer_host);
-        self.client_url = format!("http://{}:{CLIENT_PORT}", place.client_host);
+        self.peer_url = format!("{scheme}://{}:{PEER_PORT}", network.peer_host);
+        self.client_url = format!("http://{}:{CLIENT_PORT}", network.client_host);
     }
 
     /// Makes the member use TLS. Must be called before its first start.
-    pub(crate) fn speak_tls(&mut self) {
+    pub(crate) fn enable_tls(&mut self) {
         for url in [&mut self.client_url, &mut self.peer_url] {
             *url = url.replacen("http://", "https://", 1);
         }
     }
 
     /// The member's entry in `--initial-cluster`.
-    pub fn listing(&self) -> String {
+    pub fn initial_cluster_entry(&self) -> String {
         format!("{}={}", self.name, self.peer_url)
     }
 
@@ -91,17 +91,17 @@ impl Member {
     }
 
     /// Removes the flags that begin with this text, for the next start.
-    pub fn remove_flags(&mut self, beginning: &str) {
-        self.flags.retain(|flag| !flag.starts_with(beginning));
+    pub fn remove_flags(&mut self, prefix: &str) {
+        self.flags.retain(|flag| !flag.starts_with(prefix));
     }
 
     /// Appends the member's command to this one, from the next start on.
-    pub fn run_by(&mut self, prefix: &[&str]) {
-        self.prefix = prefix.iter().map(|&word| word.to_owned()).collect();
+    pub fn set_launcher(&mut self, prefix: &[&str]) {
+        self.launcher = prefix.iter().map(|&word| word.to_owned()).collect();
     }
 
     /// Runs another server program from the next start on.
-    pub fn replace_program(&mut self, server: &Server) {
+    pub fn replace_binary(&mut self, server: &Server) {
         self.server = server.clone();
     }
 
@@ -113,7 +113,7 @@ impl Member {
     /// Stops the member with SIGTERM, and starts another program with the same flags on its data.
     pub fn restart_as(&mut self, server: &Server) {
         self.terminate();
-        self.replace_program(server);
+        self.replace_binary(server);
         self.start();
     }
 
@@ -129,7 +129,7 @@ impl Member {
 
     /// The command that starts the member.
     pub fn command(&self) -> Command {
-        let mut words = self.prefix.iter().map(OsString::from).collect::<Vec<_>>();
+        let mut words = self.launcher.iter().map(OsString::from).collect::<Vec<_>>();
         words.push(self.server.path.clone().into());
         let mut command = Command::new(&words[0]);
         command
@@ -166,7 +166,7 @@ impl Member {
     /// Waits until the current process has logged a line with all these texts. Returns the line.
     #[track_caller]
     pub fn wait_for_log(&mut self, texts: &[&str]) -> String {
-        match self.process().wait_for_line_with(texts, PATIENCE) {
+        match self.process().wait_for_line_with(texts, WAIT_MAX) {
             Ok(line) => line,
             Err(reason) => panic!("{}: {reason}", self.name),
         }
@@ -177,7 +177,7 @@ impl Member {
     pub fn fail_to_start(&mut self, texts: &[&str]) -> ExitStatus {
         self.spawn();
         self.wait_for_log(texts);
-        let status = self.wait_for_end();
+        let status = self.wait_for_exit();
         assert!(!status.success(), "{} has exited without a failure", self.name);
         status
     }
@@ -196,7 +196,7 @@ impl Member {
 
     /// Whether the member's process exists. A paused process counts as running.
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| !process.has_ended())
+        self.process.as_mut().is_some_and(|process| !process.has_exited())
     }
 
     /// The member's process.
@@ -218,14 +218,14 @@ impl Member {
     /// Sends SIGTERM to the member and waits until it exits.
     pub fn terminate(&mut self) -> ExitStatus {
         self.process().terminate();
-        let status = self.wait_for_end();
+        let status = self.wait_for_exit();
         self.process = None;
         status
     }
 
     /// Waits until the member exits by itself.
-    pub fn wait_for_end(&mut self) -> ExitStatus {
-        match self.process().wait(PATIENCE) {
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        match self.process().wait(WAIT_MAX) {
             Ok(status) => status,
             Err(reason) => panic!("{}: {reason}", self.name),
         }

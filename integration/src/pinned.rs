@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use harness::{PATIENCE, eventually, until};
+use harness::{WAIT_MAX, eventually, until};
 use parking_lot::Mutex;
 
-use crate::client::{Client, Consistency, Failure};
-use crate::spoiled::LEASE_EXPIRED;
+use crate::client::{Client, Consistency, RequestError};
+use crate::retry::LEASE_EXPIRED;
 use crate::workload::requests::{PREFIX as LEASED_PREFIX, put_with_lease, renew};
 
 /// The prefix of the keys whose versions are counted.
@@ -27,54 +27,54 @@ const PAUSE: Duration = Duration::from_millis(5);
 const TTL_S: i64 = 5;
 
 /// How many further answers show that a client is served. The first one may be an old one.
-const ANSWERS: u64 = 3;
+const RESPONSES_MIN: u64 = 3;
 
 /// A writer, a reader and a client that renews a lease, at each member. Another lease is never
 /// renewed.
 #[derive(Debug)]
 pub struct PinnedLoad {
     endpoints: Vec<String>,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct SharedState {
     stop: AtomicBool,
-    members: Vec<MemberTally>,
+    members: Vec<MemberCounters>,
     lease: i64,
-    has_lease_ended: AtomicBool,
-    writes: Mutex<BTreeMap<String, Writes>>,
+    has_lease_expired: AtomicBool,
+    writes: Mutex<BTreeMap<String, WriteOutcomes>>,
     /// The key of a recently answered write, and the lowest version that it has since.
-    newest: Mutex<Option<(String, i64)>>,
+    last_write: Mutex<Option<(String, i64)>>,
     stale_reads: AtomicU64,
     /// The failures of requests at members that had no fault.
     failures: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct MemberTally {
+struct MemberCounters {
     /// Rises when a fault of the member begins and when it ends, so it is odd during a fault.
-    phase: AtomicU64,
+    fault_epoch: AtomicU64,
     /// The answers to each of the [`ROLES`].
-    answers: [AtomicU64; ROLES.len()],
+    responses: [AtomicU64; ROLES.len()],
 }
 
 /// The outcomes of the writes to one key.
 #[derive(Clone, Copy, Debug, Default)]
-struct Writes {
-    answered: i64,
+struct WriteOutcomes {
+    acknowledged: i64,
     unknown: i64,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Role {
+enum ClientRole {
     Writer,
     Reader,
-    Keeper,
+    LeaseRenewer,
 }
 
-const ROLES: [Role; 3] = [Role::Writer, Role::Reader, Role::Keeper];
+const ROLES: [ClientRole; 3] = [ClientRole::Writer, ClientRole::Reader, ClientRole::LeaseRenewer];
 
 impl PinnedLoad {
     /// Grants the leases, starts the clients, and waits until all of them are served.
@@ -82,10 +82,10 @@ impl PinnedLoad {
         let mut client = Client::new(endpoints.clone());
         // Without its renewals, the first lease would end before the second.
         let [lease, _] = ["renewed", "abandoned"].map(|name| {
-            eventually(PATIENCE, "a lease", || put_with_lease(&mut client, name, TTL_S))
+            eventually(WAIT_MAX, "a lease", || put_with_lease(&mut client, name, TTL_S))
         });
-        let members = endpoints.iter().map(|_| MemberTally::default()).collect();
-        let shared = Arc::new(Shared { members, lease, ..Shared::default() });
+        let members = endpoints.iter().map(|_| MemberCounters::default()).collect();
+        let shared = Arc::new(SharedState { members, lease, ..SharedState::default() });
         let mut threads = Vec::new();
         for (member, endpoint) in endpoints.iter().enumerate() {
             for role in ROLES {
@@ -94,27 +94,27 @@ impl PinnedLoad {
             }
         }
         let load = Self { endpoints, shared, threads };
-        (0..load.endpoints.len()).for_each(|member| load.wait_for_answers(member));
+        (0..load.endpoints.len()).for_each(|member| load.wait_for_responses(member));
         load
     }
 
     /// Announces a fault of a member. Its clients may fail until [`PinnedLoad::end_fault`].
     pub fn begin_fault(&self, member: usize) {
-        self.shared.members[member].phase.fetch_add(1, Ordering::SeqCst);
+        self.shared.members[member].fault_epoch.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Waits until the clients of a member are served again after its fault.
     pub fn end_fault(&self, member: usize) {
-        self.wait_for_answers(member);
-        self.shared.members[member].phase.fetch_add(1, Ordering::SeqCst);
+        self.wait_for_responses(member);
+        self.shared.members[member].fault_epoch.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Waits until each client of a member has received further answers.
-    pub fn wait_for_answers(&self, member: usize) {
-        for (role, answers) in ROLES.iter().zip(&self.shared.members[member].answers) {
-            let wanted = answers.load(Ordering::SeqCst) + ANSWERS;
+    pub fn wait_for_responses(&self, member: usize) {
+        for (role, responses) in ROLES.iter().zip(&self.shared.members[member].responses) {
+            let target = responses.load(Ordering::SeqCst) + RESPONSES_MIN;
             let what = format!("answers to the {role:?} at member {member}");
-            until(&what, || answers.load(Ordering::SeqCst) >= wanted);
+            until(&what, || responses.load(Ordering::SeqCst) >= target);
         }
     }
 
@@ -131,7 +131,7 @@ impl PinnedLoad {
         until("the end of the abandoned lease", || {
             client.get(&abandoned, Consistency::Linearizable) == Ok(None)
         });
-        self.wait_for_answers(0);
+        self.wait_for_responses(0);
         self.shared.stop.store(true, Ordering::SeqCst);
         for thread in std::mem::take(&mut self.threads) {
             thread.join().expect("a client does not panic");
@@ -140,7 +140,7 @@ impl PinnedLoad {
             self.shared.check_versions(&mut Client::new(vec![endpoint.clone()]));
         }
         assert_eq!(self.shared.stale_reads.load(Ordering::SeqCst), 0, "reads were stale");
-        assert!(!self.shared.has_lease_ended.load(Ordering::SeqCst), "{LEASE_EXPIRED}");
+        assert!(!self.shared.has_lease_expired.load(Ordering::SeqCst), "{LEASE_EXPIRED}");
         self.shared.failures.load(Ordering::SeqCst)
     }
 }
@@ -152,22 +152,23 @@ impl Drop for PinnedLoad {
     }
 }
 
-impl Shared {
-    fn run(&self, member: usize, role: Role, endpoint: String) {
+impl SharedState {
+    fn run(&self, member: usize, role: ClientRole, endpoint: String) {
         let mut client = Client::new(vec![endpoint]);
-        let tally = &self.members[member];
+        let counters = &self.members[member];
         let mut key_number = 0;
         while !self.stop.load(Ordering::SeqCst) {
-            let phase = tally.phase.load(Ordering::SeqCst);
+            let fault_epoch = counters.fault_epoch.load(Ordering::SeqCst);
             let outcome = match role {
-                Role::Writer => self.write(&mut client, member, &mut key_number),
-                Role::Reader => self.read(&mut client, member),
-                Role::Keeper => self.keep(&mut client),
+                ClientRole::Writer => self.write(&mut client, member, &mut key_number),
+                ClientRole::Reader => self.read(&mut client, member),
+                ClientRole::LeaseRenewer => self.renew_lease(&mut client),
             };
-            let had_fault = !phase.is_multiple_of(2) || phase != tally.phase.load(Ordering::SeqCst);
+            let had_fault = !fault_epoch.is_multiple_of(2)
+                || fault_epoch != counters.fault_epoch.load(Ordering::SeqCst);
             match outcome {
                 Ok(()) => {
-                    tally.answers[role as usize].fetch_add(1, Ordering::SeqCst);
+                    counters.responses[role as usize].fetch_add(1, Ordering::SeqCst);
                 }
                 Err(_) if had_fault => {}
                 Err(failure) => {
@@ -179,25 +180,31 @@ impl Shared {
         }
     }
 
-    fn write(&self, client: &mut Client, member: usize, number: &mut u64) -> Result<(), Failure> {
+    fn write(
+        &self,
+        client: &mut Client,
+        member: usize,
+        number: &mut u64,
+    ) -> Result<(), RequestError> {
         let key = format!("{PREFIX}{member}/{number}");
         let outcome = client.put(&key, "");
         let mut all = self.writes.lock();
         let writes = all.entry(key.clone()).or_default();
         if outcome.is_ok() {
-            writes.answered += 1;
-            *self.newest.lock() = Some((key, writes.answered));
+            writes.acknowledged += 1;
+            *self.last_write.lock() = Some((key, writes.acknowledged));
         } else {
             writes.unknown += 1;
         }
-        if outcome.is_err() || writes.answered == WRITES_PER_KEY {
+        if outcome.is_err() || writes.acknowledged == WRITES_PER_KEY {
             *number += 1;
         }
         outcome.map(drop)
     }
 
-    fn read(&self, client: &mut Client, member: usize) -> Result<(), Failure> {
-        let (key, lowest) = self.newest.lock().clone().unwrap_or_else(|| (PREFIX.to_owned(), 0));
+    fn read(&self, client: &mut Client, member: usize) -> Result<(), RequestError> {
+        let (key, lowest) =
+            self.last_write.lock().clone().unwrap_or_else(|| (PREFIX.to_owned(), 0));
         let record = client.get(&key, Consistency::Linearizable)?;
         let version = record.map_or(0, |record| record.version);
         if version < lowest {
@@ -207,22 +214,22 @@ impl Shared {
         Ok(())
     }
 
-    fn keep(&self, client: &mut Client) -> Result<(), Failure> {
+    fn renew_lease(&self, client: &mut Client) -> Result<(), RequestError> {
         if renew(client, self.lease)? <= 0 {
-            self.has_lease_ended.store(true, Ordering::SeqCst);
+            self.has_lease_expired.store(true, Ordering::SeqCst);
         }
         Ok(())
     }
 
     fn check_versions(&self, client: &mut Client) {
-        let (_, records) = eventually(PATIENCE, "a read of all keys", || {
+        let (_, records) = eventually(WAIT_MAX, "a read of all keys", || {
             client.prefix(PREFIX, Consistency::Linearizable)
         });
         let mut versions: BTreeMap<String, i64> =
             records.into_iter().map(|record| (record.key, record.version)).collect();
         for (key, writes) in self.writes.lock().iter() {
             let version = versions.remove(key).unwrap_or(0);
-            let possible = writes.answered..=writes.answered + writes.unknown;
+            let possible = writes.acknowledged..=writes.acknowledged + writes.unknown;
             assert!(possible.contains(&version), "{key} has version {version} after {writes:?}");
         }
         assert!(versions.is_empty(), "no client wrote {versions:?}");

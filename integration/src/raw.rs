@@ -22,7 +22,7 @@ pub(crate) async fn send<S>(
 where
     S: GrpcService<Body, ResponseBody: tonic::codegen::Body<Data = Bytes, Error = Status>>,
 {
-    let lost = |error: S::Error| Status::from_error(error.into());
+    let to_status = |error: S::Error| Status::from_error(error.into());
     let length = u32::try_from(message.len()).expect("tests send less than 4 GiB");
     let framed = [&[u8::from(encoding != "identity")], &length.to_be_bytes()[..], message].concat();
     let request = Request::post(path)
@@ -30,9 +30,9 @@ where
         .header("te", "trailers")
         .header("grpc-encoding", encoding)
         .body(Body::new(Full::new(Bytes::from(framed))));
-    poll_fn(|context| channel.poll_ready(context)).await.map_err(lost)?;
+    poll_fn(|context| channel.poll_ready(context)).await.map_err(to_status)?;
     let (head, body) =
-        channel.call(request.expect("the path is valid")).await.map_err(lost)?.into_parts();
+        channel.call(request.expect("the path is valid")).await.map_err(to_status)?.into_parts();
     let body = body.collect().await?;
     match Status::from_header_map(body.trailers().unwrap_or(&head.headers)) {
         Some(status) if status.code() != Code::Ok => Err(status),

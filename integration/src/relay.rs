@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use harness::{PATIENCE, Process, free_address};
+use harness::{Process, WAIT_MAX, free_address};
 
 use crate::client::Client;
 use crate::tools::Server;
@@ -51,7 +51,7 @@ impl Relay {
     /// Waits for a line of the log that contains this text.
     #[track_caller]
     pub fn wait_for_log(&self, text: &str) {
-        if let Err(why) = self.process.wait_for_line(text, PATIENCE) {
+        if let Err(why) = self.process.wait_for_line(text, WAIT_MAX) {
             panic!("{}: {why}", self.url);
         }
     }

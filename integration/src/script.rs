@@ -41,13 +41,13 @@ pub fn run_script(cluster: &mut Cluster, command: &mut Command) -> Vec<String> {
                 "fault: kill-leader" => {
                     killed = kill_leader(cluster);
                     faults += 1;
-                    process.tell("done");
+                    process.write_line("done");
                 }
                 "fault: heal" => {
                     if let Some(position) = killed.take() {
                         cluster.members[position].start();
                     }
-                    process.tell("done");
+                    process.write_line("done");
                 }
                 line => covered.extend(line.strip_prefix("covered: ").map(str::to_owned)),
             }

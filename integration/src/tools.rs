@@ -57,22 +57,23 @@ impl Server {
 
     /// Whether the parts that these flags choose are compiled in. The data directory is invalid, so
     /// the server does not start. It reports a missing part before it opens the directory.
-    pub fn has_parts(&self, flags: &[&str]) -> bool {
+    pub fn has_components(&self, flags: &[&str]) -> bool {
         let mut command = Command::new(&self.path);
-        let refused = command.args(flags).arg("--data-dir=/dev/null/nowhere").output();
-        let refused = refused.unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        assert!(!refused.status.success(), "{command:?} succeeded with an invalid data directory");
-        !String::from_utf8_lossy(&refused.stderr).contains("is not compiled in")
+        let output = command.args(flags).arg("--data-dir=/dev/null/nowhere").output();
+        let output = output.unwrap_or_else(|error| panic!("{command:?}: {error}"));
+        assert!(!output.status.success(), "{command:?} succeeded with an invalid data directory");
+        !String::from_utf8_lossy(&output.stderr).contains("is not compiled in")
     }
 
     /// The server of a release: `COMMIT/etcdd` in the folder that `ETCDD_RELEASES` names. Without
     /// that file, the server is built from the history of this repository and kept beside the
     /// installed tools.
     pub fn of_release(release: Release) -> Self {
-        let folder = env::var_os("ETCDD_RELEASES");
-        let given = folder.map(|folder| Path::new(&folder).join(release.commit()).join("etcdd"));
-        let built = || Tools::installed().release(release.commit());
-        Self::at(given.filter(|path| path.exists()).unwrap_or_else(built))
+        let releases_dir = env::var_os("ETCDD_RELEASES");
+        let prebuilt = releases_dir
+            .map(|releases_dir| Path::new(&releases_dir).join(release.commit()).join("etcdd"));
+        let built = || Tools::installed().build_release(release.commit());
+        Self::at(prebuilt.filter(|path| path.exists()).unwrap_or_else(built))
     }
 
     /// The server with this path. Runs it with `--version`.
@@ -92,8 +93,8 @@ impl Server {
     }
 
     /// The path of another program of the same build.
-    pub fn beside(&self, program: &str) -> PathBuf {
-        let path = self.path.with_file_name(program);
+    pub fn sibling(&self, name: &str) -> PathBuf {
+        let path = self.path.with_file_name(name);
         assert!(path.exists(), "{} is missing: run cargo build", path.display());
         path
     }
@@ -115,7 +116,7 @@ impl Server {
 }
 
 /// Runs a step of building a release.
-fn finish(command: &mut Command) {
+fn run_build_step(command: &mut Command) {
     let status = command.status().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(status.success(), "{command:?}: {status}; without the Git history, set ETCDD_RELEASES");
 }
@@ -142,7 +143,7 @@ pub struct Tools {
 impl Tools {
     /// The folder that `ETCDD_TOOLS` names, or the one in the user's cache.
     pub fn installed() -> Self {
-        Self { root: harness::tools_folder() }
+        Self { root: harness::tools_dir() }
     }
 
     /// etcd's own `etcdctl` of an installed release: 3.4.23, 3.5.1, 3.6 or 3.7.
@@ -200,12 +201,12 @@ impl Tools {
         command
     }
 
-    fn release(&self, commit: &str) -> PathBuf {
+    fn build_release(&self, commit: &str) -> PathBuf {
         // Releases share their intermediate files. Cargo tells their sources apart only by the time
         // of the last change, so each is unpacked with the present time, after the previous build.
         fs::create_dir_all(&self.root).expect("the tools directory can be created");
-        let alone = fs::File::create(self.root.join(".releases.lock"));
-        let _alone = alone.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
+        let lock = fs::File::create(self.root.join(".releases.lock"));
+        let _lock = lock.and_then(|file| file.lock().map(|()| file)).expect("a file is locked");
         let root = self.root.join(format!("etcdd-{commit}"));
         let server = root.join("target/debug/etcdd");
         if !server.exists() || !server.with_file_name("etcdctl").exists() {
@@ -218,20 +219,20 @@ impl Tools {
             let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
             let mut git = Command::new("git");
             git.current_dir(repository).args(["archive", "--output"]).arg(&archive);
-            finish(git.arg(commit));
-            finish(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&source));
+            run_build_step(git.arg(commit));
+            run_build_step(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&source));
             let mut cargo = Command::new("cargo");
             cargo.current_dir(&source).env("CARGO_TARGET_DIR", root.join("target"));
             // With the same intermediate folder and profile, most libraries are compiled already.
-            let programs = built_etcdd();
-            let shared = programs.ancestors().nth(2).expect("programs are in target/<profile>");
+            let etcdd = built_etcdd();
+            let shared = etcdd.ancestors().nth(2).expect("programs are in target/<profile>");
             cargo.env("CARGO_BUILD_BUILD_DIR", shared).env("CARGO_INCREMENTAL", "0");
             cargo.args(["--config", "profile.dev.debug=false"]);
             // The release's own crates need another profile than ours. Otherwise they would have
             // the same files, and Cargo would link old code into the next build of the workspace.
             cargo.args(["--config", "profile.dev.debug-assertions=false"]);
             cargo.args(["--config", "profile.dev.package.'*'.debug-assertions=true"]);
-            finish(cargo.args(["build", "--locked", "--bin=etcdd", "--bin=etcdctl"]));
+            run_build_step(cargo.args(["build", "--locked", "--bin=etcdd", "--bin=etcdctl"]));
         }
         server
     }

@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use harness::{PATIENCE, eventually, until};
+use harness::{WAIT_MAX, eventually, until};
 use parking_lot::Mutex;
 
-use self::history::{Change, History};
-use self::lists::List;
+use self::history::{Change, WatchHistory};
+use self::lists::PaginatedList;
 use self::requests::{PREFIX, Writer};
-use crate::client::{Client, Consistency, Dialer, Failure, User};
+use crate::client::{Client, Consistency, Dialer, RequestError, User};
 use crate::cluster::Cluster;
 use crate::member::Member;
 
@@ -64,14 +64,14 @@ const EVENT_INTERVAL: Duration = Duration::from_millis(500);
 /// with the next member after a failure.
 #[derive(Debug)]
 pub struct Workload {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     threads: Vec<JoinHandle<()>>,
     /// The lease that is renewed.
     lease: i64,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedState {
     dialer: Dialer,
     user: Option<User>,
     endpoints: Mutex<Vec<String>>,
@@ -79,14 +79,14 @@ struct Shared {
     generation: AtomicUsize,
     stop: AtomicBool,
     /// Whether writers send their requests without pauses.
-    hurry: AtomicBool,
+    is_unthrottled: AtomicBool,
     /// The acknowledged writes with their revisions.
     acknowledged: Mutex<Vec<(i64, Change)>>,
-    histories: [Mutex<History>; WATCHERS],
+    histories: [Mutex<WatchHistory>; WATCHERS],
     /// How many lists have been read completely.
-    lists: AtomicUsize,
+    completed_lists: AtomicUsize,
     /// The first promise that the cluster has broken.
-    problem: Mutex<Option<String>>,
+    violation: Mutex<Option<String>>,
 }
 
 impl Workload {
@@ -97,38 +97,38 @@ impl Workload {
     pub fn start(cluster: &mut Cluster, user: Option<User>, writers: usize) -> Self {
         let mut client = cluster.client().with_user(user);
         let read = || client.prefix(PREFIX, Consistency::Linearizable);
-        let (revision, records) = eventually(PATIENCE, "the first revision", read);
+        let (revision, records) = eventually(WAIT_MAX, "the first revision", read);
         assert!(records.is_empty(), "the cluster has keys below {PREFIX}");
         let grant = || requests::put_with_lease(&mut client, "masterleases/a", RENEWED_TTL);
-        let lease = eventually(PATIENCE, "a key with a lease", grant);
+        let lease = eventually(WAIT_MAX, "a key with a lease", grant);
         let is_old = |member: &Member| member.server().version < FIRST_WITH_ORDERED_PROGRESS;
         let history = |()| {
-            let mut history = History::after(revision);
+            let mut history = WatchHistory::after(revision);
             history.allows_early_progress = cluster.members.iter().any(is_old);
             Mutex::new(history)
         };
         let histories = [(); WATCHERS].map(history);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedState {
             dialer: cluster.members[0].dialer.clone(),
             user,
             endpoints: Mutex::new(cluster.running_endpoints()),
             generation: AtomicUsize::new(0),
             stop: AtomicBool::new(false),
-            hurry: AtomicBool::new(false),
+            is_unthrottled: AtomicBool::new(false),
             acknowledged: Mutex::new(Vec::new()),
             histories,
-            lists: AtomicUsize::new(0),
-            problem: Mutex::new(None),
+            completed_lists: AtomicUsize::new(0),
+            violation: Mutex::new(None),
         });
-        let spawn = |number: usize, work: fn(&Shared, usize)| {
+        let spawn = |number: usize, work: fn(&SharedState, usize)| {
             let shared = Arc::clone(&shared);
             thread::spawn(move || work(&shared, number))
         };
         let mut threads: Vec<_> = (0..writers).map(|number| spawn(number, write)).collect();
         threads.extend((0..WATCHERS).map(|number| spawn(number, watch)));
-        threads.extend([spawn(0, list), spawn(2, record_events)]);
+        threads.extend([spawn(0, list), spawn(2, write_event_keys)]);
         let holder = Arc::clone(&shared);
-        threads.push(thread::spawn(move || hold(&holder, lease)));
+        threads.push(thread::spawn(move || keep_lease_alive(&holder, lease)));
         Self { shared, threads, lease }
     }
 
@@ -137,17 +137,17 @@ impl Workload {
     pub fn add_steady_puts(&mut self, per_second: u32) {
         let (shared, period) = (Arc::clone(&self.shared), Duration::from_secs(1) / per_second);
         self.threads.push(thread::spawn(move || {
-            shared.repeat(0, PATIENCE, |client, is_over| {
-                requests::put_steadily(client, period, &shared.acknowledged, is_over)
+            shared.run_client(0, WAIT_MAX, |client, should_stop| {
+                requests::put_steadily(client, period, &shared.acknowledged, should_stop)
             });
         }));
     }
 
     /// Lets the writers send this many writes as fast as they can.
-    pub fn hurry(&self, writes: usize) {
-        self.shared.hurry.store(true, Ordering::Relaxed);
+    pub fn write_burst(&self, writes: usize) {
+        self.shared.is_unthrottled.store(true, Ordering::Relaxed);
         self.wait_for_more(writes);
-        self.shared.hurry.store(false, Ordering::Relaxed);
+        self.shared.is_unthrottled.store(false, Ordering::Relaxed);
     }
 
     /// Waits until this many further writes have been acknowledged. Only a cluster that stops
@@ -182,7 +182,7 @@ impl Workload {
             let mut client = member.client().with_user(self.shared.user);
             let key = format!("{PREFIX}minions/{}", member.name);
             let what = format!("a put and a keep-alive through {}", member.name);
-            let revision = eventually(PATIENCE, &what, || {
+            let revision = eventually(WAIT_MAX, &what, || {
                 self.shared.renew(&mut client, self.lease)?;
                 client.put(&key, "ready")
             });
@@ -193,7 +193,7 @@ impl Workload {
         cluster.wait_for_same_hashes();
         // No watcher needs this revision any more.
         let mut client = cluster.client().with_user(cluster.user);
-        eventually(PATIENCE, "a compaction", || requests::compact(&mut client, revision));
+        eventually(WAIT_MAX, "a compaction", || requests::compact(&mut client, revision));
     }
 
     /// Grants a short lease, and waits until the leader has revoked it.
@@ -204,14 +204,14 @@ impl Workload {
     pub fn let_a_lease_expire(&self, cluster: &mut Cluster) {
         const NAME: &str = "events/a";
         let mut client = cluster.client().with_user(self.shared.user);
-        let asked = eventually(PATIENCE, "a key with a short lease", || {
-            let asked = Instant::now();
-            requests::put_with_lease(&mut client, NAME, EXPIRING_TTL.into()).map(|_| asked)
+        let requested_at = eventually(WAIT_MAX, "a key with a short lease", || {
+            let requested_at = Instant::now();
+            requests::put_with_lease(&mut client, NAME, EXPIRING_TTL.into()).map(|_| requested_at)
         });
         until("the expiry of a lease", || {
             client.get(&format!("{PREFIX}{NAME}"), Consistency::Linearizable) == Ok(None)
         });
-        let lived = asked.elapsed();
+        let lived = requested_at.elapsed();
         assert!(lived.as_secs() >= u64::from(EXPIRING_TTL), "a lease has ended after {lived:?}");
     }
 
@@ -224,8 +224,8 @@ impl Workload {
     pub fn finish(mut self, cluster: &mut Cluster) {
         self.check(cluster);
         until("a whole list, and a progress notification for each watcher", || {
-            self.shared.check_promises();
-            self.shared.lists.load(Ordering::Relaxed) > 0
+            self.shared.check_no_violation();
+            self.shared.completed_lists.load(Ordering::Relaxed) > 0
                 && self.shared.histories.iter().all(|history| history.lock().notifications > 0)
         });
         let revision = self.check_histories();
@@ -233,12 +233,12 @@ impl Workload {
         for thread in std::mem::take(&mut self.threads) {
             thread.join().expect("a client does not panic");
         }
-        self.shared.check_promises();
+        self.shared.check_no_violation();
         let expected = self.shared.histories[0].lock().keys_at(revision);
         for position in cluster.running() {
             let member = &cluster.members[position];
             let mut client = member.client().with_user(self.shared.user);
-            let found = eventually(PATIENCE, "all keys", || requests::keys(&mut client, revision));
+            let found = eventually(WAIT_MAX, "all keys", || requests::keys(&mut client, revision));
             assert_eq!(found, expected, "the keys of {} at revision {revision}", member.name);
         }
     }
@@ -250,8 +250,8 @@ impl Workload {
         let newest = acknowledged.iter().map(|(revision, _)| *revision).max().unwrap_or(0);
         for history in &self.shared.histories {
             until("the events of all acknowledged writes", || {
-                self.shared.check_promises();
-                history.lock().last() >= newest
+                self.shared.check_no_violation();
+                history.lock().last_revision() >= newest
             });
         }
         let [first, others @ ..] = &self.shared.histories;
@@ -275,56 +275,56 @@ impl Drop for Workload {
     }
 }
 
-impl Shared {
+impl SharedState {
     /// Repeats a step until the workload stops. The client with this number begins at the member
     /// with the same number. The step's second argument tells whether it must return.
-    fn repeat(
+    fn run_client(
         &self,
         number: usize,
         timeout: Duration,
-        mut step: impl FnMut(&mut Client, &dyn Fn() -> bool) -> Result<(), Failure>,
+        mut step: impl FnMut(&mut Client, &dyn Fn() -> bool) -> Result<(), RequestError>,
     ) {
         while !self.stop.load(Ordering::Relaxed) {
             let generation = self.generation.load(Ordering::Relaxed);
-            let is_over = || {
+            let should_stop = || {
                 self.stop.load(Ordering::Relaxed)
                     || self.generation.load(Ordering::Relaxed) != generation
             };
             let client = Client::with_timeout(self.endpoints.lock().clone(), timeout);
             let mut client = client.with_dialer(self.dialer.clone()).with_user(self.user);
-            (0..number).for_each(|_| client.turn());
-            while !is_over() {
-                if step(&mut client, &is_over).is_err() {
+            (0..number).for_each(|_| client.switch_member());
+            while !should_stop() {
+                if step(&mut client, &should_stop).is_err() {
                     thread::sleep(RETRY_PAUSE);
                 }
             }
         }
     }
 
-    fn renew(&self, client: &mut Client, lease: i64) -> Result<(), Failure> {
+    fn renew(&self, client: &mut Client, lease: i64) -> Result<(), RequestError> {
         if requests::renew(client, lease)? <= 0 {
             self.report("the lease has ended although it was renewed".to_owned());
         }
         Ok(())
     }
 
-    fn report(&self, problem: String) {
-        self.problem.lock().get_or_insert(problem);
+    fn report(&self, violation: String) {
+        self.violation.lock().get_or_insert(violation);
     }
 
-    fn check_promises(&self) {
-        let problem = self.problem.lock().clone();
-        assert_eq!(problem, None, "the cluster has broken a promise");
+    fn check_no_violation(&self) {
+        let violation = self.violation.lock().clone();
+        assert_eq!(violation, None, "the cluster has broken a promise");
     }
 }
 
-fn write(shared: &Shared, number: usize) {
+fn write(shared: &SharedState, number: usize) {
     let (mut writer, mut due) = (Writer::new(number), Instant::now());
-    shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
+    shared.run_client(number, REQUEST_TIMEOUT, |client, _| {
         let written = writer.write(client)?;
         shared.acknowledged.lock().extend(written);
         let now = Instant::now();
-        if shared.hurry.load(Ordering::Relaxed) {
+        if shared.is_unthrottled.load(Ordering::Relaxed) {
             due = now;
         } else {
             due = (due + WRITE_INTERVAL).max(now.checked_sub(BACKLOG_MAX).unwrap_or(due));
@@ -334,29 +334,31 @@ fn write(shared: &Shared, number: usize) {
     });
 }
 
-fn watch(shared: &Shared, number: usize) {
-    shared.repeat(number, PATIENCE, |client, is_over| {
-        if let Err(problem) = requests::watch(client, &shared.histories[number], is_over)? {
-            shared.report(format!("watcher {number}: {problem}"));
-            return Err(Failure::Lost(problem));
+fn watch(shared: &SharedState, number: usize) {
+    shared.run_client(number, WAIT_MAX, |client, should_stop| {
+        if let Err(violation) = requests::watch(client, &shared.histories[number], should_stop)? {
+            shared.report(format!("watcher {number}: {violation}"));
+            return Err(RequestError::NoResponse(violation));
         }
         Ok(())
     });
 }
 
-fn list(shared: &Shared, number: usize) {
-    let mut unfinished: Option<List> = None;
-    shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
+fn list(shared: &SharedState, number: usize) {
+    let mut unfinished: Option<PaginatedList> = None;
+    shared.run_client(number, REQUEST_TIMEOUT, |client, _| {
         // A failure abandons the list, because its revision may have been compacted.
         let mut list = unfinished.take().unwrap_or_else(|| {
-            List::new(shared.acknowledged.lock().last().map_or(0, |(revision, _)| *revision))
+            PaginatedList::new(
+                shared.acknowledged.lock().last().map_or(0, |(revision, _)| *revision),
+            )
         });
         let page = list.read(client)?;
         match list.add(&page) {
-            Err(problem) => shared.report(problem),
+            Err(violation) => shared.report(violation),
             Ok(()) if page.more => unfinished = Some(list),
             Ok(()) => {
-                shared.lists.fetch_add(1, Ordering::Relaxed);
+                shared.completed_lists.fetch_add(1, Ordering::Relaxed);
             }
         }
         thread::sleep(PAGE_INTERVAL);
@@ -365,17 +367,17 @@ fn list(shared: &Shared, number: usize) {
 }
 
 /// Writes keys whose leases are not renewed. Each key must exist until its TTL is over.
-fn record_events(shared: &Shared, number: usize) {
+fn write_event_keys(shared: &SharedState, number: usize) {
     let ttl = Duration::from_secs(EVENT_TTL.into());
-    let (mut sequence, mut living) = (0_u64, Vec::<(String, Instant)>::new());
-    shared.repeat(number, REQUEST_TIMEOUT, |client, _| {
+    let (mut sequence, mut live_keys) = (0_u64, Vec::<(String, Instant)>::new());
+    shared.run_client(number, REQUEST_TIMEOUT, |client, _| {
         sequence += 1;
-        let (name, asked) = (format!("events/{sequence}"), Instant::now());
+        let (name, requested_at) = (format!("events/{sequence}"), Instant::now());
         requests::put_with_lease(client, &name, EVENT_TTL.into())?;
-        living.push((format!("{PREFIX}{name}"), asked));
+        live_keys.push((format!("{PREFIX}{name}"), requested_at));
         let (_, found) = client.prefix(&format!("{PREFIX}events/"), Consistency::Linearizable)?;
-        living.retain(|(_, asked)| asked.elapsed() < ttl);
-        for (key, _) in &living {
+        live_keys.retain(|(_, requested_at)| requested_at.elapsed() < ttl);
+        for (key, _) in &live_keys {
             if found.iter().all(|record| record.key != *key) {
                 shared.report(format!("the lease of {key} has ended before its TTL"));
             }
@@ -385,8 +387,8 @@ fn record_events(shared: &Shared, number: usize) {
     });
 }
 
-fn hold(shared: &Shared, lease: i64) {
-    shared.repeat(1, REQUEST_TIMEOUT, |client, _| {
+fn keep_lease_alive(shared: &SharedState, lease: i64) {
+    shared.run_client(1, REQUEST_TIMEOUT, |client, _| {
         shared.renew(client, lease)?;
         thread::sleep(RENEW_INTERVAL);
         Ok(())

@@ -7,7 +7,7 @@ use std::env;
 use std::path::PathBuf;
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Ledger, Load, Member, PATIENCE, Server, eventually,
+    Cluster, Consistency, Etcdctl, Ledger, Load, Member, Server, WAIT_MAX, eventually,
 };
 
 /// More writes than the log keeps, so that a member which has missed them needs a snapshot.
@@ -21,21 +21,21 @@ const FLAGS: [&str; 4] = [
     "--snapshot-count=20",
 ];
 
-fn variable(name: &str) -> String {
+fn required_env(name: &str) -> String {
     env::var(name)
         .unwrap_or_else(|_| panic!("{name} is not set: run cargo xtask integration arm64"))
 }
 
 /// Lets a member run the other architecture from its next start on.
 fn make_foreign(member: &mut Member) {
-    let path = PathBuf::from(variable("ETCDD_FOREIGN")).join("etcdd");
-    member.replace_program(&Server { path, ..Server::under_test().clone() });
-    member.run_by(&Vec::from_iter(variable("ETCDD_EMULATOR").split_whitespace()));
+    let path = PathBuf::from(required_env("ETCDD_FOREIGN")).join("etcdd");
+    member.replace_binary(&Server { path, ..Server::under_test().clone() });
+    member.set_launcher(&Vec::from_iter(required_env("ETCDD_EMULATOR").split_whitespace()));
 }
 
 fn make_native(member: &mut Member) {
-    member.replace_program(Server::under_test());
-    member.run_by(&[]);
+    member.replace_binary(Server::under_test());
+    member.set_launcher(&[]);
 }
 
 /// Writes keys with a new prefix, and records them. A load on other members would outrun an
@@ -70,13 +70,14 @@ fn both_architectures_exchange_writes_snapshots_and_directories() {
     cluster.check_same_data();
 
     // A snapshot file of the other architecture has the hash of the cluster.
-    let (etcdctl, file) = (cluster.own_etcdctl().patient(), cluster.path().join("saved.db"));
+    let (etcdctl, file) =
+        (cluster.own_etcdctl().with_long_timeout(), cluster.path().join("saved.db"));
     let file = file.to_str().expect("temporary paths are UTF-8");
     etcdctl.to(&cluster.endpoints()[2..]).run(&["snapshot", "save", file]);
     let hash =
         |etcdctl: &Etcdctl| etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].clone();
     let before = hash(&etcdctl);
-    let mut etcdutl = std::process::Command::new(Server::under_test().beside("etcdutl"));
+    let mut etcdutl = std::process::Command::new(Server::under_test().sibling("etcdutl"));
     let hashed = integration::succeed(etcdutl.args(["hashkv", file]));
     assert!(hashed.starts_with(&format!("{before}, ")), "{hashed} instead of {before}");
 
@@ -84,12 +85,12 @@ fn both_architectures_exchange_writes_snapshots_and_directories() {
     cluster.members.iter_mut().for_each(Member::kill);
     make_foreign(&mut cluster.members[0]);
     make_native(&mut cluster.members[2]);
-    cluster.start_these(&[0, 2]);
+    cluster.start_members(&[0, 2]);
     for position in [0, 2] {
         let mut client = cluster.members[position].client();
-        eventually(PATIENCE, "a read", || client.get("any", Consistency::Linearizable));
+        eventually(WAIT_MAX, "a read", || client.get("any", Consistency::Linearizable));
         for (prefix, ledger) in &ledgers {
-            ledger.check_alone(prefix, &mut client, Consistency::Serializable);
+            ledger.check_exclusive(prefix, &mut client, Consistency::Serializable);
         }
         assert_eq!(hash(&etcdctl.to(&cluster.endpoints()[position..=position])), before);
     }

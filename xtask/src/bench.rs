@@ -10,10 +10,10 @@ mod profile;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::build::{finish, target, usage};
+use crate::build::{run_command, target, usage};
 use crate::dist::options::PROFILE;
 
-pub(crate) const DOES: &str = "versus [--quick] …: compare etcdd with etcd; \
+pub(crate) const SUMMARY: &str = "versus [--quick] …: compare etcdd with etcd; \
     matrix [--quick] …: compare the parts of etcdd; \
     kubernetes …: half an hour of a control plane's load; \
     growth …: up to 50 million keys; checks …: puts during corruption checks; \
@@ -39,14 +39,15 @@ bench versus|matrix|growth|checks|failover|proxy [--help] [OPTION]…
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let Some((name, rest)) = arguments.split_first() else { usage(USAGE) };
-    let given = |flag: &str| rest.iter().any(|argument| argument.split('=').next() == Some(flag));
+    let has_flag =
+        |flag: &str| rest.iter().any(|argument| argument.split('=').next() == Some(flag));
     // The packages besides the generator, and the default of `--output`.
-    let (packages, folder): (&[&str], _) = match name.as_str() {
+    let (packages, output_dir): (&[&str], _) = match name.as_str() {
         "versus" | "growth" | "failover" => (&["etcdd"], Some("bench")),
         // Our `etcdctl` is needed to add members with `quic` URLs, which etcd's `etcdctl` rejects.
         "matrix" => (&["etcdd", "etcdd-etcdctl"], Some("bench/matrix")),
         // The long run ends by restoring a backup.
-        "kubernetes" if given("--scale") => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
+        "kubernetes" if has_flag("--scale") => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
         "kubernetes" => (&["etcdd"], Some("bench/kubernetes")),
         "apiserver" | "commands" | "scaling" | "snapshot" | "rollback" | "audit" | "checks"
         | "targets" | "section" => (&["etcdd", "etcdd-etcdctl", "etcdd-etcdutl"], None),
@@ -57,28 +58,29 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         _ => usage(USAGE),
     };
     // The tools of another server are beside it.
-    let needed = if given("--bin") || given("--help") { &[] } else { packages };
+    let needed = if has_flag("--bin") || has_flag("--help") { &[] } else { packages };
     let mut arguments = arguments.to_vec();
-    let is_of_parts = name == "section" && rest.first().is_some_and(|table| table == "parts");
-    let programs = if name == "matrix" || is_of_parts {
+    let needs_all_components =
+        name == "section" && rest.first().is_some_and(|table| table == "parts");
+    let bin_dir = if name == "matrix" || needs_all_components {
         build(packages, &["etcdd/parts"])?
-    } else if name == "budgets" || name == "kubernetes" && given("--dev") {
+    } else if name == "budgets" || name == "kubernetes" && has_flag("--dev") {
         arguments.retain(|argument| argument != "--dev");
-        finish(&mut cargo_build(needed, &[]))?;
+        run_command(&mut cargo_build(needed, &[]))?;
         target()?.join("debug")
     } else {
         build(needed, &[])?
     };
-    if let Some(folder) = folder.filter(|_| !given("--output")) {
-        arguments.push(format!("--output={}", target()?.join(folder).display()));
+    if let Some(output_dir) = output_dir.filter(|_| !has_flag("--output")) {
+        arguments.push(format!("--output={}", target()?.join(output_dir).display()));
     }
-    finish(Command::new(programs.join("etcdd-load")).args(arguments))
+    run_command(Command::new(bin_dir.join("etcdd-load")).args(arguments))
 }
 
 /// Builds the generator and other packages in the profile `optimized`, with these additional
 /// features. Returns the folder of the programs.
 fn build(packages: &[&str], features: &[&str]) -> Result<PathBuf, String> {
-    finish(cargo_build(packages, features).args(["--profile", PROFILE]))?;
+    run_command(cargo_build(packages, features).args(["--profile", PROFILE]))?;
     Ok(target()?.join(PROFILE))
 }
 

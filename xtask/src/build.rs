@@ -8,13 +8,17 @@ use std::{env, fs, io};
 use cargo_metadata::{Metadata, MetadataCommand};
 
 /// The root folder of the workspace.
-pub(crate) fn top() -> &'static Path {
+pub(crate) fn workspace_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask is a folder of the workspace")
 }
 
 /// The packages and settings of the workspace.
 pub(crate) fn metadata() -> Result<Metadata, String> {
-    MetadataCommand::new().current_dir(top()).no_deps().exec().map_err(|error| error.to_string())
+    MetadataCommand::new()
+        .current_dir(workspace_root())
+        .no_deps()
+        .exec()
+        .map_err(|error| error.to_string())
 }
 
 /// Cargo's target directory.
@@ -29,19 +33,19 @@ pub(crate) fn usage(arguments: &str) -> ! {
 }
 
 /// Runs a command in the root folder of the workspace. An exit code other than 0 is an error.
-pub(crate) fn finish(command: &mut Command) -> Result<(), String> {
+pub(crate) fn run_command(command: &mut Command) -> Result<(), String> {
     let program = command.get_program().display().to_string();
-    match command.current_dir(top()).status() {
+    match command.current_dir(workspace_root()).status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{program}: {status}")),
         Err(error) => Err(format!("{program} cannot be run: {error}")),
     }
 }
 
-/// As [`finish`], and returns the standard output of the command.
+/// As [`run_command`], and returns the standard output of the command.
 pub(crate) fn output(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().display().to_string();
-    match command.current_dir(top()).stderr(Stdio::inherit()).output() {
+    match command.current_dir(workspace_root()).stderr(Stdio::inherit()).output() {
         Ok(output) if output.status.success() => String::from_utf8(output.stdout)
             .map_err(|_| format!("the output of {program} is not UTF-8")),
         Ok(output) => Err(format!("{program}: {}", output.status)),
@@ -53,13 +57,13 @@ pub(crate) fn output(command: &mut Command) -> Result<String, String> {
 /// parent directory belongs to another project.
 pub(crate) fn git(arguments: &[&str]) -> Result<Option<String>, String> {
     let run = || Ok(output(Command::new("git").args(arguments))?.trim().to_owned());
-    top().join(".git").exists().then(run).transpose()
+    workspace_root().join(".git").exists().then(run).transpose()
 }
 
 /// A Cargo command in the root of the workspace. Spaces separate its arguments.
 pub(crate) fn cargo(arguments: &str) -> Command {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(arguments.split_whitespace()).current_dir(top());
+    cargo.args(arguments.split_whitespace()).current_dir(workspace_root());
     // `cargo run` sets these for xtask. Build scripts that watch them would run again, and
     // everything that plain Cargo has built on top of them would be recompiled.
     for (name, _) in env::vars_os() {
@@ -76,7 +80,7 @@ pub(crate) fn install(tools: &str) -> Result<(), String> {
     if tools.is_empty() {
         return Ok(());
     }
-    finish(Command::new("integration/setup").args(tools.split_whitespace()))
+    run_command(Command::new("integration/setup").args(tools.split_whitespace()))
 }
 
 /// The Rust compiler that Cargo uses.
@@ -85,32 +89,32 @@ pub(crate) fn rustc() -> Command {
 }
 
 /// Copies a file into a folder.
-pub(crate) fn copy(file: &Path, folder: &Path) -> Result<(), String> {
+pub(crate) fn copy(file: &Path, dir: &Path) -> Result<(), String> {
     let name = file.file_name().ok_or_else(|| format!("{} is not a file", file.display()))?;
-    let copied = fs::copy(file, folder.join(name));
-    copied.map(drop).map_err(|error| failed("copying", file, &error))
+    let copied = fs::copy(file, dir.join(name));
+    copied.map(drop).map_err(|error| io_error("copying", file, &error))
 }
 
 /// Creates a folder, or removes its content.
-pub(crate) fn empty(folder: &Path) -> Result<(), String> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).map_err(|error| failed("removing", folder, &error))?;
+pub(crate) fn recreate_dir(dir: &Path) -> Result<(), String> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).map_err(|error| io_error("removing", dir, &error))?;
     }
-    fs::create_dir_all(folder).map_err(|error| failed("making", folder, &error))
+    fs::create_dir_all(dir).map_err(|error| io_error("making", dir, &error))
 }
 
 /// Reads a text file.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| failed("reading", path, &error))
+    fs::read_to_string(path).map_err(|error| io_error("reading", path, &error))
 }
 
 /// Writes a file, and creates its folder first.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
-    let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-    made.and_then(|()| fs::write(path, text)).map_err(|error| failed("writing", path, &error))
+    let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+    created.and_then(|()| fs::write(path, text)).map_err(|error| io_error("writing", path, &error))
 }
 
 /// The message for a failed operation on a file or folder.
-pub(crate) fn failed(doing: &str, path: &Path, error: &io::Error) -> String {
-    format!("{doing} {}: {error}", path.display())
+pub(crate) fn io_error(operation: &str, path: &Path, error: &io::Error) -> String {
+    format!("{operation} {}: {error}", path.display())
 }

@@ -3,65 +3,67 @@
 //! archives, all files are in one folder, whose name contains the version. A second archive has the
 //! line tables of the programs.
 
+pub(crate) mod binaries;
 pub(crate) mod licenses;
 pub(crate) mod manuals;
 pub(crate) mod options;
-pub(crate) mod programs;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use self::binaries::{BINARIES, BuiltBinaries};
 use self::options::{Options, VERSION};
-use self::programs::{PROGRAMS, Programs};
-use crate::build::{self, copy, empty, failed, finish, top, write};
+use crate::build::{self, copy, io_error, recreate_dir, run_command, workspace_root, write};
 
-pub(crate) const DOES: &str = "create the archive etcdd-v<version>-linux-<arch>.tar.gz: \
+pub(crate) const SUMMARY: &str = "create the archive etcdd-v<version>-linux-<arch>.tar.gz: \
     [--arch=amd64|arm64] [--native] [--profile=NAME] [--features=PARTS] [--binaries=FOLDER] \
     [--output=FOLDER]";
 
 /// The pages of the manual that are in no folder.
-const FILES: [&str; 5] =
+const TOP_LEVEL_DOCS: [&str; 5] =
     ["ARCHITECTURE.md", "CONTRIBUTING.md", "LICENSE", "README.md", "SECURITY.md"];
 
 /// The folders whose pages and pictures are copied, because the README links to them.
-const PAGES: [&str; 5] =
+const DOC_DIRS: [&str; 5] =
     ["benches", "docs/development", "docs/guide", "docs/operations", "docs/reference"];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let options = Options::read(arguments)?;
-    let archive = archive(&options, &options.programs()?)?;
+    let archive = archive(&options, &options.binaries()?)?;
     write_checksums(&options.output)?;
     println!("{}", archive.display());
     Ok(())
 }
 
 /// Lists the archives, images and packages of a folder in its file `SHA256SUMS`.
-pub(crate) fn write_checksums(folder: &Path) -> Result<(), String> {
+pub(crate) fn write_checksums(dir: &Path) -> Result<(), String> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(|error| failed("reading", folder, &error))? {
-        let name = entry.map_err(|error| failed("reading", folder, &error))?.file_name();
+    for entry in fs::read_dir(dir).map_err(|error| io_error("reading", dir, &error))? {
+        let name = entry.map_err(|error| io_error("reading", dir, &error))?.file_name();
         let name = name.to_string_lossy().into_owned();
-        let is_result = [".deb", ".rpm", ".tar", ".tar.gz"].iter().any(|end| name.ends_with(end));
-        names.extend((name.starts_with("etcdd") && is_result).then_some(name));
+        let is_artifact = [".deb", ".rpm", ".tar", ".tar.gz"].iter().any(|end| name.ends_with(end));
+        names.extend((name.starts_with("etcdd") && is_artifact).then_some(name));
     }
     names.sort();
     let mut sums = Command::new("env");
-    let sums = build::output(sums.arg("-C").arg(folder).arg("sha256sum").args(names))?;
-    write(&folder.join("SHA256SUMS"), &sums)
+    let sums = build::output(sums.arg("-C").arg(dir).arg("sha256sum").args(names))?;
+    write(&dir.join("SHA256SUMS"), &sums)
 }
 
 /// Copies the README and all pages to which it links.
 pub(crate) fn copy_manual(into: &Path) -> Result<(), String> {
-    FILES.iter().try_for_each(|file| copy(&top().join(file), into))?;
-    PAGES.iter().try_for_each(|pages| copy_pages(&top().join(pages), &into.join(pages)))
+    TOP_LEVEL_DOCS.iter().try_for_each(|file| copy(&workspace_root().join(file), into))?;
+    DOC_DIRS
+        .iter()
+        .try_for_each(|pages| copy_pages(&workspace_root().join(pages), &into.join(pages)))
 }
 
 fn copy_pages(from: &Path, into: &Path) -> Result<(), String> {
-    fs::create_dir_all(into).map_err(|error| failed("making", into, &error))?;
-    for entry in fs::read_dir(from).map_err(|error| failed("reading", from, &error))? {
-        let path = entry.map_err(|error| failed("reading", from, &error))?.path();
+    fs::create_dir_all(into).map_err(|error| io_error("making", into, &error))?;
+    for entry in fs::read_dir(from).map_err(|error| io_error("reading", from, &error))? {
+        let path = entry.map_err(|error| io_error("reading", from, &error))?.path();
         let extension = path.extension().and_then(|extension| extension.to_str());
         if matches!(extension, Some("md" | "png" | "svg")) {
             copy(&path, into)?;
@@ -70,53 +72,53 @@ fn copy_pages(from: &Path, into: &Path) -> Result<(), String> {
     Ok(())
 }
 
-fn archive(options: &Options, programs: &Programs) -> Result<PathBuf, String> {
-    let name = format!("etcdd-v{VERSION}-linux-{}", programs.architecture.name);
-    let tables_name = format!("{name}-debug");
-    let (folder, tables) = (options.output.join(&name), options.output.join(&tables_name));
-    empty(&folder)?;
-    empty(&tables)?;
-    for (_, program) in PROGRAMS {
-        programs.split(program, &folder.join(program), Some(&tables))?;
-        let page = manuals::manual_page(programs, program)?;
-        write(&folder.join(format!("man/man1/{program}.1")), &page)?;
-        for (shell, script) in manuals::completions(programs, program)? {
-            let ending = if shell == "powershell" { "ps1" } else { shell };
-            write(&folder.join(format!("completions/{program}.{ending}")), &script)?;
+fn archive(options: &Options, binaries: &BuiltBinaries) -> Result<PathBuf, String> {
+    let name = format!("etcdd-v{VERSION}-linux-{}", binaries.architecture.name);
+    let debug_name = format!("{name}-debug");
+    let (dir, debug_dir) = (options.output.join(&name), options.output.join(&debug_name));
+    recreate_dir(&dir)?;
+    recreate_dir(&debug_dir)?;
+    for (_, binary) in BINARIES {
+        binaries.copy_stripped(binary, &dir.join(binary), Some(&debug_dir))?;
+        let page = manuals::manual_page(binaries, binary)?;
+        write(&dir.join(format!("man/man1/{binary}.1")), &page)?;
+        for (shell, script) in manuals::completions(binaries, binary)? {
+            let extension = if shell == "powershell" { "ps1" } else { shell };
+            write(&dir.join(format!("completions/{binary}.{extension}")), &script)?;
         }
     }
-    write(&folder.join(licenses::FILE), &licenses::text(options, programs.architecture)?)?;
+    write(&dir.join(licenses::FILE), &licenses::text(options, binaries.architecture)?)?;
     // Units and scripts that were written for etcd call this name. The link is relative, so it
     // still works when both files are moved.
-    let link = folder.join("etcd");
-    symlink("etcdd", &link).map_err(|error| failed("making", &link, &error))?;
+    let link = dir.join("etcd");
+    symlink("etcdd", &link).map_err(|error| io_error("making", &link, &error))?;
     for file in ["packaging/etcdd.conf", "packaging/etcdd.service"] {
-        copy(&top().join(file), &folder)?;
+        copy(&workspace_root().join(file), &dir)?;
     }
-    copy_manual(&folder)?;
+    copy_manual(&dir)?;
     let pack = |name: &str| {
         let archive = options.output.join(format!("{name}.tar.gz"));
         let mut tar = reproducible_tar(&options.output)?;
-        finish(tar.arg("--mode=go-w").arg("-czf").arg(&archive).arg(name)).map(|()| archive)
+        run_command(tar.arg("--mode=go-w").arg("-czf").arg(&archive).arg(name)).map(|()| archive)
     };
-    pack(&tables_name)?;
+    pack(&debug_name)?;
     pack(&name)
 }
 
 /// The time of the newest commit, in seconds since 1970. In a source archive, it is the time of
 /// `Cargo.toml`, because `git archive` gives each file the time of the commit.
 pub(crate) fn commit_time() -> Result<String, String> {
-    let manifest = top().join("Cargo.toml");
-    let file = fs::metadata(&manifest).map_err(|error| failed("reading", &manifest, &error))?;
+    let manifest = workspace_root().join("Cargo.toml");
+    let file = fs::metadata(&manifest).map_err(|error| io_error("reading", &manifest, &error))?;
     Ok(build::git(&["log", "-1", "--format=%ct"])?.unwrap_or_else(|| file.mtime().to_string()))
 }
 
 /// A `tar` command for files in this folder. Order, owners and times are fixed, so that equal
 /// contents give equal archives. All files get the time of the newest commit.
-pub(crate) fn reproducible_tar(folder: &Path) -> Result<Command, String> {
+pub(crate) fn reproducible_tar(dir: &Path) -> Result<Command, String> {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--mtime=@{}", commit_time()?)).arg("-C").arg(folder);
+    tar.arg(format!("--mtime=@{}", commit_time()?)).arg("-C").arg(dir);
     Ok(tar)
 }
 
@@ -125,7 +127,7 @@ mod tests {
     use crate::build::metadata;
 
     #[test]
-    fn the_default_programs_have_the_journal_in_postgresql() {
+    fn the_default_binaries_include_the_postgresql_journal() {
         let packages = metadata().expect("Cargo reads the workspace").packages;
         for name in ["etcdd", "etcdd-etcdutl"] {
             let package = packages.iter().find(|package| *package.name == *name);

@@ -11,16 +11,16 @@ use std::path::Path;
 use std::process::Command;
 
 use cargo_metadata::{DependencyKind, Package};
-use harness::{MemberSetup, PATIENCE, READY_LINE};
+use harness::{MemberSetup, READY_LINE, WAIT_MAX};
 
-use crate::build::{cargo, finish, metadata, target, usage};
+use crate::build::{cargo, metadata, run_command, target, usage};
 use crate::dist::options::PROFILE;
 
-pub(crate) const DOES: &str =
+pub(crate) const SUMMARY: &str =
     "check that the programs compile with each feature alone, and measure and run the smallest";
 
 const ETCDCTL: &str = "etcdd-etcdctl";
-const PROGRAMS: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
+const PACKAGES: [&str; 3] = ["etcdd", "etcdd-etcdutl", ETCDCTL];
 /// The libraries in which the features of the programs compile the parts in.
 const LIBRARIES: [&str; 3] = ["etcdd-server", "etcdd-member", "etcdd-datadir"];
 
@@ -32,7 +32,7 @@ const COMBINATIONS: [&str; 5] =
     [FRONT_ENDS, "parts", "parts-in-rust", "transport-grpc", "transport-quic"];
 
 /// The groups of commands that a build of `etcdctl` with the feature `minimal` can add.
-const GROUPS: [&str; 9] =
+const COMMAND_GROUPS: [&str; 9] =
     ["backup", "checks", "console", "doctor", "files", "inspect", "migrate", "mirror", "v2"];
 
 /// The package, the program and the features of the smallest useful builds. The server keeps its
@@ -44,10 +44,10 @@ const SMALLEST: [(&str, &str, &str); 2] = [
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     match arguments {
-        [] => check_extremes().and_then(|()| check_each()).and_then(|()| smallest()),
+        [] => check_extremes().and_then(|()| check_each()).and_then(|()| build_smallest()),
         [flag] if flag == "--check" => check_extremes().and_then(|()| check_each()),
         [flag] if flag == "--quick" => check_extremes(),
-        [flag] if flag == "--sizes" => smallest(),
+        [flag] if flag == "--sizes" => build_smallest(),
         _ => usage("features [--check | --quick | --sizes]"),
     }
 }
@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 /// Checks the builds with no features, with all, and with the fewest useful ones.
 pub(crate) fn check_extremes() -> Result<(), String> {
     let packages = metadata()?.packages;
-    if let Some(package) = packages.iter().find(|package| adds_parts(package)) {
+    if let Some(package) = packages.iter().find(|package| enables_components(package)) {
         return Err(format!(
             "{} enables features of {}, which adds parts to every server that is built with it: \
              remove these features from its dependencies",
@@ -63,9 +63,9 @@ pub(crate) fn check_extremes() -> Result<(), String> {
             LIBRARIES.join(" or ")
         ));
     }
-    for program in PROGRAMS {
-        clippy(program, "no features", &[])?;
-        clippy(program, "all features", &["--all-features"])?;
+    for package_name in PACKAGES {
+        clippy(package_name, "no features", &[])?;
+        clippy(package_name, "all features", &["--all-features"])?;
     }
     SMALLEST
         .iter()
@@ -74,48 +74,48 @@ pub(crate) fn check_extremes() -> Result<(), String> {
 
 fn check_each() -> Result<(), String> {
     let packages = metadata()?.packages;
-    for program in PROGRAMS {
-        for feature in features(&packages, program) {
-            let is_group = program == ETCDCTL && GROUPS.contains(&feature);
+    for package in PACKAGES {
+        for feature in features(&packages, package) {
+            let is_group = package == ETCDCTL && COMMAND_GROUPS.contains(&feature);
             let chosen = if is_group { format!("minimal,{feature}") } else { feature.to_owned() };
-            clippy(program, &format!("{chosen} alone"), &["--features", &chosen])?;
+            clippy(package, &format!("{chosen} alone"), &["--features", &chosen])?;
         }
     }
     Ok(())
 }
 
 /// Builds in a directory of its own, so that the complete programs of a release stay in place.
-fn smallest() -> Result<(), String> {
+fn build_smallest() -> Result<(), String> {
     let target = target()?.join("smallest");
-    for (package, program, features) in SMALLEST {
+    for (package, binary, features) in SMALLEST {
         let mut command = cargo("build");
         command.args(["--quiet", "--profile", PROFILE, "--no-default-features"]);
         command.args(["--package", package, "--features", features]);
         command.arg("--target-dir").arg(&target);
         command.env("CARGO_PROFILE_OPTIMIZED_DEBUG", "false");
-        finish(command.env("CARGO_PROFILE_OPTIMIZED_STRIP", "symbols"))?;
-        let file = target.join(PROFILE).join(program);
+        run_command(command.env("CARGO_PROFILE_OPTIMIZED_STRIP", "symbols"))?;
+        let file = target.join(PROFILE).join(binary);
         let size = fs::metadata(&file).map_err(|error| format!("{}: {error}", file.display()))?;
-        println!("{program} with {features}: {} KiB without symbols", size.len() >> 10);
+        println!("{binary} with {features}: {} KiB without symbols", size.len() >> 10);
     }
     run_smallest(&target.join(PROFILE))
 }
 
 /// Checks that the programs in this folder store a key, and that `etcdctl` names the feature of a
 /// command that it lacks.
-fn run_smallest(folder: &Path) -> Result<(), String> {
+fn run_smallest(dir: &Path) -> Result<(), String> {
     let setup = MemberSetup::new("smallest");
-    let server = setup.spawn(&mut Command::new(folder.join("etcdd")));
-    server.wait_for_line(READY_LINE, PATIENCE).map_err(|error| format!("etcdd: {error}"))?;
+    let server = setup.spawn(&mut Command::new(dir.join("etcdd")));
+    server.wait_for_line(READY_LINE, WAIT_MAX).map_err(|error| format!("etcdd: {error}"))?;
     // The arguments, whether the command succeeds, and a text that it prints.
     for (arguments, succeeds, text) in [
         ("put key stored", true, "OK\n"),
         ("get key", true, "key\nstored\n"),
         ("du", false, "built without the Cargo feature inspect"),
     ] {
-        let mut command = Command::new(folder.join("etcdctl"));
+        let mut command = Command::new(dir.join("etcdctl"));
         command.args(["--endpoints", &setup.client_url]).args(arguments.split(' '));
-        let output = harness::output(&mut command, "", PATIENCE);
+        let output = harness::output(&mut command, "", WAIT_MAX);
         let printed = if succeeds { &output.stdout } else { &output.stderr };
         if output.status.success() != succeeds || !String::from_utf8_lossy(printed).contains(text) {
             return Err(format!("etcdctl {arguments}: expected {text:?}, got {output:?}"));
@@ -130,29 +130,29 @@ fn run_smallest(folder: &Path) -> Result<(), String> {
 /// If a build names no package, Cargo combines the features that all packages of the workspace
 /// enable, except in their dev-dependencies. So `cargo run --bin etcdd` would compile all these
 /// parts, including the C++ code of RocksDB.
-fn adds_parts(package: &Package) -> bool {
+fn enables_components(package: &Package) -> bool {
     package.dependencies.iter().any(|dependency| {
-        let is_always = dependency.kind != DependencyKind::Development;
+        let is_linked = dependency.kind != DependencyKind::Development;
         LIBRARIES.contains(&dependency.name.as_str())
-            && is_always
+            && is_linked
             && dependency.features.iter().any(|feature| feature != FRONT_ENDS)
     })
 }
 
 /// The features of a program that are checked alone.
-fn features<'a>(packages: &'a [Package], program: &str) -> Vec<&'a str> {
-    let package = packages.iter().find(|package| *package.name == *program);
+fn features<'a>(packages: &'a [Package], package_name: &str) -> Vec<&'a str> {
+    let package = packages.iter().find(|package| *package.name == *package_name);
     let names = package.into_iter().flat_map(|package| package.features.keys());
     names.map(String::as_str).filter(|name| !COMBINATIONS.contains(name)).collect()
 }
 
 /// Runs clippy with the features that `flags` choose and `choice` describes. It also reports code
 /// that they leave unused.
-fn clippy(program: &str, choice: &str, flags: &[&str]) -> Result<(), String> {
+fn clippy(package: &str, choice: &str, flags: &[&str]) -> Result<(), String> {
     let mut command = cargo("clippy");
-    command.args(["--quiet", "--package", program, "--no-default-features"]);
+    command.args(["--quiet", "--package", package, "--no-default-features"]);
     command.args(["--config", ".cargo/no-cxx.toml"]).args(flags).args(["--", "-D", "warnings"]);
-    finish(&mut command).map_err(|error| format!("{program} with {choice}: {error}"))?;
-    println!("{program} with {choice}: ok");
+    run_command(&mut command).map_err(|error| format!("{package} with {choice}: {error}"))?;
+    println!("{package} with {choice}: ok");
     Ok(())
 }

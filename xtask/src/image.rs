@@ -12,12 +12,12 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::build::{empty, failed, finish, output, read, top, write};
+use crate::build::{io_error, output, read, recreate_dir, run_command, workspace_root, write};
+use crate::dist::binaries::{BINARIES, BuiltBinaries};
 use crate::dist::options::{Options, VERSION};
-use crate::dist::programs::{PROGRAMS, Programs};
 use crate::dist::{licenses, reproducible_tar, write_checksums};
 
-pub(crate) const DOES: &str = "create the image etcdd:<version of etcd>-<release>, for `docker \
+pub(crate) const SUMMARY: &str = "create the image etcdd:<version of etcd>-<release>, for `docker \
     load`: [--repository=NAME] and the options of dist";
 
 /// The repository in the name that kubeadm uses, unless `--repository` sets another. It has a host,
@@ -37,7 +37,7 @@ const FILES: [(&str, &str); 3] = [
 
 /// The certificate authorities for connections to public servers. etcd's image contains them too.
 /// On Debian, the package `ca-certificates` installs them.
-const AUTHORITIES: &str = "etc/ssl/certs/ca-certificates.crt";
+const CA_BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
 
 /// The default command. As in etcd's image, there is no entry point. So a custom command must begin
 /// with the name of the program.
@@ -60,13 +60,14 @@ fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String>
             None => others.push(argument.clone()),
         }
     }
-    let is_name = |part: &str| {
+    let is_name = |segment: &str| {
         let is_allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '.' | '_' | '-');
-        !part.is_empty() && part.chars().all(is_allowed)
+        !segment.is_empty() && segment.chars().all(is_allowed)
     };
     // Only the host can have a port.
-    let mut parts = repository.split('/');
-    if parts.next().is_some_and(|host| host.splitn(2, ':').all(is_name)) && parts.all(is_name) {
+    let mut segments = repository.split('/');
+    if segments.next().is_some_and(|host| host.splitn(2, ':').all(is_name)) && segments.all(is_name)
+    {
         return Ok((repository, others));
     }
     Err(format!("{repository:?} is not the name of a repository, such as {REPOSITORY}"))
@@ -74,14 +75,14 @@ fn split_repository(arguments: &[String]) -> Result<(&str, Vec<String>), String>
 
 /// Creates the image. Returns its file.
 pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, String> {
-    let programs = options.programs()?;
+    let binaries = options.binaries()?;
     let work = options.output.join("image");
-    empty(&work)?;
+    recreate_dir(&work)?;
     let root = work.join("root");
-    fill(&root, &programs)?;
-    let (manual, architecture) = (root.join("usr/share/doc/etcdd"), programs.architecture);
+    populate_root(&root, &binaries)?;
+    let (manual, architecture) = (root.join("usr/share/doc/etcdd"), binaries.architecture);
     write(&manual.join(licenses::FILE), &licenses::text(options, architecture)?)?;
-    write(&manual.join("LICENSE"), &read(&top().join("LICENSE"))?)?;
+    write(&manual.join("LICENSE"), &read(&workspace_root().join("LICENSE"))?)?;
     let layer = work.join("layer.tar");
     tar(&root, &layer)?;
     let layer_sum = checksum(&layer)?;
@@ -98,15 +99,15 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
         "os": "linux",
         "rootfs": { "diff_ids": [format!("sha256:{layer_sum}")], "type": "layers" },
     });
-    let described = work.join("configuration");
-    write(&described, &configuration.to_string())?;
-    let name = format!("{}.json", checksum(&described)?);
-    let renamed = fs::rename(&described, work.join(&name));
-    renamed.map_err(|error| failed("renaming", &described, &error))?;
+    let config_file = work.join("configuration");
+    write(&config_file, &configuration.to_string())?;
+    let name = format!("{}.json", checksum(&config_file)?);
+    let renamed = fs::rename(&config_file, work.join(&name));
+    renamed.map_err(|error| io_error("renaming", &config_file, &error))?;
     let tags = tags(repository)?;
     let manifest = json!([{ "Config": name, "Layers": ["layer.tar"], "RepoTags": tags }]);
     write(&work.join("manifest.json"), &manifest.to_string())?;
-    fs::remove_dir_all(&root).map_err(|error| failed("removing", &root, &error))?;
+    fs::remove_dir_all(&root).map_err(|error| io_error("removing", &root, &error))?;
     let image =
         options.output.join(format!("etcdd-v{VERSION}-linux-{}-image.tar", architecture.name));
     tar(&work, &image)?;
@@ -117,19 +118,19 @@ pub(crate) fn image(options: &Options, repository: &str) -> Result<PathBuf, Stri
 /// All names of the image. kubeadm can be given a repository and a tag, but always calls the image
 /// `etcd`.
 fn tags(repository: &str) -> Result<[String; 3], String> {
-    let for_kubeadm = format!("{repository}/etcd:{}", release()?);
+    let for_kubeadm = format!("{repository}/etcd:{}", main_tag()?);
     Ok([tag()?, format!("etcdd:v{VERSION}"), for_kubeadm])
 }
 
 /// The name of the image with its main tag.
 pub(crate) fn tag() -> Result<String, String> {
-    Ok(format!("etcdd:{}", release()?))
+    Ok(format!("etcdd:{}", main_tag()?))
 }
 
 /// The main tag: the version of etcd that the image can replace, and the last part of etcdd's
 /// number. Tools such as kubeadm choose the flags by that version.
-fn release() -> Result<String, String> {
-    let source = read(&top().join("crates/etcd/proto/src/version.rs"))?;
+fn main_tag() -> Result<String, String> {
+    let source = read(&workspace_root().join("crates/etcd/proto/src/version.rs"))?;
     let etcd =
         source.split_once("ETCD_VERSION: &str = \"").and_then(|(_, rest)| rest.split_once('"'));
     let (etcd, _) = etcd.ok_or("the crate proto names no version of etcd")?;
@@ -140,54 +141,54 @@ fn release() -> Result<String, String> {
 }
 
 /// Creates the files of the image.
-fn fill(root: &Path, programs: &Programs) -> Result<(), String> {
+fn populate_root(root: &Path, binaries: &BuiltBinaries) -> Result<(), String> {
     for (path, mode) in DIRECTORIES {
         let path = root.join(path);
-        fs::create_dir_all(&path).map_err(|error| failed("making", &path, &error))?;
+        fs::create_dir_all(&path).map_err(|error| io_error("making", &path, &error))?;
         set_mode(&path, mode)?;
     }
     for (path, text) in FILES {
         write(&root.join(path), text)?;
         set_mode(&root.join(path), 0o644)?;
     }
-    copy(AUTHORITIES, Path::new("/"), root, 0o644)?;
-    let binaries = root.join("usr/local/bin");
-    fs::create_dir_all(&binaries).map_err(|error| failed("making", &binaries, &error))?;
-    for (_, program) in PROGRAMS {
-        let name = if program == "etcdd" { "etcd" } else { program };
-        let target = binaries.join(name);
-        programs.split(program, &target, None)?;
+    copy(CA_BUNDLE, Path::new("/"), root, 0o644)?;
+    let bin_dir = root.join("usr/local/bin");
+    fs::create_dir_all(&bin_dir).map_err(|error| io_error("making", &bin_dir, &error))?;
+    for (_, binary) in BINARIES {
+        let name = if binary == "etcdd" { "etcd" } else { binary };
+        let target = bin_dir.join(name);
+        binaries.copy_stripped(binary, &target, None)?;
         set_mode(&target, 0o755)?;
-        for library in programs.libraries(program)? {
-            copy(&library, &programs.architecture.root(), root, 0o755)?;
+        for library in binaries.libraries(binary)? {
+            copy(&library, &binaries.architecture.sysroot(), root, 0o755)?;
         }
     }
     // The commands that the programs print have this name.
-    symlink("etcd", binaries.join("etcdd")).map_err(|error| failed("linking in", &binaries, &error))
+    symlink("etcd", bin_dir.join("etcdd")).map_err(|error| io_error("linking in", &bin_dir, &error))
 }
 
 /// Copies a file below `from` to the same path below the root of the image.
 fn copy(path: &str, from: &Path, root: &Path, mode: u32) -> Result<(), String> {
     let (file, target) = (from.join(path), root.join(path));
-    let folder = target.parent().unwrap_or(root);
-    fs::create_dir_all(folder).map_err(|error| failed("making", folder, &error))?;
-    fs::copy(&file, &target).map_err(|error| failed("copying", &file, &error))?;
+    let dir = target.parent().unwrap_or(root);
+    fs::create_dir_all(dir).map_err(|error| io_error("making", dir, &error))?;
+    fs::copy(&file, &target).map_err(|error| io_error("copying", &file, &error))?;
     set_mode(&target, mode)
 }
 
 /// Archives the contents of a folder.
-fn tar(folder: &Path, archive: &Path) -> Result<(), String> {
-    let entries = fs::read_dir(folder).map_err(|error| failed("reading", folder, &error))?;
+fn tar(dir: &Path, archive: &Path) -> Result<(), String> {
+    let entries = fs::read_dir(dir).map_err(|error| io_error("reading", dir, &error))?;
     let mut names = Vec::new();
     for entry in entries {
-        let entry = entry.map_err(|error| failed("reading", folder, &error))?;
+        let entry = entry.map_err(|error| io_error("reading", dir, &error))?;
         if entry.path() != archive {
             names.push(entry.file_name());
         }
     }
     // `--sort` orders the contents of folders, but not the names in the arguments.
     names.sort();
-    finish(reproducible_tar(folder)?.arg("-cf").arg(archive).args(names))
+    run_command(reproducible_tar(dir)?.arg("-cf").arg(archive).args(names))
 }
 
 fn checksum(file: &Path) -> Result<String, String> {
@@ -206,33 +207,33 @@ fn created() -> Result<String, String> {
 
 fn set_mode(path: &Path, mode: u32) -> Result<(), String> {
     let set = fs::set_permissions(path, Permissions::from_mode(mode));
-    set.map_err(|error| failed("setting the mode of", path, &error))
+    set.map_err(|error| io_error("setting the mode of", path, &error))
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
 
-    use super::{release, split_repository, tag, tags};
-    use crate::build::top;
+    use super::{main_tag, split_repository, tag, tags};
+    use crate::build::workspace_root;
 
     #[test]
     fn the_image_has_the_name_that_kubeadm_uses() {
-        let release = release().expect("this version has a tag");
+        let main_tag = main_tag().expect("this version has a tag");
         let name = |arguments: &[&str]| {
             let arguments: Vec<String> = arguments.iter().map(|&word| word.to_owned()).collect();
             let (repository, others) = split_repository(&arguments)?;
             assert_eq!(others, ["--output=here"]);
             tags(repository).map(|[_, _, for_kubeadm]| for_kubeadm)
         };
-        assert_eq!(name(&["--output=here"]), Ok(format!("localhost/etcdd/etcd:{release}")));
+        assert_eq!(name(&["--output=here"]), Ok(format!("localhost/etcdd/etcd:{main_tag}")));
         let chosen = name(&["--repository=images.example:5000/k8s", "--output=here"]);
-        assert_eq!(chosen, Ok(format!("images.example:5000/k8s/etcd:{release}")));
+        assert_eq!(chosen, Ok(format!("images.example:5000/k8s/etcd:{main_tag}")));
         for wrong in ["", "images.example/", "https://images.example", "a/B", "a/etcd:1"] {
             name(&[&format!("--repository={wrong}")]).expect_err(wrong);
         }
-        let page = fs::read_to_string(top().join("docs/guide/kubeadm.md"));
-        assert!(page.expect("the page can be read").contains(&format!("imageTag: {release}\n")));
+        let page = fs::read_to_string(workspace_root().join("docs/guide/kubeadm.md"));
+        assert!(page.expect("the page can be read").contains(&format!("imageTag: {main_tag}\n")));
     }
 
     #[test]
@@ -242,10 +243,10 @@ mod tests {
             tag.starts_with("etcdd:3.7.")
                 && tag.ends_with(concat!("-", env!("CARGO_PKG_VERSION_PATCH")))
         );
-        let compose = fs::read_to_string(top().join("packaging/compose.yaml"));
+        let compose = fs::read_to_string(workspace_root().join("packaging/compose.yaml"));
         let compose = compose.expect("the compose file can be read");
         assert!(compose.contains(&format!("image: {tag}\n")), "{tag}");
-        let chart = fs::read_to_string(top().join("packaging/helm/etcdd/Chart.yaml"));
+        let chart = fs::read_to_string(workspace_root().join("packaging/helm/etcdd/Chart.yaml"));
         let (chart, version) = (chart.expect("the chart can be read"), env!("CARGO_PKG_VERSION"));
         let versions = format!("version: {version}\n{}\n", tag.replace("etcdd:", "appVersion: "));
         assert!(chart.contains(&versions), "{versions}");

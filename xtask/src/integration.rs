@@ -14,13 +14,15 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::build::{empty, finish, git, install, output, target, top, usage};
+use crate::build::{
+    git, install, output, recreate_dir, run_command, target, usage, workspace_root,
+};
 use crate::dist::options::Options;
 use crate::image::{REPOSITORY, image, tag};
 use crate::packages;
-use crate::selection::{Binaries, Selection};
+use crate::selection::{PackageSet, ServerBuild};
 
-pub(crate) const DOES: &str = "test members in containers, with all parts; \
+pub(crate) const SUMMARY: &str = "test members in containers, with all parts; \
     --quick: only default parts; NAME …: these tests; \
     migration [NAME …]: test clusters with each version of etcd instead; \
     failover: kill and freeze a hundred leaders instead; \
@@ -34,17 +36,17 @@ const QUICK: [&str; 4] = ["usual", "compose", "packages", "--skip=quic"];
 const DOCKERFILE: &str = "dockerfile";
 
 /// The number of kills and freezes of `failover`.
-const FAULTS: &str = "100";
+const FAILOVER_ROUNDS: &str = "100";
 
 /// The timeout for the start of a Docker engine.
-const STARTS_IN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let names: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match &names[..] {
-        ["--quick"] => containers(Binaries::Debug, &QUICK),
-        ["autopilot"] => containers(Binaries::Debug, &["autopilot::"]),
-        [DOCKERFILE] => containers(Binaries::Debug, &[DOCKERFILE]),
+        ["--quick"] => containers(ServerBuild::Debug, &QUICK),
+        ["autopilot"] => containers(ServerBuild::Debug, &["autopilot::"]),
+        [DOCKERFILE] => containers(ServerBuild::Debug, &[DOCKERFILE]),
         ["amd64" | "arm64", ..] => platforms(arguments),
         ["failover"] => failover(),
         ["migration", names @ ..] if !names.contains(&"--help") => {
@@ -53,7 +55,7 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         }
         names if names.iter().all(|name| !name.starts_with('-')) => {
             check_names("containers", names)?;
-            containers(Binaries::AllComponents, &[names, &["--skip", DOCKERFILE]].concat())
+            containers(ServerBuild::AllComponents, &[names, &["--skip", DOCKERFILE]].concat())
         }
         _ => usage("integration [--quick | NAME … | migration [NAME …] | failover | arm64 …]"),
     }
@@ -61,22 +63,27 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
 
 /// Fails if a name selects no test of the target. Such a run would pass.
 fn check_names(target: &str, names: &[&str]) -> Result<(), String> {
-    let listed = output(Selection::DRIVERS.cargo("test").args(["--test", target, "--", "--list"]))?;
+    let listed =
+        output(PackageSet::DRIVERS.cargo("test").args(["--test", target, "--", "--list"]))?;
     let unknown = names.iter().find(|name| !name.starts_with('-') && !listed.contains(**name));
     unknown.map_or(Ok(()), |name| Err(format!("no test matches {name:?} in {target}")))
 }
 
 /// Runs the tests in containers that these arguments select.
-fn containers(binaries: Binaries, names: &[&str]) -> Result<(), String> {
+fn containers(binaries: ServerBuild, names: &[&str]) -> Result<(), String> {
     install("containers etcd-3.5.1 postgresql")?;
     install(if names == [DOCKERFILE] { "builder" } else { "debian" })?;
     let directory = binaries.build()?;
-    in_docker(tests("containers", &directory).args(names), &directory, Artifacts::ImageAndPackages)
+    in_docker(
+        test_command("containers", &directory).args(names),
+        &directory,
+        Artifacts::ImageAndPackages,
+    )
 }
 
 /// The command for a target of `integration`, to which the names of tests can be added.
-fn tests(target: &str, binaries: &Path) -> Command {
-    let mut tests = Selection::DRIVERS.cargo("test");
+fn test_command(target: &str, binaries: &Path) -> Command {
+    let mut tests = PackageSet::DRIVERS.cargo("test");
     tests.args(["--test", target, "--", "--nocapture"]).env("ETCDD_BIN", binaries.join("etcdd"));
     tests.env("RUST_TEST_THREADS", "1");
     tests
@@ -95,21 +102,21 @@ pub(crate) fn in_docker(
     binaries: &Path,
     artifacts: Artifacts,
 ) -> Result<(), String> {
-    let folder = target()?.join("integration");
-    empty(&folder)?;
-    let options = [("binaries", binaries), ("output", &folder)];
+    let dir = target()?.join("integration");
+    recreate_dir(&dir)?;
+    let options = [("binaries", binaries), ("output", &dir)];
     let options =
         Options::read(&options.map(|(name, path)| format!("--{name}={}", path.display())))?;
     let image = image(&options, REPOSITORY)?;
     if let Artifacts::ImageAndPackages = artifacts {
         packages::for_tests(&options)?;
-        tests.env("ETCDD_PACKAGES", &folder);
+        tests.env("ETCDD_PACKAGES", &dir);
     }
-    let engine = Engine::find(&folder)?;
-    finish(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
+    let engine = DockerEngine::find(&dir)?;
+    run_command(engine.docker().args(["load", "--quiet", "--input"]).arg(image))?;
     engine.configure(tests);
     tests.env("ETCDD_IMAGE", tag()?);
-    report(tests, &engine, &folder.join("report.md"))
+    report(tests, &engine, &dir.join("report.md"))
 }
 
 /// Runs the programs of the architecture in the first argument beside those of this machine.
@@ -117,23 +124,23 @@ fn platforms(arguments: &[String]) -> Result<(), String> {
     let mut arguments = arguments.to_vec();
     arguments[0].insert_str(0, "--arch=");
     install("etcd-3.5.1")?;
-    with_emulator(&mut tests("platforms", &Binaries::Debug.build()?), &arguments)
+    with_emulator(&mut test_command("platforms", &ServerBuild::Debug.build()?), &arguments)
 }
 
 /// Runs tests with the binaries that these options of `dist` build, and with their emulator.
 pub(crate) fn with_emulator(tests: &mut Command, options: &[String]) -> Result<(), String> {
-    let programs = Options::read(options)?.programs()?;
-    tests.env("ETCDD_FOREIGN", &programs.folder);
-    finish(tests.env("ETCDD_EMULATOR", programs.architecture.emulator().join(" ")))
+    let built = Options::read(options)?.binaries()?;
+    tests.env("ETCDD_FOREIGN", &built.dir);
+    run_command(tests.env("ETCDD_EMULATOR", built.architecture.emulator().join(" ")))
 }
 
 /// Runs the migrations from each version of etcd, and the generated scripts on mixed clusters. The
 /// programs are optimized, because one test moves gigabytes.
 fn migration(names: &[&str]) -> Result<(), String> {
     install("migration")?;
-    let binaries = Binaries::Release.build()?;
+    let binaries = ServerBuild::Release.build()?;
     let run = |target: &str, names: &[&str]| {
-        finish(tests(target, &binaries).args(names).env("ETCDD_MIXED", "all"))
+        run_command(test_command(target, &binaries).args(names).env("ETCDD_MIXED", "all"))
     };
     run("migration", names)?;
     if names.is_empty() { run("differential", &["mixed::", "careless::"]) } else { Ok(()) }
@@ -142,77 +149,77 @@ fn migration(names: &[&str]) -> Result<(), String> {
 /// Runs the black-box test that kills and freezes leaders, with more rounds than in its suite.
 fn failover() -> Result<(), String> {
     install("etcd-3.5.1")?;
-    let mut tests = tests("blackbox", &Binaries::Debug.build()?);
-    finish(tests.arg("failover::kills_and_freezes").env("ETCDD_ROUNDS", FAULTS))
+    let mut tests = test_command("blackbox", &ServerBuild::Debug.build()?);
+    run_command(tests.arg("failover::kills_and_freezes").env("ETCDD_ROUNDS", FAILOVER_ROUNDS))
 }
 
 /// Runs the tests. Prints their output, and writes it to the report with the versions of Docker,
 /// the kernel and the programs.
-fn report(suite: &mut Command, engine: &Engine, path: &Path) -> Result<(), String> {
-    let written = |error: std::io::Error| format!("writing {}: {error}", path.display());
+fn report(suite: &mut Command, engine: &DockerEngine, path: &Path) -> Result<(), String> {
+    let write_error = |error: std::io::Error| format!("writing {}: {error}", path.display());
     let about = output(engine.docker().args([
         "info",
         "--format=Docker {{.ServerVersion}}, {{.Driver}}, Linux {{.KernelVersion}}",
     ]))?;
     let commit = git(&["log", "-1", "--format=%h of %cs"])?.unwrap_or_else(|| "unknown".into());
-    let mut file = File::create(path).map_err(written)?;
+    let mut file = File::create(path).map_err(write_error)?;
     write!(file, "# Members in containers\n\n{about}Commit {commit}\n\n```text\n")
-        .map_err(written)?;
-    let begin = Instant::now();
-    let child = suite.current_dir(top()).stdout(Stdio::piped()).spawn();
+        .map_err(write_error)?;
+    let start = Instant::now();
+    let child = suite.current_dir(workspace_root()).stdout(Stdio::piped()).spawn();
     let mut child = child.map_err(|error| format!("cargo cannot be run: {error}"))?;
     let printed = child.stdout.take().expect("standard output is piped");
     for line in BufReader::new(printed).lines() {
         let line = line.map_err(|error| format!("reading the output of the tests: {error}"))?;
         println!("{line}");
-        writeln!(file, "{line}").map_err(written)?;
+        writeln!(file, "{line}").map_err(write_error)?;
     }
     let status = child.wait().map_err(|error| format!("waiting for the tests: {error}"))?;
-    let took = begin.elapsed().as_secs();
-    writeln!(file, "```\n\n{status} after {took} s.").map_err(written)?;
+    let took = start.elapsed().as_secs();
+    writeln!(file, "```\n\n{status} after {took} s.").map_err(write_error)?;
     println!("The report is in {}.", path.display());
     if status.success() { Ok(()) } else { Err(format!("the tests failed: {status}")) }
 }
 
 /// A Docker engine: the running one, or one that this process has started. Dropping the value stops
 /// an engine that this process has started.
-struct Engine {
-    started: Option<Started>,
+struct DockerEngine {
+    started: Option<OwnedDaemon>,
 }
 
-struct Started {
+struct OwnedDaemon {
     process: Child,
     /// The folder with the data and the socket of the engine.
-    folder: TempDir,
+    dir: TempDir,
 }
 
-impl Engine {
+impl DockerEngine {
     /// Uses the running engine, or starts one and writes its log to this folder.
-    fn find(folder: &Path) -> Result<Self, String> {
+    fn find(dir: &Path) -> Result<Self, String> {
         let found = Self { started: None };
-        if found.answers() {
+        if found.is_responding() {
             return Ok(found);
         }
         println!("no Docker engine is running: starting one");
-        let own = TempDir::with_prefix("etcdd-docker-").map_err(|error| error.to_string())?;
-        let log = folder.join("dockerd.log");
-        let logged = |error: std::io::Error| format!("{}: {error}", log.display());
-        let file = File::create(&log).map_err(logged)?;
+        let data_dir = TempDir::with_prefix("etcdd-docker-").map_err(|error| error.to_string())?;
+        let log = dir.join("dockerd.log");
+        let log_error = |error: std::io::Error| format!("{}: {error}", log.display());
+        let file = File::create(&log).map_err(log_error)?;
         let mut dockerd = Command::new("dockerd");
         // Published ports are only reachable from this machine.
-        dockerd.arg("--ip=127.0.0.1").arg("--host").arg(host(&own));
-        dockerd.stderr(file.try_clone().map_err(logged)?);
+        dockerd.arg("--ip=127.0.0.1").arg("--host").arg(host(&data_dir));
+        dockerd.stderr(file.try_clone().map_err(log_error)?);
         for (flag, name) in [("--data-root", "data"), ("--exec-root", "exec"), ("--pidfile", "pid")]
         {
-            dockerd.arg(flag).arg(own.path().join(name));
+            dockerd.arg(flag).arg(data_dir.path().join(name));
         }
         let process = dockerd.stdin(Stdio::null()).stdout(file).spawn();
         let process = process.map_err(|error| format!("dockerd cannot be run: {error}"))?;
         // If one of the next steps fails, dropping this value stops the engine.
-        let mut engine = Self { started: Some(Started { process, folder: own }) };
-        let begin = Instant::now();
-        while !engine.answers() {
-            if engine.has_ended() || begin.elapsed() > STARTS_IN {
+        let mut engine = Self { started: Some(OwnedDaemon { process, dir: data_dir }) };
+        let start = Instant::now();
+        while !engine.is_responding() {
+            if engine.has_exited() || start.elapsed() > START_TIMEOUT {
                 return Err(format!("the Docker engine has not started: see {}", log.display()));
             }
             sleep(Duration::from_millis(100));
@@ -220,13 +227,13 @@ impl Engine {
         Ok(engine)
     }
 
-    fn answers(&self) -> bool {
+    fn is_responding(&self) -> bool {
         let mut docker = self.docker();
         docker.arg("info").stdout(Stdio::null()).stderr(Stdio::null());
         docker.status().is_ok_and(|status| status.success())
     }
 
-    fn has_ended(&mut self) -> bool {
+    fn has_exited(&mut self) -> bool {
         let started = self.started.as_mut();
         started.is_some_and(|started| !matches!(started.process.try_wait(), Ok(None)))
     }
@@ -238,24 +245,24 @@ impl Engine {
     }
 
     /// Makes a program use this engine.
-    fn configure(&self, program: &mut Command) {
-        if let Some(Started { folder, .. }) = &self.started {
-            program.env("DOCKER_HOST", host(folder));
+    fn configure(&self, command: &mut Command) {
+        if let Some(OwnedDaemon { dir, .. }) = &self.started {
+            command.env("DOCKER_HOST", host(dir));
         }
     }
 }
 
-impl Drop for Started {
+impl Drop for OwnedDaemon {
     /// Stops the engine with SIGTERM, so that it removes its containers, networks and mounts.
     fn drop(&mut self) {
-        let asked = Command::new("kill").arg(self.process.id().to_string()).status();
-        if !asked.is_ok_and(|status| status.success()) || self.process.wait().is_err() {
+        let signalled = Command::new("kill").arg(self.process.id().to_string()).status();
+        if !signalled.is_ok_and(|status| status.success()) || self.process.wait().is_err() {
             eprintln!("the Docker engine (process {}) cannot be stopped", self.process.id());
         }
     }
 }
 
 /// The address of the engine whose socket is in this folder.
-fn host(folder: &TempDir) -> String {
-    format!("unix://{}", folder.path().join("docker.sock").display())
+fn host(dir: &TempDir) -> String {
+    format!("unix://{}", dir.path().join("docker.sock").display())
 }

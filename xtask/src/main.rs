@@ -24,25 +24,25 @@ use std::{env, process::ExitCode};
 struct Task {
     name: &'static str,
     /// The description that the usage text shows.
-    does: &'static str,
+    summary: &'static str,
     run: fn(&[String]) -> Result<(), String>,
 }
 
 const TASKS: [Task; 14] = [
-    Task { name: "bench", does: bench::DOES, run: bench::run },
-    Task { name: "dist", does: dist::DOES, run: dist::run },
-    Task { name: "features", does: features::DOES, run: features::run },
-    Task { name: "fuzz", does: fuzz::DOES, run: fuzz::run },
-    Task { name: "image", does: image::DOES, run: image::run },
-    Task { name: "integration", does: integration::DOES, run: integration::run },
-    Task { name: "licenses", does: dist::licenses::DOES, run: dist::licenses::run },
-    Task { name: "nemesis", does: nemesis::DOES, run: nemesis::run },
-    Task { name: "packages", does: packages::DOES, run: packages::run },
-    Task { name: "pgo", does: pgo::DOES, run: pgo::run },
-    Task { name: "semver", does: semver::DOES, run: semver::run },
-    Task { name: "sim", does: sim::DOES, run: sim::run },
-    Task { name: "test", does: test::DOES, run: test::run },
-    Task { name: "tidy", does: tidy::DOES, run: tidy::run },
+    Task { name: "bench", summary: bench::SUMMARY, run: bench::run },
+    Task { name: "dist", summary: dist::SUMMARY, run: dist::run },
+    Task { name: "features", summary: features::SUMMARY, run: features::run },
+    Task { name: "fuzz", summary: fuzz::SUMMARY, run: fuzz::run },
+    Task { name: "image", summary: image::SUMMARY, run: image::run },
+    Task { name: "integration", summary: integration::SUMMARY, run: integration::run },
+    Task { name: "licenses", summary: dist::licenses::SUMMARY, run: dist::licenses::run },
+    Task { name: "nemesis", summary: nemesis::SUMMARY, run: nemesis::run },
+    Task { name: "packages", summary: packages::SUMMARY, run: packages::run },
+    Task { name: "pgo", summary: pgo::SUMMARY, run: pgo::run },
+    Task { name: "semver", summary: semver::SUMMARY, run: semver::run },
+    Task { name: "sim", summary: sim::SUMMARY, run: sim::run },
+    Task { name: "test", summary: test::SUMMARY, run: test::run },
+    Task { name: "tidy", summary: tidy::SUMMARY, run: tidy::run },
 ];
 
 fn main() -> ExitCode {
@@ -55,8 +55,8 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     eprintln!("usage: cargo xtask <task> [arguments]\n");
-    for Task { name, does, .. } in TASKS {
-        eprintln!("  {name:11} {does}");
+    for Task { name, summary, .. } in TASKS {
+        eprintln!("  {name:11} {summary}");
     }
     ExitCode::from(2)
 }

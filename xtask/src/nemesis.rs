@@ -5,13 +5,13 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::build::{cargo, copy, finish, install, target};
-use crate::selection::{Binaries, Selection};
+use crate::build::{cargo, copy, install, run_command, target};
+use crate::selection::{PackageSet, ServerBuild};
 
-pub(crate) const DOES: &str = "run members and clients under random faults: \
+pub(crate) const SUMMARY: &str = "run members and clients under random faults: \
     [--all-parts] --seeds N,…, --runs N, --server etcd|both, --help; planted: find known bugs";
 
-const PROGRAM: &str = "etcdd-nemesis";
+const BINARY: &str = "etcdd-nemesis";
 
 /// The bugs outside the simulator, each with a part of the violation that it must cause.
 const BUGS: [(&str, &str); 4] = [
@@ -27,21 +27,21 @@ const RUN_FOR_BUGS: [&str; 2] = ["--seeds=364", "--rounds=1"];
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if arguments.iter().any(|argument| argument == "--help") {
         build()?;
-        return finish(Command::new(target()?.join("debug").join(PROGRAM)).arg("--help"));
+        return run_command(Command::new(target()?.join("debug").join(BINARY)).arg("--help"));
     }
     install("client-nemesis etcd-3.7 iproute2 openssl postgresql")?;
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     match &arguments[..] {
-        ["planted"] => planted(),
-        ["--all-parts", rest @ ..] => finish(&mut command(Binaries::AllComponents, rest)?),
-        all => finish(&mut command(Binaries::RustComponents, all)?),
+        ["planted"] => find_planted_bugs(),
+        ["--all-parts", rest @ ..] => run_command(&mut command(ServerBuild::AllComponents, rest)?),
+        all => run_command(&mut command(ServerBuild::RustComponents, all)?),
     }
 }
 
 /// Builds the nemesis and the server, and returns the command with these arguments.
-pub(crate) fn command(binaries: Binaries, arguments: &[&str]) -> Result<Command, String> {
+pub(crate) fn command(binaries: ServerBuild, arguments: &[&str]) -> Result<Command, String> {
     build()?;
-    let mut nemesis = Command::new(target()?.join("debug").join(PROGRAM));
+    let mut nemesis = Command::new(target()?.join("debug").join(BINARY));
     if !arguments.iter().any(|argument| argument.starts_with("--programs")) {
         nemesis.arg("--programs").arg(binaries.build()?);
     }
@@ -51,25 +51,26 @@ pub(crate) fn command(binaries: Binaries, arguments: &[&str]) -> Result<Command,
 
 /// With a test target, the libraries get the same features as for the black-box tests.
 fn build() -> Result<(), String> {
-    finish(&mut Selection::DRIVERS.cargo("build --bin=etcdd-nemesis --test=platforms"))
+    run_command(&mut PackageSet::DRIVERS.cargo("build --bin=etcdd-nemesis --test=platforms"))
 }
 
 /// Checks that the nemesis finds each of the [`BUGS`].
-fn planted() -> Result<(), String> {
-    let folder = TempDir::new().map_err(|error| format!("no temporary folder: {error}"))?;
+fn find_planted_bugs() -> Result<(), String> {
+    let dir = TempDir::new().map_err(|error| format!("no temporary folder: {error}"))?;
     let built = target()?.join("debug");
     build()?;
-    finish(&mut cargo("build --bin=etcdd --features=etcdd-api/planted"))?;
-    copy(&built.join("etcdd"), folder.path())?;
+    run_command(&mut cargo("build --bin=etcdd --features=etcdd-api/planted"))?;
+    copy(&built.join("etcdd"), dir.path())?;
     // This also puts the ordinary server back.
-    Binaries::Debug.build()?;
-    for program in ["etcdctl", "etcdutl", PROGRAM] {
-        copy(&built.join(program), folder.path())?;
+    ServerBuild::Debug.build()?;
+    for binary in ["etcdctl", "etcdutl", BINARY] {
+        copy(&built.join(binary), dir.path())?;
     }
     for (bug, violation) in BUGS {
-        let mut rig = Command::new(folder.path().join(PROGRAM));
-        rig.args(RUN_FOR_BUGS).env("ETCDD_PLANTED", bug).env("TMPDIR", folder.path());
-        let output = rig.output().map_err(|error| format!("{PROGRAM} cannot be run: {error}"))?;
+        let mut nemesis = Command::new(dir.path().join(BINARY));
+        nemesis.args(RUN_FOR_BUGS).env("ETCDD_PLANTED", bug).env("TMPDIR", dir.path());
+        let output =
+            nemesis.output().map_err(|error| format!("{BINARY} cannot be run: {error}"))?;
         let output = String::from_utf8_lossy(&output.stdout);
         let found = output.lines().find(|line| line.contains(violation));
         println!("{bug}: {}", found.ok_or(format!("{bug} is not found:\n{output}"))?.trim());

@@ -11,15 +11,16 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::build::{copy, empty, failed, finish, read, top, write};
+use crate::build::{copy, io_error, read, recreate_dir, run_command, workspace_root, write};
+use crate::dist::binaries::{BINARIES, BuiltBinaries};
 use crate::dist::options::{Options, VERSION};
-use crate::dist::programs::{PROGRAMS, Programs};
 use crate::dist::{commit_time, copy_manual, licenses, manuals, write_checksums};
 
-pub(crate) const DOES: &str = "create a .deb and an .rpm: [--revision=N] and the options of dist";
+pub(crate) const SUMMARY: &str =
+    "create a .deb and an .rpm: [--revision=N] and the options of dist";
 
 /// The folder of the files with etcd's names. It has the layout of `/usr/local`.
-const PRIVATE: &str = "lib/etcdd";
+const PRIVATE_DIR: &str = "lib/etcdd";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let (revisions, others): (Vec<String>, Vec<String>) =
@@ -38,52 +39,51 @@ pub(crate) fn for_tests(options: &Options) -> Result<(), String> {
 /// Creates both kinds of packages for each revision. A revision counts the packages of one release.
 /// `compression` has a method for each kind that does not use the default.
 fn packages(options: &Options, revisions: &[u32], compression: Value) -> Result<(), String> {
-    finish(Command::new("packaging/setup").arg("nfpm"))?;
-    let (programs, work) = (options.programs()?, options.output.join("packages"));
-    empty(&work)?;
-    fill(&work.join("usr"), options, &programs)?;
+    run_command(Command::new("packaging/setup").arg("nfpm"))?;
+    let (binaries, work) = (options.binaries()?, options.output.join("packages"));
+    recreate_dir(&work)?;
+    populate_usr(&work.join("usr"), options, &binaries)?;
     let file = work.join("nfpm.json");
     for revision in revisions {
-        let mut description = description(&work, &programs, *revision)?;
+        let mut config = nfpm_config(&work, &binaries, *revision)?;
         for kind in ["deb", "rpm"] {
-            description[kind] =
-                json!({"compression": compression[kind].as_str().unwrap_or("gzip")});
-            write(&file, &description.to_string())?;
-            let mut nfpm = Command::new(harness::tools_folder().join("nfpm/nfpm"));
+            config[kind] = json!({"compression": compression[kind].as_str().unwrap_or("gzip")});
+            write(&file, &config.to_string())?;
+            let mut nfpm = Command::new(harness::tools_dir().join("nfpm/nfpm"));
             nfpm.env("SOURCE_DATE_EPOCH", commit_time()?).args(["package", "--packager", kind]);
-            finish(nfpm.arg("--config").arg(&file).arg("--target").arg(&options.output))?;
+            run_command(nfpm.arg("--config").arg(&file).arg("--target").arg(&options.output))?;
         }
     }
-    fs::remove_dir_all(&work).map_err(|error| failed("removing", &work, &error))?;
+    fs::remove_dir_all(&work).map_err(|error| io_error("removing", &work, &error))?;
     write_checksums(&options.output)
 }
 
 /// Creates the files below `/usr`.
-fn fill(usr: &Path, options: &Options, programs: &Programs) -> Result<(), String> {
-    let private = usr.join(PRIVATE);
-    empty(&private.join("bin"))?;
-    empty(&usr.join("bin"))?;
-    for (_, program) in PROGRAMS {
-        let prefixed = if program == "etcdd" { program.into() } else { format!("etcdd-{program}") };
-        programs.split(program, &private.join("bin").join(program), None)?;
+fn populate_usr(usr: &Path, options: &Options, binaries: &BuiltBinaries) -> Result<(), String> {
+    let private = usr.join(PRIVATE_DIR);
+    recreate_dir(&private.join("bin"))?;
+    recreate_dir(&usr.join("bin"))?;
+    for (_, binary) in BINARIES {
+        let prefixed = if binary == "etcdd" { binary.into() } else { format!("etcdd-{binary}") };
+        binaries.copy_stripped(binary, &private.join("bin").join(binary), None)?;
         let link = usr.join("bin").join(&prefixed);
-        let linked = symlink(format!("../{PRIVATE}/bin/{program}"), &link);
-        linked.map_err(|error| failed("making", &link, &error))?;
+        let linked = symlink(format!("../{PRIVATE_DIR}/bin/{binary}"), &link);
+        linked.map_err(|error| io_error("making", &link, &error))?;
         let (page, scripts) =
-            (manuals::manual_page(programs, program)?, manuals::completions(programs, program)?);
-        for (root, name) in [(usr, prefixed.as_str()), (&private, program)] {
+            (manuals::manual_page(binaries, binary)?, manuals::completions(binaries, binary)?);
+        for (root, name) in [(usr, prefixed.as_str()), (&private, binary)] {
             write(&root.join(format!("share/man/man1/{name}.1")), &page)?;
             for (shell, script) in &scripts {
                 let Some(path) = completion_path(shell, name, root == usr) else { continue };
-                write(&root.join(path), &script.replace(program, name))?;
+                write(&root.join(path), &script.replace(binary, name))?;
             }
         }
     }
-    let unit = read(&top().join("packaging/etcdd.service"))?;
+    let unit = read(&workspace_root().join("packaging/etcdd.service"))?;
     write(&usr.join("lib/systemd/system/etcdd.service"), &unit.replace("/usr/local/", "/usr/"))?;
     let manual = usr.join("share/doc/etcdd");
-    write(&manual.join(licenses::FILE), &licenses::text(options, programs.architecture)?)?;
-    copy(&top().join("packaging/copyright"), &manual)?;
+    write(&manual.join(licenses::FILE), &licenses::text(options, binaries.architecture)?)?;
+    copy(&workspace_root().join("packaging/copyright"), &manual)?;
     copy_manual(&manual)
 }
 
@@ -99,16 +99,16 @@ fn completion_path(shell: &str, name: &str, is_in_usr: bool) -> Option<String> {
 }
 
 /// The configuration of nFPM.
-fn description(work: &Path, programs: &Programs, revision: u32) -> Result<Value, String> {
+fn nfpm_config(work: &Path, binaries: &BuiltBinaries, revision: u32) -> Result<Value, String> {
     let script = |name: &str| format!("packaging/scripts/{name}");
-    let configuration = |name: &str, folder: &str, mode: u32| {
-        let (source, path) = (format!("packaging/{name}"), format!("{folder}/etcdd.conf"));
+    let configuration = |name: &str, dir: &str, mode: u32| {
+        let (source, path) = (format!("packaging/{name}"), format!("{dir}/etcdd.conf"));
         json!({"src": source, "dst": path, "type": "config|noreplace", "file_info": {"mode": mode}})
     };
-    let glibc = programs.glibc()?;
+    let glibc = binaries.glibc_minor()?;
     let mut deb = vec![format!("libc6 (>= 2.{glibc})"), "passwd".to_owned()];
     let mut rpm = vec![format!("glibc >= 2.{glibc}"), "/usr/sbin/useradd".to_owned()];
-    if programs.needs_libstdcxx()? {
+    if binaries.needs_libstdcxx()? {
         deb.push("libstdc++6".to_owned());
         rpm.push("libstdc++.so.6()(64bit)".to_owned());
     }
@@ -116,7 +116,7 @@ fn description(work: &Path, programs: &Programs, revision: u32) -> Result<Value,
         "name": "etcdd",
         "version": VERSION,
         "release": revision.to_string(),
-        "arch": programs.architecture.name,
+        "arch": binaries.architecture.name,
         "section": "database",
         "maintainer": "The etcdd authors",
         "description": "A distributed key-value store that speaks etcd's API",

@@ -11,41 +11,41 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::build::{self, copy, empty, finish, output, rustc, usage};
+use crate::build::{self, copy, output, recreate_dir, run_command, rustc, usage};
+use crate::dist::binaries::BINARIES;
 use crate::dist::options::{Options, PROFILE};
-use crate::dist::programs::PROGRAMS;
 
-pub(crate) const DOES: &str = "build the programs, and optimize etcdd with a profile of the usual \
+pub(crate) const SUMMARY: &str = "build the programs, and optimize etcdd with a profile of the usual \
     loads: [--features=PARTS]";
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     if arguments.iter().any(|argument| !argument.starts_with("--features=")) {
         usage("pgo [--features=PARTS]");
     }
-    let selection = Options::read(arguments)?.selection()?;
+    let selection = Options::read(arguments)?.cargo_selection()?;
     let compiler = Compiler::find()?;
     // This is checked first, because the builds take long.
     let profdata = compiler.profdata()?;
     let target = build::target()?;
-    let folder = target.join("pgo");
-    let [counting, counts, optimized, programs] =
-        ["counting", "counts", "optimized", "programs"].map(|name| folder.join(name));
+    let dir = target.join("pgo");
+    let [instrumented, counts, optimized, binaries] =
+        ["counting", "counts", "optimized", "programs"].map(|name| dir.join(name));
     // Cargo would keep libraries that were optimized with an earlier profile.
-    empty(&optimized)?;
-    empty(&counts)?;
+    recreate_dir(&optimized)?;
+    recreate_dir(&counts)?;
 
     let flags = [format!("-Cprofile-generate={}", counts.display()), "-Cdebuginfo=0".to_owned()];
-    let server = compiler.build_server(&selection, &flags, &counting)?;
-    finish(&mut optimized_build(&["--package=etcdd-load".to_owned()]))?;
+    let server = compiler.build_server(&selection, &flags, &instrumented)?;
+    run_command(&mut optimized_build(&["--package=etcdd-load".to_owned()]))?;
     let mut train = Command::new(target.join(PROFILE).join("etcdd-load"));
-    finish(
+    run_command(
         train
             .env_remove("LLVM_PROFILE_FILE")
             .arg("train")
             .arg(format!("--bin={}", server.display())),
     )?;
-    let profile = folder.join("etcdd.profdata");
-    finish(Command::new(profdata).args(["merge", "--output"]).arg(&profile).arg(&counts))?;
+    let profile = dir.join("etcdd.profdata");
+    run_command(Command::new(profdata).args(["merge", "--output"]).arg(&profile).arg(&counts))?;
 
     let flags = [
         format!("-Cprofile-use={}", profile.display()),
@@ -53,13 +53,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "-Clink-arg=-Wl,-z,keep-text-section-prefix".to_owned(),
     ];
     let server = compiler.build_server(&selection, &flags, &optimized)?;
-    empty(&programs)?;
-    copy(&server, &programs)?;
-    for (_, program) in &PROGRAMS[1..] {
-        finish(optimized_build(&selection).args(["--bin", program]))?;
-        copy(&target.join(PROFILE).join(program), &programs)?;
+    recreate_dir(&binaries)?;
+    copy(&server, &binaries)?;
+    for (_, binary) in &BINARIES[1..] {
+        run_command(optimized_build(&selection).args(["--bin", binary]))?;
+        copy(&target.join(PROFILE).join(binary), &binaries)?;
     }
-    println!("{}", programs.display());
+    println!("{}", binaries.display());
     Ok(())
 }
 
@@ -92,11 +92,11 @@ impl Compiler {
             format!("llvm-profdata-{llvm}"),
             "llvm-profdata".to_owned(),
         ];
-        let fits = |program: &String| {
-            let version = output(Command::new(program).arg("--version"));
+        let is_compatible = |binary: &String| {
+            let version = output(Command::new(binary).arg("--version"));
             version.is_ok_and(|text| llvm_major(&text) == Some(llvm))
         };
-        candidates.into_iter().find(fits).map(PathBuf::from).ok_or_else(|| {
+        candidates.into_iter().find(is_compatible).map(PathBuf::from).ok_or_else(|| {
             format!(
                 "llvm-profdata {llvm} is missing; run `rustup component add llvm-tools`, or \
                  install Debian's package llvm-{llvm}"
@@ -110,18 +110,18 @@ impl Compiler {
         &self,
         selection: &[String],
         flags: &[String],
-        folder: &Path,
+        dir: &Path,
     ) -> Result<PathBuf, String> {
-        let usual = env::var("RUSTFLAGS").unwrap_or_default();
+        let inherited = env::var("RUSTFLAGS").unwrap_or_default();
         let flags: Vec<&str> =
-            usual.split_whitespace().chain(flags.iter().map(String::as_str)).collect();
+            inherited.split_whitespace().chain(flags.iter().map(String::as_str)).collect();
         let mut build = optimized_build(selection);
-        build.args(["--bin", PROGRAMS[0].1]);
+        build.args(["--bin", BINARIES[0].1]);
         // With `--target`, the flags do not apply to build scripts and macros.
-        build.args(["--target", &self.host, "--target-dir"]).arg(folder);
+        build.args(["--target", &self.host, "--target-dir"]).arg(dir);
         // Unlike `RUSTFLAGS`, this variable allows spaces in paths.
-        finish(build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-        Ok(folder.join(&self.host).join(PROFILE).join(PROGRAMS[0].1))
+        run_command(build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
+        Ok(dir.join(&self.host).join(PROFILE).join(BINARIES[0].1))
     }
 }
 

@@ -9,16 +9,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 
-const MEMORY: &str = "/dev/shm";
+const TMPFS: &str = "/dev/shm";
 /// The tests need about half of this. The rest leaves room for the programs.
 const FREE_GIB_MIN: u64 = 8;
 /// The folders in memory have this name and the id of the process that uses them.
 const PREFIX: &str = "etcdd.";
 
 /// A folder in memory. It is removed when this value is dropped.
-pub(crate) struct Scratch(PathBuf);
+pub(crate) struct ScratchDir(PathBuf);
 
-impl Scratch {
+impl ScratchDir {
     /// Creates the folder. Returns `None` if the caller has chosen another one by `TMPDIR`, or if
     /// the machine has no such memory.
     pub(crate) fn new() -> Option<Self> {
@@ -26,9 +26,9 @@ impl Scratch {
             return None;
         }
         remove_leftovers();
-        let scratch = Self(Path::new(MEMORY).join(format!("{PREFIX}{}", process::id())));
+        let scratch = Self(Path::new(TMPFS).join(format!("{PREFIX}{}", process::id())));
         // Some tests run programs from their temporary folder. Containers may forbid this.
-        runs_programs(&scratch.0).unwrap_or(false).then_some(scratch)
+        allows_exec(&scratch.0).unwrap_or(false).then_some(scratch)
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -36,7 +36,7 @@ impl Scratch {
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
             eprintln!("{} cannot be removed: {error}", self.0.display());
@@ -45,7 +45,7 @@ impl Drop for Scratch {
 }
 
 fn free_gib() -> Option<u64> {
-    let output = Command::new("df").args(["--output=avail", "-k", MEMORY]).output().ok()?;
+    let output = Command::new("df").args(["--output=avail", "-k", TMPFS]).output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?;
     let kib: u64 = text.lines().last()?.trim().parse().ok()?;
     Some(kib >> 20)
@@ -53,7 +53,7 @@ fn free_gib() -> Option<u64> {
 
 /// Removes the folders of processes that were killed.
 fn remove_leftovers() {
-    for entry in fs::read_dir(MEMORY).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(TMPFS).into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let owner = name.strip_prefix(PREFIX).and_then(|id| id.parse::<u32>().ok());
         if owner.is_some_and(|id| !Path::new(&format!("/proc/{id}")).exists()) {
@@ -63,10 +63,10 @@ fn remove_leftovers() {
     }
 }
 
-fn runs_programs(folder: &Path) -> io::Result<bool> {
-    fs::create_dir(folder)?;
-    let program = folder.join("program");
-    fs::write(&program, "#!/bin/sh\n")?;
-    fs::set_permissions(&program, Permissions::from_mode(0o755))?;
-    Ok(Command::new(program).status()?.success())
+fn allows_exec(dir: &Path) -> io::Result<bool> {
+    fs::create_dir(dir)?;
+    let script = dir.join("program");
+    fs::write(&script, "#!/bin/sh\n")?;
+    fs::set_permissions(&script, Permissions::from_mode(0o755))?;
+    Ok(Command::new(script).status()?.success())
 }

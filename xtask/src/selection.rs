@@ -7,16 +7,16 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 
-use crate::build::{cargo, finish, install, metadata, target};
+use crate::build::{cargo, install, metadata, run_command, target};
 
 #[derive(Clone, Copy)]
-pub(crate) struct Selection {
+pub(crate) struct PackageSet {
     /// Package names, separated by spaces. `DEFAULT` stands for the default members.
     packages: &'static str,
     flags: &'static str,
 }
 
-impl Selection {
+impl PackageSet {
     /// What plain `cargo test` selects.
     pub(crate) const DEFAULT: Self = Self { packages: "DEFAULT", flags: "" };
 
@@ -65,7 +65,7 @@ impl Selection {
 
 /// A build of `etcdd`, `etcdctl` and `etcdutl` for black-box tests.
 #[derive(Clone, Copy)]
-pub(crate) enum Binaries {
+pub(crate) enum ServerBuild {
     /// The default features, unoptimized.
     Debug,
     /// The README's build.
@@ -76,7 +76,7 @@ pub(crate) enum Binaries {
     AllComponents,
 }
 
-impl Binaries {
+impl ServerBuild {
     /// Builds the binaries, and returns their directory.
     pub(crate) fn build(self) -> Result<PathBuf, String> {
         let (mut build, directory) = match self {
@@ -86,10 +86,10 @@ impl Binaries {
             Self::AllComponents => {
                 install("compilers")?;
                 // With a test target, the libraries get the same features as in `cargo test`.
-                (Selection::COMPONENTS.cargo("build --bins --test=usage"), "debug")
+                (PackageSet::COMPONENTS.cargo("build --bins --test=usage"), "debug")
             }
         };
-        finish(&mut build)?;
+        run_command(&mut build)?;
         Ok(target()?.join(directory))
     }
 }

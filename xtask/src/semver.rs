@@ -28,15 +28,15 @@ use std::process::Command;
 use cargo_metadata::{Dependency, DependencyKind, MetadataCommand, Package};
 use rustdoc_types::{Crate, FORMAT_VERSION};
 
-use self::{index::Index, listing::Listing};
-use crate::build::{cargo, finish, target, top};
+use self::{index::ItemIndex, listing::ApiListing};
+use crate::build::{cargo, run_command, target, workspace_root};
 
-pub(crate) const DOES: &str =
+pub(crate) const SUMMARY: &str =
     "find breaks of the released Rust API; or: list COMMIT, compare OLD_COMMIT NEW_COMMIT";
 
 /// The crates that the documentation offers to other programs. One that [`RELEASED`] does not list
 /// can change until the next release.
-const OFFERED: [&str; 17] = [
+const PUBLIC_CRATES: [&str; 17] = [
     "backend",
     "client",
     "consensus",
@@ -58,27 +58,27 @@ const OFFERED: [&str; 17] = [
 
 /// Offered crates that are documented without their features, because some parts need a C++
 /// compiler. Parts add no items, and `server` turns on the front ends of `member`.
-const WITH_PARTS: [&str; 3] = ["files", "member", "server"];
+const WITH_COMPONENTS: [&str; 3] = ["files", "member", "server"];
 
 /// The output of `cargo xtask semver list` for the last release. A shallow clone lacks its commit.
 const RELEASED: &str = include_str!("semver/released.txt");
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let list = |commit| list_commit(commit, &Listing::default());
+    let list = |commit| list_commit(commit, &ApiListing::default());
     match arguments[..] {
         [] => check(),
         ["list", commit] => list(commit).map(|api| print!("# The API of {commit}.\n{api}")),
         ["compare", old, new] => list(old).and_then(|old| compare(&old, &list_commit(new, &old)?)),
-        _ => Err(format!("usage: cargo xtask semver: {DOES}")),
+        _ => Err(format!("usage: cargo xtask semver: {SUMMARY}")),
     }
 }
 
 fn check() -> Result<(), String> {
-    let released = Listing::parse(RELEASED);
-    let present = list_sources(top(), &target()?, &released)?;
-    compare(&released, &present)?;
-    let leaks = present.leaks(&released, &OFFERED);
+    let released = ApiListing::parse(RELEASED);
+    let current = list_sources(workspace_root(), &target()?, &released)?;
+    compare(&released, &current)?;
+    let leaks = current.leaks(&released, &PUBLIC_CRATES);
     if leaks.is_empty() {
         return Ok(());
     }
@@ -90,8 +90,8 @@ fn check() -> Result<(), String> {
     ))
 }
 
-fn compare(old: &Listing, new: &Listing) -> Result<(), String> {
-    let breaks = new.breaks(old);
+fn compare(old: &ApiListing, new: &ApiListing) -> Result<(), String> {
+    let breaks = new.breaking_changes(old);
     if breaks.is_empty() {
         println!("no breaks in {} released items", old.len());
         return Ok(());
@@ -100,23 +100,23 @@ fn compare(old: &Listing, new: &Listing) -> Result<(), String> {
     Err(format!("{}\n{} released items have changed. {advice}", breaks.join("\n"), breaks.len()))
 }
 
-fn list_commit(commit: &str, released: &Listing) -> Result<Listing, String> {
+fn list_commit(commit: &str, released: &ApiListing) -> Result<ApiListing, String> {
     let sources = tempfile::tempdir().map_err(|error| error.to_string())?;
     let archive = sources.path().join("sources.tar");
-    finish(Command::new("git").args(["archive", commit, "--output"]).arg(&archive))?;
+    run_command(Command::new("git").args(["archive", commit, "--output"]).arg(&archive))?;
     // Cargo recognizes changed sources only by their times. So the files get the current time,
     // and their build products are kept apart from those of the working tree.
-    finish(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(sources.path()))?;
+    run_command(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(sources.path()))?;
     list_sources(sources.path(), &target()?.join("commits"), released)
 }
 
 /// Lists the API of a workspace. An item with several names gets the one that it has in `released`.
-fn list_sources(root: &Path, target: &Path, released: &Listing) -> Result<Listing, String> {
+fn list_sources(root: &Path, target: &Path, released: &ApiListing) -> Result<ApiListing, String> {
     let metadata = MetadataCommand::new().current_dir(root).no_deps().exec();
     let packages = metadata.map_err(|error| error.to_string())?.packages;
-    let packages = offered_with_dependencies(&packages);
+    let packages = public_with_dependencies(&packages);
     let crates = document(root, target, &packages)?;
-    let index = Index::new(&crates, &OFFERED, released);
+    let index = ItemIndex::new(&crates, &PUBLIC_CRATES, released);
     let (mut listing, libraries) = describe::describe(&index);
     for package in packages {
         describe_manifest(package, &libraries, &mut listing);
@@ -128,28 +128,28 @@ fn crate_name(package: &Package) -> &str {
     package.name.trim_start_matches("etcdd-")
 }
 
-fn is_offered(package: &Package) -> bool {
-    OFFERED.contains(&crate_name(package))
+fn is_public(package: &Package) -> bool {
+    PUBLIC_CRATES.contains(&crate_name(package))
 }
 
 /// `planted` compiles bugs in, and is only for the simulator. `fuzzing` opens private parsers.
-fn offered_features(package: &Package) -> impl Iterator<Item = &String> {
+fn public_features(package: &Package) -> impl Iterator<Item = &String> {
     let is_internal = |feature: &str| ["fuzzing", "planted"].contains(&feature);
-    package.features.keys().filter(move |feature| is_offered(package) && !is_internal(feature))
+    package.features.keys().filter(move |feature| is_public(package) && !is_internal(feature))
 }
 
 fn required_dependencies(package: &Package) -> impl Iterator<Item = &Dependency> {
     package.dependencies.iter().filter(|used| used.kind == DependencyKind::Normal && !used.optional)
 }
 
-fn offered_with_dependencies(all: &[Package]) -> Vec<&Package> {
+fn public_with_dependencies(all: &[Package]) -> Vec<&Package> {
     let mut found = Vec::new();
-    let mut waiting: Vec<&Package> = all.iter().filter(|package| is_offered(package)).collect();
-    while let Some(package) = waiting.pop() {
+    let mut pending: Vec<&Package> = all.iter().filter(|package| is_public(package)).collect();
+    while let Some(package) = pending.pop() {
         if !found.contains(&package) {
             found.push(package);
             for used in required_dependencies(package) {
-                waiting.extend(all.iter().find(|other| *other.name == used.name));
+                pending.extend(all.iter().find(|other| *other.name == used.name));
             }
         }
     }
@@ -161,21 +161,23 @@ fn document(root: &Path, target: &Path, packages: &[&Package]) -> Result<Vec<Cra
     let cargo = |task: &str| {
         let mut cargo = cargo(task);
         cargo.args(["--quiet", "--manifest-path"]).arg(root.join("Cargo.toml"));
-        cargo.env("CARGO_TARGET_DIR", target).env("RUSTDOC", top().join(".cargo/rustdoc-json"));
+        cargo
+            .env("CARGO_TARGET_DIR", target)
+            .env("RUSTDOC", workspace_root().join(".cargo/rustdoc-json"));
         cargo
     };
     // Cargo does not run rustdoc if its HTML pages are up to date.
-    finish(cargo("clean").arg("--doc"))?;
+    run_command(cargo("clean").arg("--doc"))?;
     let mut doc = cargo("doc");
     doc.args(["--no-deps", "--no-default-features", "--locked"]);
     for package in packages {
         doc.args(["--package", &package.name]);
-        if !WITH_PARTS.contains(&crate_name(package)) {
-            let features = offered_features(package);
+        if !WITH_COMPONENTS.contains(&crate_name(package)) {
+            let features = public_features(package);
             doc.args(features.map(|feature| format!("--features={}/{feature}", package.name)));
         }
     }
-    finish(&mut doc)?;
+    run_command(&mut doc)?;
     let file = |package| target.join(format!("doc/{}.json", crate_name(package).replace('-', "_")));
     packages.iter().map(|package| read(&file(package))).collect()
 }
@@ -189,15 +191,15 @@ fn read(file: &Path) -> Result<Crate, String> {
 }
 
 /// Adds the features of a package, and the versions of the `libraries` that it exposes.
-fn describe_manifest(package: &Package, libraries: &BTreeSet<(&str, &str)>, api: &mut Listing) {
+fn describe_manifest(package: &Package, libraries: &BTreeSet<(&str, &str)>, api: &mut ApiListing) {
     let name = crate_name(package);
-    for feature in offered_features(package) {
+    for feature in public_features(package) {
         api.add(name, format!("feature {feature}"));
         let mut enabled = package.features[feature].clone();
         while let Some(other) = enabled.pop() {
-            if let Some(further) = package.features.get(&other) {
+            if let Some(implied) = package.features.get(&other) {
                 api.add(name, format!("feature {feature} enables {other}"));
-                enabled.extend_from_slice(further);
+                enabled.extend_from_slice(implied);
             }
         }
     }

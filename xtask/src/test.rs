@@ -8,9 +8,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use self::suites::{SUITES, Suite};
-use crate::build::{cargo, finish, install};
+use crate::build::{cargo, install, run_command};
 
-pub(crate) const DOES: &str = "run test suites: [SUITE… | all] [NAME…]; --help lists them";
+pub(crate) const SUMMARY: &str = "run test suites: [SUITE… | all] [NAME…]; --help lists them";
 
 const USAGE: &str = "\
 usage: cargo xtask test [SUITE... | all] [NAME...] [OPTION...] [-- TEST OPTION...]
@@ -32,7 +32,7 @@ const ON_DEMAND: [&str; 5] =
 const NO_SYSTEM_PACKAGES: &str = "--no-system-packages";
 
 #[derive(Debug, Default, PartialEq)]
-struct Request<'a> {
+struct TestRequest<'a> {
     suites: Vec<&'a str>,
     /// Test names, and everything after `--`.
     test_arguments: Vec<&'a str>,
@@ -52,13 +52,13 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         // Every setup script below this process must see the variable.
         let mut this = Command::new(env::current_exe().map_err(|error| error.to_string())?);
         this.env("ETCDD_SYSTEM_PACKAGES", "no");
-        return finish(this.arg("test").args(without(NO_SYSTEM_PACKAGES)));
+        return run_command(this.arg("test").args(without(NO_SYSTEM_PACKAGES)));
     }
-    let request = Request::parse(&arguments)?;
+    let request = TestRequest::parse(&arguments)?;
     if !request.has_cargo_flags {
         return request.run();
     }
-    finish(&mut Command::new("integration/setup"))?;
+    run_command(&mut Command::new("integration/setup"))?;
     // The whole `blackbox` target needs every component.
     let needs_all = |word: &&str| *word == "--all-parts" || word.ends_with("blackbox");
     let selection = if arguments.iter().any(needs_all) {
@@ -68,21 +68,21 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
         "--features=parts-in-rust --exclude=*-rocksdb --exclude=etcdd-parts-bench"
     };
     let workspace = format!("--workspace --exclude=etcdd-all {selection}");
-    finish(&mut cargo(&format!("build {workspace} --bins --test=usage")))?;
-    finish(cargo(&format!("test {workspace}")).args(without("--all-parts")))
+    run_command(&mut cargo(&format!("build {workspace} --bins --test=usage")))?;
+    run_command(cargo(&format!("test {workspace}")).args(without("--all-parts")))
 }
 
-impl<'a> Request<'a> {
+impl<'a> TestRequest<'a> {
     fn parse(arguments: &[&'a str]) -> Result<Self, String> {
         let (mut request, mut words) = (Self::default(), arguments.iter().copied());
-        let (mut names_suites, mut has_all_parts) = (false, false);
+        let (mut names_suites, mut has_all_components) = (false, false);
         let mut previous = "";
         for word in words.by_ref().take_while(|word| *word != "--") {
             let is_target = std::mem::replace(&mut previous, word) == "--test";
             let named = SUITES.iter().map(|suite| suite.name);
             let named = Vec::from_iter(named.filter(|name| word == *name || word == "all"));
             match word {
-                "--all-parts" => has_all_parts = true,
+                "--all-parts" => has_all_components = true,
                 // A failure never stops the remaining tests.
                 "--no-fail-fast" => {}
                 _ if word.starts_with('-') && names_suites => {
@@ -105,7 +105,7 @@ impl<'a> Request<'a> {
                 }
             }
         }
-        if has_all_parts {
+        if has_all_components {
             let names = SUITES.iter().map(|suite| suite.name);
             request.suites.extend(names.filter(|name| !ON_DEMAND.contains(name)));
         } else if !names_suites {
@@ -123,7 +123,8 @@ impl<'a> Request<'a> {
         for suite in self.selected_suites() {
             for (title, seconds, result) in self.run_suite(suite) {
                 failed.extend(result.is_err().then_some(suite.name));
-                let result = result.map_or_else(|why| format!("FAILED: {why}"), |()| "ok".into());
+                let result =
+                    result.map_or_else(|error| format!("FAILED: {error}"), |()| "ok".into());
                 summary += &format!("{seconds:6} s  {}: {title}: {result}\n", suite.name);
             }
         }
@@ -165,8 +166,12 @@ impl<'a> Request<'a> {
                 continue;
             }
             println!("\n==== {}: {} ====", suite.name, step.title());
-            if !has_tools && let Err(why) = install(suite.tools) {
-                return vec![("installing tools".to_owned(), start.elapsed().as_secs(), Err(why))];
+            if !has_tools && let Err(error) = install(suite.tools) {
+                return vec![(
+                    "installing tools".to_owned(),
+                    start.elapsed().as_secs(),
+                    Err(error),
+                )];
             }
             has_tools = true;
             let result = is_selected.and_then(|_| step.run(suite.tools, &self.test_arguments));
@@ -185,19 +190,19 @@ fn resembles_a_suite(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{ON_DEMAND, Request, SEARCHED, SUITES};
+    use super::{ON_DEMAND, SEARCHED, SUITES, TestRequest};
 
-    fn parse(line: &str) -> Request<'_> {
-        Request::parse(&Vec::from_iter(line.split_whitespace())).expect(line)
+    fn parse(line: &str) -> TestRequest<'_> {
+        TestRequest::parse(&Vec::from_iter(line.split_whitespace())).expect(line)
     }
 
     #[test]
-    fn words_select_suites_and_tests() {
+    fn arguments_select_suites_and_tests() {
         assert_eq!(parse("").suites, ["default"]);
         assert_eq!(parse("all").suites.len(), SUITES.len());
         assert_eq!(parse("--all-parts").suites.len(), SUITES.len() - ON_DEMAND.len());
         assert_eq!(parse("lease").suites, SEARCHED);
-        assert!(Request::parse(&["feature"]).is_err());
+        assert!(TestRequest::parse(&["feature"]).is_err());
         let request = parse("blackbox lease --no-fail-fast -- --skip chaos");
         assert_eq!(request.suites, ["blackbox"]);
         assert_eq!(request.test_arguments, ["lease", "--skip", "chaos"]);
@@ -214,7 +219,7 @@ mod tests {
     fn cargo_gets_its_flags_unless_a_suite_is_named() {
         assert!(parse("lease --lib").has_cargo_flags);
         assert!(parse("--test blackbox --release").has_cargo_flags);
-        assert!(Request::parse(&["blackbox", "--nocapture"]).is_err());
-        assert!(Request::parse(&["--release", "blackbox"]).is_err());
+        assert!(TestRequest::parse(&["blackbox", "--nocapture"]).is_err());
+        assert!(TestRequest::parse(&["--release", "blackbox"]).is_err());
     }
 }

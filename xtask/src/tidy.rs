@@ -1,10 +1,9 @@
 //! Checks the rules of this workspace that the compiler does not know.
 //!
-//! Each check is a module: it reads the [`Workspace`] and returns a [`Complaint`] for each place
+//! Each check is a module: it reads the [`Workspace`] and returns a [`Violation`] for each place
 //! that breaks its rule. Exceptions are rows of the check's own table, with a reason.
 
 mod circles;
-mod complaint;
 mod crate_roots;
 mod default_members;
 mod layers;
@@ -20,20 +19,21 @@ mod string_errors;
 mod suites;
 mod unsafety;
 mod vague;
+mod violation;
 mod words;
 mod workspace;
 
 use std::error::Error;
 
-use complaint::Complaint;
+use violation::Violation;
 use workspace::Workspace;
 
 use crate::build::usage;
 
-pub(crate) const DOES: &str = "check layers, circles, purity, sizes, words, links, manifests, \
+pub(crate) const SUMMARY: &str = "check layers, circles, purity, sizes, words, links, manifests, \
     suites, unsafe code; or list: circles";
 
-const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 15] = [
+const CHECKS: [fn(&Workspace) -> Vec<Violation>; 15] = [
     circles::check,
     crate_roots::check,
     default_members::check,
@@ -52,21 +52,21 @@ const CHECKS: [fn(&Workspace) -> Vec<Complaint>; 15] = [
 ];
 
 pub(crate) fn run(arguments: &[String]) -> Result<(), String> {
-    let complaints = match arguments {
-        [] => complaints(),
+    let violations = match arguments {
+        [] => find_violations(),
         [list] if list == "circles" => {
             Workspace::load().inspect(circles::print).map(|_| Vec::new())
         }
         _ => usage("tidy [circles]"),
     };
-    let complaints = complaints.map_err(|error| format!("cannot read the workspace: {error}"))?;
-    for complaint in &complaints {
-        println!("{complaint}");
+    let violations = violations.map_err(|error| format!("cannot read the workspace: {error}"))?;
+    for violation in &violations {
+        println!("{violation}");
     }
-    if complaints.is_empty() { Ok(()) } else { Err(format!("complaints: {}", complaints.len())) }
+    if violations.is_empty() { Ok(()) } else { Err(format!("complaints: {}", violations.len())) }
 }
 
-fn complaints() -> Result<Vec<Complaint>, Box<dyn Error>> {
+fn find_violations() -> Result<Vec<Violation>, Box<dyn Error>> {
     let workspace = Workspace::load()?;
     Ok(CHECKS.iter().flat_map(|check| check(&workspace)).collect())
 }
@@ -79,8 +79,8 @@ mod tests {
 
     #[test]
     fn workspace_is_tidy() -> Result<(), Box<dyn Error>> {
-        let complaints: Vec<String> = complaints()?.iter().map(Complaint::to_string).collect();
-        assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
+        let violations: Vec<String> = find_violations()?.iter().map(Violation::to_string).collect();
+        assert!(violations.is_empty(), "\n{}", violations.join("\n"));
         Ok(())
     }
 
@@ -91,15 +91,15 @@ mod tests {
         let read = |path: &str| workspace.sources.iter().any(|source| source.path == path);
         assert!(read("xtask/src/tidy/words.rs") && read("crates/etcd/proto/build.rs"));
         let mut packages = workspace.packages.iter();
-        let consensus = packages.find(|package| package.folder == "crates/consensus/contract");
+        let consensus = packages.find(|package| package.dir == "crates/consensus/contract");
         let dependencies =
             consensus.map(|package| package.dependencies.iter()).into_iter().flatten();
-        let knows = |name: &str, ours: bool| {
+        let has_dependency = |name: &str, ours: bool| {
             dependencies
                 .clone()
-                .any(|dependency| dependency.name == name && dependency.ours == ours)
+                .any(|dependency| dependency.name == name && dependency.is_member == ours)
         };
-        assert!(knows("crates/core/units", true) && knows("bytes", false));
+        assert!(has_dependency("crates/core/units", true) && has_dependency("bytes", false));
         for path in ["Cargo.toml", "README.md"] {
             assert!(workspace.texts.iter().any(|text| text.path == path), "{path} is not read");
         }

@@ -7,19 +7,19 @@ use std::{iter, thread};
 
 use clap::Args;
 use fastrand::Rng;
-use integration::{PATIENCE, Process, Tools, eventually, free_address};
+use integration::{Process, Tools, WAIT_MAX, eventually, free_address};
 use serde_json::{Value, json};
 use tls::Connector;
 
-use crate::figure::{Figure, Goal};
+use crate::contender::{Contender, ETCD, TestedServer, names, pids};
 use crate::histogram::Histogram;
+use crate::metric::{Goal, Metric};
+use crate::mtls::{HttpsClient, MtlsCluster};
 use crate::options::within;
 use crate::report::Report;
 use crate::runner::Runner;
-use crate::secured::{HttpsClient, SecuredCluster};
-use crate::side::{ETCD, Side, Tested, names, pids};
 use crate::usage::{MIB, Usage, peak_resident};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -44,9 +44,9 @@ const FLAGS: &str = "--etcd-cafile=DIR/ca.pem --etcd-certfile=DIR/root.pem \
 ///
 /// `integration/setup kubernetes` installs the API server.
 #[derive(Args, Debug)]
-pub struct Apiserver {
+pub struct ApiserverBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The number of ConfigMaps.
     #[arg(long, default_value_t = 50_000, value_parser = within(2 * SINGLE_WRITES as u64..))]
     objects: usize,
@@ -61,27 +61,29 @@ pub(crate) struct ApiEndpoint {
     connector: Connector,
 }
 
-impl Apiserver {
+impl ApiserverBench {
     /// Runs the benchmark, and prints its report. Returns whether all objects were listed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after([ETCD])?;
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references([ETCD])?;
         let settings = format!("{} ConfigMaps", self.objects);
-        let mut runner = Runner::new(Report::new(names(&sides), &settings));
-        runner.turns("apiserver", &sides, self.rounds, |runner, side| self.measure(runner, side));
+        let mut runner = Runner::new(Report::new(names(&contenders), &settings));
+        runner.run_rounds("apiserver", &contenders, self.rounds, |runner, contender| {
+            self.measure(runner, contender)
+        });
         Ok(runner.finish())
     }
 
-    fn measure(&self, runner: &mut Runner, side: &Side) -> Result<(), Broken> {
-        let mut member = SecuredCluster::start(side)?;
+    fn measure(&self, runner: &mut Runner, contender: &Contender) -> Result<(), BenchError> {
+        let mut member = MtlsCluster::start(contender)?;
         let pid = pids(&mut member.cluster)[0];
-        let seconds = |time: Duration| [Figure("seconds", time.as_secs_f64(), Goal::Cost)];
+        let seconds = |time: Duration| [Metric("seconds", time.as_secs_f64(), Goal::Cost)];
 
         let (process, api) = ApiEndpoint::start(&member, &[]);
         let bulk = self.objects - SINGLE_WRITES;
-        let latencies = Figure::latencies(&api.create(0..bulk, WRITERS)?);
+        let latencies = Metric::latencies(&api.create(0..bulk, WRITERS)?);
         runner.add(&format!("create, {WRITERS} clients"), &latencies[..2]);
         runner
-            .add("create, 1 client", &Figure::latencies(&api.create(bulk..self.objects, 1)?)[..2]);
+            .add("create, 1 client", &Metric::latencies(&api.create(bulk..self.objects, 1)?)[..2]);
         drop(process);
 
         let began = Instant::now();
@@ -92,8 +94,8 @@ impl Apiserver {
         let (_process, api) = ApiEndpoint::start(&member, &["--watch-cache=false"]);
         runner.add("uncached list, pages of 500", &seconds(api.list(500, self.objects)?));
         runner.add("uncached list, one response", &seconds(api.list(0, self.objects)?));
-        let cpu = Figure("CPU seconds", Usage::of(&[pid])?.cpu_seconds, Goal::Cost);
-        let memory = Figure("peak resident MiB", peak_resident(pid)? as f64 / MIB, Goal::Cost);
+        let cpu = Metric("CPU seconds", Usage::of(&[pid])?.cpu_seconds, Goal::Cost);
+        let memory = Metric("peak resident MiB", peak_resident(pid)? as f64 / MIB, Goal::Cost);
         runner.add("the store, over the whole run", &[cpu, memory]);
         Ok(())
     }
@@ -101,7 +103,7 @@ impl Apiserver {
 
 impl ApiEndpoint {
     /// Starts an API server, and waits until it is ready and has filled its watch cache.
-    pub(crate) fn start(member: &SecuredCluster, flags: &[&str]) -> (Process, Self) {
+    pub(crate) fn start(member: &MtlsCluster, flags: &[&str]) -> (Process, Self) {
         let (address, directory) = (free_address(), member.certificates.path().to_string_lossy());
         let (host, port) = address.split_once(':').expect("an address has a port");
         let mut command = Command::new(Tools::installed().kubernetes().join("kube-apiserver"));
@@ -109,30 +111,31 @@ impl ApiEndpoint {
         command.args(["--bind-address", host, "--advertise-address", host, "--secure-port", port]);
         command.args(["--etcd-servers", &member.cluster.members[0].client_url]);
         let mut process = Process::spawn(&mut command, None);
-        let api = Self { url: format!("https://{address}"), connector: member.connector.clone() };
+        let api =
+            Self { url: format!("https://{address}"), connector: member.http_connector.clone() };
         // This list is refused until the cache is full.
         let cached = format!("{CONFIG_MAPS}?resourceVersion=0&fieldSelector=metadata.name=none");
         for path in ["/readyz", "/api/v1/namespaces/default", &cached] {
-            eventually(PATIENCE, path, || {
-                assert!(!process.has_ended(), "kube-apiserver has exited: {}", process.tail(5));
+            eventually(WAIT_MAX, path, || {
+                assert!(!process.has_exited(), "kube-apiserver has exited: {}", process.tail(5));
                 api.connect()?.get(path)
             });
         }
         (process, api)
     }
 
-    pub(crate) fn connect(&self) -> Result<HttpsClient, Broken> {
+    pub(crate) fn connect(&self) -> Result<HttpsClient, BenchError> {
         HttpsClient::connect(&self.connector, &self.url)
     }
 
     /// Creates the objects with these numbers, and returns the latencies.
-    fn create(&self, numbers: Range<usize>, clients: usize) -> Result<Histogram, Broken> {
-        let write = |first: usize| -> Result<Histogram, Broken> {
+    fn create(&self, numbers: Range<usize>, clients: usize) -> Result<Histogram, BenchError> {
+        let write = |first: usize| -> Result<Histogram, BenchError> {
             let (mut client, mut latencies) = (self.connect()?, Histogram::default());
             for number in numbers.clone().skip(first).step_by(clients) {
                 let (object, began) = (config_map(number), Instant::now());
                 client.send("POST", CONFIG_MAPS, object)?;
-                latencies.note(began.elapsed());
+                latencies.record(began.elapsed());
             }
             Ok(latencies)
         };
@@ -148,7 +151,7 @@ impl ApiEndpoint {
     }
 
     /// The time of the requests that list all objects. The client's decoding does not count.
-    fn list(&self, limit: usize, objects: usize) -> Result<Duration, Broken> {
+    fn list(&self, limit: usize, objects: usize) -> Result<Duration, BenchError> {
         let (mut client, mut time) = (self.connect()?, Duration::ZERO);
         let (mut listed, mut next) = (0, Some(String::new()));
         while let Some(token) = next {
@@ -160,7 +163,7 @@ impl ApiEndpoint {
             next = page["metadata"]["continue"].as_str().map(str::to_owned);
         }
         if listed != objects {
-            return Err(Broken(format!("the list has {listed} of {objects} objects")));
+            return Err(BenchError(format!("the list has {listed} of {objects} objects")));
         }
         Ok(time)
     }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use integration::Cluster;
 
-use crate::figure::{Figure, Goal};
+use crate::contender::{ETCD, TestedServer, names};
 use crate::fill::fill;
+use crate::metric::{Goal, Metric};
 use crate::pool::Pool;
 use crate::report::Report;
 use crate::request::VALUE_BYTES;
 use crate::runner::Runner;
-use crate::side::{ETCD, Tested, names};
-use crate::snapshot::with_puts;
-use crate::wire::Broken;
+use crate::snapshot::put_p99_during;
+use crate::wire::BenchError;
 
 /// With so many keys, a check takes much longer than the time between two checks.
 const KEYS: usize = 500_000;
@@ -26,40 +26,44 @@ const MEASURED: Duration = Duration::from_secs(6);
 
 /// Measures the p99 of puts to three members without corruption checks, and with constant ones.
 #[derive(Args, Debug)]
-pub struct Checks {
+pub struct ChecksBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// Leave out the reference.
     #[arg(long)]
     alone: bool,
 }
 
-impl Checks {
+impl ChecksBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after((!self.alone).then_some(ETCD))?;
-        let mut runner = Runner::new(Report::new(names(&sides), &format!("{KEYS} keys")));
-        runner.turns("puts", &sides, 1, |runner, side| {
-            let mut cluster = side.start(3);
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references((!self.alone).then_some(ETCD))?;
+        let mut runner = Runner::new(Report::new(names(&contenders), &format!("{KEYS} keys")));
+        runner.run_rounds("puts", &contenders, 1, |runner, contender| {
+            let mut cluster = contender.start(3);
             fill(&mut Pool::open(&cluster.endpoints(), 1)?, 0, KEYS, VALUE_BYTES, &[])?;
             let periods = [("p99 in calm, ms", "0s"), ("p99 during checks, ms", "100ms")];
-            for (name, every) in periods.repeat(ROUNDS) {
-                runner.add("puts", &[Figure(name, measure(&mut cluster, every)?, Goal::Cost)]);
+            for (name, check_interval) in periods.repeat(ROUNDS) {
+                runner.add(
+                    "puts",
+                    &[Metric(name, put_p99_ms(&mut cluster, check_interval)?, Goal::Cost)],
+                );
             }
             let p99 = |name| runner.report.median(runner.server, "puts", name);
-            let [calm, busy] = periods.map(|(name, _)| p99(name).expect("it was added"));
-            runner.add("puts", &[Figure("during checks / in calm", busy / calm, Goal::Neutral)]);
+            let [baseline, busy] = periods.map(|(name, _)| p99(name).expect("it was added"));
+            runner
+                .add("puts", &[Metric("during checks / in calm", busy / baseline, Goal::Neutral)]);
             Ok(())
         });
         Ok(runner.finish())
     }
 }
 
-fn measure(cluster: &mut Cluster, every: &str) -> Result<f64, Broken> {
+fn put_p99_ms(cluster: &mut Cluster, check_interval: &str) -> Result<f64, BenchError> {
     for member in &mut cluster.members {
         member.kill();
         member.remove_flags("--corrupt-check-time");
-        member.add_flag(format!("--corrupt-check-time={every}"));
+        member.add_flag(format!("--corrupt-check-time={check_interval}"));
     }
     cluster.start_all();
     let leader = cluster.leader();
@@ -68,5 +72,5 @@ fn measure(cluster: &mut Cluster, every: &str) -> Result<f64, Broken> {
         thread::sleep(MEASURED);
         Ok(())
     };
-    Ok(with_puts(cluster.members[leader].client(), wait)?.1)
+    Ok(put_p99_during(cluster.members[leader].client(), wait)?.1)
 }

@@ -4,26 +4,26 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{ArgAction::Set, Args, ValueEnum};
-use integration::{Cluster, Joining, PATIENCE, Process, eventually, free_address};
+use integration::{Cluster, JoinMode, Process, WAIT_MAX, eventually, free_address};
 use proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest};
 
-use crate::closed::Amount;
-use crate::figure::{Figure, Goal};
+use crate::closed_loop::LoadParams;
+use crate::contender::{Contender, ETCD, TestedServer, names};
 use crate::fill::{call_all, fill};
-use crate::lease::{FIRST_ID, KEEP_ALIVE, keep_alives};
-use crate::message::{Noise, key};
+use crate::lease::{FIRST_ID, KEEP_ALIVE, run_keep_alives};
+use crate::message::{RandomText, key};
+use crate::metric::{Goal, Metric};
+use crate::mtls::{HttpsClient, MtlsCluster};
 use crate::options::{Choice, within};
 use crate::pool::Pool;
 use crate::report::Report;
 use crate::request::{PREFIX, PUT, VALUE_BYTES};
 use crate::runner::Runner;
-use crate::secured::{HttpsClient, SecuredCluster};
 use crate::shell::Shell;
-use crate::side::{ETCD, Side, Tested, names};
 use crate::snapshot::wait_until_idle;
 use crate::threads::ThreadUsage;
 use crate::users;
-use crate::wire::{Broken, framed};
+use crate::wire::{BenchError, framed};
 
 /// The large key has one version of this size for each hundred small keys.
 const LARGE_VALUE_BYTES: usize = 100_000;
@@ -32,9 +32,9 @@ const LARGE_VALUE_BYTES: usize = 100_000;
 const CLIENTS: usize = 100;
 
 /// etcd refuses membership changes until its peers have been connected for five seconds.
-const PEERS_CONNECTED: Duration = Duration::from_secs(6);
+const PEER_CONNECTION_WAIT: Duration = Duration::from_secs(6);
 
-const READS: &str = "etcdctl get '' --prefix
+const READ_COMMANDS: &str = "etcdctl get '' --prefix
     etcdctl get '' --prefix -w fields
     etcdctl get '' --prefix -w json
     etcdctl get '' --prefix -w protobuf
@@ -43,13 +43,13 @@ const READS: &str = "etcdctl get '' --prefix
     etcdctl get '' --prefix --sort-by=MODIFY
     etcdctl snapshot save db";
 
-const FILES: &str = "etcdutl snapshot status db
+const OFFLINE_COMMANDS: &str = "etcdutl snapshot status db
     etcdutl snapshot restore db
     etcdutl hashkv db
     etcdutl defrag --data-dir default.etcd
     etcdutl migrate --data-dir default.etcd --target-version 3.7";
 
-const SHORT: &str = "etcdctl version
+const SHORT_COMMANDS: &str = "etcdctl version
     etcdutl version
     etcdctl completion bash
     etcdctl put key value
@@ -88,15 +88,15 @@ const SHORT: &str = "etcdctl version
 ///
 /// Each server uses the tools in its own directory.
 #[derive(Args, Debug)]
-pub struct Commands {
+pub struct CommandsBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The servers to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
     /// What to measure; default: everything.
     #[arg(long, value_delimiter = ',', action = Set)]
-    groups: Vec<Group>,
+    groups: Vec<CommandGroup>,
     /// The keys of the store group.
     #[arg(long, default_value_t = 100_000, value_parser = within(100..))]
     keys: usize,
@@ -106,7 +106,7 @@ pub struct Commands {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
-enum Group {
+enum CommandGroup {
     /// Commands that process a whole store.
     Store,
     /// Keep-alives, TLS handshakes and logins.
@@ -117,26 +117,34 @@ enum Group {
     Cluster,
 }
 
-impl Commands {
+impl CommandsBench {
     /// Runs the benchmark, and prints its report. Returns whether all commands have succeeded.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after(self.reference.split(','))?;
-        let mut runner = Runner::new(Report::new(names(&sides), &format!("{} keys", self.keys)));
-        for group in Group::selected(&self.groups) {
-            runner.turns(&group.name(), &sides, self.rounds, |runner, side| match group {
-                Group::Store => store(runner, side, self.keys),
-                Group::Requests => requests(runner, side),
-                Group::Short => short(runner, side),
-                Group::Cluster => membership(runner, side).and_then(|()| mirror(runner, side)),
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references(self.reference.split(','))?;
+        let mut runner =
+            Runner::new(Report::new(names(&contenders), &format!("{} keys", self.keys)));
+        for group in CommandGroup::selected(&self.groups) {
+            runner.run_rounds(&group.name(), &contenders, self.rounds, |runner, contender| {
+                match group {
+                    CommandGroup::Store => time_store_commands(runner, contender, self.keys),
+                    CommandGroup::Requests => time_requests(runner, contender),
+                    CommandGroup::Short => time_short_commands(runner, contender),
+                    CommandGroup::Cluster => time_membership_commands(runner, contender)
+                        .and_then(|()| time_make_mirror(runner, contender)),
+                }
             });
         }
         Ok(runner.finish())
     }
 }
 
-fn store(runner: &mut Runner, side: &Side, keys: usize) -> Result<(), Broken> {
-    let mut cluster = side.start(1);
-    let mut shell = Shell::new(side, &mut cluster)?;
+fn time_store_commands(
+    runner: &mut Runner,
+    contender: &Contender,
+    keys: usize,
+) -> Result<(), BenchError> {
+    let mut cluster = contender.start(1);
+    let mut shell = Shell::new(contender, &mut cluster)?;
     let pid = shell.pids[0];
     put_each(&cluster, keys, VALUE_BYTES, |number| key(PREFIX, number))?;
     put_each(&cluster, keys / 100, LARGE_VALUE_BYTES, |_| b"large".to_vec())?;
@@ -149,7 +157,7 @@ fn store(runner: &mut Runner, side: &Side, keys: usize) -> Result<(), Broken> {
     shell.output(&repeated);
     put_each(&cluster, 10, VALUE_BYTES, |number| key(PREFIX, number * keys / 10))?;
     shell.time_as(runner, "the same after ten puts, with `--cached` for etcdd", &repeated);
-    shell.time(runner, READS);
+    shell.time(runner, READ_COMMANDS);
     shell.time_until(runner, "etcdctl watch load/ --prefix --rev=1 --hex", 3 * keys);
 
     shell.time(runner, "etcdctl defrag");
@@ -158,15 +166,16 @@ fn store(runner: &mut Runner, side: &Side, keys: usize) -> Result<(), Broken> {
     shell.time(runner, "etcdctl del '' --prefix");
     // Both servers write the deletions to their files after the response.
     thread::sleep(Duration::from_secs(6));
-    let cpu = Figure("server CPU ms", usage.cpu_ms()?, Goal::Cost);
+    let cpu = Metric("server CPU ms", usage.cpu_ms()?, Goal::Cost);
     runner.add("the same, with the next six seconds", &[cpu]);
-    let revision = cluster.client().put("last", "").map_err(|error| Broken(error.to_string()))?;
-    shell.set("REVISION", revision);
+    let revision =
+        cluster.client().put("last", "").map_err(|error| BenchError(error.to_string()))?;
+    shell.set_env("REVISION", revision);
     shell.time(runner, "etcdctl compaction --physical $REVISION");
 
     cluster.members[0].kill();
     shell.pids.clear();
-    shell.time(runner, FILES);
+    shell.time(runner, OFFLINE_COMMANDS);
     Ok(())
 }
 
@@ -176,9 +185,9 @@ fn put_each(
     puts: usize,
     value_bytes: usize,
     key_of: impl Fn(usize) -> Vec<u8>,
-) -> Result<(), Broken> {
+) -> Result<(), BenchError> {
     let mut value = vec![0; value_bytes];
-    Noise::new(1).fill(&mut value);
+    RandomText::new(1).fill(&mut value);
     let mut put = PutRequest { value: value.into(), ..PutRequest::default() };
     call_all(&mut Pool::open(&cluster.endpoints(), 1)?, puts, CLIENTS, |number, streams| {
         put.key = key_of(number).into();
@@ -187,14 +196,14 @@ fn put_each(
     Ok(())
 }
 
-fn requests(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
-    let mut cluster = side.start(1);
-    let shell = Shell::new(side, &mut cluster)?;
+fn time_requests(runner: &mut Runner, contender: &Contender) -> Result<(), BenchError> {
+    let mut cluster = contender.start(1);
+    let shell = Shell::new(contender, &mut cluster)?;
     let mut pool = Pool::open(&cluster.endpoints(), 10)?;
     let (warmup, measured) = (Duration::ZERO, Duration::from_secs(2));
-    let amount = Amount { clients: CLIENTS, warmup, measured };
-    let kept = keep_alives(&mut pool, CLIENTS, amount, &shell.pids)?.require_answers()?;
-    let cpu = Figure("server CPU ms", kept.cpu_per_thousand() * 1e5, Goal::Cost);
+    let params = LoadParams { clients: CLIENTS, warmup, measured };
+    let outcome = run_keep_alives(&mut pool, CLIENTS, params, &shell.pids)?.require_responses()?;
+    let cpu = Metric("server CPU ms", outcome.cpu_per_thousand() * 1e5, Goal::Cost);
     runner.add("100,000 keep-alives on ten streams", &[cpu]);
 
     let mut pool = Pool::open(&cluster.endpoints(), 10)?;
@@ -211,36 +220,36 @@ fn requests(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
     });
     drop(cluster);
 
-    let mut member = SecuredCluster::start(side)?;
+    let mut member = MtlsCluster::start(contender)?;
     let url = member.cluster.members[0].client_url.clone();
-    Shell::new(side, &mut member.cluster)?.measure(runner, "1,000 mTLS handshakes", || {
+    Shell::new(contender, &mut member.cluster)?.measure(runner, "1,000 mTLS handshakes", || {
         (0..1_000).try_for_each(|_| {
-            HttpsClient::connect(&member.connector, &url)?.get("/version").map(drop)
+            HttpsClient::connect(&member.http_connector, &url)?.get("/version").map(drop)
         })
     });
     Ok(())
 }
 
-fn short(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
-    let mut cluster = side.start(1);
-    let mut shell = Shell::new(side, &mut cluster)?;
+fn time_short_commands(runner: &mut Runner, contender: &Contender) -> Result<(), BenchError> {
+    let mut cluster = contender.start(1);
+    let mut shell = Shell::new(contender, &mut cluster)?;
     shell.output(r"echo new > password; printf '\nput key other\n\n\n' > txn");
-    shell.set("LEASE", shell.output("etcdctl lease grant 600 | cut -d ' ' -f 2"));
+    shell.set_env("LEASE", shell.output("etcdctl lease grant 600 | cut -d ' ' -f 2"));
     // The server's CPU time is too short to tell from its idle work.
     shell.pids.clear();
     shell.time_until(runner, "etcdctl elect election proposal", 2);
-    shell.time(runner, SHORT);
+    shell.time(runner, SHORT_COMMANDS);
     Ok(())
 }
 
-fn membership(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
-    let mut cluster = side.start(2);
-    let learner = cluster.grow(Joining::AsLearner);
-    thread::sleep(PEERS_CONNECTED);
-    let mut shell = Shell::new(side, &mut cluster)?;
+fn time_membership_commands(runner: &mut Runner, contender: &Contender) -> Result<(), BenchError> {
+    let mut cluster = contender.start(2);
+    let learner = cluster.add_and_start(JoinMode::AsLearner);
+    thread::sleep(PEER_CONNECTION_WAIT);
+    let mut shell = Shell::new(contender, &mut cluster)?;
     shell.pids.clear();
-    shell.set("ID", format!("{:x}", cluster.member_id(learner)));
-    shell.set("URL", format!("http://{}", free_address()));
+    shell.set_env("ID", format!("{:x}", cluster.member_id(learner)));
+    shell.set_env("URL", format!("http://{}", free_address()));
     shell.time(
         runner,
         "etcdctl member list
@@ -249,7 +258,7 @@ fn membership(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
         etcdctl move-leader $ID
         etcdctl member add new --learner --peer-urls $URL",
     );
-    shell.set("ID", shell.output("etcdctl member list | grep unstarted | cut -d , -f 1"));
+    shell.set_env("ID", shell.output("etcdctl member list | grep unstarted | cut -d , -f 1"));
     shell.time(
         runner,
         "etcdctl member update $ID --peer-urls $URL
@@ -260,15 +269,15 @@ fn membership(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
     Ok(())
 }
 
-fn mirror(runner: &mut Runner, side: &Side) -> Result<(), Broken> {
-    let (mut source, target) = (side.start(1), side.start(1));
+fn time_make_mirror(runner: &mut Runner, contender: &Contender) -> Result<(), BenchError> {
+    let (mut source, target) = (contender.start(1), contender.start(1));
     fill(&mut Pool::open(&source.endpoints(), 1)?, 0, 5_000, VALUE_BYTES, &[])?;
-    let shell = Shell::new(side, &mut source)?;
+    let shell = Shell::new(contender, &mut source)?;
     shell.output("etcdctl put zzz last");
     let mut command = shell.command(&format!("exec etcdctl make-mirror {}", target.endpoints()[0]));
     shell.measure(runner, "`etcdctl make-mirror` of 5,000 keys", || {
         let (_mirror, mut client) = (Process::spawn(&mut command, None), target.client());
-        eventually(PATIENCE, "the last key", || {
+        eventually(WAIT_MAX, "the last key", || {
             let last = client.get("zzz", integration::Consistency::Serializable);
             last.map_err(|error| error.to_string())?.ok_or_else(|| "it is missing".to_owned())
         });

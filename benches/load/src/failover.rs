@@ -30,26 +30,26 @@ use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::fault::Fault;
-use self::libraries::{Comparison, Scenario};
-use self::report::Cell;
-use self::round::{Setup, check_signals, spread};
+use self::libraries::{LibraryComparison, Scenario};
+use self::report::FailoverCell;
+use self::round::{RoundSetup, check_signals, run_staggered};
+use crate::contender::{Contender, ETCD, TestedServer, names};
 use crate::options::{Choice, within};
 use crate::report::Report;
-use crate::runner::{Runner, attempt, save};
-use crate::side::{ETCD, Side, Tested, names};
-use crate::wire::Broken;
+use crate::runner::{Runner, catch_panic, save};
+use crate::wire::BenchError;
 
 /// A smaller cluster has no quorum after a fault.
 const MEMBERS_MIN: u64 = 3;
 
 /// With these two limits, the members of all clusters that run at the same time have addresses in
-/// a [`Link`](nemesis::Link).
+/// a [`PoolEntry`](nemesis::SimulatedNetwork).
 const MEMBERS_MAX: u64 = 7;
 const OVERLAP_MAX: u64 = 9;
 
 /// Twenty rounds then take as long as three. Most clients of etcd hang for seven of a round's nine
 /// seconds, so about one of these clusters is busy at a time.
-const OVERLAP_USUAL: usize = 7;
+const OVERLAP_DEFAULT: usize = 7;
 
 /// The report keeps the latencies of all rounds in memory.
 const ROUNDS_MAX: u64 = 1_000;
@@ -60,9 +60,9 @@ const ROUNDS_MAX: u64 = 1_000;
 /// round has no result, or etcdd does not recover. Targets do not count, because they depend on the
 /// machine.
 #[derive(Args, Debug)]
-pub struct Failover {
+pub struct FailoverBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The server to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
@@ -87,58 +87,65 @@ pub struct Failover {
     rounds: usize,
     /// How many rounds of etcd run at the same time, if they mostly wait for timers. With
     /// --libraries, those of etcdd overlap too.
-    #[arg(long, default_value_t = OVERLAP_USUAL, value_parser = within(1..=OVERLAP_MAX))]
+    #[arg(long, default_value_t = OVERLAP_DEFAULT, value_parser = within(1..=OVERLAP_MAX))]
     overlap: usize,
     /// The folder for failover.md, failover.json and failover.svg, or for libraries.md.
     #[arg(long)]
     output: Option<PathBuf>,
 }
 
-impl Failover {
+impl FailoverBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
     ///
     /// From this call on, SIGINT and SIGTERM do not end the process. They end the comparison, which
     /// kills its members and removes their data and networks.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         let has = |name| self.servers.iter().any(|server| server == name);
         let both = [
-            has("etcd").then(|| Side::find(&self.reference)),
-            has("etcdd").then(|| self.tested.side()),
+            has("etcd").then(|| Contender::find(&self.reference)),
+            has("etcdd").then(|| self.tested.contender()),
         ];
-        let sides: Vec<Side> = both.into_iter().flatten().collect::<Result<_, _>>()?;
+        let contenders: Vec<Contender> = both.into_iter().flatten().collect::<Result<_, _>>()?;
         let interrupted = watch_signals()?;
         let tested = usize::from(has("etcd"));
-        if let Some(given) = &self.libraries {
-            let runner = Comparison {
-                scenarios: Scenario::selected(given),
-                sides: &sides,
+        if let Some(scenarios) = &self.libraries {
+            let runner = LibraryComparison {
+                scenarios: Scenario::selected(scenarios),
+                contenders: &contenders,
                 tested,
                 rounds: self.rounds,
                 overlap: self.overlap,
                 interrupted: &interrupted,
             }
             .run()?;
-            if let Some(folder) = &self.output {
-                save(folder, "libraries.md", &runner.report.markdown())?;
+            if let Some(directory) = &self.output {
+                save(directory, "libraries.md", &runner.report.markdown())?;
             }
             return Ok(runner.finish());
         }
-        self.faults.iter().try_for_each(|fault| fault.check_possible())?;
-        let mut runner = Runner::new(Report::new(names(&sides), &report::settings()));
+        self.faults.iter().try_for_each(|fault| fault.check_prerequisites())?;
+        let mut runner = Runner::new(Report::new(names(&contenders), &report::settings()));
         runner.report.tested = tested;
         let mut cells = Vec::new();
         self.save(&runner.report, &cells)?;
         for &fault in &self.faults {
             for &members in &self.members {
                 runner.members = Some(members);
-                runner.turns(&fault.name(), &sides, 1, |runner, side| {
+                runner.run_rounds(&fault.name(), &contenders, 1, |runner, contender| {
                     let (server, is_candidate) = (runner.server, runner.is_tested());
-                    let is_slow = !is_candidate && fault.hits_leader() && fault != Fault::Term;
+                    let is_slow = !is_candidate && fault.targets_leader() && fault != Fault::Term;
                     let overlap = if is_slow { self.overlap.min(self.rounds) } else { 1 };
                     let (rounds, failures) = (Vec::new(), Vec::new());
-                    let cell =
-                        Cell { server, is_candidate, members, fault, overlap, rounds, failures };
-                    let cell = fill(cell, side, self.rounds, &interrupted);
+                    let cell = FailoverCell {
+                        server,
+                        is_candidate,
+                        members,
+                        fault,
+                        overlap,
+                        rounds,
+                        failures,
+                    };
+                    let cell = run_cell(cell, contender, self.rounds, &interrupted);
                     check_signals(&interrupted)?;
                     cell.report(runner);
                     cells.push(cell);
@@ -150,22 +157,27 @@ impl Failover {
         Ok(runner.finish())
     }
 
-    fn save(&self, report: &Report, cells: &[Cell]) -> io::Result<()> {
-        let Some(folder) = &self.output else { return Ok(()) };
-        save(folder, "failover.md", &format!("# Failover\n\n{}", report.markdown()))?;
-        save(folder, "failover.json", &format!("{:#}\n", report::json(report, cells)))?;
-        report::plot(report, cells).map_or(Ok(()), |plot| save(folder, "failover.svg", &plot))
+    fn save(&self, report: &Report, cells: &[FailoverCell]) -> io::Result<()> {
+        let Some(directory) = &self.output else { return Ok(()) };
+        save(directory, "failover.md", &format!("# Failover\n\n{}", report.markdown()))?;
+        save(directory, "failover.json", &format!("{:#}\n", report::json(report, cells)))?;
+        report::plot(report, cells).map_or(Ok(()), |plot| save(directory, "failover.svg", &plot))
     }
 }
 
 /// Runs the rounds of a cell.
-fn fill(cell: Cell, side: &Side, rounds: usize, interrupted: &AtomicBool) -> Cell {
+fn run_cell(
+    cell: FailoverCell,
+    contender: &Contender,
+    rounds: usize,
+    interrupted: &AtomicBool,
+) -> FailoverCell {
     let (members, fault, overlap) = (cell.members, cell.fault, cell.overlap);
     let cell = Mutex::new(cell);
-    spread(rounds, overlap, interrupted, |_, lane| {
-        match attempt(|| Setup { side, members, fault, lane, interrupted }.run()) {
+    run_staggered(rounds, overlap, interrupted, |_, slot| {
+        match catch_panic(|| RoundSetup { contender, members, fault, slot, interrupted }.run()) {
             Ok(round) => cell.lock().rounds.push(round),
-            Err(Broken(why)) => cell.lock().failures.push(why),
+            Err(BenchError(why)) => cell.lock().failures.push(why),
         }
     });
     cell.into_inner()

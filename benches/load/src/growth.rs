@@ -7,30 +7,30 @@ use clap::{ArgAction::Set, Args};
 use integration::Cluster;
 use proto::etcdserverpb::{CompactionRequest, SnapshotRequest};
 
-use crate::closed::{Amount, run};
-use crate::figure::{Figure, Goal};
+use crate::closed_loop::{LoadParams, run};
+use crate::contender::{Contender, ETCD, TestedServer, names};
 use crate::fill::fill;
-use crate::message::{bytes_of, number_of};
+use crate::maintenance::COMPACT;
+use crate::message::{bytes_field, varint_field};
+use crate::metric::{Goal, Metric};
 use crate::plot::chart::{Panel, Scale, panels};
 use crate::pool::Pool;
 use crate::report::{Report, plural};
-use crate::request::{Load, RANGE, VALUE_BYTES, get_any};
+use crate::request::{Load, RANGE, VALUE_BYTES, probe_get};
 use crate::runner::{Runner, save};
-use crate::side::{ETCD, Side, Tested, names};
-use crate::snapshot::{PATIENCE, wait_until_idle};
-use crate::upkeep::COMPACT;
-use crate::usage::{MIB, Usage, bytes_below};
-use crate::wire::{Broken, framed};
+use crate::snapshot::{STEP_TIMEOUT, wait_until_idle};
+use crate::usage::{MIB, Usage, directory_bytes};
+use crate::wire::{BenchError, framed};
 
 /// Few clients, so that latencies show the cost of a request and not the length of a queue.
-const AMOUNT: Amount =
-    Amount { clients: 4, warmup: Duration::from_secs(1), measured: Duration::from_secs(3) };
+const LOAD_PARAMS: LoadParams =
+    LoadParams { clients: 4, warmup: Duration::from_secs(1), measured: Duration::from_secs(3) };
 
 /// The keys that are written at once, and again after a failure.
 const STEP_KEYS: usize = 100_000;
 
 /// What is measured at each size.
-const MEASURES: [&str; 9] = [
+const METRIC_NAMES: [&str; 9] = [
     "writing a new key, µs",
     "data directory, MiB",
     "p99 of gets, ms",
@@ -46,9 +46,9 @@ const MEASURES: [&str; 9] = [
 ///
 /// TMPDIR needs 400 bytes for each key.
 #[derive(Args, Debug)]
-pub struct Growth {
+pub struct GrowthBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The server to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
@@ -63,56 +63,58 @@ pub struct Growth {
     output: PathBuf,
 }
 
-impl Growth {
+impl GrowthBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         if self.keys.contains(&0) || !self.keys.is_sorted_by(|one, next| one < next) {
-            return Err(Broken("--keys must be positive and ascend".to_owned()));
+            return Err(BenchError("--keys must be positive and ascend".to_owned()));
         }
-        let unwritable = |error| Broken(format!("{}: {error}", self.output.display()));
+        let unwritable = |error| BenchError(format!("{}: {error}", self.output.display()));
         std::fs::create_dir_all(&self.output).map_err(unwritable)?;
-        let sides = self.tested.after([&*self.reference])?;
-        let mut runner = Runner::new(Report::new(names(&sides), "one member"));
-        runner.turns("growth", &sides, 1, |runner, side| {
-            let mut cluster = Cluster::start_of(&side.server, 1, &["--quota-backend-bytes=-1"]);
+        let contenders = self.tested.with_references([&*self.reference])?;
+        let mut runner = Runner::new(Report::new(names(&contenders), "one member"));
+        runner.run_rounds("growth", &contenders, 1, |runner, contender| {
+            let mut cluster =
+                Cluster::start_server(&contender.server, 1, &["--quota-backend-bytes=-1"]);
             let most = if runner.is_tested() { usize::MAX } else { self.reference_keys_max };
             let mut from = 0;
             for &keys in self.keys.iter().filter(|keys| **keys <= most) {
-                let values = measure(side, &mut cluster, from, keys)?;
-                for (name, value) in MEASURES.into_iter().zip(values) {
-                    runner.add(&plural(keys, "key"), &[Figure(name, value, Goal::Cost)]);
+                let values = measure(contender, &mut cluster, from, keys)?;
+                for (name, value) in METRIC_NAMES.into_iter().zip(values) {
+                    runner.add(&plural(keys, "key"), &[Metric(name, value, Goal::Cost)]);
                 }
                 from = keys;
             }
             Ok(())
         });
-        let is_clean = runner.finish();
-        if is_clean {
+        let has_passed = runner.finish();
+        if has_passed {
             save(&self.output, "growth.svg", &draw(&runner.report, &self.keys))?;
         }
-        Ok(is_clean)
+        Ok(has_passed)
     }
 }
 
 fn measure(
-    side: &Side,
+    contender: &Contender,
     cluster: &mut Cluster,
     from: usize,
     keys: usize,
-) -> Result<[f64; MEASURES.len()], Broken> {
+) -> Result<[f64; METRIC_NAMES.len()], BenchError> {
     let (endpoints, member) = (cluster.endpoints(), &mut cluster.members[0]);
-    let (pids, connect) = ([member.process().pid()], || Pool::open(&endpoints, AMOUNT.clients));
+    let (pids, connect) =
+        ([member.process().pid()], || Pool::open(&endpoints, LOAD_PARAMS.clients));
     let began = Instant::now();
     for from in (from..keys).step_by(STEP_KEYS) {
         let step = || fill(&mut connect()?, from, keys.min(from + STEP_KEYS), VALUE_BYTES, &pids);
         // Requests time out when the disk stalls, or while etcd enlarges its memory map.
-        integration::eventually(PATIENCE, "writing keys", step);
+        integration::eventually(STEP_TIMEOUT, "writing keys", step);
     }
     let writing = began.elapsed().as_secs_f64() * 1e6 / (keys - from) as f64;
     wait_until_idle(pids[0])?;
-    let disk = bytes_below(&member.data_dir)? as f64 / MIB;
-    let p99 = |load| -> Result<f64, Broken> {
-        Ok(run(&mut connect()?, load, AMOUNT, &pids)?
+    let disk = directory_bytes(&member.data_dir)? as f64 / MIB;
+    let p99 = |load| -> Result<f64, BenchError> {
+        Ok(run(&mut connect()?, load, LOAD_PARAMS, &pids)?
             .require_success()?
             .latencies
             .quantile_ms(0.99))
@@ -123,32 +125,35 @@ fn measure(
     let memory = Usage::of(&pids)?.resident_bytes as f64 / MIB;
     let mut pool = connect()?;
     let snapshot = snapshot_seconds(&mut pool)?;
-    let answer = pool.ask(RANGE, &get_any(), PATIENCE)?;
-    let revision = number_of(bytes_of(&answer, 1).unwrap_or_default(), 3).cast_signed();
+    let response = pool.call(RANGE, &probe_get(), STEP_TIMEOUT)?;
+    let revision = varint_field(bytes_field(&response, 1).unwrap_or_default(), 3).cast_signed();
     let compaction = framed(&CompactionRequest { revision, physical: true });
-    let compaction = seconds(&mut pool, COMPACT, &compaction)?;
+    let compaction = call_seconds(&mut pool, COMPACT, &compaction)?;
     member.kill();
     let began = Instant::now();
     member.spawn();
-    member.process().wait_for_line(side.server.ready_line(), PATIENCE).map_err(Broken)?;
+    member
+        .process()
+        .wait_for_line(contender.server.ready_line(), STEP_TIMEOUT)
+        .map_err(BenchError)?;
     let start = began.elapsed().as_secs_f64();
     Ok([writing, disk, gets, pages, puts, memory, snapshot, compaction, start])
 }
 
 /// The duration of a snapshot that is not stored.
-pub(crate) fn snapshot_seconds(pool: &mut Pool) -> Result<f64, Broken> {
-    seconds(pool, "/etcdserverpb.Maintenance/Snapshot", &framed(&SnapshotRequest {}))
+pub(crate) fn snapshot_seconds(pool: &mut Pool) -> Result<f64, BenchError> {
+    call_seconds(pool, "/etcdserverpb.Maintenance/Snapshot", &framed(&SnapshotRequest {}))
 }
 
 /// The duration of a call. Its responses are dropped.
-fn seconds(pool: &mut Pool, path: &'static str, request: &[u8]) -> Result<f64, Broken> {
+fn call_seconds(pool: &mut Pool, path: &'static str, request: &[u8]) -> Result<f64, BenchError> {
     let began = Instant::now();
-    pool.ask(path, request, PATIENCE)?;
+    pool.call(path, request, STEP_TIMEOUT)?;
     Ok(began.elapsed().as_secs_f64())
 }
 
 fn draw(report: &Report, sizes: &[usize]) -> String {
-    let all = MEASURES.map(|name| {
+    let all = METRIC_NAMES.map(|name| {
         let line = |server| {
             let value = |keys| report.median(server, &plural(keys, "key"), name);
             sizes.iter().filter_map(|&keys| Some((keys as f64 / 1e6, value(keys)?))).collect()

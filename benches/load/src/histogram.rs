@@ -6,7 +6,7 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// The decimal digits of a time that are kept.
-const DIGITS: u8 = 2;
+const SIGNIFICANT_DIGITS: u8 = 2;
 
 /// The frequencies of times.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,14 +17,15 @@ pub(crate) struct Histogram {
 
 impl Default for Histogram {
     fn default() -> Self {
-        let nanoseconds = hdrhistogram::Histogram::new_with_max(TIME_MAX.as_nanos() as u64, DIGITS);
+        let nanoseconds =
+            hdrhistogram::Histogram::new_with_max(TIME_MAX.as_nanos() as u64, SIGNIFICANT_DIGITS);
         Self { nanoseconds: nanoseconds.expect("the limits are valid"), longest: Duration::ZERO }
     }
 }
 
 impl Histogram {
     /// Records a time.
-    pub(crate) fn note(&mut self, time: Duration) {
+    pub(crate) fn record(&mut self, time: Duration) {
         self.nanoseconds.saturating_record(time.as_nanos() as u64);
         self.longest = self.longest.max(time);
     }
@@ -41,13 +42,13 @@ impl Histogram {
 
     /// The time that this share of all recorded times does not exceed. Zero if the histogram is
     /// empty. The longest time, for the share 1, is exact.
-    pub(crate) fn quantile(&self, share: f64) -> Duration {
-        Duration::from_nanos(self.nanoseconds.value_at_quantile(share)).min(self.longest)
+    pub(crate) fn quantile(&self, quantile: f64) -> Duration {
+        Duration::from_nanos(self.nanoseconds.value_at_quantile(quantile)).min(self.longest)
     }
 
     /// The [quantile](Self::quantile) in milliseconds.
-    pub(crate) fn quantile_ms(&self, share: f64) -> f64 {
-        self.quantile(share).as_secs_f64() * 1_000.0
+    pub(crate) fn quantile_ms(&self, quantile: f64) -> f64 {
+        self.quantile(quantile).as_secs_f64() * 1_000.0
     }
 
     /// Adds the times of another histogram.
@@ -65,9 +66,9 @@ mod tests {
     fn merged_quantiles_are_close_and_the_longest_time_is_exact() {
         let (mut all, mut long) = <(Histogram, Histogram)>::default();
         assert_eq!(all.quantile(0.5), Duration::ZERO);
-        (1..100).for_each(|ms| all.note(Duration::from_millis(ms)));
+        (1..100).for_each(|ms| all.record(Duration::from_millis(ms)));
         let longest = Duration::from_nanos(1_234_567_891);
-        long.note(longest);
+        long.record(longest);
         all.merge(&long);
         assert!((50_000..50_500).contains(&all.quantile(0.5).as_micros()));
         assert_eq!((all.len(), all.quantile(1.0)), (100, longest));

@@ -24,7 +24,7 @@
 mod costs;
 mod database;
 mod events;
-mod long;
+mod long_run;
 mod objects;
 mod rows;
 mod servers;
@@ -35,15 +35,15 @@ use std::time::Duration;
 
 use clap::{ArgAction::Set, Args};
 
+use crate::contender::TestedServer;
 use crate::options::{Choice, minutes, seconds, within};
 use crate::report::Report;
-use crate::runner::{Runner, attempt};
-use crate::side::Tested;
+use crate::runner::{Runner, catch_panic};
 use crate::targets::loads::KEYS;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 use database::Database;
 use rows::JournalRow;
-use servers::{Program, Servers};
+use servers::{ServerBinary, ServerProcesses};
 
 /// The largest pool of one kine. Two such pools fit into the database's connections.
 const KINE_CONNECTIONS_MAX: u64 = 100;
@@ -53,9 +53,9 @@ const KINE_CONNECTIONS_MAX: u64 = 100;
 /// Needs integration/setup kine, and 10 GiB in TMPDIR. Takes about five minutes, plus the row long.
 /// Fails if a measurement or a request to etcdd fails, not if a target is missed.
 #[derive(Args, Debug)]
-pub struct Journal {
+pub struct JournalBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The program kine; default: the one that integration/setup installs.
     #[arg(long)]
     kine: Option<PathBuf>,
@@ -73,28 +73,28 @@ pub struct Journal {
     minutes: Duration,
 }
 
-impl Journal {
+impl JournalBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let (tested, rows) = (self.tested.side()?, JournalRow::selected(&self.rows));
-        let mut sides = vec![(tested.name, Program::Etcdd(tested.server.path))];
-        if rows.iter().any(|row| row.is_compared()) {
-            sides.insert(0, Program::kine(self.kine.as_deref(), self.kine_connections)?);
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let (tested, rows) = (self.tested.contender()?, JournalRow::selected(&self.rows));
+        let mut contenders = vec![(tested.name, ServerBinary::Etcdd(tested.server.path))];
+        if rows.iter().any(|row| row.includes_kine()) {
+            contenders.insert(0, ServerBinary::kine(self.kine.as_deref(), self.kine_connections)?);
         }
-        let (names, programs): (_, Vec<_>) = sides.into_iter().unzip();
-        let database = attempt(|| Ok(Database::start()))?;
+        let (names, binaries): (_, Vec<_>) = contenders.into_iter().unzip();
+        let database = catch_panic(|| Ok(Database::start()))?;
         let settings = format!(
             "PostgreSQL {} with a synchronous standby on the same cores; {:?} a load; kine has a \
              pool of {}; generator: tonic",
-            attempt(|| Ok(database.version()))?,
+            catch_panic(|| Ok(database.version()))?,
             self.seconds,
             self.kine_connections,
         );
         let mut runner = Runner::new(Report::new(names, &settings));
-        runner.turns("journal", &programs, 1, |runner, program| {
+        runner.run_rounds("journal", &binaries, 1, |runner, binary| {
             let mut rows = rows.clone();
-            rows.retain(|row| runner.is_tested() || row.is_compared());
-            self.measure(program, &database, &rows, runner);
+            rows.retain(|row| runner.is_tested() || row.includes_kine());
+            self.measure(binary, &database, &rows, runner);
             Ok(())
         });
         Ok(runner.finish())
@@ -102,7 +102,7 @@ impl Journal {
 
     fn measure(
         &self,
-        program: &Program,
+        binary: &ServerBinary,
         database: &Database,
         rows: &[JournalRow],
         runner: &mut Runner,
@@ -113,20 +113,21 @@ impl Journal {
                 filled = None;
             }
             let mut measure = || match row {
-                JournalRow::Events => events::measure(program, database, self.seconds),
-                JournalRow::Members => costs::members(program, database, self.seconds),
-                JournalRow::Idle => costs::idle(program, database, self.seconds),
-                JournalRow::Long => long::measure(program, database, self.minutes),
+                JournalRow::Events => events::measure(binary, database, self.seconds),
+                JournalRow::Members => costs::members(binary, database, self.seconds),
+                JournalRow::Idle => costs::idle(binary, database, self.seconds),
+                JournalRow::Long => long_run::measure(binary, database, self.minutes),
                 JournalRow::Pages | JournalRow::Gets | JournalRow::Put | JournalRow::Updates => {
                     // After a failure, the next row gets a new store.
-                    let fill = || Servers::filled(program, database, KEYS);
+                    let fill = || ServerProcesses::start_filled(binary, database, KEYS);
                     let (servers, objects) = filled.take().map_or_else(fill, Ok)?;
                     let result = speed::measure(row, &servers, &objects, self.seconds)?;
                     filled = Some((servers, objects));
                     Ok(result)
                 }
             };
-            runner.step(&row.name(), |runner| measure().map(|result| result.report(row, runner)));
+            runner
+                .run_step(&row.name(), |runner| measure().map(|result| result.report(row, runner)));
         }
     }
 }

@@ -14,10 +14,11 @@
 //! Requests have the same form as those of kube-apiserver. At the end all members must have the
 //! same data, and their memory, disk space and file descriptors must have stopped growing.
 
+mod charts;
 mod clients;
 mod compactor;
 mod contents;
-mod ending;
+mod final_checks;
 mod findings;
 mod growth;
 mod history;
@@ -25,7 +26,6 @@ mod leases;
 mod lists;
 mod members;
 mod objects;
-mod picture;
 mod requests;
 mod samples;
 mod scale;
@@ -42,11 +42,11 @@ use std::{fs, io};
 use clap::Args;
 use integration::{Cluster, Server};
 
+use crate::contender::{Contender, ETCD, TestedServer, names};
 use crate::options::minutes;
 use crate::runner::{reason, save};
-use crate::side::{ETCD, Side, Tested, names};
-use crate::wire::Broken;
-use clients::{Clients, Measured};
+use crate::wire::BenchError;
+use clients::{ClientResults, SystemClients};
 use samples::{Sample, Samples};
 
 /// Members of each system.
@@ -57,8 +57,8 @@ const UPDATES_PER_SECOND_MIN: i64 = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// How often [`are_ready`] checks whether a thread has failed.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often [`wait_until_ready`] checks whether a thread has failed.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often progress is logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,9 +69,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// Fails if etcdd loses or repeats an event, loses an acknowledged write, ends a lease too early,
 /// has members with different data, or (after 15 minutes) grows without limit.
 #[derive(Args, Debug)]
-pub struct Kubernetes {
+pub struct KubernetesBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The server to compare with, as for versus, or none.
     #[arg(long, default_value = ETCD)]
     reference: String,
@@ -87,25 +87,26 @@ pub struct Kubernetes {
     publish: Option<PathBuf>,
 }
 
-impl Kubernetes {
+impl KubernetesBench {
     /// Runs the benchmark, and prints its report. Returns whether etcdd has kept its guarantees.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after(Some(&*self.reference).filter(|name| *name != "none"))?;
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders =
+            self.tested.with_references(Some(&*self.reference).filter(|name| *name != "none"))?;
         if let Some(run) = self.large.scale {
             let Scenario { duration, updates_per_second } = self.scenario;
-            return self.large.run(run, &sides, updates_per_second, duration);
+            return self.large.run(run, &contenders, updates_per_second, duration);
         }
-        let (samples, measured) = run(&sides, self.scenario, &self.output)?;
-        let report = summary::report(names(&sides), self.scenario, &samples, &measured);
-        let picture = picture::draw(&report, &samples, self.scenario.sample_interval());
-        for folder in [&self.output].into_iter().chain(&self.publish) {
+        let (samples, measured) = run(&contenders, self.scenario, &self.output)?;
+        let report = summary::report(names(&contenders), self.scenario, &samples, &measured);
+        let svg = charts::draw(&report, &samples, self.scenario.sample_interval());
+        for directory in [&self.output].into_iter().chain(&self.publish) {
             let mut text =
                 format!("# The load of a Kubernetes control plane\n\n{}", report.markdown());
-            if let Some(picture) = &picture {
-                save(folder, "kubernetes.svg", picture)?;
+            if let Some(svg) = &svg {
+                save(directory, "kubernetes.svg", svg)?;
                 text += "\n![The course of the run](kubernetes.svg)\n";
             }
-            save(folder, "KUBERNETES.md", &text)?;
+            save(directory, "KUBERNETES.md", &text)?;
         }
         println!("{}", report.markdown());
         Ok(report.meets_targets())
@@ -136,7 +137,7 @@ impl Scenario {
     }
 
     /// How many of these intervals of history are kept.
-    pub(crate) fn intervals_kept(self) -> usize {
+    pub(crate) fn intervals_retained(self) -> usize {
         if self.duration >= growth::DURATION_MIN { 5 } else { 1 }
     }
 
@@ -145,7 +146,7 @@ impl Scenario {
     }
 
     /// When members are restarted: every five minutes, and once in the middle of a short run.
-    fn restarts(self) -> Vec<Duration> {
+    fn restart_times(self) -> Vec<Duration> {
         let interval = (self.duration / 2).min(5 * MINUTE);
         let times = (1..).map(|number| interval * number);
         times.take_while(|&time| time + interval / 2 < self.duration).collect()
@@ -154,53 +155,55 @@ impl Scenario {
 
 /// A message from a thread of a system to [`run`].
 #[derive(Debug)]
-enum News {
+enum ThreadMessage {
     /// The objects of a system exist.
     Ready,
     Sample(Sample),
 }
 
 /// The two threads of a system: its clients, and the one that measures and restarts its members.
-type Threads<'a> =
-    (ScopedJoinHandle<'a, Result<Measured, Broken>>, ScopedJoinHandle<'a, io::Result<()>>);
+type SystemThreads<'a> =
+    (ScopedJoinHandle<'a, Result<ClientResults, BenchError>>, ScopedJoinHandle<'a, io::Result<()>>);
 
-/// Measures all systems at the same time, and writes the samples to `folder`. The last system is
+/// Measures all systems at the same time, and writes the samples to `directory`. The last system is
 /// the candidate. The others are references.
 ///
 /// # Errors
 ///
 /// If files cannot be written, or a system fails before the measurement begins.
 fn run(
-    sides: &[Side],
+    contenders: &[Contender],
     scenario: Scenario,
-    folder: &Path,
-) -> io::Result<(Vec<Sample>, Vec<Measured>)> {
-    fs::create_dir_all(folder)?;
-    let names = names(sides);
-    let mut samples = Samples::create(&folder.join("samples.csv"), names.clone())?;
-    let start =
-        |side: &Side| side.start_at(&[], MEMBERS, &[progress_flag(&side.server)], |_, _| ());
-    let mut clusters: Vec<Cluster> = sides.iter().map(start).collect();
-    let (news_sender, news) = mpsc::channel();
-    let measured = thread::scope(|scope| -> io::Result<Vec<Measured>> {
+    directory: &Path,
+) -> io::Result<(Vec<Sample>, Vec<ClientResults>)> {
+    fs::create_dir_all(directory)?;
+    let names = names(contenders);
+    let mut samples = Samples::create(&directory.join("samples.csv"), names.clone())?;
+    let start = |contender: &Contender| {
+        contender.start_at(&[], MEMBERS, &[progress_flag(&contender.server)], |_, _| ())
+    };
+    let mut clusters: Vec<Cluster> = contenders.iter().map(start).collect();
+    let (message_sender, messages) = mpsc::channel();
+    let measured = thread::scope(|scope| -> io::Result<Vec<ClientResults>> {
         let (mut starts, mut threads) = (Vec::new(), Vec::new());
         for (system, cluster) in clusters.iter_mut().enumerate() {
             let endpoints = cluster.endpoints();
             let (start, started) = mpsc::channel();
-            let sender = news_sender.clone();
+            let sender = message_sender.clone();
             let clients = scope.spawn(move || {
-                Clients::connect(system, &endpoints, scenario, sender)?.run(&started)
+                SystemClients::connect(system, &endpoints, scenario, sender)?.run(&started)
             });
-            let sender = news_sender.clone();
+            let sender = message_sender.clone();
             let (members_start, started) = mpsc::channel();
-            let members = scope
-                .spawn(move || members::look_after(system, cluster, scenario, &sender, &started));
+            let members = scope.spawn(move || {
+                members::sample_and_restart(system, cluster, scenario, &sender, &started)
+            });
             starts.extend([start, members_start]);
             threads.push((clients, members));
         }
-        // `follow` ends when all senders are dropped.
-        drop(news_sender);
-        if are_ready(&news, &threads) {
+        // `collect_samples` ends when all senders are dropped.
+        drop(message_sender);
+        if wait_until_ready(&messages, &threads) {
             let now = Instant::now();
             for start in starts {
                 start.send(now).map_err(io::Error::other)?;
@@ -209,7 +212,7 @@ fn run(
             // The other threads wait for the start. They end when the channel is closed.
             drop(starts);
         }
-        follow(&news, &names, &mut samples, scenario)?;
+        collect_samples(&messages, &names, &mut samples, scenario)?;
         Ok(threads.into_iter().map(join).collect())
     })?;
     samples.flush()?;
@@ -228,11 +231,11 @@ fn progress_flag(server: &Server) -> &'static str {
 
 /// Waits until the objects of all systems exist. Returns `false` if the clients of a system end
 /// before.
-fn are_ready(news: &Receiver<News>, threads: &[Threads<'_>]) -> bool {
+fn wait_until_ready(messages: &Receiver<ThreadMessage>, threads: &[SystemThreads<'_>]) -> bool {
     let mut ready = 0;
     while ready < threads.len() {
-        match news.recv_timeout(LOOK_INTERVAL) {
-            Ok(News::Ready) => ready += 1,
+        match messages.recv_timeout(POLL_INTERVAL) {
+            Ok(ThreadMessage::Ready) => ready += 1,
             _ if threads.iter().any(|(clients, _)| clients.is_finished()) => return false,
             _ => {}
         }
@@ -241,17 +244,20 @@ fn are_ready(news: &Receiver<News>, threads: &[Threads<'_>]) -> bool {
 }
 
 /// Stores the samples of all threads until the threads have ended. Prints the progress.
-fn follow(
-    news: &Receiver<News>,
+fn collect_samples(
+    messages: &Receiver<ThreadMessage>,
     names: &[String],
     samples: &mut Samples,
     scenario: Scenario,
 ) -> io::Result<()> {
     let mut logged = Duration::ZERO;
-    for news in news {
-        let News::Sample(sample) = news else { continue };
+    for messages in messages {
+        let ThreadMessage::Sample(sample) = messages else { continue };
         if sample.at >= logged + LOG_INTERVAL {
-            eprintln!("{}", summary::progress(names, &samples.all, scenario, logged..sample.at));
+            eprintln!(
+                "{}",
+                summary::progress_line(names, &samples.all, scenario, logged..sample.at)
+            );
             logged = sample.at;
             samples.flush()?;
         }
@@ -262,16 +268,16 @@ fn follow(
 
 /// Waits for the threads of a system, and returns the measurements of its clients. An error or a
 /// panic in a thread counts as a violation.
-fn join((clients, members): Threads<'_>) -> Measured {
-    let clients = clients.join().unwrap_or_else(|panic| Err(Broken(reason(&*panic))));
+fn join((clients, members): SystemThreads<'_>) -> ClientResults {
+    let clients = clients.join().unwrap_or_else(|panic| Err(BenchError(reason(&*panic))));
     let members = members.join().unwrap_or_else(|panic| Err(io::Error::other(reason(&*panic))));
-    let mut measured = clients.unwrap_or_else(|broken| {
-        let mut measured = Measured::default();
-        measured.findings.violation(|| format!("the clients stopped early: {broken}"));
+    let mut measured = clients.unwrap_or_else(|client_error| {
+        let mut measured = ClientResults::default();
+        measured.findings.add_violation(|| format!("the clients stopped early: {client_error}"));
         measured
     });
     if let Err(error) = members {
-        measured.findings.violation(|| format!("cannot measure or restart a member: {error}"));
+        measured.findings.add_violation(|| format!("cannot measure or restart a member: {error}"));
     }
     measured
 }
@@ -283,9 +289,12 @@ mod tests {
     #[test]
     fn a_short_run_has_a_restart_and_compactions_too() {
         let scenario = |minutes| Scenario { duration: minutes * MINUTE, updates_per_second: 500 };
-        assert_eq!(scenario(30).restarts(), [5, 10, 15, 20, 25].map(|minutes| minutes * MINUTE));
+        assert_eq!(
+            scenario(30).restart_times(),
+            [5, 10, 15, 20, 25].map(|minutes| minutes * MINUTE)
+        );
         assert_eq!(scenario(30).compaction_interval(), MINUTE);
-        assert_eq!(scenario(2).restarts(), [MINUTE]);
+        assert_eq!(scenario(2).restart_times(), [MINUTE]);
         assert_eq!(scenario(2).compaction_interval(), MINUTE / 2);
     }
 }

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest};
 
-use crate::closed::Amount;
+use crate::closed_loop::LoadParams;
 use crate::fill::call_all;
-use crate::message::number_of;
-use crate::outcome::{Meter, Outcome};
+use crate::message::varint_field;
+use crate::outcome::{LoadOutcome, UsageMeter};
 use crate::pool::Pool;
-use crate::wire::{Broken, Event, StreamId, Streams, framed};
+use crate::wire::{BenchError, Event, StreamId, Streams, framed};
 
 pub(crate) const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
 pub(crate) const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -22,131 +22,139 @@ const TTL_SECONDS: i64 = 3_600;
 pub(crate) const FIRST_ID: i64 = 1_000_000;
 
 /// How many grants wait for a response at the same time.
-const GRANTS: usize = 100;
+const GRANTS_IN_FLIGHT: usize = 100;
 
 /// How long to wait for the last responses.
-const TAIL_MAX: Duration = Duration::from_secs(60);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Grants leases and keeps them alive. Each connection has an equal share of the leases, and one
-/// stream for their keep-alives, like etcd's own client. [`Amount::clients`] is the number of
+/// stream for their keep-alives, like etcd's own client. [`LoadParams::clients`] is the number of
 /// keep-alives that wait for a response at the same time.
 ///
 /// # Errors
 ///
 /// If a connection or a stream breaks, or a lease cannot be granted.
-pub(crate) fn keep_alives(
+pub(crate) fn run_keep_alives(
     pool: &mut Pool,
     leases: usize,
-    amount: Amount,
+    params: LoadParams,
     pids: &[u32],
-) -> Result<Outcome, Broken> {
-    let mut keeping = Keeping::new(leases, pool.connections());
+) -> Result<LoadOutcome, BenchError> {
+    let mut load = KeepAliveLoad::new(leases, pool.connections());
     grant_all(pool, leases)?;
-    keeping.begin = Instant::now() + amount.warmup;
-    keeping.end = keeping.begin + amount.measured;
-    keeping.start(pool, amount.clients);
-    keeping.pump(pool, keeping.begin)?;
-    let meter = Meter::start(pids)?;
-    keeping.pump(pool, keeping.end)?;
-    meter.stop(&mut keeping.outcome)?;
-    keeping.pump(pool, keeping.end + TAIL_MAX)?;
-    Ok(keeping.outcome)
+    load.window_start = Instant::now() + params.warmup;
+    load.window_end = load.window_start + params.measured;
+    load.start(pool, params.clients);
+    load.run_until(pool, load.window_start)?;
+    let meter = UsageMeter::start(pids)?;
+    load.run_until(pool, load.window_end)?;
+    meter.stop(&mut load.outcome)?;
+    load.run_until(pool, load.window_end + DRAIN_TIMEOUT)?;
+    Ok(load.outcome)
 }
 
-fn grant_all(pool: &mut Pool, leases: usize) -> Result<(), Broken> {
+fn grant_all(pool: &mut Pool, leases: usize) -> Result<(), BenchError> {
     let grant = |number: usize, streams: &mut Streams| {
         let request = LeaseGrantRequest { id: FIRST_ID + number as i64, ttl: TTL_SECONDS };
         streams.call(GRANT, &framed(&request), number as u64);
     };
-    let granted = call_all(pool, leases, GRANTS, grant);
-    granted.map(drop).map_err(|reason| Broken(format!("cannot grant a lease: {reason}")))
+    let granted = call_all(pool, leases, GRANTS_IN_FLIGHT, grant);
+    granted.map(drop).map_err(|reason| BenchError(format!("cannot grant a lease: {reason}")))
 }
 
 /// The leases of one connection.
 #[derive(Debug)]
-struct Keeper {
+struct KeepAliveStream {
     stream: Option<StreamId>,
     /// An encoded keep-alive for each lease.
     requests: Vec<Vec<u8>>,
     /// The position of the next request.
     next: usize,
     /// When each request was sent that waits for a response. Responses have the order of requests.
-    asked: VecDeque<Instant>,
+    sent_at: VecDeque<Instant>,
 }
 
 #[derive(Debug)]
-struct Keeping {
-    keepers: Vec<Keeper>,
-    begin: Instant,
-    end: Instant,
-    outcome: Outcome,
-    broken: Option<Broken>,
+struct KeepAliveLoad {
+    lease_streams: Vec<KeepAliveStream>,
+    window_start: Instant,
+    window_end: Instant,
+    outcome: LoadOutcome,
+    error: Option<BenchError>,
 }
 
-impl Keeping {
+impl KeepAliveLoad {
     fn new(leases: usize, connections: usize) -> Self {
         assert!(leases >= connections, "{leases} leases are too few for {connections} connections");
         let request = |id: usize| framed(&LeaseKeepAliveRequest { id: FIRST_ID + id as i64 });
-        let keeper = |first: usize| Keeper {
+        let state = |first: usize| KeepAliveStream {
             stream: None,
             requests: (first..leases).step_by(connections).map(request).collect(),
             next: 0,
-            asked: VecDeque::new(),
+            sent_at: VecDeque::new(),
         };
-        let (keepers, now) = ((0..connections).map(keeper).collect(), Instant::now());
-        Self { keepers, begin: now, end: now, outcome: Outcome::default(), broken: None }
+        let (lease_streams, now) = ((0..connections).map(state).collect(), Instant::now());
+        Self {
+            lease_streams,
+            window_start: now,
+            window_end: now,
+            outcome: LoadOutcome::default(),
+            error: None,
+        }
     }
 
-    fn start(&mut self, pool: &mut Pool, at_a_time: usize) {
-        let connections = self.keepers.len();
+    fn start(&mut self, pool: &mut Pool, in_flight: usize) {
+        let connections = self.lease_streams.len();
         // Each connection needs a first request. Its response causes the next one.
-        for turn in 0..at_a_time.max(connections) {
-            let n = turn % connections;
-            self.keep(n, pool.streams(n));
+        for request in 0..in_flight.max(connections) {
+            let n = request % connections;
+            self.send_keep_alive(n, pool.streams(n));
         }
     }
 
     /// Sends a keep-alive for the next lease of a connection.
-    fn keep(&mut self, n: usize, streams: &mut Streams) {
-        let keeper = &mut self.keepers[n];
-        let request = &keeper.requests[keeper.next];
-        keeper.next = (keeper.next + 1) % keeper.requests.len();
-        keeper.asked.push_back(Instant::now());
-        match keeper.stream {
+    fn send_keep_alive(&mut self, n: usize, streams: &mut Streams) {
+        let state = &mut self.lease_streams[n];
+        let request = &state.requests[state.next];
+        state.next = (state.next + 1) % state.requests.len();
+        state.sent_at.push_back(Instant::now());
+        match state.stream {
             Some(stream) => streams.send(stream, request),
-            None => keeper.stream = Some(streams.open(KEEP_ALIVE, request, n as u64)),
+            None => state.stream = Some(streams.open(KEEP_ALIVE, request, n as u64)),
         }
     }
 
-    fn pump(&mut self, pool: &mut Pool, until: Instant) -> Result<(), Broken> {
-        let waits = |keeper: &Keeper| !keeper.asked.is_empty();
-        while Instant::now() < until && self.keepers.iter().any(waits) {
-            pool.turn(until, &mut |event, streams| self.on(event, streams))?;
-            self.broken.take().map_or(Ok(()), Err)?;
+    fn run_until(&mut self, pool: &mut Pool, until: Instant) -> Result<(), BenchError> {
+        let has_in_flight = |state: &KeepAliveStream| !state.sent_at.is_empty();
+        while Instant::now() < until && self.lease_streams.iter().any(has_in_flight) {
+            pool.poll(until, &mut |event, streams| self.handle_event(event, streams))?;
+            self.error.take().map_or(Ok(()), Err)?;
         }
         Ok(())
     }
 
-    fn on(&mut self, event: Event<'_>, streams: &mut Streams) {
+    fn handle_event(&mut self, event: Event<'_>, streams: &mut Streams) {
         let (n, body) = match event {
             Event::Message { token, body } => (token as usize, body),
             Event::Ended { result, .. } => {
-                self.broken = Some(Broken(format!("a keep-alive stream ended: {result:?}")));
+                self.error = Some(BenchError(format!("a keep-alive stream ended: {result:?}")));
                 return;
             }
         };
         let now = Instant::now();
-        let Some(asked) = self.keepers[n].asked.pop_front() else {
-            return self.outcome.fail("a keep-alive response without a request".to_owned());
+        let Some(sent_at) = self.lease_streams[n].sent_at.pop_front() else {
+            return self
+                .outcome
+                .record_failure("a keep-alive response without a request".to_owned());
         };
         // The field is the TTL. It is 0 if the lease does not exist.
-        if number_of(body, 3) == 0 {
-            self.outcome.fail("a lease has expired".to_owned());
-        } else if now >= self.begin && now <= self.end {
-            self.outcome.note(now - asked);
+        if varint_field(body, 3) == 0 {
+            self.outcome.record_failure("a lease has expired".to_owned());
+        } else if now >= self.window_start && now <= self.window_end {
+            self.outcome.record(now - sent_at);
         }
-        if now < self.end {
-            self.keep(n, streams);
+        if now < self.window_end {
+            self.send_keep_alive(n, streams);
         }
     }
 }

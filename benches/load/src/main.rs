@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use load::{
     apiserver, checks, commands, counts, failover, growth, journal, kubernetes, matrix, neighbours,
-    proxy, scaling, section, single, small, snapshot, targets, threads, training, undo, versus,
+    proxy, rollback_audit, scaling, section, single, small, snapshot, targets, threads, training,
+    versus,
 };
 use mimalloc::MiMalloc;
 
@@ -20,30 +21,30 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 #[derive(Debug, Parser)]
 #[command(name = "etcdd-load", args_override_self = true)]
 enum Command {
-    Versus(versus::Versus),
-    Targets(targets::Targets),
-    Neighbours(neighbours::Neighbours),
-    Counts(counts::Counts),
-    Budgets(counts::Budgets),
-    Threads(threads::Threads),
-    Small(small::Small),
-    Journal(journal::Journal),
-    Matrix(matrix::MatrixOptions),
-    Kubernetes(kubernetes::Kubernetes),
-    Failover(failover::Failover),
-    Snapshot(snapshot::Snapshot),
-    Checks(checks::Checks),
-    Commands(commands::Commands),
-    Scaling(scaling::Scaling),
-    Apiserver(apiserver::Apiserver),
-    Rollback(undo::Rollback),
-    Audit(undo::Audit),
-    Proxy(proxy::Proxy),
-    Growth(growth::Growth),
-    Section(section::Section),
-    Train(training::Train),
+    Versus(versus::VersusBench),
+    Targets(targets::TargetsBench),
+    Neighbours(neighbours::NeighboursBench),
+    Counts(counts::CountsBench),
+    Budgets(counts::BudgetCheck),
+    Threads(threads::ThreadsBench),
+    Small(small::SmallBench),
+    Journal(journal::JournalBench),
+    Matrix(matrix::MatrixBench),
+    Kubernetes(kubernetes::KubernetesBench),
+    Failover(failover::FailoverBench),
+    Snapshot(snapshot::SnapshotBench),
+    Checks(checks::ChecksBench),
+    Commands(commands::CommandsBench),
+    Scaling(scaling::ScalingBench),
+    Apiserver(apiserver::ApiserverBench),
+    Rollback(rollback_audit::RollbackBench),
+    Audit(rollback_audit::AuditBench),
+    Proxy(proxy::ProxyBench),
+    Growth(growth::GrowthBench),
+    Section(section::SectionUpdate),
+    Train(training::TrainCommand),
     #[command(hide = true)]
-    Floor(targets::Floor),
+    Floor(targets::FloorOptions),
     #[command(flatten)]
     Single(single::SingleLoad),
 }
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_have_defaults_and_the_last_value_counts() {
+    fn arguments_have_defaults_and_the_last_value_wins() {
         <Command as clap::CommandFactory>::command().debug_assert();
         for (line, expected) in [
             ("failover", "faults: [Kill, Freeze, Cut, Stall, Term]"),

@@ -6,8 +6,8 @@
 //! abort. To measure a cell again, remove its file.
 
 mod cell;
+mod combination;
 mod output;
-mod parts;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -15,32 +15,32 @@ use std::{fs, io};
 
 use clap::{ArgAction::Set, Args, ValueEnum};
 
-use self::cell::Cell;
-use self::parts::{Combination, combinations};
+use self::cell::MatrixCell;
+use self::combination::{Combination, combinations};
+use crate::contender::{Contender, TestedServer};
 use crate::plan::{Generator, Plan, Trial};
-use crate::report::{Report, about};
+use crate::report::{Report, format_estimate};
 use crate::runner::save;
 use crate::setting::Setting;
-use crate::side::{Side, Tested};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The CPU time of an ordinary client would hide the differences between parts.
 const GENERATOR: Generator = Generator::Wire;
 
 /// How many keys the cells contain that compare engines with many keys.
-const KEYS_OF_ENGINES: usize = 10_000_000;
+const MANY_KEYS: usize = 10_000_000;
 
 /// How many members the cells have that compare transports.
-const PEER_MEMBERS: usize = 3;
+const TRANSPORT_MEMBERS: usize = 3;
 
 /// Compares etcdd with each log, engine, transport and consensus in place of the default one.
 ///
 /// The server needs all parts. Run the command again to continue after an abort.
 #[derive(Args, Debug)]
-#[command(after_help = durations())]
-pub struct MatrixOptions {
+#[command(after_help = duration_help())]
+pub struct MatrixBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// Only combinations with one of these words in their names.
     #[arg(long, value_delimiter = ',', action = Set)]
     only: Vec<String>,
@@ -58,17 +58,17 @@ pub struct MatrixOptions {
     output: PathBuf,
 }
 
-impl MatrixOptions {
+impl MatrixBench {
     /// Runs the benchmark, and prints the path of its table. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let extent = match self {
-            Self { durable: true, .. } => Extent::Durable,
-            Self { many_keys: true, .. } => Extent::LookAndManyKeys,
-            Self { quick: true, .. } => Extent::Look,
-            _ => Extent::Whole,
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let size = match self {
+            Self { durable: true, .. } => RunSize::Durable,
+            Self { many_keys: true, .. } => RunSize::QuickWithManyKeys,
+            Self { quick: true, .. } => RunSize::Quick,
+            _ => RunSize::Full,
         };
-        let matrix = Matrix::new(extent, &self.only.iter().map(String::as_str).collect::<Vec<_>>());
-        let cells = matrix.run(&self.tested.side()?, &self.output)?;
+        let matrix = Matrix::new(size, &self.only.iter().map(String::as_str).collect::<Vec<_>>());
+        let cells = matrix.run(&self.tested.contender()?, &self.output)?;
         if self.durable {
             println!("{}", output::by_combination(&cells));
         }
@@ -77,21 +77,22 @@ impl MatrixOptions {
     }
 }
 
-fn durations() -> String {
-    let extents = [Extent::Whole, Extent::Look, Extent::Durable];
-    let [whole, look, durable] = extents.map(|extent| about(Matrix::new(extent, &[]).estimate()));
-    format!("On two cores this takes {whole}, with --quick {look}, with --durable {durable}.")
+fn duration_help() -> String {
+    let sizes = [RunSize::Full, RunSize::Quick, RunSize::Durable];
+    let [long, short, durable] =
+        sizes.map(|size| format_estimate(Matrix::new(size, &[]).estimate()));
+    format!("On two cores this takes {long}, with --quick {short}, with --durable {durable}.")
 }
 
 /// The size of a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Extent {
+enum RunSize {
     /// Fewer loads, shorter, with fewer keys: some minutes.
-    Look,
-    /// Like [`Look`](Self::Look), and every engine with 10 million keys.
-    LookAndManyKeys,
+    Quick,
+    /// Like [`Quick`](Self::Quick), and every engine with 10 million keys.
+    QuickWithManyKeys,
     /// All loads on all combinations: some hours.
-    Whole,
+    Full,
     /// Puts, gets, memory and disk space of every durable log, engine and transport together.
     Durable,
 }
@@ -99,7 +100,7 @@ enum Extent {
 /// The combinations to compare, with their measurements.
 #[derive(Clone, Debug)]
 struct Matrix {
-    extent: Extent,
+    size: RunSize,
     /// The settings that the plans of all cells begin with.
     plan: Plan,
     /// Each cell: the combination, the number of members, and the measurements.
@@ -109,29 +110,33 @@ struct Matrix {
 impl Matrix {
     /// Chooses the cells for an extent. If there are `words`, only cells whose names contain one of
     /// them.
-    fn new(extent: Extent, words: &[&str]) -> Self {
-        let plan = match extent {
-            Extent::Look | Extent::LookAndManyKeys => quick(),
-            Extent::Whole => full(),
-            Extent::Durable => {
-                Plan { trials: vec![Trial::Get, Trial::Put, Trial::Million], ..quick() }
+    fn new(size: RunSize, words: &[&str]) -> Self {
+        let plan = match size {
+            RunSize::Quick | RunSize::QuickWithManyKeys => quick_plan(),
+            RunSize::Full => full_plan(),
+            RunSize::Durable => {
+                Plan { trials: vec![Trial::Get, Trial::Put, Trial::Million], ..quick_plan() }
             }
         };
         let mut cells = Vec::new();
-        if extent == Extent::Durable {
-            for combination in parts::durable_combinations() {
-                cells.push((combination, PEER_MEMBERS, plan_of(&plan, combination, PEER_MEMBERS)));
+        if size == RunSize::Durable {
+            for combination in combination::durable_combinations() {
+                cells.push((
+                    combination,
+                    TRANSPORT_MEMBERS,
+                    cell_plan(&plan, combination, TRANSPORT_MEMBERS),
+                ));
             }
         } else {
             for combination in combinations() {
-                for &members in combination.members() {
-                    cells.push((combination, members, plan_of(&plan, combination, members)));
+                for &members in combination.cluster_sizes() {
+                    cells.push((combination, members, cell_plan(&plan, combination, members)));
                 }
-                if extent != Extent::Look && combination.is_about_its_engine() {
-                    cells.push((combination, 1, of_many_keys(&plan, combination)));
+                if size != RunSize::Quick && combination.differs_only_in_engine() {
+                    cells.push((combination, 1, many_keys_plan(&plan, combination)));
                 }
-                if combination.is_about_its_transport() {
-                    cells.push((combination, PEER_MEMBERS, in_bad_weather(&plan, combination)));
+                if combination.differs_only_in_transport() {
+                    cells.push((combination, TRANSPORT_MEMBERS, bad_link_plan(&plan, combination)));
                 }
             }
         }
@@ -142,7 +147,7 @@ impl Matrix {
                 words.iter().any(|word| name.contains(word))
             });
         }
-        Self { extent, plan, cells }
+        Self { size, plan, cells }
     }
 
     /// The approximate duration of all cells on two cores.
@@ -152,7 +157,7 @@ impl Matrix {
 
     /// The name of the file with the Markdown table.
     fn table_file(&self) -> &'static str {
-        if self.extent == Extent::Durable { "durable.md" } else { "matrix.md" }
+        if self.size == RunSize::Durable { "durable.md" } else { "matrix.md" }
     }
 
     /// Measures the cells that have no file in the folder. After each cell, writes a table, JSON
@@ -161,50 +166,51 @@ impl Matrix {
     /// # Errors
     ///
     /// If the folder cannot be read or written, or the file of a cell is malformed.
-    fn run(&self, side: &Side, folder: &Path) -> io::Result<Vec<Cell>> {
+    fn run(&self, contender: &Contender, directory: &Path) -> io::Result<Vec<MatrixCell>> {
         // Cells with the same name have fewer loads in this extent.
-        let kept = folder.join(if self.extent == Extent::Durable { "durable" } else { "cells" });
-        fs::create_dir_all(&kept)?;
+        let cell_dir =
+            directory.join(if self.size == RunSize::Durable { "durable" } else { "cells" });
+        fs::create_dir_all(&cell_dir)?;
         let mut done = Vec::new();
         // The estimated and the actual duration of the measured cells improve the next estimates.
-        let (mut guessed, mut taken) = (Duration::ZERO, Duration::ZERO);
+        let (mut estimated, mut actual) = (Duration::ZERO, Duration::ZERO);
         for (position, (combination, members, plan)) in self.cells.iter().enumerate() {
             let name = cell::name(*combination, *members, plan);
             let left: Duration = self.cells[position..].iter().map(|cell| cell.2.estimate(1)).sum();
-            let pace = if guessed.is_zero() { 1.0 } else { taken.div_duration_f64(guessed) };
-            let left = about(left.mul_f64(pace));
+            let pace = if estimated.is_zero() { 1.0 } else { actual.div_duration_f64(estimated) };
+            let left = format_estimate(left.mul_f64(pace));
             eprintln!("cell {} of {}, {left} left: {name}", position + 1, self.cells.len());
             let file = format!("{name}.json");
-            let cell = match fs::read_to_string(kept.join(&file)) {
-                Ok(text) => Cell::read(&text).map_err(io::Error::other)?,
+            let cell = match fs::read_to_string(cell_dir.join(&file)) {
+                Ok(text) => MatrixCell::from_json(&text).map_err(io::Error::other)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let began = Instant::now();
-                    let cell = Cell::measure(side, *combination, plan);
-                    guessed += plan.estimate(1);
-                    taken += began.elapsed();
-                    save(&kept, &file, &cell.write())?;
+                    let cell = MatrixCell::measure(contender, *combination, plan);
+                    estimated += plan.estimate(1);
+                    actual += began.elapsed();
+                    save(&cell_dir, &file, &cell.to_json())?;
                     cell
                 }
                 Err(error) => return Err(error),
             };
             done.push(cell);
-            self.show(&done, folder)?;
+            self.write_reports(&done, directory)?;
         }
         Ok(done)
     }
 
-    fn show(&self, cells: &[Cell], folder: &Path) -> io::Result<()> {
-        if self.extent == Extent::Durable {
-            return save(folder, self.table_file(), &output::by_combination(cells));
+    fn write_reports(&self, cells: &[MatrixCell], directory: &Path) -> io::Result<()> {
+        if self.size == RunSize::Durable {
+            return save(directory, self.table_file(), &output::by_combination(cells));
         }
         let conditions = Report::new(Vec::new(), &self.plan.settings()).conditions;
-        save(folder, self.table_file(), &output::markdown(cells, &conditions))?;
-        save(folder, "matrix.json", &output::json(cells, &conditions))?;
-        save(folder, "matrix.html", &output::html(cells, &conditions))
+        save(directory, self.table_file(), &output::markdown(cells, &conditions))?;
+        save(directory, "matrix.json", &output::json(cells, &conditions))?;
+        save(directory, "matrix.html", &output::html(cells, &conditions))
     }
 }
 
-fn full() -> Plan {
+fn full_plan() -> Plan {
     let mut trials = Trial::value_variants().to_vec();
     // The parts in memory would need gigabytes.
     trials.retain(|trial| *trial != Trial::Put256k);
@@ -217,7 +223,7 @@ fn full() -> Plan {
     }
 }
 
-fn quick() -> Plan {
+fn quick_plan() -> Plan {
     use Trial::{Get, Join, Maintenance, Million, Put, Range, Restart, Unsynced};
     Plan {
         trials: vec![Range, Get, Put, Maintenance, Million, Restart, Unsynced, Join],
@@ -231,24 +237,24 @@ fn quick() -> Plan {
     }
 }
 
-fn plan_of(plan: &Plan, combination: Combination, members: usize) -> Plan {
-    let can = |trial: &Trial| match trial {
+fn cell_plan(plan: &Plan, combination: Combination, members: usize) -> Plan {
+    let applies = |trial: &Trial| match trial {
         // A member that stores its data in memory has none after a restart.
-        Trial::Restart => !combination.forgets(),
+        Trial::Restart => !combination.is_volatile(),
         Trial::Join => members > 1,
         _ => true,
     };
-    let trials = plan.trials.iter().copied().filter(can).collect();
+    let trials = plan.trials.iter().copied().filter(applies).collect();
     Plan { trials, members: vec![members], ..plan.clone() }
 }
 
-fn of_many_keys(plan: &Plan, combination: Combination) -> Plan {
+fn many_keys_plan(plan: &Plan, combination: Combination) -> Plan {
     let trials = vec![Trial::Million, Trial::Restart];
-    let plan = Plan { trials, keys_max: KEYS_OF_ENGINES, ..plan.clone() };
-    plan_of(&plan, combination, 1)
+    let plan = Plan { trials, keys_max: MANY_KEYS, ..plan.clone() };
+    cell_plan(&plan, combination, 1)
 }
 
-fn in_bad_weather(plan: &Plan, combination: Combination) -> Plan {
+fn bad_link_plan(plan: &Plan, combination: Combination) -> Plan {
     let plan = Plan {
         trials: vec![Trial::Put],
         clients: vec![1, 100],
@@ -257,7 +263,7 @@ fn in_bad_weather(plan: &Plan, combination: Combination) -> Plan {
         settings: vec![Setting::BadLink],
         ..plan.clone()
     };
-    plan_of(&plan, combination, PEER_MEMBERS)
+    cell_plan(&plan, combination, TRANSPORT_MEMBERS)
 }
 
 #[cfg(test)]

@@ -36,20 +36,20 @@ pub(crate) fn fields(message: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
 }
 
 /// The first field with this number that contains bytes.
-pub(crate) fn bytes_of(message: &[u8], number: u64) -> Option<&[u8]> {
-    fields(message).find_map(|(found, field)| match field {
-        Field::Bytes(bytes) if found == number => Some(bytes),
+pub(crate) fn bytes_field(message: &[u8], number: u64) -> Option<&[u8]> {
+    fields(message).find_map(|(field_number, field)| match field {
+        Field::Bytes(bytes) if field_number == number => Some(bytes),
         _ => None,
     })
 }
 
 /// The first integer field with this number. Protobuf does not encode zeros, so it is 0 by default.
-pub(crate) fn number_of(message: &[u8], number: u64) -> u64 {
-    let found = fields(message).find_map(|(found, field)| match field {
-        Field::Number(value) if found == number => Some(value),
+pub(crate) fn varint_field(message: &[u8], number: u64) -> u64 {
+    let field_number = fields(message).find_map(|(field_number, field)| match field {
+        Field::Number(value) if field_number == number => Some(value),
         _ => None,
     });
-    found.unwrap_or(0)
+    field_number.unwrap_or(0)
 }
 
 fn varint(rest: &mut &[u8]) -> Option<u64> {
@@ -74,7 +74,7 @@ pub(crate) fn key(prefix: &str, n: usize) -> Vec<u8> {
 }
 
 /// The number in a key that [`key`] has made.
-pub(crate) fn number_in(key: &[u8]) -> Option<usize> {
+pub(crate) fn key_number(key: &[u8]) -> Option<usize> {
     let (_, digits) = key.split_last_chunk::<DIGITS>()?;
     digits.iter().try_fold(0, |number, digit| {
         digit.is_ascii_digit().then(|| number * 10 + usize::from(digit - b'0'))
@@ -82,22 +82,22 @@ pub(crate) fn number_in(key: &[u8]) -> Option<usize> {
 }
 
 /// Marks values in a template. Keys and most lengths do not contain this byte.
-const BLANK: u8 = 0xfe;
+const PLACEHOLDER: u8 = 0xfe;
 
-/// A value that [`Template::fill`] replaces.
-pub(crate) fn blank(len: usize) -> Vec<u8> {
-    vec![BLANK; len]
+/// A value that [`RequestTemplate::fill`] replaces.
+pub(crate) fn placeholder(len: usize) -> Vec<u8> {
+    vec![PLACEHOLDER; len]
 }
 
 /// Random text for values, so that engines cannot compress them well. Each value is a slice at a
 /// random position of one long text, because this is cheaper than random bytes for each value.
 #[derive(Debug)]
-pub(crate) struct Noise {
+pub(crate) struct RandomText {
     bytes: Vec<u8>,
     rng: Rng,
 }
 
-impl Noise {
+impl RandomText {
     const LEN: usize = 1 << 20;
 
     pub(crate) fn new(seed: u64) -> Self {
@@ -119,7 +119,7 @@ impl Noise {
 
 /// An encoded request. Only the numbers in its keys and its values change.
 #[derive(Debug)]
-pub(crate) struct Template {
+pub(crate) struct RequestTemplate {
     pub(crate) path: &'static str,
     bytes: Vec<u8>,
     /// The positions of the numbers in the keys.
@@ -127,8 +127,8 @@ pub(crate) struct Template {
     values: Vec<Range<usize>>,
 }
 
-impl Template {
-    /// Encodes a message whose keys are `key(prefix, 0)` and whose values are [`blank`].
+impl RequestTemplate {
+    /// Encodes a message whose keys are `key(prefix, 0)` and whose values are [`placeholder`].
     pub(crate) fn new(path: &'static str, message: &impl Message, prefix: &str) -> Self {
         let bytes = framed(message);
         let zero = key(prefix, 0);
@@ -136,7 +136,7 @@ impl Template {
         let digits = bytes.windows(zero.len()).enumerate().filter_map(ends);
         let digits: Vec<_> = digits.map(|end| end - DIGITS..end).collect();
         let mut values: Vec<Range<usize>> = Vec::new();
-        for (at, _) in bytes.iter().enumerate().filter(|(_, byte)| **byte == BLANK) {
+        for (at, _) in bytes.iter().enumerate().filter(|(_, byte)| **byte == PLACEHOLDER) {
             match values.last_mut() {
                 Some(last) if last.end == at => last.end += 1,
                 _ => values.push(at..at + 1),
@@ -151,7 +151,7 @@ impl Template {
     pub(crate) fn fill(
         &mut self,
         numbers: impl IntoIterator<Item = usize>,
-        noise: &mut Noise,
+        noise: &mut RandomText,
     ) -> &[u8] {
         for (digits, number) in self.digits.iter().zip(numbers) {
             let mut left = number;

@@ -16,21 +16,21 @@ use clap::{ArgAction::Set, Args};
 use integration::Cluster;
 use proto::etcdserverpb::{LeaseGrantRequest, PutRequest};
 
+use crate::contender::{Contender, ETCD, TestedServer, leader_first, names, pids};
 use crate::fill::fill;
 use crate::lease::GRANT;
 use crate::options::{Choice, seconds, within};
-use crate::ordinary::{Destination, Stub};
-use crate::pace::Stop;
+use crate::pace::StopSignal;
 use crate::pool::Pool;
 use crate::report::{Report, plural};
 use crate::request::{Cursor, Load, VALUE_BYTES};
 use crate::runner::Runner;
-use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
+use crate::tonic_client::{Destination, Stub};
 use crate::usage::peak_resident;
-use crate::wire::{Broken, framed};
-use crate::{paced, users};
-use greedy::{KEYS, Kind};
-use measurement::{LIMIT_MIB, Measurement, QUIET_REQUESTS};
+use crate::wire::{BenchError, framed};
+use crate::{open_loop, users};
+use greedy::{GreedyKind, KEYS};
+use measurement::{LIMIT_MIB, NeighbourResult, QUIET_REQUESTS};
 
 /// The quiet client's requests per second. Five seconds give ten requests above the p99.
 const QUIET_RATE: u32 = 200;
@@ -42,7 +42,7 @@ const SMALL_RANGE: usize = 10;
 const LEASE: LeaseGrantRequest = LeaseGrantRequest { id: 1, ttl: 86_400 };
 
 /// The timeout of the lease's grant, on an idle cluster.
-const GRANT_MAX: Duration = Duration::from_secs(10);
+const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the quiet client runs alone before the measurement.
 const WARMUP: Duration = Duration::from_millis(500);
@@ -58,9 +58,9 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(20);
 /// etcdd has 512 MiB. Fails if the quiet client has errors, a p99 above that of the reference, or
 /// one above 50 ms beside a single kind, or if a member exceeds its memory.
 #[derive(Args, Debug)]
-pub struct Neighbours {
+pub struct NeighboursBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The servers to compare with, as for versus. The targets refer to the first. An etcdd must
     /// know --memory-limit.
     #[arg(long, default_value = ETCD)]
@@ -70,7 +70,7 @@ pub struct Neighbours {
     alone: bool,
     /// The kinds of greedy clients; default: all.
     #[arg(long, value_delimiter = ',', action = Set)]
-    kinds: Vec<Kind>,
+    kinds: Vec<GreedyKind>,
     /// The size of the cluster.
     #[arg(long, default_value_t = 1, value_parser = within(1..))]
     members: usize,
@@ -82,37 +82,43 @@ pub struct Neighbours {
     seconds: Duration,
 }
 
-impl Neighbours {
+impl NeighboursBench {
     /// Runs the benchmark, and prints its report. Returns whether all targets are met.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let mut sides = self.tested.after(self.reference.split(',').filter(|_| !self.alone))?;
-        for side in sides.iter_mut().filter(|side| side.server.is_etcdd()) {
-            side.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let mut contenders =
+            self.tested.with_references(self.reference.split(',').filter(|_| !self.alone))?;
+        for contender in contenders.iter_mut().filter(|contender| contender.server.is_etcdd()) {
+            contender.flags.push(format!("--memory-limit={LIMIT_MIB}MiB"));
         }
         let (size, time) = (plural(self.members, "member"), self.seconds);
         let settings = format!("{size}; {} of {time:?}", plural(self.rounds, "round"));
-        let mut runner = Runner::new(Report::new(names(&sides), &settings));
-        for kind in Kind::selected(&self.kinds) {
-            runner.turns(&kind.name(), &sides, self.rounds, |runner, side| {
-                if kind == Kind::Shared {
-                    let mut cluster = side.start(self.members);
-                    let figures = shared::measure(&leader_first(&mut cluster)[0], time);
-                    return figures.map(|figures| runner.add(&kind.name(), &figures));
+        let mut runner = Runner::new(Report::new(names(&contenders), &settings));
+        for kind in GreedyKind::selected(&self.kinds) {
+            runner.run_rounds(&kind.name(), &contenders, self.rounds, |runner, contender| {
+                if kind == GreedyKind::Shared {
+                    let mut cluster = contender.start(self.members);
+                    let metrics = shared::measure(&leader_first(&mut cluster)[0], time);
+                    return metrics.map(|metrics| runner.add(&kind.name(), &metrics));
                 }
-                self.measure(side, kind).map(|measurement| measurement.report(kind, runner))
+                self.measure(contender, kind).map(|measurement| measurement.report(kind, runner))
             });
         }
         Ok(runner.finish() && runner.report.meets_targets())
     }
 
-    fn measure(&self, side: &Side, kind: Kind) -> Result<Measurement, Broken> {
-        let mut cluster = side.start(self.members);
+    fn measure(
+        &self,
+        contender: &Contender,
+        kind: GreedyKind,
+    ) -> Result<NeighbourResult, BenchError> {
+        let mut cluster = contender.start(self.members);
         let leader = leader_first(&mut cluster).swap_remove(0);
         let (quiet, token) = prepare(&leader, kind)?;
-        let stop = Stop::after(WARMUP + self.seconds);
+        let stop = StopSignal::after(WARMUP + self.seconds);
         let (leader, token, stop) = (&leader, token.as_deref(), &stop);
         thread::scope(|scope| {
-            let quiet = scope.spawn(|| paced::run(&quiet, QUIET_RATE, stop, ask_quietly));
+            let quiet =
+                scope.spawn(|| open_loop::run(&quiet, QUIET_RATE, stop, send_quiet_request));
             thread::sleep(WARMUP);
             let began = Instant::now();
             let spawn = |kind| scope.spawn(move || greedy::run(kind, leader, token, stop));
@@ -121,20 +127,22 @@ impl Neighbours {
             let is_over = || stop.is_reached() && quiet.is_finished();
             let memory = watch_memory(&mut cluster, stop, is_over);
             let measured = self.seconds.min(began.elapsed());
-            stop.now();
+            stop.trigger();
             let greedy = greedy.into_iter().map(|client| {
-                client.join().unwrap_or_else(|_| Err(Broken("a client has panicked".to_owned())))
+                client
+                    .join()
+                    .unwrap_or_else(|_| Err(BenchError("a client has panicked".to_owned())))
             });
             let greedy: Vec<_> = greedy.collect();
             let requests = quiet.join().expect("the quiet client does not panic")?;
             let (peak_bytes, was_killed) = memory?;
-            let of_each = array::from_fn(|at| {
+            let by_request_kind = array::from_fn(|at| {
                 let own = requests.iter().filter(|timed| timed.number % QUIET_REQUESTS.len() == at);
-                paced::outcome(own, began..)
+                open_loop::outcome(own, began..)
             });
-            Ok(Measurement {
-                quiet: paced::outcome(&requests, began..),
-                of_each,
+            Ok(NeighbourResult {
+                quiet: open_loop::outcome(&requests, began..),
+                by_request_kind,
                 greedy: greedy.into_iter().collect::<Result<_, _>>()?,
                 measured,
                 peak_bytes,
@@ -146,13 +154,13 @@ impl Neighbours {
 
 /// Writes the keys, grants the lease, and adds users if the kind needs them. Returns the quiet
 /// client's destination and the greedy clients' token.
-fn prepare(leader: &str, kind: Kind) -> Result<(Destination, Option<String>), Broken> {
+fn prepare(leader: &str, kind: GreedyKind) -> Result<(Destination, Option<String>), BenchError> {
     let endpoints = vec![leader.to_owned()];
     let mut pool = Pool::open(&endpoints, 1)?;
     fill(&mut pool, 0, KEYS, VALUE_BYTES, &[])?;
-    pool.ask(GRANT, &framed(&LEASE), GRANT_MAX)?;
+    pool.call(GRANT, &framed(&LEASE), GRANT_TIMEOUT)?;
     let (mut token, mut greedy) = (None, None);
-    if kind.clients().contains(&Kind::Logins) {
+    if kind.clients().contains(&GreedyKind::Logins) {
         let root = users::enable(&mut pool)?;
         token = Some(users::token(&mut pool, root)?);
         greedy = Some(users::token(&mut pool, users::CLIENT)?);
@@ -162,14 +170,14 @@ fn prepare(leader: &str, kind: Kind) -> Result<(Destination, Option<String>), Br
 }
 
 /// The quiet client sends the [`QUIET_REQUESTS`] in turn.
-async fn ask_quietly(mut stub: Stub, number: usize) -> Result<(), String> {
+async fn send_quiet_request(mut stub: Stub, number: usize) -> Result<(), String> {
     let mut cursor = Cursor::new(number);
     match number % QUIET_REQUESTS.len() {
         0 => {
             let from = cursor.rng.usize(..KEYS - SMALL_RANGE);
             stub.expect_keys(greedy::range_of(from, SMALL_RANGE), SMALL_RANGE).await
         }
-        1 => stub.ask(Load::Get { keys: KEYS, serializable: false }, &mut cursor).await,
+        1 => stub.send_next(Load::Get { keys: KEYS, serializable: false }, &mut cursor).await,
         2 => {
             let value = vec![b'v'; VALUE_BYTES].into();
             stub.put(PutRequest { key: "quiet".into(), value, ..PutRequest::default() }).await
@@ -182,16 +190,16 @@ async fn ask_quietly(mut stub: Stub, number: usize) -> Result<(), String> {
 /// most memory that one member has had, and whether the members were killed.
 fn watch_memory(
     cluster: &mut Cluster,
-    stop: &Stop,
+    stop: &StopSignal,
     is_over: impl Fn() -> bool,
-) -> Result<(u64, bool), Broken> {
+) -> Result<(u64, bool), BenchError> {
     let pids = pids(cluster);
     loop {
         thread::sleep(SAMPLE_EVERY);
         let peaks = pids.iter().map(|&pid| peak_resident(pid)).collect::<Result<Vec<u64>, _>>()?;
         let is_excessive = peaks.iter().sum::<u64>() > RESIDENT_BYTES_MAX;
         if is_excessive {
-            stop.now();
+            stop.trigger();
             for member in &mut cluster.members {
                 member.kill();
             }

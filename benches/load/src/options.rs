@@ -30,14 +30,14 @@ pub(crate) trait Choice: ValueEnum + Copy + PartialEq {
     }
 
     /// The names of some variants, separated by commas.
-    fn list(some: &[Self]) -> String {
-        some.iter().map(|variant| variant.name()).collect::<Vec<_>>().join(",")
+    fn list(variants: &[Self]) -> String {
+        variants.iter().map(|variant| variant.name()).collect::<Vec<_>>().join(",")
     }
 
     /// The given variants in the order of their declaration, or all if none is given.
-    fn selected(given: &[Self]) -> Vec<Self> {
+    fn selected(requested: &[Self]) -> Vec<Self> {
         let all = Self::value_variants().iter().copied();
-        all.filter(|variant| given.is_empty() || given.contains(variant)).collect()
+        all.filter(|variant| requested.is_empty() || requested.contains(variant)).collect()
     }
 }
 

@@ -5,105 +5,110 @@ use std::time::{Duration, Instant};
 
 use crate::histogram::Histogram;
 use crate::usage::{Usage, own_cpu};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The result of a load.
 ///
 /// The *measured time* excludes the warm-up before it and the wait for the last responses.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Outcome {
+pub(crate) struct LoadOutcome {
     /// Responses received in the measured time.
-    pub(crate) answered: u64,
+    pub(crate) responses: u64,
     /// All responses received, including those outside the measured time.
-    pub(crate) answered_ever: u64,
+    pub(crate) total_responses: u64,
     /// Latencies of the measured responses.
     pub(crate) latencies: Histogram,
     /// All failed requests, including those outside the measured time.
     pub(crate) failed: u64,
     /// The reason of the last failure.
-    pub(crate) failure: Option<String>,
+    pub(crate) last_failure: Option<String>,
     /// Length of the measured time.
     pub(crate) measured: Duration,
     /// Resources that the servers used in the measured time.
     pub(crate) servers: Usage,
     /// CPU time of this process in the measured time.
-    pub(crate) own_cpu: Duration,
+    pub(crate) generator_cpu: Duration,
 }
 
-impl Outcome {
+impl LoadOutcome {
     /// Responses per second.
     pub(crate) fn per_second(&self) -> f64 {
-        self.answered as f64 / self.measured.as_secs_f64()
+        self.responses as f64 / self.measured.as_secs_f64()
     }
 
     /// The servers' CPU seconds per thousand responses.
     pub(crate) fn cpu_per_thousand(&self) -> f64 {
-        self.servers.cpu_seconds * 1_000.0 / self.answered as f64
+        self.servers.cpu_seconds * 1_000.0 / self.responses as f64
     }
 
     /// This process's CPU microseconds per response.
-    pub(crate) fn own_cpu_us(&self) -> f64 {
-        self.own_cpu.as_secs_f64() * 1e6 / self.answered as f64
+    pub(crate) fn generator_cpu_us(&self) -> f64 {
+        self.generator_cpu.as_secs_f64() * 1e6 / self.responses as f64
     }
 
     /// This outcome, or an error if it has no response.
-    pub(crate) fn require_answers(self) -> Result<Self, Broken> {
-        if self.answered > 0 {
+    pub(crate) fn require_responses(self) -> Result<Self, BenchError> {
+        if self.responses > 0 {
             return Ok(self);
         }
-        Err(Broken(format!(
+        Err(BenchError(format!(
             "no response in the measured time. {}",
-            self.failure.unwrap_or_default()
+            self.last_failure.unwrap_or_default()
         )))
     }
 
     /// This outcome, or an error if a request has failed.
-    pub(crate) fn require_success(&self) -> Result<&Self, Broken> {
-        let Some(reason) = &self.failure else { return Ok(self) };
-        Err(Broken(format!("{} failed requests, the last one with: {reason}", self.failed)))
+    pub(crate) fn require_success(&self) -> Result<&Self, BenchError> {
+        let Some(reason) = &self.last_failure else { return Ok(self) };
+        Err(BenchError(format!("{} failed requests, the last one with: {reason}", self.failed)))
     }
 
     /// Counts a response in the measured time, with its latency.
-    pub(crate) fn note(&mut self, took: Duration) {
-        self.answered += 1;
-        self.answered_ever += 1;
-        self.latencies.note(took);
+    pub(crate) fn record(&mut self, took: Duration) {
+        self.responses += 1;
+        self.total_responses += 1;
+        self.latencies.record(took);
     }
 
     /// Adds the responses and failures of other clients in the same time.
     pub(crate) fn merge(&mut self, other: Self) {
-        self.answered += other.answered;
-        self.answered_ever += other.answered_ever;
+        self.responses += other.responses;
+        self.total_responses += other.total_responses;
         self.latencies.merge(&other.latencies);
         self.failed += other.failed;
-        self.failure = other.failure.or(self.failure.take());
+        self.last_failure = other.last_failure.or(self.last_failure.take());
     }
 
-    pub(crate) fn fail(&mut self, reason: String) {
+    pub(crate) fn record_failure(&mut self, reason: String) {
         self.failed += 1;
-        self.failure = Some(reason);
+        self.last_failure = Some(reason);
     }
 }
 
-/// Measures the resources that processes use between [`Meter::start`] and [`Meter::stop`].
+/// Measures the resources that processes use between [`UsageMeter::start`] and [`UsageMeter::stop`].
 #[derive(Debug)]
-pub(crate) struct Meter<'a> {
+pub(crate) struct UsageMeter<'a> {
     pids: &'a [u32],
     started: Instant,
     servers: Usage,
-    own: Duration,
+    generator_cpu: Duration,
 }
 
-impl<'a> Meter<'a> {
+impl<'a> UsageMeter<'a> {
     pub(crate) fn start(pids: &'a [u32]) -> io::Result<Self> {
-        Ok(Self { pids, started: Instant::now(), servers: Usage::of(pids)?, own: own_cpu() })
+        Ok(Self {
+            pids,
+            started: Instant::now(),
+            servers: Usage::of(pids)?,
+            generator_cpu: own_cpu(),
+        })
     }
 
     /// Stores the time and the resources used since the start in `outcome`.
-    pub(crate) fn stop(self, outcome: &mut Outcome) -> io::Result<()> {
+    pub(crate) fn stop(self, outcome: &mut LoadOutcome) -> io::Result<()> {
         outcome.measured = self.started.elapsed();
         outcome.servers = Usage::of(self.pids)? - self.servers;
-        outcome.own_cpu = own_cpu() - self.own;
+        outcome.generator_cpu = own_cpu() - self.generator_cpu;
         Ok(())
     }
 }

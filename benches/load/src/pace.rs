@@ -24,29 +24,29 @@ impl Pace {
     pub(crate) fn due(self, n: u64) -> Instant {
         let per_second = u64::from(self.per_second);
         // Whole seconds and the rest apart: adding up a rounded interval would drift.
-        let rest = Duration::from_nanos(n % per_second * 1_000_000_000 / per_second);
-        self.start + Duration::from_secs(n / per_second) + rest
+        let fraction = Duration::from_nanos(n % per_second * 1_000_000_000 / per_second);
+        self.start + Duration::from_secs(n / per_second) + fraction
     }
 }
 
-/// The end of a load on other threads: an instant, or an earlier call of [`Stop::now`].
+/// The end of a load on other threads: an instant, or an earlier call of [`StopSignal::trigger`].
 #[derive(Debug)]
-pub(crate) struct Stop {
-    at: Instant,
-    is_early: AtomicBool,
+pub(crate) struct StopSignal {
+    deadline: Instant,
+    is_triggered: AtomicBool,
 }
 
-impl Stop {
+impl StopSignal {
     pub(crate) fn after(time: Duration) -> Self {
-        Self { at: Instant::now() + time, is_early: AtomicBool::new(false) }
+        Self { deadline: Instant::now() + time, is_triggered: AtomicBool::new(false) }
     }
 
-    pub(crate) fn now(&self) {
-        self.is_early.store(true, Ordering::Relaxed);
+    pub(crate) fn trigger(&self) {
+        self.is_triggered.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn is_reached(&self) -> bool {
-        self.is_early.load(Ordering::Relaxed) || Instant::now() >= self.at
+        self.is_triggered.load(Ordering::Relaxed) || Instant::now() >= self.deadline
     }
 }
 
@@ -57,7 +57,7 @@ mod tests {
     use super::Pace;
 
     #[test]
-    fn the_rate_is_kept_without_drift() {
+    fn the_schedule_does_not_drift() {
         let start = Instant::now();
         let pace = Pace::new(start, 300);
         assert_eq!(pace.due(0), start);

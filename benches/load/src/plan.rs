@@ -58,38 +58,38 @@ pub(crate) enum Trial {
 }
 
 /// How many times each key is written before history is compacted.
-pub(crate) const HISTORY: usize = 3;
+pub(crate) const VERSIONS_PER_KEY: usize = 3;
 
 /// A new cluster with certain data and flags. Trials with the same stage share it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Stage {
     /// [`Plan::keys`] keys.
-    Few,
-    /// [`Plan::keys`] keys, each with [`HISTORY`] versions.
-    Upkeep,
+    FewKeys,
+    /// [`Plan::keys`] keys, each with [`VERSIONS_PER_KEY`] versions.
+    Maintenance,
     /// [`Plan::keys_max`] keys. No load runs before on this cluster: a faster server would write
     /// more versions in the same time, and then need more memory.
-    Many,
+    ManyKeys,
     /// [`Plan::keys`] keys, and members that do not sync.
     Unsynced,
     /// [`Plan::keys`] keys, of which the log contains only the last few entries.
-    Trimmed,
+    TrimmedLog,
 }
 
 impl Stage {
     /// Flags for the members.
     pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
-            Self::Few | Self::Upkeep | Self::Many => &[],
+            Self::FewKeys | Self::Maintenance | Self::ManyKeys => &[],
             Self::Unsynced => &["--unsafe-no-fsync"],
-            Self::Trimmed => &["--snapshot-count=100", "--snapshot-catchup-entries=100"],
+            Self::TrimmedLog => &["--snapshot-count=100", "--snapshot-catchup-entries=100"],
         }
     }
 }
 
 impl Trial {
     /// The trials that run by default.
-    pub(crate) const USUAL: [Self; 6] =
+    pub(crate) const DEFAULTS: [Self; 6] =
         [Self::Idle, Self::Page, Self::Get, Self::Put, Self::Million, Self::Restart];
 
     /// The trials that make sense for any server. The others compare the parts of etcdd.
@@ -99,12 +99,12 @@ impl Trial {
 
     /// The names that [`Trial::parse`] accepts.
     pub(crate) fn help() -> String {
-        let (all, usual) = (Self::list(&Self::all()), Self::list(&Self::USUAL));
-        format!("Some of {all}; all; or usual, the default: {usual}")
+        let (all, defaults) = (Self::list(&Self::all()), Self::list(&Self::DEFAULTS));
+        format!("Some of {all}; all; or usual, the default: {defaults}")
     }
 
     /// The trials of a list of names, in the order in which they run. `all` stands for
-    /// [`Trial::all`], `usual` for [`Trial::USUAL`].
+    /// [`Trial::all`], `usual` for [`Trial::DEFAULTS`].
     ///
     /// # Errors
     ///
@@ -115,7 +115,7 @@ impl Trial {
             match (name, Self::from_str(name, false)) {
                 (_, Ok(trial)) => trials.push(trial),
                 ("all", _) => trials.extend(Self::all()),
-                ("usual", _) => trials.extend(Self::USUAL),
+                ("usual", _) => trials.extend(Self::DEFAULTS),
                 _ => return Err(format!("unknown load {name:?}")),
             }
         }
@@ -124,17 +124,17 @@ impl Trial {
 
     /// Whether a user without the role `root` can run it. The others change the cluster or its
     /// members, or restart the members, which then do not know the user's token.
-    pub(crate) fn is_for_users(self) -> bool {
+    pub(crate) fn works_without_root(self) -> bool {
         !matches!(self, Self::Maintenance | Self::Restart | Self::Join)
     }
 
     pub(crate) fn stage(self) -> Stage {
         match self {
-            Self::Maintenance => Stage::Upkeep,
-            Self::Million | Self::Restart => Stage::Many,
+            Self::Maintenance => Stage::Maintenance,
+            Self::Million | Self::Restart => Stage::ManyKeys,
             Self::Unsynced => Stage::Unsynced,
-            Self::Join => Stage::Trimmed,
-            _ => Stage::Few,
+            Self::Join => Stage::TrimmedLog,
+            _ => Stage::FewKeys,
         }
     }
 }
@@ -178,9 +178,9 @@ pub(crate) struct Plan {
 
 impl Plan {
     /// The default: the numbers that a release publishes, in less than half an hour.
-    pub(crate) fn usual() -> Self {
+    pub(crate) fn standard() -> Self {
         Self {
-            trials: Trial::USUAL.to_vec(),
+            trials: Trial::DEFAULTS.to_vec(),
             members: vec![1, 3],
             rounds: 3,
             clients: vec![1, 1_000],
@@ -201,13 +201,13 @@ impl Plan {
             clients: vec![1, 100, 1_000],
             warmup: Duration::from_secs(2),
             measured: Duration::from_secs(10),
-            ..Self::usual()
+            ..Self::standard()
         }
     }
 
     /// A few minutes, enough to find large changes.
     pub(crate) fn quick() -> Self {
-        Self { rounds: 1, keys_max: 200_000, measured: Duration::from_secs(3), ..Self::usual() }
+        Self { rounds: 1, keys_max: 200_000, measured: Duration::from_secs(3), ..Self::standard() }
     }
 
     pub(crate) fn has(&self, trial: Trial) -> bool {
@@ -234,12 +234,12 @@ impl Plan {
 
     /// The approximate duration for this number of servers, on two cores.
     pub(crate) fn estimate(&self, servers: usize) -> Duration {
-        let turns = self.members.iter().map(|&members| self.turn_estimate(members));
-        turns.sum::<Duration>() * (self.rounds * self.settings.len() * servers) as u32
+        let per_size = self.members.iter().map(|&members| self.round_estimate(members));
+        per_size.sum::<Duration>() * (self.rounds * self.settings.len() * servers) as u32
     }
 
     /// The approximate duration of one round of one server.
-    pub(crate) fn turn_estimate(&self, members: usize) -> Duration {
+    pub(crate) fn round_estimate(&self, members: usize) -> Duration {
         let stages = self.stages().map(|trials| self.stage_estimate(trials[0].stage(), members));
         let trials = self.trials.iter().map(|&trial| self.trial_estimate(trial, members));
         stages.chain(trials).sum()
@@ -248,9 +248,9 @@ impl Plan {
     /// The approximate time to start and fill the cluster of a stage.
     pub(crate) fn stage_estimate(&self, stage: Stage, members: usize) -> Duration {
         let keys = match stage {
-            Stage::Few | Stage::Unsynced | Stage::Trimmed => self.keys,
-            Stage::Upkeep => self.keys * HISTORY,
-            Stage::Many => self.keys_max,
+            Stage::FewKeys | Stage::Unsynced | Stage::TrimmedLog => self.keys,
+            Stage::Maintenance => self.keys * VERSIONS_PER_KEY,
+            Stage::ManyKeys => self.keys_max,
         };
         Duration::from_secs(5) + fill_estimate(keys, members)
     }
@@ -291,19 +291,19 @@ mod tests {
     use super::{Plan, Trial};
 
     #[test]
-    fn loads_are_chosen_by_name_and_run_in_their_order() {
+    fn trials_are_selected_by_name_and_run_in_declaration_order() {
         assert_eq!(Trial::parse("restart,put,put"), Ok(vec![Trial::Put, Trial::Restart]));
         assert_eq!(Trial::parse("all"), Ok(Trial::all()));
-        let usual: Vec<Trial> = Trial::parse("usual,txn").expect("both are names");
-        assert_eq!(usual.len(), Trial::USUAL.len() + 1);
+        let defaults: Vec<Trial> = Trial::parse("usual,txn").expect("both are names");
+        assert_eq!(defaults.len(), Trial::DEFAULTS.len() + 1);
         assert!(Trial::parse("put,").is_err());
     }
 
     /// `--help` prints these estimates.
     #[test]
-    fn a_usual_run_takes_less_than_half_an_hour() {
+    fn a_default_run_is_estimated_at_under_half_an_hour() {
         let minutes = |plan: Plan| plan.estimate(2).as_secs() / 60;
-        assert!((15..=25).contains(&minutes(Plan::usual())), "{}", minutes(Plan::usual()));
+        assert!((15..=25).contains(&minutes(Plan::standard())), "{}", minutes(Plan::standard()));
         assert!((2..=6).contains(&minutes(Plan::quick())), "{}", minutes(Plan::quick()));
         assert!(Plan::full().estimate(3) > Duration::from_secs(3_600));
     }

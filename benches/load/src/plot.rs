@@ -7,33 +7,33 @@ use plotters::prelude::IntoLogRange;
 
 use self::chart::{Bar, Panel, Scale, bars, colour, panels};
 use crate::histogram::Histogram;
-use crate::report::{Case, Report};
-use crate::upkeep::SLOT;
+use crate::maintenance::SLOT;
+use crate::report::{LoadCase, Report};
 
 /// The file names and contents of all plots that have data.
 pub(crate) fn all(report: &Report) -> Vec<(&'static str, String)> {
-    let pictures = [
-        ("better.svg", better(report)),
-        ("latency.svg", latency(report)),
-        ("maintenance.svg", maintenance(report)),
+    let plots = [
+        ("better.svg", gain_chart(report)),
+        ("latency.svg", latency_chart(report)),
+        ("maintenance.svg", maintenance_chart(report)),
     ];
-    pictures.into_iter().filter_map(|(name, picture)| Some((name, picture?))).collect()
+    plots.into_iter().filter_map(|(name, svg)| Some((name, svg?))).collect()
 }
 
 /// A bar for each row of the table, and for each reference.
-fn better(report: &Report) -> Option<String> {
+fn gain_chart(report: &Report) -> Option<String> {
     let all = report.lines.iter().flat_map(|line| {
         (0..report.tested).filter_map(move |reference| {
             let gain = line.gain(reference, report.tested)?;
             Some((format!("{}, {}", line.case, line.name), reference, gain))
         })
     });
-    gains(&report.servers, all)
+    draw_gains(&report.servers, all)
 }
 
 /// Draws gains of the last server, each with its name and the position of its reference. A bar
 /// begins at 1× and extends to the right if that server is better, otherwise to the left.
-pub(crate) fn gains(
+pub(crate) fn draw_gains(
     servers: &[String],
     all: impl Iterator<Item = (String, usize, f64)>,
 ) -> Option<String> {
@@ -55,9 +55,9 @@ pub(crate) fn gains(
 
 /// A panel for each load and size of cluster. The horizontal axis shows quantiles from 50 % to
 /// 99.99 %, the vertical axis the latency.
-fn latency(report: &Report) -> Option<String> {
+fn latency_chart(report: &Report) -> Option<String> {
     let mut all = Vec::new();
-    for (case, server, latencies) in &report.curves {
+    for (case, server, latencies) in &report.histograms {
         let panel = panel_for(&mut all, case, Scale::Quantiles);
         panel.lines.push((*server, quantiles(latencies).into()));
     }
@@ -66,7 +66,7 @@ fn latency(report: &Report) -> Option<String> {
 
 /// A panel for each size of cluster. The horizontal axis shows the time, the vertical axis the
 /// longest latency.
-fn maintenance(report: &Report) -> Option<String> {
+fn maintenance_chart(report: &Report) -> Option<String> {
     let mut all = Vec::new();
     for line in &report.timelines {
         let panel = panel_for(&mut all, &line.case, Scale::Logarithmic);
@@ -83,7 +83,7 @@ fn maintenance(report: &Report) -> Option<String> {
 }
 
 /// The panel for a load and a size of cluster. It is added if it is missing.
-fn panel_for<'a>(all: &'a mut Vec<Panel>, case: &Case, scale: Scale) -> &'a mut Panel {
+fn panel_for<'a>(all: &'a mut Vec<Panel>, case: &LoadCase, scale: Scale) -> &'a mut Panel {
     let title = case.to_string();
     let position = all.iter().position(|panel| panel.title == title).unwrap_or(all.len());
     if position == all.len() {

@@ -12,24 +12,24 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
 };
 
-use crate::request::{RANGE, get_any};
-use crate::wire::{Broken, Connection, Event, Streams};
+use crate::request::{RANGE, probe_get};
+use crate::wire::{BenchError, Connection, Event, Streams};
 
 /// The timeout for opening a connection. The servers run on this machine.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The size of a read: some hundred small responses, or a piece of a large one.
 const READ_BYTES: usize = 256 << 10;
 
 /// How long a server may need for the requests of earlier loads.
-const SETTLE_MAX: Duration = Duration::from_secs(60);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Identifies the timer in the events of epoll. Connections are identified by their position.
 const TIMER: u64 = u64::MAX;
 
 /// Connections that are spread evenly over the members.
 pub(crate) struct Pool {
-    links: Vec<Link>,
+    entries: Vec<PoolEntry>,
     epoll: OwnedFd,
     ready: Vec<epoll::Event>,
     /// Ends a wait. The timeout of epoll itself has a precision of a millisecond only.
@@ -42,23 +42,23 @@ pub(crate) struct Pool {
 }
 
 #[derive(Debug)]
-struct Link {
+struct PoolEntry {
     /// The server's `host:port`.
     authority: String,
     /// `None` while the connection is closed.
     socket: Option<TcpStream>,
     connection: Connection,
     /// Whether the socket's send buffer is full, and epoll reports when it has space again.
-    full: bool,
+    is_full: bool,
     /// Whether the server has sent anything since the connection was opened.
-    answers: bool,
+    has_received: bool,
 }
 
 /// A connection that broke and is closed.
 #[derive(Debug)]
-pub(crate) struct Loss {
+pub(crate) struct Disconnect {
     /// Why it broke.
-    pub(crate) reason: Broken,
+    pub(crate) reason: BenchError,
     /// The tokens of the calls that had not ended. Their outcome is unknown.
     pub(crate) tokens: Vec<u64>,
 }
@@ -70,7 +70,7 @@ impl Pool {
     /// # Errors
     ///
     /// If connecting to an endpoint fails.
-    pub(crate) fn open(endpoints: &[String], count: usize) -> Result<Self, Broken> {
+    pub(crate) fn open(endpoints: &[String], count: usize) -> Result<Self, BenchError> {
         Self::open_from(None, endpoints, count)
     }
 
@@ -79,7 +79,7 @@ impl Pool {
         source: Option<Ipv4Addr>,
         endpoints: &[String],
         count: usize,
-    ) -> Result<Self, Broken> {
+    ) -> Result<Self, BenchError> {
         let epoll = epoll::create(epoll::CreateFlags::CLOEXEC).map_err(io::Error::from)?;
         let timer = timerfd_create(
             TimerfdClockId::Monotonic,
@@ -89,94 +89,101 @@ impl Pool {
         let interest = epoll::EventFlags::IN;
         epoll::add(&epoll, &timer, epoll::EventData::new_u64(TIMER), interest)
             .map_err(io::Error::from)?;
-        let mut links = Vec::with_capacity(count);
+        let mut entries = Vec::with_capacity(count);
         for endpoint in endpoints.iter().cycle().take(count.max(1)) {
             let authority = endpoint.strip_prefix("http://").unwrap_or(endpoint).to_owned();
             let connection = Connection::new(authority.clone());
-            links.push(Link { authority, socket: None, connection, full: false, answers: false });
+            entries.push(PoolEntry {
+                authority,
+                socket: None,
+                connection,
+                is_full: false,
+                has_received: false,
+            });
         }
-        let ready = Vec::with_capacity(links.len() + 1);
+        let ready = Vec::with_capacity(entries.len() + 1);
         let buffer = vec![0; READ_BYTES];
-        let mut pool = Self { links, epoll, ready, timer, armed: None, buffer, source };
-        for number in 0..pool.links.len() {
+        let mut pool = Self { entries, epoll, ready, timer, armed: None, buffer, source };
+        for number in 0..pool.entries.len() {
             pool.reopen(number)?;
         }
         Ok(pool)
     }
 
     /// Opens a connection that is closed.
-    pub(crate) fn reopen(&mut self, number: usize) -> Result<(), Broken> {
-        let link = &mut self.links[number];
-        let authority = &link.authority;
-        let failed = |error: io::Error| Broken(format!("cannot connect to {authority}: {error}"));
+    pub(crate) fn reopen(&mut self, number: usize) -> Result<(), BenchError> {
+        let entry = &mut self.entries[number];
+        let authority = &entry.authority;
+        let failed =
+            |error: io::Error| BenchError(format!("cannot connect to {authority}: {error}"));
         let address = authority.to_socket_addrs().map_err(failed)?.next();
-        let address = address.ok_or_else(|| Broken(format!("{authority} has no address")))?;
+        let address = address.ok_or_else(|| BenchError(format!("{authority} has no address")))?;
         let socket = dial(self.source, address).map_err(failed)?;
         socket.set_nodelay(true)?;
         socket.set_nonblocking(true)?;
         let data = epoll::EventData::new_u64(number as u64);
         epoll::add(&self.epoll, &socket, data, epoll::EventFlags::IN).map_err(io::Error::from)?;
-        link.connection = Connection::new(link.authority.clone());
-        link.socket = Some(socket);
-        (link.full, link.answers) = (false, false);
+        entry.connection = Connection::new(entry.authority.clone());
+        entry.socket = Some(socket);
+        (entry.is_full, entry.has_received) = (false, false);
         Ok(())
     }
 
     /// Whether a connection is open.
     pub(crate) fn is_open(&self, number: usize) -> bool {
-        self.links[number].socket.is_some()
+        self.entries[number].socket.is_some()
     }
 
     /// Whether a connection is open and its server has sent data. A server that starts accepts
     /// connections before it serves them. gRPC's clients also wait for the first frame.
     pub(crate) fn is_ready(&self, number: usize) -> bool {
-        self.is_open(number) && self.links[number].answers
+        self.is_open(number) && self.entries[number].has_received
     }
 
     /// How many connections there are.
     pub(crate) fn connections(&self) -> usize {
-        self.links.len()
+        self.entries.len()
     }
 
-    /// The connection of the n-th client. The next [`Pool::turn`] sends its new requests.
+    /// The connection of the n-th client. The next [`Pool::poll`] sends its new requests.
     pub(crate) fn streams(&mut self, n: usize) -> &mut Streams {
-        let len = self.links.len();
-        &mut self.links[n % len].connection.streams
+        let len = self.entries.len();
+        &mut self.entries[n % len].connection.streams
     }
 
     /// Sends the queued requests, and waits until data arrives or until an instant. Then passes
-    /// each event to `on`.
-    pub(crate) fn turn(
+    /// each event to `on_event`.
+    pub(crate) fn poll(
         &mut self,
         until: Instant,
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<(), Broken> {
-        let losses = self.turn_with_losses(until, on)?;
-        losses.into_iter().next().map_or(Ok(()), |loss| Err(loss.reason))
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<(), BenchError> {
+        let disconnects = self.poll_with_disconnects(until, on_event)?;
+        disconnects.into_iter().next().map_or(Ok(()), |disconnect| Err(disconnect.reason))
     }
 
-    /// Like [`Pool::turn`], for clients that continue after a server has stopped: connections that
+    /// Like [`Pool::poll`], for clients that continue after a server has stopped: connections that
     /// break are closed and returned. [`Pool::reopen`] must open them before the next request.
-    pub(crate) fn turn_with_losses(
+    pub(crate) fn poll_with_disconnects(
         &mut self,
         until: Instant,
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<Vec<Loss>, Broken> {
-        let mut losses = Vec::new();
-        for number in 0..self.links.len() {
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<Vec<Disconnect>, BenchError> {
+        let mut disconnects = Vec::new();
+        for number in 0..self.entries.len() {
             if let Err(reason) = self.flush(number) {
-                losses.push(self.close(number, reason));
+                disconnects.push(self.close(number, reason));
             }
         }
         // The caller must handle lost calls before it waits for further events.
-        if !losses.is_empty() {
-            return Ok(losses);
+        if !disconnects.is_empty() {
+            return Ok(disconnects);
         }
-        self.arm(until)?;
+        self.arm_timer(until)?;
         self.ready.clear();
         match epoll::wait(&self.epoll, spare_capacity(&mut self.ready), None) {
             Ok(_) => {}
-            Err(rustix::io::Errno::INTR) => return Ok(losses),
+            Err(rustix::io::Errno::INTR) => return Ok(disconnects),
             Err(error) => return Err(io::Error::from(error).into()),
         }
         for at in 0..self.ready.len() {
@@ -186,58 +193,59 @@ impl Pool {
                 continue;
             }
             let number = number as usize;
-            if let Err(reason) = self.receive(number, on).and_then(|()| self.flush(number)) {
-                losses.push(self.close(number, reason));
+            if let Err(reason) = self.receive(number, on_event).and_then(|()| self.flush(number)) {
+                disconnects.push(self.close(number, reason));
             }
         }
-        Ok(losses)
+        Ok(disconnects)
     }
 
     fn receive(
         &mut self,
         number: usize,
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<(), Broken> {
-        let link = &mut self.links[number];
-        let Some(socket) = &mut link.socket else { return Ok(()) };
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<(), BenchError> {
+        let entry = &mut self.entries[number];
+        let Some(socket) = &mut entry.socket else { return Ok(()) };
         // One read is enough, because epoll reports the socket again as long as it has data.
         match socket.read(&mut self.buffer) {
-            Ok(0) => Err(Broken(format!("{} closed the connection", link.authority))),
+            Ok(0) => Err(BenchError(format!("{} closed the connection", entry.authority))),
             Ok(len) => {
-                link.answers = true;
-                link.connection.receive(&self.buffer[..len], on)
+                entry.has_received = true;
+                entry.connection.receive(&self.buffer[..len], on_event)
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn close(&mut self, number: usize, reason: Broken) -> Loss {
-        let link = &mut self.links[number];
+    fn close(&mut self, number: usize, reason: BenchError) -> Disconnect {
+        let entry = &mut self.entries[number];
         // Closing a socket also removes it from epoll.
-        link.socket = None;
-        Loss { reason, tokens: link.connection.streams.tokens() }
+        entry.socket = None;
+        Disconnect { reason, tokens: entry.connection.streams.tokens() }
     }
 
     /// Makes one call and returns its last response. No other call may be open, because this
     /// function does not distinguish their events.
-    pub(crate) fn ask(
+    pub(crate) fn call(
         &mut self,
         path: &'static str,
         message: &[u8],
-        within: Duration,
-    ) -> Result<Vec<u8>, Broken> {
-        let deadline = Instant::now() + within;
-        let (mut answer, mut end) = (Vec::new(), None);
+        timeout: Duration,
+    ) -> Result<Vec<u8>, BenchError> {
+        let deadline = Instant::now() + timeout;
+        let (mut response, mut end) = (Vec::new(), None);
         self.streams(0).call(path, message, 0);
         while end.is_none() && Instant::now() < deadline {
-            self.turn(deadline, &mut |event, _| match event {
-                Event::Message { body, .. } => body.clone_into(&mut answer),
+            self.poll(deadline, &mut |event, _| match event {
+                Event::Message { body, .. } => body.clone_into(&mut response),
                 Event::Ended { result, .. } => end = Some(result),
             })?;
         }
-        let end = end.ok_or_else(|| Broken(format!("{path}: no response within {within:?}")))?;
-        end.map(|()| answer).map_err(|failure| Broken(format!("{path}: {failure}")))
+        let end =
+            end.ok_or_else(|| BenchError(format!("{path}: no response within {timeout:?}")))?;
+        end.map(|()| response).map_err(|failure| BenchError(format!("{path}: {failure}")))
     }
 
     /// Waits until the member of the first connection has processed all earlier requests, also
@@ -246,19 +254,19 @@ impl Pool {
     /// # Errors
     ///
     /// If this takes longer than a minute, or the connection breaks.
-    pub(crate) fn settle(&mut self) -> Result<(), Broken> {
+    pub(crate) fn settle(&mut self) -> Result<(), BenchError> {
         let started = Instant::now();
-        while let Err(failure) = self.ask(RANGE, &get_any(), SETTLE_MAX) {
-            if started.elapsed() > SETTLE_MAX {
-                let reason = format!("no successful get within {SETTLE_MAX:?}: {failure}");
-                return Err(Broken(reason));
+        while let Err(failure) = self.call(RANGE, &probe_get(), SETTLE_TIMEOUT) {
+            if started.elapsed() > SETTLE_TIMEOUT {
+                let reason = format!("no successful get within {SETTLE_TIMEOUT:?}: {failure}");
+                return Err(BenchError(reason));
             }
         }
         Ok(())
     }
 
     /// Sets the timer to an instant.
-    fn arm(&mut self, until: Instant) -> Result<(), Broken> {
+    fn arm_timer(&mut self, until: Instant) -> Result<(), BenchError> {
         if self.armed == Some(until) {
             return Ok(());
         }
@@ -266,7 +274,7 @@ impl Pool {
         let left = until.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
         let once = Itimerspec {
             it_interval: Timespec::default(),
-            it_value: Timespec::try_from(left).map_err(|error| Broken(error.to_string()))?,
+            it_value: Timespec::try_from(left).map_err(|error| BenchError(error.to_string()))?,
         };
         timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once).map_err(io::Error::from)?;
         self.armed = Some(until);
@@ -274,10 +282,10 @@ impl Pool {
     }
 
     /// Sends the queued requests of a connection, and receives nothing.
-    pub(crate) fn flush(&mut self, number: usize) -> Result<(), Broken> {
-        let link = &mut self.links[number];
-        let Some(socket) = &mut link.socket else { return Ok(()) };
-        let unsent = link.connection.streams.unsent();
+    pub(crate) fn flush(&mut self, number: usize) -> Result<(), BenchError> {
+        let entry = &mut self.entries[number];
+        let Some(socket) = &mut entry.socket else { return Ok(()) };
+        let unsent = entry.connection.streams.unsent();
         let mut sent = 0;
         while sent < unsent.len() {
             match socket.write(&unsent[sent..]) {
@@ -286,11 +294,11 @@ impl Pool {
                 Err(error) => return Err(error.into()),
             }
         }
-        let full = sent < unsent.len();
+        let is_full = sent < unsent.len();
         unsent.drain(..sent);
-        if full != link.full {
-            link.full = full;
-            let out = if full { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
+        if is_full != entry.is_full {
+            entry.is_full = is_full;
+            let out = if is_full { epoll::EventFlags::OUT } else { epoll::EventFlags::empty() };
             let number = epoll::EventData::new_u64(number as u64);
             epoll::modify(&self.epoll, &*socket, number, epoll::EventFlags::IN | out)
                 .map_err(io::Error::from)?;
@@ -300,11 +308,11 @@ impl Pool {
 }
 
 fn dial(source: Option<Ipv4Addr>, address: SocketAddr) -> io::Result<TcpStream> {
-    let Some(source) = source else { return TcpStream::connect_timeout(&address, CONNECT_MAX) };
+    let Some(source) = source else { return TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) };
     let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     let socket = TcpStream::from(socket);
     // Linux applies this timeout to `connect`, too.
-    socket.set_write_timeout(Some(CONNECT_MAX))?;
+    socket.set_write_timeout(Some(CONNECT_TIMEOUT))?;
     bind(&socket, &SocketAddr::from((source, 0)))?;
     connect(&socket, &address)?;
     Ok(socket)

@@ -6,15 +6,15 @@ use std::time::Duration;
 use clap::Args;
 use integration::{Cluster, Relay, Server};
 
-use crate::figure::{Figure, Goal};
+use crate::contender::{ETCD, TestedServer, names};
+use crate::metric::{Goal, Metric};
 use crate::options::{seconds, within};
 use crate::pool::Pool;
 use crate::report::Report;
 use crate::request::VALUE_BYTES;
 use crate::runner::Runner;
-use crate::side::{ETCD, Tested, names};
-use crate::watch::{Watching, watch};
-use crate::wire::Broken;
+use crate::watch::{WatchParams, watch};
+use crate::wire::BenchError;
 
 /// The watchers share this many streams, and those this many connections.
 const STREAMS: usize = 100;
@@ -22,15 +22,15 @@ const CONNECTIONS: usize = 20;
 const WARMUP: Duration = Duration::from_secs(2);
 
 /// The member's metric for its watchers, as it begins a line.
-const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total ";
+const WATCHER_METRIC: &str = "etcd_debugging_mvcc_watcher_total ";
 
 /// Watches one prefix through the gRPC proxies of etcd 3.7 and of the server to test.
 ///
 /// Each proxy runs in front of a new member of the server to test.
 #[derive(Args, Debug)]
-pub struct Proxy {
+pub struct ProxyBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The server to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
@@ -45,13 +45,13 @@ pub struct Proxy {
     seconds: Duration,
 }
 
-impl Proxy {
+impl ProxyBench {
     /// Runs the benchmark, and prints its report. Returns whether each event has arrived once.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         if !self.watchers.is_multiple_of(STREAMS) {
-            return Err(Broken(format!("--watchers must be a multiple of {STREAMS}")));
+            return Err(BenchError(format!("--watchers must be a multiple of {STREAMS}")));
         }
-        let watching = Watching {
+        let params = WatchParams {
             watchers: self.watchers,
             streams: STREAMS,
             per_second: Some(self.rate.get()),
@@ -59,31 +59,35 @@ impl Proxy {
             warmup: WARMUP,
             measured: self.seconds,
         };
-        let sides = self.tested.after([&*self.reference])?;
+        let contenders = self.tested.with_references([&*self.reference])?;
         let settings = "etcd's proxy has one watcher of its own, to notice the loss of the leader";
-        let mut runner = Runner::new(Report::new(names(&sides), settings));
-        runner.turns("proxy", &sides, 1, |runner, side| {
-            runner.add("proxy", &measure(&side.server, &sides[1].server, watching)?);
+        let mut runner = Runner::new(Report::new(names(&contenders), settings));
+        runner.run_rounds("proxy", &contenders, 1, |runner, contender| {
+            runner.add("proxy", &measure(&contender.server, &contenders[1].server, params)?);
             Ok(())
         });
         Ok(runner.finish())
     }
 }
 
-fn measure(proxy: &Server, member: &Server, watching: Watching) -> Result<[Figure; 3], Broken> {
-    let cluster = Cluster::start_of(member, 1, &[]);
+fn measure(
+    proxy: &Server,
+    member: &Server,
+    params: WatchParams,
+) -> Result<[Metric; 3], BenchError> {
+    let cluster = Cluster::start_server(member, 1, &[]);
     let proxy = Relay::proxy(proxy, &cluster.endpoints(), &[]);
     let mut pool = Pool::open(std::slice::from_ref(&proxy.url), CONNECTIONS)?;
     pool.settle()?;
-    let outcome = watch(&mut pool, watching, &[proxy.process.pid()])?;
+    let outcome = watch(&mut pool, params, &[proxy.process.pid()])?;
     outcome.require_success()?;
     // The watchers exist until the pool is dropped.
-    let (_, metrics) = cluster.client().page("metrics")?;
-    let upstream = metrics.lines().find_map(|line| line.strip_prefix(WATCHERS)?.parse().ok());
-    let missing = || Broken("the member does not report its watchers".to_owned());
+    let (_, metrics) = cluster.client().http_get("metrics")?;
+    let upstream = metrics.lines().find_map(|line| line.strip_prefix(WATCHER_METRIC)?.parse().ok());
+    let missing = || BenchError("the member does not report its watchers".to_owned());
     Ok([
-        Figure("watchers upstream", upstream.ok_or_else(missing)?, Goal::Cost),
-        Figure("events a second", outcome.per_second(), Goal::Rate),
-        Figure("CPU ms per 1,000 events", outcome.cpu_per_thousand() * 1e3, Goal::Cost),
+        Metric("watchers upstream", upstream.ok_or_else(missing)?, Goal::Cost),
+        Metric("events a second", outcome.per_second(), Goal::Rate),
+        Metric("CPU ms per 1,000 events", outcome.cpu_per_thousand() * 1e3, Goal::Cost),
     ])
 }

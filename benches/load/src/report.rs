@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::figure::{Figure, Goal};
 use crate::histogram::Histogram;
-use crate::upkeep::SLOT;
+use crate::maintenance::SLOT;
+use crate::metric::{Goal, Metric};
 use crate::usage::cores;
 
 /// Explains the cells of a table.
@@ -15,7 +15,7 @@ pub(crate) const LEGEND: &str = "A cell has the median of the rounds, their rang
     and how many times better the server is than each reference (below 1: worse).";
 
 /// The quantiles of the latency that [`Report::json`] contains.
-const SHARES: [f64; 8] = [0.1, 0.5, 0.75, 0.9, 0.99, 0.999, 0.9999, 1.0];
+const QUANTILES: [f64; 8] = [0.1, 0.5, 0.75, 0.9, 0.99, 0.999, 0.9999, 1.0];
 
 /// The measurements of a comparison. It may still be running.
 #[derive(Clone, Debug, Default)]
@@ -25,26 +25,26 @@ pub(crate) struct Report {
     pub(crate) tested: usize,
     /// The machine, and the settings that apply to all measurements.
     pub(crate) conditions: String,
-    pub(crate) lines: Vec<Line>,
+    pub(crate) lines: Vec<MetricRow>,
     /// Paragraphs that follow the table.
     pub(crate) notes: Vec<String>,
     pub(crate) failures: Vec<String>,
     /// The latencies of all rounds together, with the position of their server.
-    pub(crate) curves: Vec<(Case, usize, Histogram)>,
-    pub(crate) timelines: Vec<Timeline>,
+    pub(crate) histograms: Vec<(LoadCase, usize, Histogram)>,
+    pub(crate) timelines: Vec<LatencyTimeline>,
 }
 
 /// A load, with the size of its cluster if a benchmark has several sizes.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Case {
+pub(crate) struct LoadCase {
     pub(crate) load: String,
     pub(crate) members: Option<usize>,
 }
 
 /// A row of the table: one figure of one case.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Line {
-    pub(crate) case: Case,
+pub(crate) struct MetricRow {
+    pub(crate) case: LoadCase,
     pub(crate) name: &'static str,
     pub(crate) goal: Goal,
     /// For each server, the values of all rounds.
@@ -53,8 +53,8 @@ pub(crate) struct Line {
 
 /// The longest latencies in the course of one run.
 #[derive(Clone, Debug)]
-pub(crate) struct Timeline {
-    pub(crate) case: Case,
+pub(crate) struct LatencyTimeline {
+    pub(crate) case: LoadCase,
     pub(crate) server: usize,
     /// The longest latency in each [`SLOT`], in milliseconds.
     pub(crate) longest_ms: Vec<f64>,
@@ -72,15 +72,15 @@ impl Report {
 
     /// Adds figures of one round. The figures of a case stay together, and a figure that only this
     /// server has follows the figure before it.
-    pub(crate) fn add(&mut self, server: usize, case: &Case, figures: &[Figure]) {
+    pub(crate) fn add(&mut self, server: usize, case: &LoadCase, metrics: &[Metric]) {
         let last = self.lines.iter().rposition(|line| line.case == *case);
         let mut next = last.map_or(self.lines.len(), |last| last + 1);
-        for &Figure(name, value, goal) in figures {
+        for &Metric(name, value, goal) in metrics {
             let known = self.lines.iter().position(|line| line.case == *case && line.name == name);
             let at = known.unwrap_or(next);
             if known.is_none() {
                 let rounds = vec![Vec::new(); self.servers.len()];
-                self.lines.insert(at, Line { case: case.clone(), name, goal, rounds });
+                self.lines.insert(at, MetricRow { case: case.clone(), name, goal, rounds });
             }
             self.lines[at].rounds[server].push(value);
             next = at + 1;
@@ -88,10 +88,14 @@ impl Report {
     }
 
     /// Adds the latencies of one round.
-    pub(crate) fn add_curve(&mut self, server: usize, case: Case, latencies: &Histogram) {
-        match self.curves.iter_mut().find(|curve| curve.0 == case && curve.1 == server) {
+    pub(crate) fn add_histogram(&mut self, server: usize, case: LoadCase, latencies: &Histogram) {
+        match self
+            .histograms
+            .iter_mut()
+            .find(|histogram| histogram.0 == case && histogram.1 == server)
+        {
             Some((.., earlier)) => earlier.merge(latencies),
-            None => self.curves.push((case, server, latencies.clone())),
+            None => self.histograms.push((case, server, latencies.clone())),
         }
     }
 
@@ -108,7 +112,7 @@ impl Report {
     /// The conditions, the table, the notes and the failures.
     pub(crate) fn markdown(&self) -> String {
         let notes: String = self.notes.iter().map(|note| format!("\n{}\n", note.trim())).collect();
-        let (table, failures) = (self.table(), failed(&self.failures));
+        let (table, failures) = (self.table(), format_failures(&self.failures));
         format!("{}\n\n{LEGEND}\n\n{table}{notes}{failures}", self.conditions)
     }
 
@@ -120,7 +124,7 @@ impl Report {
         if has_targets {
             headings.extend(["target", "met"]);
         }
-        let row = |line: &Line| {
+        let row = |line: &MetricRow| {
             let mut cells = vec![line.case.to_string(), line.name.to_owned()];
             cells.extend((0..self.servers.len()).map(|server| self.cell(line, server)));
             if has_targets {
@@ -132,12 +136,12 @@ impl Report {
     }
 
     /// The text that [`LEGEND`] explains.
-    pub(crate) fn cell(&self, line: &Line, server: usize) -> String {
-        let mut text = readable(line.median(server));
+    pub(crate) fn cell(&self, line: &MetricRow, server: usize) -> String {
+        let mut text = format_value(line.median(server));
         let values = || line.rounds[server].iter().copied();
         let (least, most) = (values().reduce(f64::min), values().reduce(f64::max));
         if least < most {
-            text += &format!(" ({}–{})", readable(least), readable(most));
+            text += &format!(" ({}–{})", format_value(least), format_value(most));
         }
         let gains = || (0..self.tested).map(|reference| line.gain(reference, server));
         if server >= self.tested && gains().any(|gain| gain.is_some()) {
@@ -149,7 +153,7 @@ impl Report {
 
     /// The report as JSON, with the numbers of every round.
     pub(crate) fn json(&self) -> Value {
-        let row = |line: &Line| {
+        let row = |line: &MetricRow| {
             let numbers = |(server, name): (usize, &String)| {
                 let (rounds, median) = (&line.rounds[server], line.median(server));
                 let gain = line.gain(server, self.tested);
@@ -157,19 +161,19 @@ impl Report {
                 (name.clone(), all)
             };
             let servers: Map<_, _> = self.servers.iter().enumerate().map(numbers).collect();
-            let Case { load, members } = &line.case;
+            let LoadCase { load, members } = &line.case;
             json!({ "members": members, "load": load, "measure": line.name, "servers": servers })
         };
-        let curve = |(case, server, latencies): &(Case, usize, Histogram)| {
+        let histogram = |(case, server, latencies): &(LoadCase, usize, Histogram)| {
             json!({
                 "members": case.members,
                 "load": case.load,
                 "server": self.servers[*server],
                 "answers": latencies.len(),
-                "shares": SHARES.map(|share| [share, latencies.quantile_ms(share)]),
+                "shares": QUANTILES.map(|quantile| [quantile, latencies.quantile_ms(quantile)]),
             })
         };
-        let timeline = |line: &Timeline| {
+        let timeline = |line: &LatencyTimeline| {
             json!({
                 "members": line.case.members,
                 "load": line.case.load,
@@ -184,17 +188,17 @@ impl Report {
             "conditions": self.conditions,
             "failures": self.failures,
             "rows": self.lines.iter().map(row).collect::<Value>(),
-            "latencies_ms": self.curves.iter().map(curve).collect::<Value>(),
+            "latencies_ms": self.histograms.iter().map(histogram).collect::<Value>(),
             "timelines": self.timelines.iter().map(timeline).collect::<Value>(),
         })
     }
 
-    fn is_met(&self, line: &Line, server: usize) -> Option<bool> {
+    fn is_met(&self, line: &MetricRow, server: usize) -> Option<bool> {
         line.goal.is_met(line.median(0).filter(|_| self.tested > 0), line.median(server))
     }
 
     /// Whether the tested server meets the target, and whether the server after it misses it.
-    fn verdict(&self, line: &Line) -> String {
+    fn verdict(&self, line: &MetricRow) -> String {
         let next = self.tested + 1;
         // A missing figure says nothing about that server.
         let misses = line.gain(0, next).is_some() && self.is_met(line, next) == Some(false);
@@ -208,20 +212,20 @@ impl Report {
     }
 }
 
-impl Case {
+impl LoadCase {
     pub(crate) fn new(load: &str, members: Option<usize>) -> Self {
         Self { load: load.to_owned(), members }
     }
 }
 
-impl fmt::Display for Case {
+impl fmt::Display for LoadCase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.load)?;
         self.members.map_or(Ok(()), |members| write!(f, ", {}", plural(members, "member")))
     }
 }
 
-impl Line {
+impl MetricRow {
     pub(crate) fn median(&self, server: usize) -> Option<f64> {
         median(self.rounds.get(server)?.clone())
     }
@@ -239,17 +243,17 @@ pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String
 }
 
 /// A paragraph for each failure.
-pub(crate) fn failed(failures: &[String]) -> String {
+pub(crate) fn format_failures(failures: &[String]) -> String {
     failures.iter().map(|failure| format!("\nFAILED: {failure}\n")).collect()
 }
 
 /// A duration in minutes and seconds.
-pub(crate) fn clock(time: Duration) -> String {
+pub(crate) fn format_clock(time: Duration) -> String {
     format!("{}:{:02}", time.as_secs() / 60, time.as_secs() % 60)
 }
 
 /// An estimated duration in minutes.
-pub(crate) fn about(time: Duration) -> String {
+pub(crate) fn format_estimate(time: Duration) -> String {
     format!("about {}", plural(time.as_secs().div_ceil(60) as usize, "minute"))
 }
 
@@ -270,7 +274,7 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
 }
 
 /// A whole number, or one with at least three significant digits.
-pub(crate) fn readable(value: Option<f64>) -> String {
+pub(crate) fn format_value(value: Option<f64>) -> String {
     match value {
         None => "–".to_owned(),
         Some(value) if value >= 100.0 || value.fract() == 0.0 => format!("{value:.0}"),

@@ -8,7 +8,9 @@ use proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 
-use crate::message::{Noise, Template, blank, bytes_of, fields, key, number_of};
+use crate::message::{
+    RandomText, RequestTemplate, bytes_field, fields, key, placeholder, varint_field,
+};
 use crate::wire::framed;
 
 /// The prefix of the keys that loads use.
@@ -32,10 +34,10 @@ pub(crate) const PAGE_LEN: usize = 500;
 pub(crate) const PAGE_CLIENTS: usize = 4;
 
 /// The failure of a request whose response is incomplete.
-pub(crate) const LACKS_KEYS: &str = "the response lacks keys that exist";
+pub(crate) const MISSING_KEYS_ERROR: &str = "the response lacks keys that exist";
 
 /// How many of a hundred requests of [`Load::Mix`] are puts.
-pub(crate) const MIX_PUTS: usize = 10;
+pub(crate) const MIX_PUT_PERCENT: usize = 10;
 
 /// The requests that clients send. [`crate::fill`] must have written the keys. Each request uses
 /// a random one. `keys` is their number, and `value_bytes` the length of new values.
@@ -79,7 +81,7 @@ impl Cursor {
 
     /// Moves to the next page after a response whose header has the revision `current`. Returns how
     /// many keys this response must contain.
-    pub(crate) fn turn_page(&mut self, keys: usize, limit: usize, current: u64) -> usize {
+    pub(crate) fn advance_page(&mut self, keys: usize, limit: usize, current: u64) -> usize {
         let (from, revision) = self.page;
         let next = (from + limit, if revision == 0 { current } else { revision });
         self.page = if next.0 < keys { next } else { (0, 0) };
@@ -89,35 +91,35 @@ impl Cursor {
 
 /// The requests of one load, encoded in advance except for ranges.
 #[derive(Debug)]
-pub(crate) struct Requests {
+pub(crate) struct RequestEncoder {
     load: Load,
-    noise: Noise,
-    get: Template,
-    put: Template,
-    txn: Template,
+    noise: RandomText,
+    get: RequestTemplate,
+    put: RequestTemplate,
+    txn: RequestTemplate,
     /// The current request for a page or a range. It is encoded each time, because that costs
     /// little in comparison to its response.
     range: Vec<u8>,
 }
 
-impl Requests {
+impl RequestEncoder {
     pub(crate) fn new(load: Load) -> Self {
         let serializable = matches!(load, Load::Get { serializable: true, .. });
-        let get = RangeRequest { key: zero(), serializable, ..RangeRequest::default() };
+        let get = RangeRequest { key: first_key(), serializable, ..RangeRequest::default() };
         let value_bytes = match load {
             Load::Mix { value_bytes, .. }
             | Load::Put { value_bytes, .. }
             | Load::Txn { value_bytes, .. } => value_bytes,
             Load::Get { .. } | Load::Page { .. } | Load::Range { .. } => 0,
         };
-        let put = put_of(value_bytes);
+        let put = template_put(value_bytes);
         let txn = put_if_exists(put.clone());
         Self {
             load,
-            noise: Noise::new(1),
-            get: Template::new(RANGE, &get, PREFIX),
-            put: Template::new(PUT, &put, PREFIX),
-            txn: Template::new(TXN, &txn, PREFIX),
+            noise: RandomText::new(1),
+            get: RequestTemplate::new(RANGE, &get, PREFIX),
+            put: RequestTemplate::new(PUT, &put, PREFIX),
+            txn: RequestTemplate::new(TXN, &txn, PREFIX),
             range: Vec::new(),
         }
     }
@@ -126,7 +128,9 @@ impl Requests {
     pub(crate) fn next(&mut self, cursor: &mut Cursor) -> (&'static str, &[u8]) {
         let (template, keys) = match self.load {
             Load::Get { keys, .. } => (&mut self.get, keys),
-            Load::Mix { keys, .. } if cursor.rng.usize(..100) < MIX_PUTS => (&mut self.put, keys),
+            Load::Mix { keys, .. } if cursor.rng.usize(..100) < MIX_PUT_PERCENT => {
+                (&mut self.put, keys)
+            }
             Load::Mix { keys, .. } => (&mut self.get, keys),
             Load::Put { keys, .. } => (&mut self.put, keys),
             Load::Txn { keys, .. } => (&mut self.txn, keys),
@@ -146,30 +150,30 @@ impl Requests {
     }
 
     /// Checks that a response contains the expected keys. Moves the client to its next page.
-    pub(crate) fn check(&self, cursor: &mut Cursor, answer: &[u8]) -> Result<(), &'static str> {
-        let right = match self.load {
-            Load::Get { .. } => bytes_of(answer, 2).is_some(),
+    pub(crate) fn check(&self, cursor: &mut Cursor, response: &[u8]) -> Result<(), &'static str> {
+        let is_valid = match self.load {
+            Load::Get { .. } => bytes_field(response, 2).is_some(),
             // The response to a get in a mix is checked like that of a put, by its header only,
             // because the cursor does not record which of the two was sent.
-            Load::Mix { .. } | Load::Put { .. } => bytes_of(answer, 1).is_some(),
-            Load::Txn { .. } => number_of(answer, 2) == 1,
-            Load::Range { keys } => count(answer) == keys,
+            Load::Mix { .. } | Load::Put { .. } => bytes_field(response, 1).is_some(),
+            Load::Txn { .. } => varint_field(response, 2) == 1,
+            Load::Range { keys } => count_keys(response) == keys,
             Load::Page { keys, limit } => {
-                let current = number_of(bytes_of(answer, 1).unwrap_or_default(), 3);
-                count(answer) == cursor.turn_page(keys, limit, current)
+                let current = varint_field(bytes_field(response, 1).unwrap_or_default(), 3);
+                count_keys(response) == cursor.advance_page(keys, limit, current)
             }
         };
-        if right { Ok(()) } else { Err(LACKS_KEYS) }
+        if is_valid { Ok(()) } else { Err(MISSING_KEYS_ERROR) }
     }
 }
 
-fn zero() -> Bytes {
+fn first_key() -> Bytes {
     key(PREFIX, 0).into()
 }
 
-/// A put for a [`Template`].
-pub(crate) fn put_of(value_bytes: usize) -> PutRequest {
-    PutRequest { key: zero(), value: blank(value_bytes).into(), ..PutRequest::default() }
+/// A put for a [`RequestTemplate`].
+pub(crate) fn template_put(value_bytes: usize) -> PutRequest {
+    PutRequest { key: first_key(), value: placeholder(value_bytes).into(), ..PutRequest::default() }
 }
 
 /// A transaction that makes the put if its key exists, and gets the key otherwise.
@@ -214,8 +218,8 @@ pub(crate) fn write_or_read(
 }
 
 /// A linearizable get. Its key need not exist.
-pub(crate) fn get_any() -> Vec<u8> {
-    framed(&RangeRequest { key: zero(), ..RangeRequest::default() })
+pub(crate) fn probe_get() -> Vec<u8> {
+    framed(&RangeRequest { key: first_key(), ..RangeRequest::default() })
 }
 
 /// A range that begins at the key with the number `from`. A limit of 0 stands for no limit.
@@ -230,8 +234,8 @@ pub(crate) fn range_from(from: usize, limit: usize, revision: u64) -> RangeReque
 }
 
 /// How many keys the response to a range contains.
-fn count(answer: &[u8]) -> usize {
-    fields(answer).filter(|(number, _)| *number == 2).count()
+fn count_keys(response: &[u8]) -> usize {
+    fields(response).filter(|(number, _)| *number == 2).count()
 }
 
 #[cfg(test)]

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-use crate::figure::Figure;
+use crate::metric::Metric;
 use crate::plot;
-use crate::report::{Case, Report, clock, readable};
+use crate::report::{LoadCase, Report, format_clock, format_value};
 use crate::usage::MachineTime;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// A comparison that is running.
 #[derive(Debug)]
@@ -22,11 +22,11 @@ pub(crate) struct Runner {
     pub(crate) suffix: &'static str,
     /// The position of the server whose turn it is.
     pub(crate) server: usize,
-    /// The folder to which [`Runner::done`] saves the report.
-    pub(crate) folder: Option<PathBuf>,
+    /// The folder to which [`Runner::completed`] saves the report.
+    pub(crate) output_dir: Option<PathBuf>,
     /// The estimated duration of the whole run if there is one, and of the steps that are done.
-    pub(crate) planned: Option<Duration>,
-    done: Duration,
+    pub(crate) estimated_total: Option<Duration>,
+    completed: Duration,
     round: usize,
     started: Instant,
     machine: MachineTime,
@@ -39,9 +39,9 @@ impl Runner {
             members: None,
             suffix: "",
             server: 0,
-            folder: None,
-            planned: None,
-            done: Duration::ZERO,
+            output_dir: None,
+            estimated_total: None,
+            completed: Duration::ZERO,
             round: 1,
             started: Instant::now(),
             machine: MachineTime::now(),
@@ -50,25 +50,29 @@ impl Runner {
 
     /// Gives each side one turn in each round. The sides have the order of the report's servers. A
     /// failure ends only its turn, and is reported for `load`.
-    pub(crate) fn turns<S>(
+    pub(crate) fn run_rounds<S>(
         &mut self,
         load: &str,
-        sides: &[S],
+        contenders: &[S],
         rounds: usize,
-        mut turn: impl FnMut(&mut Self, &S) -> Result<(), Broken>,
+        mut measure: impl FnMut(&mut Self, &S) -> Result<(), BenchError>,
     ) {
         for round in 1..=rounds {
-            for (server, side) in sides.iter().enumerate() {
+            for (server, contender) in contenders.iter().enumerate() {
                 (self.round, self.server) = (round, server);
-                self.step(load, |runner| turn(runner, side));
+                self.run_step(load, |runner| measure(runner, contender));
             }
         }
     }
 
     /// Runs a part of a turn. A failure ends only this part.
-    pub(crate) fn step(&mut self, load: &str, step: impl FnOnce(&mut Self) -> Result<(), Broken>) {
-        if let Err(Broken(reason)) = attempt(|| step(self)) {
-            self.fail(load, &reason);
+    pub(crate) fn run_step(
+        &mut self,
+        load: &str,
+        step: impl FnOnce(&mut Self) -> Result<(), BenchError>,
+    ) {
+        if let Err(BenchError(reason)) = catch_panic(|| step(self)) {
+            self.add_failure(load, &reason);
         }
     }
 
@@ -77,37 +81,37 @@ impl Runner {
         self.server == self.report.tested
     }
 
-    pub(crate) fn case(&self, load: &str) -> Case {
-        Case::new(&format!("{load}{}", self.suffix), self.members)
+    pub(crate) fn case(&self, load: &str) -> LoadCase {
+        LoadCase::new(&format!("{load}{}", self.suffix), self.members)
     }
 
     /// Adds figures of the current server.
-    pub(crate) fn add(&mut self, load: &str, figures: &[Figure]) {
-        for Figure(name, value, _) in figures {
-            self.log(load, &format!("{name}: {}", readable(Some(*value))));
+    pub(crate) fn add(&mut self, load: &str, metrics: &[Metric]) {
+        for Metric(name, value, _) in metrics {
+            self.log(load, &format!("{name}: {}", format_value(Some(*value))));
         }
-        self.report.add(self.server, &self.case(load), figures);
+        self.report.add(self.server, &self.case(load), metrics);
     }
 
     /// Adds a fact that does not fit into the table.
-    pub(crate) fn note(&mut self, load: &str, text: &str) {
+    pub(crate) fn add_note(&mut self, load: &str, text: &str) {
         self.report.notes.push(self.log(load, text));
     }
 
-    pub(crate) fn fail(&mut self, load: &str, reason: &str) {
+    pub(crate) fn add_failure(&mut self, load: &str, reason: &str) {
         eprint!("FAILED ");
         self.report.failures.push(self.log(load, reason));
     }
 
     /// Counts a step as done that was estimated to take this long. Saves the report, so that an
     /// aborted run has results too.
-    pub(crate) fn done(&mut self, estimate: Duration) {
-        self.done += estimate;
-        let Some(folder) = &self.folder else { return };
+    pub(crate) fn completed(&mut self, estimate: Duration) {
+        self.completed += estimate;
+        let Some(directory) = &self.output_dir else { return };
         let mut files = plot::all(&self.report);
         files.push(("versus.md", self.report.markdown()));
         files.push(("versus.json", format!("{:#}\n", self.report.json())));
-        if let Err(error) = files.iter().try_for_each(|(name, text)| save(folder, name, text)) {
+        if let Err(error) = files.iter().try_for_each(|(name, text)| save(directory, name, text)) {
             eprintln!("{error}");
         }
     }
@@ -121,24 +125,27 @@ impl Runner {
     /// Puts the current turn before a text, and prints both with the elapsed and the expected time.
     fn log(&self, load: &str, text: &str) -> String {
         let elapsed = self.started.elapsed();
-        let total = self.planned.map_or_else(String::new, |planned| {
-            let share = self.done.as_secs_f64() / planned.as_secs_f64().max(1.0);
+        let total = self.estimated_total.map_or_else(String::new, |estimated_total| {
+            let share = self.completed.as_secs_f64() / estimated_total.as_secs_f64().max(1.0);
             // After 5 % of the run, the elapsed time predicts the total better than the plan does.
-            let total = if share > 0.05 { elapsed.div_f64(share.min(1.0)) } else { planned };
-            format!(" of about {}", clock(total))
+            let total =
+                if share > 0.05 { elapsed.div_f64(share.min(1.0)) } else { estimated_total };
+            format!(" of about {}", format_clock(total))
         });
         let round = if self.round > 1 { format!(", round {}", self.round) } else { String::new() };
         let line =
             format!("{}, {}{round}: {text}", self.case(load), self.report.servers[self.server]);
-        eprintln!("[{}{total}] {line}", clock(elapsed));
+        eprintln!("[{}{total}] {line}", format_clock(elapsed));
         line
     }
 }
 
 /// Runs a measurement. `integration` panics if a server does not start or behave as expected, and
 /// this function returns the panic as an error.
-pub(crate) fn attempt<T>(measure: impl FnOnce() -> Result<T, Broken>) -> Result<T, Broken> {
-    catch_unwind(AssertUnwindSafe(measure)).unwrap_or_else(|panic| Err(Broken(reason(&*panic))))
+pub(crate) fn catch_panic<T>(
+    measure: impl FnOnce() -> Result<T, BenchError>,
+) -> Result<T, BenchError> {
+    catch_unwind(AssertUnwindSafe(measure)).unwrap_or_else(|panic| Err(BenchError(reason(&*panic))))
 }
 
 /// The message of a panic.
@@ -148,27 +155,29 @@ pub(crate) fn reason(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Replaces a file atomically, so that an aborted run leaves no truncated file. Creates its folder.
-pub(crate) fn save(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    let new = folder.join(format!(".{name}"));
-    fs::create_dir_all(folder)
+pub(crate) fn save(directory: &Path, name: &str, text: &str) -> io::Result<()> {
+    let new = directory.join(format!(".{name}"));
+    fs::create_dir_all(directory)
         .and_then(|()| fs::write(&new, text))
-        .and_then(|()| fs::rename(&new, folder.join(name)))
-        .map_err(|error| io::Error::other(format!("cannot write to {}: {error}", folder.display())))
+        .and_then(|()| fs::rename(&new, directory.join(name)))
+        .map_err(|error| {
+            io::Error::other(format!("cannot write to {}: {error}", directory.display()))
+        })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::figure::Goal;
+    use crate::metric::Goal;
 
     #[test]
-    fn a_panic_ends_only_its_turn_and_finished_steps_are_saved() {
+    fn a_panic_fails_only_one_measurement_and_finished_steps_are_saved() {
         let dir = tempfile::TempDir::new().expect("a temporary folder");
         let mut runner = Runner::new(Report::new(vec!["a".into(), "b".into()], "here"));
-        runner.folder = Some(dir.path().join("new"));
-        runner.turns("put", &[Some(4.0), None], 2, |runner, seconds| {
-            runner.add("put", &[Figure("seconds", seconds.expect("no start"), Goal::Cost)]);
-            runner.done(Duration::ZERO);
+        runner.output_dir = Some(dir.path().join("new"));
+        runner.run_rounds("put", &[Some(4.0), None], 2, |runner, seconds| {
+            runner.add("put", &[Metric("seconds", seconds.expect("no start"), Goal::Cost)]);
+            runner.completed(Duration::ZERO);
             Ok(())
         });
         assert_eq!(runner.report.failures, ["put, b: no start", "put, b, round 2: no start"]);

@@ -4,22 +4,22 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use integration::{Cluster, PATIENCE, eventually};
+use integration::{Cluster, WAIT_MAX, eventually};
 use tempfile::TempDir;
 
-use crate::figure::{Figure, Goal};
+use crate::contender::{Contender, TestedServer, pids};
 use crate::fill::fill;
 use crate::message::key;
+use crate::metric::{Goal, Metric};
 use crate::options::within;
 use crate::pool::Pool;
 use crate::report::Report;
 use crate::request::{PREFIX, VALUE_BYTES};
 use crate::runner::Runner;
 use crate::shell::Shell;
-use crate::side::{Side, Tested, pids};
 use crate::snapshot::wait_until_idle;
 use crate::usage::Usage;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The keys that are overwritten before each incremental step.
 const CHANGES: usize = 5;
@@ -93,9 +93,9 @@ const TASKS: [PeriodicTask; 5] = [
 
 /// Measures etcdd's own commands and periodic tasks with some keys, and with ten times as many.
 #[derive(Args, Debug)]
-pub struct Scaling {
+pub struct ScalingBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The smaller number of keys.
     #[arg(long, default_value_t = 50_000, value_parser = within(100..))]
     keys: usize,
@@ -104,16 +104,18 @@ pub struct Scaling {
     no_tasks: bool,
 }
 
-impl Scaling {
+impl ScalingBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let (side, sizes) = (self.tested.side()?, [self.keys, 10 * self.keys]);
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let (contender, sizes) = (self.tested.contender()?, [self.keys, 10 * self.keys]);
         let names = sizes.map(|keys| format!("{keys} keys")).to_vec();
-        let mut runner = Runner::new(Report::new(names, &side.name));
-        runner.turns("commands", &sizes, 1, |runner, &keys| commands(runner, &side, keys));
+        let mut runner = Runner::new(Report::new(names, &contender.name));
+        runner.run_rounds("commands", &sizes, 1, |runner, &keys| {
+            time_commands(runner, &contender, keys)
+        });
         for task in TASKS.iter().filter(|_| !self.no_tasks) {
-            runner.turns(task.name, &sizes, 1, |runner, &keys| {
-                let cpu = Figure("server CPU ms", task.cpu_ms(&side, keys)?, Goal::Neutral);
+            runner.run_rounds(task.name, &sizes, 1, |runner, &keys| {
+                let cpu = Metric("server CPU ms", task.cpu_ms(&contender, keys)?, Goal::Neutral);
                 runner.add(task.name, &[cpu]);
                 Ok(())
             });
@@ -124,8 +126,8 @@ impl Scaling {
 
 impl PeriodicTask {
     /// The CPU time of all members for one run, including the changes before it.
-    fn cpu_ms(&self, side: &Side, keys: usize) -> Result<f64, Broken> {
-        let (target, mut cluster) = (TempDir::new()?, filled(side, self.members, keys)?);
+    fn cpu_ms(&self, contender: &Contender, keys: usize) -> Result<f64, BenchError> {
+        let (target, mut cluster) = (TempDir::new()?, start_filled(contender, self.members, keys)?);
         for member in &mut cluster.members {
             for flag in self.flags.split_whitespace() {
                 member.add_flag(flag.replace("TARGET", &target.path().to_string_lossy()));
@@ -133,8 +135,8 @@ impl PeriodicTask {
             member.terminate();
             member.start();
         }
-        let revision = change(&cluster, keys, 0)?;
-        Shell::new(side, &mut cluster)?.output(&format!("etcdctl compaction {revision}"));
+        let revision = overwrite_keys(&cluster, keys, 0)?;
+        Shell::new(contender, &mut cluster)?.output(&format!("etcdctl compaction {revision}"));
         // The first runs process the keys that were written at the start.
         (1..4).try_for_each(|run| self.run(&mut cluster, keys, run))?;
         // Backups run on short-lived threads, which only the process's own counter includes.
@@ -144,17 +146,17 @@ impl PeriodicTask {
         Ok((Usage::of(&pids)? - before).cpu_seconds * 1e3 / self.runs as f64)
     }
 
-    fn run(&self, cluster: &mut Cluster, keys: usize, run: usize) -> Result<(), Broken> {
-        change(cluster, keys, run)?;
+    fn run(&self, cluster: &mut Cluster, keys: usize, run: usize) -> Result<(), BenchError> {
+        overwrite_keys(cluster, keys, run)?;
         let Some(text) = self.log_line else {
-            cluster.client().page("/metrics").map_err(|error| Broken(error.to_string()))?;
+            cluster.client().http_get("/metrics").map_err(|error| BenchError(error.to_string()))?;
             thread::sleep(Duration::from_secs(1));
             return Ok(());
         };
         let leader = cluster.leader();
         let process = cluster.members[leader].process();
         let seen = process.lines().len();
-        eventually(PATIENCE, text, || {
+        eventually(WAIT_MAX, text, || {
             let is_logged = process.lines()[seen..].iter().any(|line| line.contains(text));
             is_logged.then_some(()).ok_or("it is not logged")
         });
@@ -162,22 +164,26 @@ impl PeriodicTask {
     }
 }
 
-fn commands(runner: &mut Runner, side: &Side, keys: usize) -> Result<(), Broken> {
-    let mut cluster = filled(side, 1, keys)?;
-    let mut shell = Shell::new(side, &mut cluster)?;
+fn time_commands(
+    runner: &mut Runner,
+    contender: &Contender,
+    keys: usize,
+) -> Result<(), BenchError> {
+    let mut cluster = start_filled(contender, 1, keys)?;
+    let mut shell = Shell::new(contender, &mut cluster)?;
     shell.goal = Goal::Neutral;
     shell.time(runner, BEFORE_CHANGES);
     shell.time_as(runner, "`etcdctl doctor`", "etcdctl doctor || [ $? = 1 ]");
-    shell.set("REVISION", change(&cluster, keys, 0)?);
+    shell.set_env("REVISION", overwrite_keys(&cluster, keys, 0)?);
     shell.output("etcdctl backup save backups");
-    change(&cluster, keys, 1)?;
+    overwrite_keys(&cluster, keys, 1)?;
     shell.time(runner, AFTER_CHANGES);
     shell.output("etcdctl del '' --prefix");
     shell.time(runner, "etcdctl import export");
 
     cluster.members[0].terminate();
     shell.pids.clear();
-    shell.set("DATA", cluster.members[0].data_dir.display());
+    shell.set_env("DATA", cluster.members[0].data_dir.display());
     shell.time(
         runner,
         "etcdutl snapshot save --data-dir $DATA saved
@@ -186,19 +192,19 @@ fn commands(runner: &mut Runner, side: &Side, keys: usize) -> Result<(), Broken>
     Ok(())
 }
 
-fn filled(side: &Side, members: usize, keys: usize) -> Result<Cluster, Broken> {
-    let mut cluster = side.start(members);
+fn start_filled(contender: &Contender, members: usize, keys: usize) -> Result<Cluster, BenchError> {
+    let mut cluster = contender.start(members);
     fill(&mut Pool::open(&cluster.endpoints(), 1)?, 0, keys, VALUE_BYTES, &[])?;
     pids(&mut cluster).into_iter().try_for_each(wait_until_idle)?;
     Ok(cluster)
 }
 
 /// Overwrites a few keys that are spread over the store. Returns the last revision.
-fn change(cluster: &Cluster, keys: usize, run: usize) -> Result<i64, Broken> {
+fn overwrite_keys(cluster: &Cluster, keys: usize, run: usize) -> Result<i64, BenchError> {
     let mut client = cluster.client();
     (0..CHANGES).try_fold(0, |_, number| {
         let key = key(PREFIX, number * keys / CHANGES + run);
         let put = client.put(&String::from_utf8_lossy(&key), "changed");
-        put.map_err(|error| Broken(error.to_string()))
+        put.map_err(|error| BenchError(error.to_string()))
     })
 }

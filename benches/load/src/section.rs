@@ -23,8 +23,8 @@ use std::{env, fs};
 use clap::Args;
 use tempfile::TempDir;
 
-use self::layout::{Layout, Printed};
-use crate::wire::Broken;
+use self::layout::{Layout, ParsedReports};
+use crate::wire::BenchError;
 
 const PAGES: [&str; 4] = [
     "benches/PROFILE.md",
@@ -34,18 +34,18 @@ const PAGES: [&str; 4] = [
 ];
 
 const COMMAND: &str = "cargo xtask bench ";
-const END: &str = "<!-- end -->";
+const END_MARKER: &str = "<!-- end -->";
 
 /// The benchmarks that get a new folder as `--output`. `matrix` would reuse the cells in an old
 /// one. The others draw a plot with their own name.
 const WITH_OUTPUT: [&str; 3] = ["failover", "growth", "matrix"];
 
 /// The table that is also drawn, to a file of the same name.
-const CHARTED: &str = "etcd";
+const CHARTED_TABLE: &str = "etcd";
 
 /// Measures a table of the documentation with the commands above it, and writes it into its page.
 #[derive(Args, Debug)]
-pub struct Section {
+pub struct SectionUpdate {
     /// The root of the repository.
     #[arg(long, default_value = ".")]
     root: PathBuf,
@@ -56,14 +56,14 @@ pub struct Section {
     options: Vec<String>,
 }
 
-impl Section {
+impl SectionUpdate {
     /// Returns whether all commands have succeeded. Failed measurements are listed in the page.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         let mut tables = BTreeMap::new();
         for page in PAGES {
-            for slot in slots(&read(&self.root.join(page))?)? {
-                if let Some((_, twin)) = tables.insert(slot.name.clone(), (page, slot)) {
-                    return Err(Broken(format!("two tables are named {}", twin.name)));
+            for slot in find_tables(&read(&self.root.join(page))?)? {
+                if let Some((_, duplicate)) = tables.insert(slot.name.clone(), (page, slot)) {
+                    return Err(BenchError(format!("two tables are named {}", duplicate.name)));
                 }
             }
         }
@@ -73,65 +73,66 @@ impl Section {
             }
             return Ok(true);
         };
-        let unknown = || Broken(format!("no table is named {name}"));
+        let unknown = || BenchError(format!("no table is named {name}"));
         let (page, slot) = tables.get(name).ok_or_else(unknown)?;
-        self.fill(&self.root.join(page), slot)
+        self.update_table(&self.root.join(page), slot)
     }
 
-    fn fill(&self, page: &Path, slot: &Slot) -> Result<bool, Broken> {
-        let (mut printed, mut is_clean) = (Printed::default(), true);
+    fn update_table(&self, page: &Path, slot: &TableSlot) -> Result<bool, BenchError> {
+        let (mut printed, mut has_passed) = (ParsedReports::default(), true);
         let plots = self.root.join("benches");
         for line in &slot.commands {
-            let (benchmark, folder) = (line.split(' ').next().unwrap_or_default(), TempDir::new()?);
+            let (benchmark, directory) =
+                (line.split(' ').next().unwrap_or_default(), TempDir::new()?);
             let mut command = Command::new(env::current_exe()?);
             command.args(line.split_whitespace());
             if WITH_OUTPUT.contains(&benchmark) {
-                command.arg("--output").arg(folder.path());
+                command.arg("--output").arg(directory.path());
             }
             let ended = command.args(&self.options).stderr(Stdio::inherit()).output()?;
             let text = String::from_utf8_lossy(&ended.stdout);
             print!("{text}");
-            if !printed.add(&text, &slot.figures) {
-                return Err(Broken(format!("`{line}` has no figure for this table")));
+            if !printed.add(&text, &slot.metrics) {
+                return Err(BenchError(format!("`{line}` has no figure for this table")));
             }
-            is_clean &= ended.status.success();
+            has_passed &= ended.status.success();
             let plot = format!("{benchmark}.svg");
-            if folder.path().join(&plot).exists() {
-                fs::copy(folder.path().join(&plot), plots.join(&plot))?;
+            if directory.path().join(&plot).exists() {
+                fs::copy(directory.path().join(&plot), plots.join(&plot))?;
             }
         }
         // The page can have been edited during the measurement.
         let mut text = read(page)?;
-        let current = slots(&text)?.into_iter().find(|current| current.name == slot.name);
-        let current = current.ok_or_else(|| Broken(format!("{} was removed", slot.name)))?;
-        text.replace_range(current.content, &printed.markdown(slot.layout, &slot.figures));
+        let current = find_tables(&text)?.into_iter().find(|current| current.name == slot.name);
+        let current = current.ok_or_else(|| BenchError(format!("{} was removed", slot.name)))?;
+        text.replace_range(current.content, &printed.markdown(slot.layout, &slot.metrics));
         fs::write(page, text)?;
-        if let Some(chart) = printed.chart().filter(|_| slot.name == CHARTED) {
-            fs::write(plots.join(format!("{CHARTED}.svg")), chart)?;
+        if let Some(chart) = printed.chart().filter(|_| slot.name == CHARTED_TABLE) {
+            fs::write(plots.join(format!("{CHARTED_TABLE}.svg")), chart)?;
         }
         eprintln!("wrote {} to {}; check the text around it", slot.name, page.display());
-        Ok(is_clean)
+        Ok(has_passed)
     }
 }
 
 /// The place of a table in a page.
 #[derive(Debug)]
-struct Slot {
+struct TableSlot {
     name: String,
     layout: Layout,
-    figures: Vec<String>,
+    metrics: Vec<String>,
     /// The arguments of this program, for each run.
     commands: Vec<String>,
     /// The bytes between the two comments.
     content: Range<usize>,
 }
 
-fn read(page: &Path) -> Result<String, Broken> {
-    fs::read_to_string(page).map_err(|error| Broken(format!("{}: {error}", page.display())))
+fn read(page: &Path) -> Result<String, BenchError> {
+    fs::read_to_string(page).map_err(|error| BenchError(format!("{}: {error}", page.display())))
 }
 
-fn slots(page: &str) -> Result<Vec<Slot>, Broken> {
-    let (mut slots, mut offset) = (Vec::new(), 0);
+fn find_tables(page: &str) -> Result<Vec<TableSlot>, BenchError> {
+    let (mut find_tables, mut offset) = (Vec::new(), 0);
     for line in page.split_inclusive('\n') {
         offset += line.len();
         let (layout, rest) = match line.trim_end().trim_end_matches(" -->").split_once(" of ") {
@@ -140,23 +141,24 @@ fn slots(page: &str) -> Result<Vec<Slot>, Broken> {
             Some(("<!-- summary", rest)) => (Layout::Summary, rest),
             _ => continue,
         };
-        let (name, figures) = rest.split_once(": ").unwrap_or((rest, ""));
+        let (name, metrics) = rest.split_once(": ").unwrap_or((rest, ""));
         let (before, after) = page.split_at(offset);
         let block = before.rsplit("\n\n").find(|block| block.contains(COMMAND));
-        let len = after.find("<!--").filter(|&at| after[at..].starts_with(END));
-        let incomplete = || Broken(format!("the table {name} lacks its command or {END}"));
+        let len = after.find("<!--").filter(|&at| after[at..].starts_with(END_MARKER));
+        let incomplete =
+            || BenchError(format!("the table {name} lacks its command or {END_MARKER}"));
         let (block, len) = block.zip(len).ok_or_else(incomplete)?;
         let block = block.replace("\\\n", "");
         let commands = block.lines().filter_map(|line| line.strip_prefix(COMMAND));
-        slots.push(Slot {
+        find_tables.push(TableSlot {
             name: name.to_owned(),
             layout,
-            figures: figures.split_terminator("; ").map(str::to_owned).collect(),
+            metrics: metrics.split_terminator("; ").map(str::to_owned).collect(),
             commands: commands.map(str::to_owned).collect(),
             content: offset..offset + len,
         });
     }
-    Ok(slots)
+    Ok(find_tables)
 }
 
 #[cfg(test)]
@@ -164,15 +166,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_has_the_last_commands_before_it_and_needs_its_own_end() {
+    fn a_table_uses_the_commands_before_it_and_needs_an_end_marker() {
         let page = format!(
             "{COMMAND}old\n\n{COMMAND}a \\\n--b\n{COMMAND}c\n\nText.\n\n\
-             <!-- rows of x: p99 of puts, ms; MiB -->\n| 1 |\n{END}\n"
+             <!-- rows of x: p99 of puts, ms; MiB -->\n| 1 |\n{END_MARKER}\n"
         );
-        let [slot] = slots(&page).unwrap().try_into().unwrap();
+        let [slot] = find_tables(&page).unwrap().try_into().unwrap();
         assert_eq!(slot.commands, ["a --b", "c"]);
-        assert_eq!(slot.figures, ["p99 of puts, ms", "MiB"]);
+        assert_eq!(slot.metrics, ["p99 of puts, ms", "MiB"]);
         assert_eq!(&page[slot.content], "| 1 |\n");
-        assert!(slots(&(page.replace(END, "") + &page)).is_err());
+        assert!(find_tables(&(page.replace(END_MARKER, "") + &page)).is_err());
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::ValueEnum;
 use harness::installed;
 use integration::MemberNetwork;
-use nemesis::{Link, Weather};
+use nemesis::{LinkQuality, SimulatedNetwork};
 
 /// The program of `integration/clients/bench`, among the installed tools.
-pub(crate) const GO_PROGRAM: &str = "bin/client-bench";
+pub(crate) const GO_BENCH_BINARY: &str = "bin/client-bench";
 
 /// Where a cluster runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -39,27 +39,30 @@ impl Setting {
     }
 
     /// Creates the networks of the members, if they are apart.
-    pub(crate) fn link(self, members: usize) -> io::Result<Option<Link>> {
+    pub(crate) fn create_networks(self, members: usize) -> io::Result<Option<SimulatedNetwork>> {
         let round_trip = match self {
             Self::Local | Self::SlowDisks => return Ok(None),
-            Self::BadLink => return Link::make(members, Weather::BAD).map(Some),
+            Self::BadLink => return SimulatedNetwork::create(members, LinkQuality::BAD).map(Some),
             Self::Zones => Duration::from_millis(2),
             Self::Regions => Duration::from_millis(30),
         };
-        let link = Link::make(members, Weather { delay: round_trip / 2, ..Weather::CALM })?;
-        link.widen()?;
+        let link = SimulatedNetwork::create(
+            members,
+            LinkQuality { delay: round_trip / 2, ..LinkQuality::PERFECT },
+        )?;
+        link.enable_jumbo_frames()?;
         Ok(Some(link))
     }
 
     /// The command that runs a member in its network and with its disk.
-    pub(crate) fn prefix(self, place: Option<&MemberNetwork>) -> Vec<String> {
-        let mut words = place.map(|place| place.prefix.clone()).unwrap_or_default();
+    pub(crate) fn command_prefix(self, network: Option<&MemberNetwork>) -> Vec<String> {
+        let mut words = network.map(|network| network.prefix.clone()).unwrap_or_default();
         let delay = match self {
             Self::Local | Self::Regions | Self::BadLink => return words,
             Self::Zones => "2ms",
             Self::SlowDisks => "10ms",
         };
-        words.push(installed(GO_PROGRAM).display().to_string());
+        words.push(installed(GO_BENCH_BINARY).display().to_string());
         words.extend(["slow-syncs", delay].map(str::to_owned));
         words
     }

@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use integration::{Cluster, succeed};
 
-use crate::figure::{Figure, Goal};
+use crate::contender::{Contender, leader_first, pids};
+use crate::metric::{Goal, Metric};
 use crate::runner::Runner;
-use crate::side::{Side, leader_first, pids};
 use crate::threads::ThreadUsage;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// Runs lines with `sh` in a cluster's directory. `etcdctl` connects to the leader.
 pub(crate) struct Shell {
@@ -24,8 +24,8 @@ pub(crate) struct Shell {
 }
 
 impl Shell {
-    pub(crate) fn new(side: &Side, cluster: &mut Cluster) -> Result<Self, Broken> {
-        let tools = side.tool("etcdctl").canonicalize()?.with_file_name("");
+    pub(crate) fn new(contender: &Contender, cluster: &mut Cluster) -> Result<Self, BenchError> {
+        let tools = contender.tool("etcdctl").canonicalize()?.with_file_name("");
         let environment = BTreeMap::from([
             ("PATH", format!("{}:/usr/bin:/bin", tools.display())),
             ("ETCDCTL_ENDPOINTS", leader_first(cluster).swap_remove(0)),
@@ -36,7 +36,7 @@ impl Shell {
     }
 
     /// Sets an environment variable for the following lines.
-    pub(crate) fn set(&mut self, name: &'static str, value: impl ToString) {
+    pub(crate) fn set_env(&mut self, name: &'static str, value: impl ToString) {
         self.environment.insert(name, value.to_string());
     }
 
@@ -56,7 +56,7 @@ impl Shell {
     pub(crate) fn time_as(&self, runner: &mut Runner, name: &str, line: &str) {
         self.measure(runner, name, || {
             let output = self.command(line).stdout(Stdio::null()).output()?;
-            let error = || Broken(String::from_utf8_lossy(&output.stderr).into_owned());
+            let error = || BenchError(String::from_utf8_lossy(&output.stderr).into_owned());
             output.status.success().then_some(()).ok_or_else(error)
         });
     }
@@ -69,7 +69,7 @@ impl Shell {
             let last = output.nth(lines - 1);
             child.kill()?;
             child.wait()?;
-            last.transpose()?.map(drop).ok_or_else(|| Broken("it has exited early".to_owned()))
+            last.transpose()?.map(drop).ok_or_else(|| BenchError("it has exited early".to_owned()))
         });
     }
 
@@ -78,17 +78,17 @@ impl Shell {
         &self,
         runner: &mut Runner,
         name: &str,
-        work: impl FnOnce() -> Result<(), Broken>,
+        work: impl FnOnce() -> Result<(), BenchError>,
     ) {
-        runner.step(name, |runner| {
+        runner.run_step(name, |runner| {
             // Files of earlier commands would delay the syncs of this one.
             rustix::fs::sync();
             let usage = (!self.pids.is_empty()).then(|| ThreadUsage::start(&self.pids));
             let began = Instant::now();
             work()?;
-            runner.add(name, &[Figure("ms", began.elapsed().as_secs_f64() * 1e3, self.goal)]);
+            runner.add(name, &[Metric("ms", began.elapsed().as_secs_f64() * 1e3, self.goal)]);
             if let Some(usage) = usage {
-                runner.add(name, &[Figure("server CPU ms", usage?.cpu_ms()?, self.goal)]);
+                runner.add(name, &[Metric("server CPU ms", usage?.cpu_ms()?, self.goal)]);
             }
             Ok(())
         });

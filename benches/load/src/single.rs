@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use clap::{ArgAction::Set, Args, Subcommand};
 
-use crate::closed::{Amount, run};
+use crate::closed_loop::{LoadParams, run};
 use crate::fill::fill;
-use crate::lease::keep_alives;
+use crate::lease::run_keep_alives;
+use crate::maintenance::{MaintenanceResults, SteadyPuts, run_maintenance};
 use crate::options::seconds;
-use crate::outcome::Outcome;
+use crate::outcome::LoadOutcome;
 use crate::pool::Pool;
 use crate::request::{Load, PAGE_LEN, VALUE_BYTES};
-use crate::upkeep::{Steady, Upkeep, upkeep};
-use crate::watch::{Watching, watch};
-use crate::wire::Broken;
+use crate::watch::{WatchParams, watch};
+use crate::wire::BenchError;
 
 /// A load for running servers.
 #[derive(Debug, Subcommand)]
@@ -75,7 +75,7 @@ pub struct LoadOptions {
 
 impl SingleLoad {
     /// Sends the load, and prints its outcome.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         use SingleLoad::*;
         let (Fill(options)
         | Put(options)
@@ -92,29 +92,29 @@ impl SingleLoad {
         let pool = &mut Pool::open(&options.endpoints, options.connections)?;
         pool.settle()?;
         let (warmup, measured) = (Duration::from_secs(1), options.seconds);
-        let amount = Amount { clients: options.clients, warmup, measured };
-        let mut ask = |load| run(pool, load, amount, pids);
+        let params = LoadParams { clients: options.clients, warmup, measured };
+        let mut run_load = |load| run(pool, load, params, pids);
         let outcome = match self {
-            Put(_) => ask(Load::Put { keys, value_bytes }),
-            Get(_) => ask(Load::Get { keys, serializable: false }),
-            SerializableGet(_) => ask(Load::Get { keys, serializable: true }),
-            Mix(_) => ask(Load::Mix { keys, value_bytes }),
-            Txn(_) => ask(Load::Txn { keys, value_bytes }),
-            Page(_) => ask(Load::Page { keys, limit: PAGE_LEN }),
-            Range(_) => ask(Load::Range { keys }),
+            Put(_) => run_load(Load::Put { keys, value_bytes }),
+            Get(_) => run_load(Load::Get { keys, serializable: false }),
+            SerializableGet(_) => run_load(Load::Get { keys, serializable: true }),
+            Mix(_) => run_load(Load::Mix { keys, value_bytes }),
+            Txn(_) => run_load(Load::Txn { keys, value_bytes }),
+            Page(_) => run_load(Load::Page { keys, limit: PAGE_LEN }),
+            Range(_) => run_load(Load::Range { keys }),
             Fill(_) => fill(pool, 0, keys, value_bytes, pids),
-            Lease(_) => keep_alives(pool, options.leases, amount, pids),
+            Lease(_) => run_keep_alives(pool, options.leases, params, pids),
             Watch(_) => {
                 let streams = options.streams.unwrap_or(watchers);
                 let per_second = rate.filter(|rate| *rate > 0);
-                let watching =
-                    Watching { watchers, streams, per_second, value_bytes, warmup, measured };
-                watch(pool, watching, pids)
+                let watch_params =
+                    WatchParams { watchers, streams, per_second, value_bytes, warmup, measured };
+                watch(pool, watch_params, pids)
             }
             Maintenance(_) => {
                 let per_second = rate.unwrap_or(1_000);
-                let steady = Steady { per_second, keys, value_bytes, phase: measured };
-                print_phases(upkeep(pool, steady, options.endpoints.len(), pids)?);
+                let steady = SteadyPuts { per_second, keys, value_bytes, phase_min: measured };
+                print_phases(run_maintenance(pool, steady, options.endpoints.len(), pids)?);
                 return Ok(true);
             }
         };
@@ -123,16 +123,18 @@ impl SingleLoad {
     }
 }
 
-fn print_phases(Upkeep { calm, compaction, defragment, .. }: Upkeep) {
-    for (name, phase) in [("calm", calm), ("compaction", compaction), ("defragment", defragment)] {
+fn print_phases(MaintenanceResults { baseline, compaction, defragment, .. }: MaintenanceResults) {
+    for (name, phase) in
+        [("calm", baseline), ("compaction", compaction), ("defragment", defragment)]
+    {
         let outcome = summary(&phase.outcome);
-        println!("{name} (the operation itself took {:.3?}):\n  {outcome}", phase.chore);
+        println!("{name} (the operation itself took {:.3?}):\n  {outcome}", phase.operation_time);
     }
 }
 
 /// The outcome as text. Without the CPU time and the memory if they were not measured.
-fn summary(outcome: &Outcome) -> String {
-    let quantile = |share| outcome.latencies.quantile_ms(share);
+fn summary(outcome: &LoadOutcome) -> String {
+    let quantile = |quantile_value| outcome.latencies.quantile_ms(quantile_value);
     let mut text = format!(
         "{:.0} per second; p50 {:.3} ms, p99 {:.3} ms, p99.9 {:.3} ms, longest {:.3} ms",
         outcome.per_second(),
@@ -141,19 +143,19 @@ fn summary(outcome: &Outcome) -> String {
         quantile(0.999),
         quantile(1.0),
     );
-    if outcome.answered_ever > 0 {
-        text += &format!("; {} in all", outcome.answered_ever);
+    if outcome.total_responses > 0 {
+        text += &format!("; {} in all", outcome.total_responses);
     }
     if outcome.servers.cpu_seconds > 0.0 {
         let memory = outcome.servers.resident_bytes >> 20;
         let cpu = outcome.cpu_per_thousand();
         text += &format!("; servers: {cpu:.4} CPU s per 1,000, {memory} MiB resident");
     }
-    if !outcome.own_cpu.is_zero() {
-        text += &format!("; generator: {:.2} CPU µs each", outcome.own_cpu_us());
+    if !outcome.generator_cpu.is_zero() {
+        text += &format!("; generator: {:.2} CPU µs each", outcome.generator_cpu_us());
     }
     if outcome.failed > 0 {
-        let reason = outcome.failure.as_deref().unwrap_or("unknown reason");
+        let reason = outcome.last_failure.as_deref().unwrap_or("unknown reason");
         text += &format!("; {} FAILED, the last one with: {reason}", outcome.failed);
     }
     text

@@ -13,15 +13,15 @@ use clap::{ArgAction::Set, Args};
 use harness::succeed;
 use tempfile::TempDir;
 
-use crate::counts::script::{Call, Script};
-use crate::figure::{Figure, Goal};
+use crate::contender::{Contender, ETCD, TestedServer, leader_first, names, pids};
+use crate::counts::script::{RequestKind, RequestScript};
+use crate::metric::{Goal, Metric};
 use crate::options::{seconds, within};
 use crate::report::Report;
-use crate::runner::{Runner, attempt};
-use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
+use crate::runner::{Runner, catch_panic};
 use crate::threads::ThreadUsage;
 use crate::usage::{MIB, Usage, disk_written};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The loads, each with its number of Kubernetes nodes, and with flags for all servers.
 const LOADS: [(&str, usize, &[&str]); 3] = [
@@ -45,9 +45,9 @@ const DAY_SECONDS: f64 = 86_400.0;
 ///
 /// This needs root, loop devices and mkfs.ext4. An interrupted run leaves its mounts in TMPDIR.
 #[derive(Args, Debug)]
-pub struct Small {
+pub struct SmallBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The servers to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
@@ -60,26 +60,27 @@ pub struct Small {
     seconds: Duration,
 }
 
-impl Small {
+impl SmallBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after(self.reference.split(','))?;
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references(self.reference.split(','))?;
         let settings = format!("the mean of the members over {:?}", self.seconds);
-        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        let mut runner = Runner::new(Report::new(names(&contenders), &settings));
         thread::scope(|scope| {
             let mut clusters = Vec::new();
             for (load, nodes, flags) in LOADS {
                 for &members in &self.members {
-                    for (server, side) in sides.iter().enumerate() {
-                        let measure = move || attempt(|| self.measure(side, members, nodes, flags));
+                    for (server, contender) in contenders.iter().enumerate() {
+                        let measure =
+                            move || catch_panic(|| self.measure(contender, members, nodes, flags));
                         clusters.push((load, members, server, scope.spawn(measure)));
                     }
                 }
             }
             for (load, members, server, thread) in clusters {
                 (runner.members, runner.server) = (Some(members), server);
-                let figures = thread.join().expect("an attempt does not panic");
-                runner.step(load, |runner| figures.map(|figures| runner.add(load, &figures)));
+                let metrics = thread.join().expect("an attempt does not panic");
+                runner.run_step(load, |runner| metrics.map(|metrics| runner.add(load, &metrics)));
             }
         });
         Ok(runner.finish())
@@ -87,49 +88,49 @@ impl Small {
 
     fn measure(
         &self,
-        side: &Side,
+        contender: &Contender,
         members: usize,
         nodes: usize,
         flags: &[&str],
-    ) -> Result<[Figure; 4], Broken> {
+    ) -> Result<[Metric; 4], BenchError> {
         // Variables are dropped in reverse order, so the members end before their device.
         let device = LoopDevice::mount(DEVICE_BYTES * members as u64)?;
-        let mut cluster = side.start_at(&[], members, flags, |_, member| {
-            member.data_dir = device.folder.join(&member.name);
+        let mut cluster = contender.start_at(&[], members, flags, |_, member| {
+            member.data_dir = device.mount_point.join(&member.name);
         });
         let (leader, pids) = (leader_first(&mut cluster).swap_remove(0), pids(&mut cluster));
         let mut kubelets = Vec::new();
         for _ in 0..nodes {
-            let mut script = Script::open(&leader, Call::Txn, 1)?;
+            let mut script = RequestScript::open(&leader, RequestKind::Txn, 1)?;
             script.add_watcher()?;
             kubelets.push(script);
         }
         update_leases(&mut kubelets, &pids, WARMUP)?;
-        let (before, began) = (device.written()?, Instant::now());
+        let (before, began) = (device.bytes_written()?, Instant::now());
         let work = update_leases(&mut kubelets, &pids, self.seconds)?.total();
         let member_seconds = began.elapsed().as_secs_f64() * members as f64;
-        let written = (device.written()? - before) as f64 / MIB;
+        let bytes_written = (device.bytes_written()? - before) as f64 / MIB;
         let resident = Usage::of(&pids)?.resident_bytes as f64 / MIB;
         Ok([
             ("CPU seconds a day", work.cpu_seconds * DAY_SECONDS / member_seconds),
             ("wake-ups a second", work.wake_ups / member_seconds),
             ("resident MiB", resident / members as f64),
-            ("MiB written a day", written * DAY_SECONDS / member_seconds),
+            ("MiB written a day", bytes_written * DAY_SECONDS / member_seconds),
         ]
-        .map(|(name, value)| Figure(name, value, Goal::Cost)))
+        .map(|(name, value)| Metric(name, value, Goal::Cost)))
     }
 }
 
 /// Lets the kubelets take turns for some time. Returns the work of the members.
 fn update_leases(
-    kubelets: &mut [Script],
+    kubelets: &mut [RequestScript],
     pids: &[u32],
     time: Duration,
-) -> Result<ThreadUsage, Broken> {
+) -> Result<ThreadUsage, BenchError> {
     let (mut usage, began) = (ThreadUsage::start(pids)?, Instant::now());
-    let mut turns = (0..kubelets.len()).cycle();
+    let mut kubelet_order = (0..kubelets.len()).cycle();
     for step in 1..=time.div_duration_f64(UPDATE_EVERY).ceil() as u32 {
-        if let Some(next) = turns.next() {
+        if let Some(next) = kubelet_order.next() {
             kubelets[next].send_group()?;
         }
         thread::sleep((UPDATE_EVERY * step).saturating_sub(began.elapsed()));
@@ -140,33 +141,35 @@ fn update_leases(
 
 /// A new ext4 in a temporary file. Dropping it removes both.
 struct LoopDevice {
-    folder: PathBuf,
+    mount_point: PathBuf,
     _files: TempDir,
 }
 
 impl LoopDevice {
-    fn mount(bytes: u64) -> Result<Self, Broken> {
+    fn mount(bytes: u64) -> Result<Self, BenchError> {
         let files = TempDir::with_prefix("etcdd-device-")?;
-        let (image, folder) = (files.path().join("image"), files.path().join("mounted"));
+        let (image, mount_point) = (files.path().join("image"), files.path().join("mounted"));
         File::create(&image)?.set_len(bytes)?;
-        fs::create_dir(&folder)?;
+        fs::create_dir(&mount_point)?;
         succeed(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image));
         // The kernel would otherwise write the tables of inodes during the measurement.
-        succeed(Command::new("mount").args(["-o", "loop,noinit_itable"]).args([&image, &folder]));
-        Ok(Self { folder, _files: files })
+        succeed(
+            Command::new("mount").args(["-o", "loop,noinit_itable"]).args([&image, &mount_point]),
+        );
+        Ok(Self { mount_point, _files: files })
     }
 
-    fn written(&self) -> Result<u64, Broken> {
-        let missing = || Broken("the kernel has no statistics of loop devices".to_owned());
-        disk_written(&self.folder)?.ok_or_else(missing)
+    fn bytes_written(&self) -> Result<u64, BenchError> {
+        let missing = || BenchError("the kernel has no statistics of loop devices".to_owned());
+        disk_written(&self.mount_point)?.ok_or_else(missing)
     }
 }
 
 impl Drop for LoopDevice {
     fn drop(&mut self) {
-        let status = Command::new("umount").arg("--lazy").arg(&self.folder).status();
+        let status = Command::new("umount").arg("--lazy").arg(&self.mount_point).status();
         if !status.is_ok_and(|status| status.success()) {
-            eprintln!("cannot unmount {}", self.folder.display());
+            eprintln!("cannot unmount {}", self.mount_point.display());
         }
     }
 }

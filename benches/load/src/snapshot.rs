@@ -8,16 +8,16 @@ use std::{fs, thread};
 use clap::Args;
 use integration::{Client, Cluster, Etcdctl};
 
-use crate::figure::{Figure, Goal};
+use crate::contender::{Contender, ETCD, TestedServer, names};
 use crate::fill::fill;
 use crate::histogram::Histogram;
+use crate::metric::{Goal, Metric};
 use crate::pool::Pool;
 use crate::report::Report;
-use crate::runner::{Runner, attempt};
-use crate::side::{ETCD, Side, Tested, names};
+use crate::runner::{Runner, catch_panic};
 use crate::tool::run;
 use crate::usage::{MIB, Usage};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The size of each value. It cannot be compressed.
 const VALUE_BYTES: usize = 10 << 10;
@@ -26,24 +26,24 @@ const VALUE_BYTES: usize = 10 << 10;
 const STEP_KEYS: usize = 1000;
 
 /// How long a server may take to start or to accept writes.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pause between two puts whose time is measured.
 const PUT_PAUSE: Duration = Duration::from_millis(2);
 
 /// How long puts are measured without a snapshot.
-const CALM: Duration = Duration::from_secs(20);
+const BASELINE_PERIOD: Duration = Duration::from_secs(20);
 
 /// The share of a processor below which a server has finished its work in the background.
-const IDLE_SHARE: f64 = 0.05;
+const IDLE_CPU_FRACTION: f64 = 0.05;
 
 /// Saves and restores a snapshot with etcd 3.7 and etcdd: times, memory and the delay of puts.
 ///
 /// etcdctl and etcdutl must be beside the server. TMPDIR needs four times the size of the data.
 #[derive(Args, Debug)]
-pub struct Snapshot {
+pub struct SnapshotBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// Leave out the reference.
     #[arg(long)]
     alone: bool,
@@ -52,67 +52,76 @@ pub struct Snapshot {
     mebibytes: usize,
 }
 
-impl Snapshot {
+impl SnapshotBench {
     /// Runs the benchmark, and prints its report. Returns whether all data was restored.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after((!self.alone).then_some(ETCD))?;
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references((!self.alone).then_some(ETCD))?;
         let mut runner =
-            Runner::new(Report::new(names(&sides), &format!("{} MiB", self.mebibytes)));
-        runner.turns("snapshot", &sides, 1, |runner, side| {
-            let costs = measure(side, (self.mebibytes << 20) / VALUE_BYTES)?;
-            runner.add("snapshot", &costs.map(|(name, value)| Figure(name, value, Goal::Cost)));
+            Runner::new(Report::new(names(&contenders), &format!("{} MiB", self.mebibytes)));
+        runner.run_rounds("snapshot", &contenders, 1, |runner, contender| {
+            let costs = measure(contender, (self.mebibytes << 20) / VALUE_BYTES)?;
+            runner.add("snapshot", &costs.map(|(name, value)| Metric(name, value, Goal::Cost)));
             Ok(())
         });
         Ok(runner.finish())
     }
 }
 
-fn measure(side: &Side, keys: usize) -> Result<[(&'static str, f64); 10], Broken> {
-    let mut cluster = Cluster::start_of(&side.server, 1, &["--quota-backend-bytes=-1"]);
+fn measure(contender: &Contender, keys: usize) -> Result<[(&'static str, f64); 10], BenchError> {
+    let mut cluster = Cluster::start_server(&contender.server, 1, &["--quota-backend-bytes=-1"]);
     let (file, endpoints) = (cluster.path().join("snapshot"), cluster.endpoints());
     let member = &mut cluster.members[0];
     let pid = member.process().pid();
-    eprintln!("{}: writing {keys} keys", side.name);
+    eprintln!("{}: writing {keys} keys", contender.name);
     for from in (0..keys).step_by(STEP_KEYS) {
         let to = keys.min(from + STEP_KEYS);
         let step = || fill(&mut Pool::open(&endpoints, 1)?, from, to, VALUE_BYTES, &[pid]);
         // Requests time out when the disk stalls, or while etcd enlarges its memory map.
-        integration::eventually(PATIENCE, "writing keys", step);
+        integration::eventually(STEP_TIMEOUT, "writing keys", step);
     }
     wait_until_idle(pid)?;
     // The log is trimmed meanwhile. Removing its files can stall the disk, and flatter the ratio.
-    thread::sleep(CALM);
+    thread::sleep(BASELINE_PERIOD);
     rustix::fs::sync();
 
-    let mut save = Command::new(side.tool("etcdctl"));
+    let mut save = Command::new(contender.tool("etcdctl"));
     save.args(["--endpoints", &endpoints[0], "snapshot", "save"]).arg(&file);
-    let ((), calm) = with_puts(member.client(), || {
-        thread::sleep(CALM);
+    let ((), baseline) = put_p99_during(member.client(), || {
+        thread::sleep(BASELINE_PERIOD);
         Ok(())
     })?;
-    let (loaded, busy) = with_puts(member.client(), || run(&mut save, &[pid]))?;
+    let (loaded, busy) = put_p99_during(member.client(), || run(&mut save, &[pid]))?;
     fs::remove_file(&file)?;
     let saved = run(&mut save, &[pid])?;
     let flags = vec!["--command-timeout=1h".to_owned()];
-    let etcdctl = Etcdctl { path: side.tool("etcdctl"), endpoints, flags };
+    let etcdctl = Etcdctl { path: contender.tool("etcdctl"), endpoints, flags };
     let hash = || etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].clone();
     let before = hash();
     member.kill();
     member.wipe();
-    let restored =
-        run(&mut member.restore_command(&side.tool("etcdutl"), &file, &member.listing()), &[])?;
+    let restored = run(
+        &mut member.restore_command(
+            &contender.tool("etcdutl"),
+            &file,
+            &member.initial_cluster_entry(),
+        ),
+        &[],
+    )?;
     let began = Instant::now();
     member.spawn();
-    member.process().wait_for_line(side.server.ready_line(), PATIENCE).map_err(Broken)?;
+    member
+        .process()
+        .wait_for_line(contender.server.ready_line(), STEP_TIMEOUT)
+        .map_err(BenchError)?;
     let started = began.elapsed().as_secs_f64();
     if hash() != before {
-        return Err(Broken("the restored data has another hash".to_owned()));
+        return Err(BenchError("the restored data has another hash".to_owned()));
     }
     Ok([
         ("file, MiB", fs::metadata(&file)?.len() as f64 / MIB),
         ("save, s", saved.seconds),
         ("save beside puts, s", loaded.seconds),
-        ("p99 of puts before, ms", calm),
+        ("p99 of puts before, ms", baseline),
         ("p99 of puts during the save, ms", busy),
         ("growth of the server's memory, MiB", saved.server_mib.max(loaded.server_mib)),
         ("memory of etcdctl, MiB", saved.tool_mib.max(loaded.tool_mib)),
@@ -122,21 +131,21 @@ fn measure(side: &Side, keys: usize) -> Result<[(&'static str, f64); 10], Broken
     ])
 }
 
-pub(crate) fn wait_until_idle(pid: u32) -> Result<(), Broken> {
+pub(crate) fn wait_until_idle(pid: u32) -> Result<(), BenchError> {
     loop {
         let before = Usage::of(&[pid])?.cpu_seconds;
         thread::sleep(Duration::from_secs(1));
-        if Usage::of(&[pid])?.cpu_seconds - before < IDLE_SHARE {
+        if Usage::of(&[pid])?.cpu_seconds - before < IDLE_CPU_FRACTION {
             return Ok(());
         }
     }
 }
 
 /// Sends one put after the other during some work. Returns their p99 in milliseconds.
-pub(crate) fn with_puts<T>(
+pub(crate) fn put_p99_during<T>(
     mut client: Client,
-    work: impl FnOnce() -> Result<T, Broken>,
-) -> Result<(T, f64), Broken> {
+    work: impl FnOnce() -> Result<T, BenchError>,
+) -> Result<(T, f64), BenchError> {
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         let puts = scope.spawn(|| {
@@ -146,12 +155,12 @@ pub(crate) fn with_puts<T>(
                 if let Err(failure) = client.put("steady", &value) {
                     eprintln!("a put failed after {:?}: {failure}", began.elapsed());
                 }
-                times.note(began.elapsed());
+                times.record(began.elapsed());
                 thread::sleep(PUT_PAUSE);
             }
             times.quantile_ms(0.99)
         });
-        let result = attempt(work);
+        let result = catch_panic(work);
         is_done.store(true, Ordering::Relaxed);
         Ok((result?, puts.join().expect("the puts do not panic")))
     })

@@ -16,25 +16,25 @@ use std::time::Duration;
 
 use clap::{ArgAction::Set, Args};
 
+use crate::contender::{ETCD, TestedServer, names};
 use crate::options::{Choice, seconds, within};
 use crate::report::{Report, plural};
 use crate::runner::Runner;
-use crate::side::{ETCD, Tested, names};
-use crate::wire::Broken;
-pub use floor::Floor;
+use crate::wire::BenchError;
 use floor::FloorCluster;
-use loads::{KEYS, LoadRunner, Measurement, rest};
-use rows::{Row, Store};
-use server_run::{Programs, ServerRun};
+pub use floor::FloorOptions;
+use loads::{KEYS, LoadRunner, MeasureOptions, wait_for_idle};
+use rows::{DataSet, TargetRow};
+use server_run::{ServerBinaries, ServerRun};
 
 /// Compares servers with the goals for speed, with an ordinary gRPC client.
 ///
 /// A round takes about six minutes, and 5 GiB in TMPDIR. Fails if a measurement fails, not if a
 /// target is missed.
 #[derive(Args, Debug)]
-pub struct Targets {
+pub struct TargetsBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The servers to compare with, as for versus.
     #[arg(long, default_value = ETCD)]
     reference: String,
@@ -52,7 +52,7 @@ pub struct Targets {
     reference_etcdutl: Option<PathBuf>,
     /// The measurements; default: all.
     #[arg(long, value_delimiter = ',', action = Set)]
-    rows: Vec<Row>,
+    rows: Vec<TargetRow>,
     /// The runs of each server, each with new data.
     #[arg(long, default_value_t = 1, value_parser = within(1..))]
     rounds: usize,
@@ -67,50 +67,55 @@ pub struct Targets {
     profile: bool,
 }
 
-impl Targets {
+impl TargetsBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after(self.reference.split(','))?;
-        let (rows, mut programs) = (Row::selected(&self.rows), Vec::new());
-        for (position, side) in sides.iter().enumerate() {
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references(self.reference.split(','))?;
+        let (rows, mut binaries) = (TargetRow::selected(&self.rows), Vec::new());
+        for (position, contender) in contenders.iter().enumerate() {
             let tools = match position {
                 0 => [&self.reference_etcdctl, &self.reference_etcdutl],
-                _ if position + 1 == sides.len() => [&self.etcdctl, &self.etcdutl],
+                _ if position + 1 == contenders.len() => [&self.etcdctl, &self.etcdutl],
                 _ => [&None; 2],
             };
-            programs.push(Some(Programs::find(side, tools, &rows)?));
+            binaries.push(Some(ServerBinaries::find(contender, tools, &rows)?));
         }
         let rounds = plural(self.rounds, "round");
         let settings = format!("{rounds} of {:?} a load; generator: tonic", self.seconds);
-        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        let mut runner = Runner::new(Report::new(names(&contenders), &settings));
         if !self.no_floor {
             runner.report.servers.push("floor".to_owned());
-            programs.push(None);
+            binaries.push(None);
         }
-        for rows in rows.chunk_by(|one, next| one.store() == next.store()) {
-            runner.turns(&Row::list(rows), &programs, self.rounds, |runner, programs| {
-                let Some(programs) = programs else { return self.measure_floor(rows, runner) };
-                let mut turn = ServerRun::start(programs, rows, self.measurement())?;
-                for &row in rows {
-                    runner.add(row.title(), &turn.measure(row)?);
-                }
-                Ok(())
-            });
+        for rows in rows.chunk_by(|one, next| one.data_set() == next.data_set()) {
+            runner.run_rounds(
+                &TargetRow::list(rows),
+                &binaries,
+                self.rounds,
+                |runner, binaries| {
+                    let Some(binaries) = binaries else { return self.measure_floor(rows, runner) };
+                    let mut run = ServerRun::start(binaries, rows, self.measurement())?;
+                    for &row in rows {
+                        runner.add(row.title(), &run.measure(row)?);
+                    }
+                    Ok(())
+                },
+            );
         }
         Ok(runner.finish())
     }
 
-    fn measurement(&self) -> Measurement {
-        Measurement { time: self.seconds, has_profile: self.profile }
+    fn measurement(&self) -> MeasureOptions {
+        MeasureOptions { time: self.seconds, has_profile: self.profile }
     }
 
-    fn measure_floor(&self, rows: &[Row], runner: &mut Runner) -> Result<(), Broken> {
-        let Store::Small(members) = rows[0].store() else { return Ok(()) };
+    fn measure_floor(&self, rows: &[TargetRow], runner: &mut Runner) -> Result<(), BenchError> {
+        let DataSet::Small(members) = rows[0].data_set() else { return Ok(()) };
         let floor = FloorCluster::start(members)?;
         let (endpoints, pids) = (floor.endpoints()?, floor.pids());
-        let loads = LoadRunner { endpoints, pids, keys: KEYS, measurement: self.measurement() };
+        let loads = LoadRunner { endpoints, pids, keys: KEYS, options: self.measurement() };
         for &row in rows {
-            rest(&loads.pids)?;
+            wait_for_idle(&loads.pids)?;
             runner.add(row.title(), &loads.measure(row)?);
         }
         Ok(())

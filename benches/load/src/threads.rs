@@ -7,29 +7,29 @@ use std::{fs, io};
 
 use clap::{ArgAction::Set, Args};
 
-use crate::closed::{Amount, run};
-use crate::figure::{Figure, Goal};
+use crate::closed_loop::{LoadParams, run};
+use crate::contender::{Contender, TestedServer, leader_first, names, pids};
 use crate::fill::fill;
+use crate::metric::{Goal, Metric};
 use crate::options::{seconds, within};
 use crate::pool::Pool;
 use crate::report::Report;
 use crate::request::{Load, VALUE_BYTES};
 use crate::runner::Runner;
-use crate::side::{Side, Tested, leader_first, names, pids};
 use crate::targets::loads::{CLIENTS, CONNECTIONS, KEYS};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The names of threads whose number grows with the cores.
-const PARALLEL: [&str; 3] = ["clients", "tokio-rt-worker", "tokio-runtime-w"];
+const POOL_THREAD_NAMES: [&str; 3] = ["clients", "tokio-rt-worker", "tokio-runtime-w"];
 
 /// Threads with a smaller share of the member's CPU time are not listed.
 const SHARE_MIN: f64 = 0.01;
 
 /// Measures the CPU time of each thread of the leader for a put, under 1,000 clients.
 #[derive(Args, Debug)]
-pub struct Threads {
+pub struct ThreadsBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// Another build of etcdd to compare with; default: none.
     #[arg(long)]
     reference: Option<String>,
@@ -42,45 +42,53 @@ pub struct Threads {
     seconds: Duration,
 }
 
-impl Threads {
+impl ThreadsBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let sides = self.tested.after(self.reference.as_deref())?;
-        if !sides.iter().all(|side| side.server.is_etcdd()) {
-            return Err(Broken("only the threads of etcdd have fixed tasks".to_owned()));
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let contenders = self.tested.with_references(self.reference.as_deref())?;
+        if !contenders.iter().all(|contender| contender.server.is_etcdd()) {
+            return Err(BenchError("only the threads of etcdd have fixed tasks".to_owned()));
         }
         let settings = format!("{CLIENTS} clients put for {:?}; generator: wire", self.seconds);
-        let mut runner = Runner::new(Report::new(names(&sides), &settings));
+        let mut runner = Runner::new(Report::new(names(&contenders), &settings));
         for &members in &self.members {
             runner.members = Some(members);
-            runner.turns("put", &sides, 1, |runner, side| self.measure(runner, side, members));
+            runner.run_rounds("put", &contenders, 1, |runner, contender| {
+                self.measure(runner, contender, members)
+            });
         }
         Ok(runner.finish())
     }
 
-    fn measure(&self, runner: &mut Runner, side: &Side, members: usize) -> Result<(), Broken> {
-        let mut cluster = side.start(members);
+    fn measure(
+        &self,
+        runner: &mut Runner,
+        contender: &Contender,
+        members: usize,
+    ) -> Result<(), BenchError> {
+        let mut cluster = contender.start(members);
         let mut pool = Pool::open(&leader_first(&mut cluster), CONNECTIONS)?;
         fill(&mut pool, 0, KEYS, VALUE_BYTES, &[])?;
         let mut usage = ThreadUsage::start(&[pids(&mut cluster)[cluster.leader()]])?;
-        let amount = Amount { clients: CLIENTS, warmup: Duration::ZERO, measured: self.seconds };
+        let params =
+            LoadParams { clients: CLIENTS, warmup: Duration::ZERO, measured: self.seconds };
         let load = Load::Put { keys: KEYS, value_bytes: VALUE_BYTES };
-        let puts = run(&mut pool, load, amount, &[])?.require_success()?.answered_ever as f64;
+        let puts = run(&mut pool, load, params, &[])?.require_success()?.total_responses as f64;
         usage.sample()?;
         let mut busiest = 0.0_f64;
         for (name, ThreadWork { cpu_seconds, .. }) in &usage.by_name {
             if *cpu_seconds < SHARE_MIN * usage.total().cpu_seconds {
                 continue;
             }
-            let is_serial = !PARALLEL.contains(&name.as_str());
+            let is_serial = !POOL_THREAD_NAMES.contains(&name.as_str());
             if is_serial {
                 busiest = busiest.max(*cpu_seconds);
             }
             let load = format!("`{name}`{}", if is_serial { "" } else { " (parallel)" });
-            runner.add(&load, &[Figure("CPU µs for a put", cpu_seconds * 1e6 / puts, Goal::Cost)]);
+            runner.add(&load, &[Metric("CPU µs for a put", cpu_seconds * 1e6 / puts, Goal::Cost)]);
         }
         if busiest > 0.0 {
-            runner.add("estimated bound", &[Figure("puts a second", puts / busiest, Goal::Rate)]);
+            runner.add("estimated bound", &[Metric("puts a second", puts / busiest, Goal::Rate)]);
         }
         Ok(())
     }
@@ -117,9 +125,9 @@ impl ThreadUsage {
     pub(crate) fn sample(&mut self) -> io::Result<()> {
         for pid in &self.pids {
             for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
-                let folder = entry?.path();
-                let Some((name, now)) = read_thread(&folder) else { continue };
-                let before = self.last.insert(folder, now).unwrap_or_default();
+                let directory = entry?.path();
+                let Some((name, now)) = read_thread(&directory) else { continue };
+                let before = self.last.insert(directory, now).unwrap_or_default();
                 let sum = self.by_name.entry(name).or_default();
                 sum.cpu_seconds += now.cpu_seconds - before.cpu_seconds;
                 sum.wake_ups += now.wake_ups - before.wake_ups;
@@ -146,8 +154,8 @@ impl ThreadUsage {
 }
 
 /// The name of a thread without its number, and its work. `None` if the thread has ended.
-fn read_thread(folder: &Path) -> Option<(String, ThreadWork)> {
-    let read = |name| fs::read_to_string(folder.join(name)).ok();
+fn read_thread(directory: &Path) -> Option<(String, ThreadWork)> {
+    let read = |name| fs::read_to_string(directory.join(name)).ok();
     let status = read("status")?;
     let field = |name| status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim()));
     let cpu_seconds = read("schedstat")?.split(' ').next()?.parse::<f64>().ok()? / 1e9;

@@ -4,16 +4,16 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use integration::{PATIENCE, Process};
+use integration::{Process, WAIT_MAX};
 
 use crate::usage::{MIB, Usage, peak_resident};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// How often memory is sampled.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
 /// What one run of a tool has cost.
-pub(crate) struct Cost {
+pub(crate) struct ToolCost {
     pub(crate) seconds: f64,
     /// The most resident memory of the tool.
     pub(crate) tool_mib: f64,
@@ -21,19 +21,19 @@ pub(crate) struct Cost {
     pub(crate) server_mib: f64,
 }
 
-pub(crate) fn run(command: &mut Command, servers: &[u32]) -> Result<Cost, Broken> {
+pub(crate) fn run(command: &mut Command, servers: &[u32]) -> Result<ToolCost, BenchError> {
     let resident = |pids: &[u32]| Usage::of(pids).map(|usage| usage.resident_bytes as f64 / MIB);
     let (began, before) = (Instant::now(), resident(servers)?);
     let mut process = Process::spawn(command, None);
     let (mut tool_mib, mut server_mib) = (0.0_f64, 0.0_f64);
-    while !process.has_ended() {
+    while !process.has_exited() {
         // The tool can end at any moment, and has no memory then.
         tool_mib = tool_mib.max(peak_resident(process.pid()).unwrap_or_default() as f64 / MIB);
         server_mib = server_mib.max(resident(servers)? - before);
         thread::sleep(SAMPLE_EVERY);
     }
-    if !process.wait(PATIENCE).map_err(Broken)?.success() {
-        return Err(Broken(format!("{command:?}: {}", process.tail(5))));
+    if !process.wait(WAIT_MAX).map_err(BenchError)?.success() {
+        return Err(BenchError(format!("{command:?}: {}", process.tail(5))));
     }
-    Ok(Cost { seconds: began.elapsed().as_secs_f64(), tool_mib, server_mib })
+    Ok(ToolCost { seconds: began.elapsed().as_secs_f64(), tool_mib, server_mib })
 }

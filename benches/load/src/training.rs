@@ -6,24 +6,24 @@
 use std::time::Duration;
 
 use clap::Args;
-use integration::{Cluster, Dialer, Member, PATIENCE, Workload, eventually};
+use integration::{Cluster, Dialer, Member, WAIT_MAX, Workload, eventually};
 use tls::{Connector, Settings};
 
-use crate::closed::Amount;
+use crate::closed_loop::LoadParams;
+use crate::contender::{Contender, TestedServer, leader_first};
 use crate::fill::fill;
 use crate::growth::snapshot_seconds;
-use crate::lease::keep_alives;
-use crate::ordinary::{self, Destination};
-use crate::outcome::Outcome;
+use crate::lease::run_keep_alives;
+use crate::maintenance::{MaintenanceResults, SteadyPuts, run_maintenance};
+use crate::outcome::LoadOutcome;
 use crate::pool::Pool;
 use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, VALUE_BYTES};
-use crate::runner::attempt;
-use crate::side::{Side, Tested, leader_first};
+use crate::runner::catch_panic;
 use crate::targets::loads::{CLIENTS, CONNECTIONS, KEYS, LARGE_VALUE_BYTES};
-use crate::upkeep::{Steady, Upkeep, upkeep};
+use crate::tonic_client::{self, Destination};
 use crate::users;
-use crate::watch::{Watching, watch};
-use crate::wire::Broken;
+use crate::watch::{WatchParams, watch};
+use crate::wire::BenchError;
 
 /// The clients of a moderate load.
 const FEW_CLIENTS: usize = 16;
@@ -33,25 +33,25 @@ const WRITERS: usize = 20;
 
 /// Sends the usual loads to a server that records a profile for the compiler, in about a minute.
 #[derive(Args, Debug)]
-pub struct Train {
+pub struct TrainCommand {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// Only check that each load works.
     #[arg(long)]
     quick: bool,
 }
 
-impl Train {
+impl TrainCommand {
     /// Runs all loads. Each failure is an error.
-    pub fn run(&self) -> Result<bool, Broken> {
-        let training = if self.quick { Training::QUICK } else { Training::USUAL };
-        training.run(&self.tested.side()?).map(|()| true)
+    pub fn run(&self) -> Result<bool, BenchError> {
+        let training = if self.quick { TrainingPlan::QUICK } else { TrainingPlan::DEFAULT };
+        training.run(&self.tested.contender()?).map(|()| true)
     }
 }
 
 /// The size of the training.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct Training {
+struct TrainingPlan {
     keys: usize,
     /// The clients of a full load. There are as many leases and watchers.
     clients: usize,
@@ -63,9 +63,9 @@ struct Training {
     requests: usize,
 }
 
-impl Training {
+impl TrainingPlan {
     /// Enough for a profile. The keys do not fit into a memtable, so files are written and merged.
-    const USUAL: Self = Self {
+    const DEFAULT: Self = Self {
         keys: KEYS,
         clients: CLIENTS,
         steady_puts: 1_000,
@@ -87,25 +87,25 @@ impl Training {
     /// # Errors
     ///
     /// If a member does not start or stop, or a load keeps failing.
-    fn run(self, side: &Side) -> Result<(), Broken> {
-        attempt(|| {
+    fn run(self, contender: &Contender) -> Result<(), BenchError> {
+        catch_panic(|| {
             for members in [1, 3] {
-                let mut cluster = side.start(members);
+                let mut cluster = contender.start(members);
                 self.send_loads(&mut cluster)?;
                 stop(&mut cluster.members)?;
                 cluster.start_all();
                 self.send_as_user(&mut cluster)?;
                 stop(&mut cluster.members)?;
             }
-            self.run_control_plane(side)
+            self.run_control_plane(contender)
         })
     }
 
-    fn send_loads(self, cluster: &mut Cluster) -> Result<(), Broken> {
+    fn send_loads(self, cluster: &mut Cluster) -> Result<(), BenchError> {
         let (Self { keys, clients, time, .. }, value_bytes) = (self, VALUE_BYTES);
         let endpoints = leader_first(cluster);
         let pool = || Pool::open(&endpoints, CONNECTIONS);
-        eventually(PATIENCE, "writing keys", || fill(&mut pool()?, 0, keys, value_bytes, &[]));
+        eventually(WAIT_MAX, "writing keys", || fill(&mut pool()?, 0, keys, value_bytes, &[]));
         let to =
             Destination { endpoints: endpoints.clone(), connections: CONNECTIONS, token: None };
         self.send(&to, Load::Page { keys, limit: PAGE_LEN }, PAGE_CLIENTS);
@@ -118,26 +118,27 @@ impl Training {
         self.send(&to, Load::Get { keys, serializable: true }, FEW_CLIENTS);
         for (watchers, streams) in [(1, 1), (clients, CONNECTIONS)] {
             let (per_second, warmup, measured) = (None, Duration::ZERO, time);
-            let watching =
-                Watching { watchers, streams, per_second, value_bytes, warmup, measured };
-            succeed("watchers", || watch(&mut pool()?, watching, &[]));
+            let params =
+                WatchParams { watchers, streams, per_second, value_bytes, warmup, measured };
+            retry_until_clean("watchers", || watch(&mut pool()?, params, &[]));
         }
         // This load cannot be repeated, because its leases have fixed ids.
-        keep_alives(&mut pool()?, clients, self.amount(clients), &[])?.require_success()?;
-        eventually(PATIENCE, "calls in JSON", || self.send_json(&endpoints[0]));
-        eventually(PATIENCE, "a snapshot", || snapshot_seconds(&mut pool()?));
-        let steady = Steady { per_second: self.steady_puts, keys, value_bytes, phase: time };
-        succeed("puts beside maintenance", || {
-            let Upkeep { mut calm, compaction, defragment, .. } =
-                upkeep(&mut pool()?, steady, endpoints.len(), &[])?;
-            calm.outcome.merge(compaction.outcome);
-            calm.outcome.merge(defragment.outcome);
-            Ok(calm.outcome)
+        run_keep_alives(&mut pool()?, clients, self.params(clients), &[])?.require_success()?;
+        eventually(WAIT_MAX, "calls in JSON", || self.send_json(&endpoints[0]));
+        eventually(WAIT_MAX, "a snapshot", || snapshot_seconds(&mut pool()?));
+        let steady =
+            SteadyPuts { per_second: self.steady_puts, keys, value_bytes, phase_min: time };
+        retry_until_clean("puts beside maintenance", || {
+            let MaintenanceResults { mut baseline, compaction, defragment, .. } =
+                run_maintenance(&mut pool()?, steady, endpoints.len(), &[])?;
+            baseline.outcome.merge(compaction.outcome);
+            baseline.outcome.merge(defragment.outcome);
+            Ok(baseline.outcome)
         });
         Ok(())
     }
 
-    fn send_as_user(self, cluster: &mut Cluster) -> Result<(), Broken> {
+    fn send_as_user(self, cluster: &mut Cluster) -> Result<(), BenchError> {
         let endpoints = leader_first(cluster);
         let mut pool = Pool::open(&endpoints, 1)?;
         cluster.user = Some(users::enable(&mut pool)?);
@@ -158,7 +159,7 @@ impl Training {
     }
 
     /// Runs the calls of Kubernetes with TLS. One member is stopped meanwhile, and catches up.
-    fn run_control_plane(self, side: &Side) -> Result<(), Broken> {
+    fn run_control_plane(self, contender: &Contender) -> Result<(), BenchError> {
         let flags = ["--auto-tls", "--peer-auto-tls"];
         let settings = Settings { trusts_any_server: true, ..Settings::default() };
         let connector = Connector::new(&settings, &[b"h2"]);
@@ -166,44 +167,46 @@ impl Training {
             let connector = connector.clone();
             async move { endpoint.connect_with_connector(connector).await }
         });
-        let mut cluster = Cluster::prepare_secured(&side.server, 3, &flags);
+        let mut cluster = Cluster::prepare_secured(&contender.server, 3, &flags);
         cluster.secure_clients(&dialer, Vec::new());
         cluster.start_all();
         let workload = Workload::start(&mut cluster, None, WRITERS);
         workload.wait_for_more(self.requests);
         stop(&mut cluster.members[..1])?;
-        workload.hurry(self.requests);
+        workload.write_burst(self.requests);
         cluster.start_all();
         workload.finish(&mut cluster);
         stop(&mut cluster.members)
     }
 
     fn send(self, destination: &Destination, load: Load, clients: usize) {
-        let amount = self.amount(clients);
-        succeed(&format!("{load:?}"), || ordinary::run(destination, load, amount, &[]));
+        let params = self.params(clients);
+        retry_until_clean(&format!("{load:?}"), || {
+            tonic_client::run(destination, load, params, &[])
+        });
     }
 
-    fn amount(self, clients: usize) -> Amount {
-        Amount { clients, warmup: Duration::ZERO, measured: self.time }
+    fn params(self, clients: usize) -> LoadParams {
+        LoadParams { clients, warmup: Duration::ZERO, measured: self.time }
     }
 }
 
 /// Repeats a load until it has answers and no failure. An election can spoil a run.
-fn succeed(what: &str, load: impl Fn() -> Result<Outcome, Broken>) {
-    eventually(PATIENCE, what, || match load()? {
-        Outcome { failure: Some(reason), .. } => Err(Broken(reason)),
-        Outcome { answered: 0, answered_ever: 0, .. } => {
-            Err(Broken("no request was answered".to_owned()))
+fn retry_until_clean(what: &str, load: impl Fn() -> Result<LoadOutcome, BenchError>) {
+    eventually(WAIT_MAX, what, || match load()? {
+        LoadOutcome { last_failure: Some(reason), .. } => Err(BenchError(reason)),
+        LoadOutcome { responses: 0, total_responses: 0, .. } => {
+            Err(BenchError("no request was answered".to_owned()))
         }
         _ => Ok(()),
     });
 }
 
-fn stop(members: &mut [Member]) -> Result<(), Broken> {
+fn stop(members: &mut [Member]) -> Result<(), BenchError> {
     for member in members {
         let status = member.terminate();
         if !status.success() {
-            return Err(Broken(format!("a member has ended with {status}")));
+            return Err(BenchError(format!("a member has ended with {status}")));
         }
     }
     Ok(())

@@ -13,9 +13,9 @@ use rustix::time::{ClockId, clock_gettime};
 pub(crate) const MIB: f64 = (1 << 20) as f64;
 
 /// Entries of the folder `member` that do not belong to the engine: the raft log, and the space
-/// that etcdd reserves for a full disk. The names of other raft logs begin with [`OTHER_LOGS`].
-const NOT_OF_ENGINES: [&str; 2] = ["wal", "reserve"];
-const OTHER_LOGS: &str = "raft-";
+/// that etcdd reserves for a full disk. The names of other raft logs begin with [`RAFT_LOG_PREFIX`].
+const NON_ENGINE_ENTRIES: [&str; 2] = ["wal", "reserve"];
+const RAFT_LOG_PREFIX: &str = "raft-";
 
 /// The resources that a group of processes uses, added up.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -41,9 +41,9 @@ impl Usage {
             let ticks = cpu_ticks(&read("stat")?);
             sum.cpu_seconds += ticks as f64 / clock_ticks_per_second() as f64;
             let statm = read("statm")?;
-            let (resident, of_files) = (word(&statm, 1), word(&statm, 2));
+            let (resident, file_backed) = (numeric_field(&statm, 1), numeric_field(&statm, 2));
             sum.resident_bytes += resident * page_size() as u64;
-            sum.anonymous_bytes += resident.saturating_sub(of_files) * page_size() as u64;
+            sum.anonymous_bytes += resident.saturating_sub(file_backed) * page_size() as u64;
         }
         Ok(sum)
     }
@@ -52,9 +52,9 @@ impl Usage {
 impl Sub for Usage {
     type Output = Self;
 
-    /// The CPU time used since `then`, with the current memory.
-    fn sub(self, then: Self) -> Self {
-        Self { cpu_seconds: self.cpu_seconds - then.cpu_seconds, ..self }
+    /// The CPU time used since `earlier`, with the current memory.
+    fn sub(self, earlier: Self) -> Self {
+        Self { cpu_seconds: self.cpu_seconds - earlier.cpu_seconds, ..self }
     }
 }
 
@@ -74,8 +74,8 @@ impl MachineTime {
 
     fn parse(stat: &str) -> Self {
         // User, nice, system, interrupts and soft interrupts, see proc(5).
-        let busy = [1, 2, 3, 6, 7].iter().map(|position| word(stat, *position)).sum();
-        Self { busy, stolen: word(stat, 8) }
+        let busy = [1, 2, 3, 6, 7].iter().map(|position| numeric_field(stat, *position)).sum();
+        Self { busy, stolen: numeric_field(stat, 8) }
     }
 
     /// A paragraph that says how much other machines have disturbed a run that began at `start`.
@@ -94,13 +94,15 @@ impl MachineTime {
 /// If the process does not exist.
 pub(crate) fn cpu_with_children(pid: u32) -> io::Result<f64> {
     let own = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let mut ticks = cpu_ticks(&own) + word(after_name(&own), 13) + word(after_name(&own), 14);
+    let mut ticks = cpu_ticks(&own)
+        + numeric_field(fields_after_name(&own), 13)
+        + numeric_field(fields_after_name(&own), 14);
     for entry in fs::read_dir("/proc")? {
         let entry = entry?;
         // A process can have ended since it was listed.
         if entry.file_name().to_string_lossy().parse::<u32>().is_ok()
             && let Ok(stat) = fs::read_to_string(entry.path().join("stat"))
-            && word(after_name(&stat), 1) == u64::from(pid)
+            && numeric_field(fields_after_name(&stat), 1) == u64::from(pid)
         {
             ticks += cpu_ticks(&stat);
         }
@@ -117,7 +119,7 @@ pub(crate) fn peak_resident(pid: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));
     let line = line.ok_or_else(|| io::Error::other(format!("the process {pid} has ended")))?;
-    Ok(word(line, 1) << 10)
+    Ok(numeric_field(line, 1) << 10)
 }
 
 /// The cores that this process may use.
@@ -143,12 +145,12 @@ pub(crate) fn own_cpu() -> Duration {
 /// If the folder does not exist.
 pub(crate) fn disk_written(dir: &Path) -> io::Result<Option<u64>> {
     use std::os::unix::fs::MetadataExt;
-    let folder = fs::File::open(dir)?;
-    syncfs(&folder)?;
-    let device = folder.metadata()?.dev();
+    let handle = fs::File::open(dir)?;
+    syncfs(&handle)?;
+    let device = handle.metadata()?.dev();
     let stat = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
     // The kernel counts in units of 512 bytes for all disks.
-    Ok(fs::read_to_string(stat).ok().map(|stat| word(&stat, 6) * 512))
+    Ok(fs::read_to_string(stat).ok().map(|stat| numeric_field(&stat, 6) * 512))
 }
 
 /// The disk space of all files below a folder.
@@ -156,7 +158,7 @@ pub(crate) fn disk_written(dir: &Path) -> io::Result<Option<u64>> {
 /// # Errors
 ///
 /// If a folder cannot be listed.
-pub(crate) fn bytes_below(dir: &Path) -> io::Result<u64> {
+pub(crate) fn directory_bytes(dir: &Path) -> io::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut sum = 0;
     for entry in fs::read_dir(dir)? {
@@ -170,7 +172,7 @@ pub(crate) fn bytes_below(dir: &Path) -> io::Result<u64> {
         // `blocks` counts in units of 512 bytes for all file systems.
         sum += metadata.blocks() * 512;
         if metadata.is_dir() {
-            sum += match bytes_below(&entry.path()) {
+            sum += match directory_bytes(&entry.path()) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
                 below => below?,
             };
@@ -186,9 +188,9 @@ pub(crate) fn engine_bytes(member: &Path) -> io::Result<u64> {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        let is_of_engine = !NOT_OF_ENGINES.contains(&&*name) && !name.starts_with(OTHER_LOGS);
-        if is_of_engine && entry.path().is_dir() {
-            sum += bytes_below(&entry.path())?;
+        let is_engine = !NON_ENGINE_ENTRIES.contains(&&*name) && !name.starts_with(RAFT_LOG_PREFIX);
+        if is_engine && entry.path().is_dir() {
+            sum += directory_bytes(&entry.path())?;
         }
     }
     Ok(sum)
@@ -199,32 +201,33 @@ pub(crate) fn engine_bytes(member: &Path) -> io::Result<u64> {
 /// # Errors
 ///
 /// If the process does not exist.
-pub(crate) fn descriptors(pid: u32) -> io::Result<usize> {
+pub(crate) fn open_descriptors(pid: u32) -> io::Result<usize> {
     Ok(fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
 /// The sum of user and system time.
 fn cpu_ticks(stat: &str) -> u64 {
-    let rest = after_name(stat);
-    word(rest, 11) + word(rest, 12)
+    let rest = fields_after_name(stat);
+    numeric_field(rest, 11) + numeric_field(rest, 12)
 }
 
 /// The fields after the name of the program, which is in parentheses. It can itself contain spaces
 /// and parentheses, so the search begins at the end.
-fn after_name(stat: &str) -> &str {
+fn fields_after_name(stat: &str) -> &str {
     stat.rsplit_once(") ").expect("the name is in parentheses, see proc(5)").1
 }
 
-fn word(text: &str, position: usize) -> u64 {
-    let word = text.split_whitespace().nth(position).expect("the kernel writes all fields");
-    word.parse().expect("the field is a number, see proc(5)")
+fn numeric_field(text: &str, position: usize) -> u64 {
+    let numeric_field =
+        text.split_whitespace().nth(position).expect("the kernel writes all fields");
+    numeric_field.parse().expect("the field is a number, see proc(5)")
 }
 
 #[cfg(test)]
 mod tests {
     use super::{
-        MachineTime, Usage, bytes_below, cpu_ticks, cpu_with_children, disk_written, engine_bytes,
-        own_cpu, peak_resident,
+        MachineTime, Usage, cpu_ticks, cpu_with_children, directory_bytes, disk_written,
+        engine_bytes, own_cpu, peak_resident,
     };
 
     #[test]
@@ -240,13 +243,13 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_parentheses_is_skipped() {
+    fn a_process_name_with_parentheses_is_skipped() {
         let stat = "7 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 400 50 0 0 20 0";
         assert_eq!(cpu_ticks(stat), 450);
     }
 
     #[test]
-    fn memory_and_growing_cpu_time_of_this_process() {
+    fn this_process_has_resident_memory_and_growing_cpu_time() {
         // Other tests use CPU time too, so the exact interval must contain the one in ticks.
         let (own_before, before) = (own_cpu(), own());
         assert!(before.resident_bytes > 100_000, "{before:?}");
@@ -274,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_peak_of_memory_is_in_bytes() {
+    fn peak_memory_is_reported_in_bytes() {
         assert!(peak_resident(std::process::id()).expect("this process exists") > 1 << 20);
         assert!(peak_resident(u32::MAX).is_err());
     }
@@ -285,21 +288,22 @@ mod tests {
     }
 
     #[test]
-    fn files_in_folders_count() {
+    fn files_in_subdirectories_are_counted() {
         let dir = tempfile::TempDir::new().expect("a temporary folder");
         let deep = dir.path().join("a/b");
         std::fs::create_dir_all(&deep).expect("a folder");
-        let before = bytes_below(dir.path()).expect("the folder is readable");
+        let before = directory_bytes(dir.path()).expect("the folder is readable");
         std::fs::write(deep.join("c"), [7; 10_000]).expect("a file");
-        assert!(bytes_below(dir.path()).expect("the folder is readable") >= before + 10_000);
+        assert!(directory_bytes(dir.path()).expect("the folder is readable") >= before + 10_000);
     }
 
     #[test]
-    fn logs_do_not_count_for_the_engine() {
+    fn raft_logs_do_not_count_as_engine_files() {
         let dir = tempfile::tempdir().expect("a folder");
-        for folder in ["wal", "raft-rocksdb", "lsm"] {
-            std::fs::create_dir(dir.path().join(folder)).expect("a folder in it");
-            std::fs::write(dir.path().join(folder).join("file"), vec![1; 1 << 20]).expect("a file");
+        for directory in ["wal", "raft-rocksdb", "lsm"] {
+            std::fs::create_dir(dir.path().join(directory)).expect("a folder in it");
+            std::fs::write(dir.path().join(directory).join("file"), vec![1; 1 << 20])
+                .expect("a file");
         }
         let bytes = engine_bytes(dir.path()).expect("readable");
         assert!((1 << 20..2 << 20).contains(&bytes), "{bytes}");

@@ -12,8 +12,8 @@ use proto::etcdserverpb::{
 
 use crate::pool::Pool;
 use crate::request::PREFIX;
-use crate::watch::{WATCHED, behind};
-use crate::wire::{Broken, Token, framed};
+use crate::watch::{WATCHED_PREFIX, prefix_end};
+use crate::wire::{AuthToken, BenchError, framed};
 
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 const ENABLE: &str = "/etcdserverpb.Auth/AuthEnable";
@@ -29,51 +29,55 @@ const ROOT: User = User("root");
 pub(crate) const CLIENT: User = User("client");
 
 /// The timeout of a request. The server hashes a password, which is slow on purpose.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Adds users to a new cluster and enables authentication. Returns the administrator.
-pub(crate) fn enable(pool: &mut Pool) -> Result<User, Broken> {
+pub(crate) fn enable(pool: &mut Pool) -> Result<User, BenchError> {
     let role = CLIENT.0.to_owned();
-    ask(pool, ROLE_ADD, &AuthRoleAddRequest { name: role.clone() })?;
-    for prefix in [PREFIX, WATCHED] {
-        let (key, range_end) = (prefix.into(), behind(prefix).into());
+    call(pool, ROLE_ADD, &AuthRoleAddRequest { name: role.clone() })?;
+    for prefix in [PREFIX, WATCHED_PREFIX] {
+        let (key, range_end) = (prefix.into(), prefix_end(prefix).into());
         let perm = Some(Permission { perm_type: Type::Readwrite.into(), key, range_end });
-        ask(pool, GRANT_PERMISSION, &AuthRoleGrantPermissionRequest { name: role.clone(), perm })?;
+        call(pool, GRANT_PERMISSION, &AuthRoleGrantPermissionRequest { name: role.clone(), perm })?;
     }
     for User(name) in [ROOT, CLIENT] {
         let name = || name.to_owned();
         let (user, password) = (name(), name());
         let add = AuthUserAddRequest { name: user, password, ..AuthUserAddRequest::default() };
-        ask(pool, USER_ADD, &add)?;
+        call(pool, USER_ADD, &add)?;
         // Each user has the role of the same name. The role `root` need not be added.
-        ask(pool, GRANT_ROLE, &AuthUserGrantRoleRequest { user: name(), role: name() })?;
+        call(pool, GRANT_ROLE, &AuthUserGrantRoleRequest { user: name(), role: name() })?;
     }
-    ask(pool, ENABLE, &AuthEnableRequest {})?;
+    call(pool, ENABLE, &AuthEnableRequest {})?;
     Ok(ROOT)
 }
 
 /// Makes all further requests of the pool for a user with a role. A connection that is opened again
 /// has no user.
-pub(crate) fn log_in(pool: &mut Pool) -> Result<(), Broken> {
+pub(crate) fn log_in(pool: &mut Pool) -> Result<(), BenchError> {
     let token = token(pool, CLIENT)?;
     for n in 0..pool.connections() {
-        pool.streams(n).set_token(Token(token.clone()));
+        pool.streams(n).set_token(AuthToken(token.clone()));
     }
     Ok(())
 }
 
 /// Authenticates a user, and returns its token.
-pub(crate) fn token(pool: &mut Pool, user: User) -> Result<String, Broken> {
-    let answer = ask(pool, AUTHENTICATE, &login(user))?;
-    let answer = AuthenticateResponse::decode(&answer[..]);
-    Ok(answer.map_err(|error| Broken(format!("{AUTHENTICATE}: {error}")))?.token)
+pub(crate) fn token(pool: &mut Pool, user: User) -> Result<String, BenchError> {
+    let response = call(pool, AUTHENTICATE, &authenticate_request(user))?;
+    let response = AuthenticateResponse::decode(&response[..]);
+    Ok(response.map_err(|error| BenchError(format!("{AUTHENTICATE}: {error}")))?.token)
 }
 
 /// The request that authenticates a user.
-pub(crate) fn login(User(name): User) -> AuthenticateRequest {
+pub(crate) fn authenticate_request(User(name): User) -> AuthenticateRequest {
     AuthenticateRequest { name: name.to_owned(), password: name.to_owned() }
 }
 
-fn ask(pool: &mut Pool, path: &'static str, message: &impl Message) -> Result<Vec<u8>, Broken> {
-    pool.ask(path, &framed(message), ANSWER_MAX)
+fn call(
+    pool: &mut Pool,
+    path: &'static str,
+    message: &impl Message,
+) -> Result<Vec<u8>, BenchError> {
+    pool.call(path, &framed(message), REQUEST_TIMEOUT)
 }

@@ -5,28 +5,28 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::{ArgAction::Set, Args};
-use integration::{Cluster, Joining};
-use nemesis::Link;
+use integration::{Cluster, JoinMode};
+use nemesis::SimulatedNetwork;
 
-use crate::closed::{Amount, run};
-use crate::figure::Figure;
+use crate::closed_loop::{LoadParams, run};
+use crate::contender::{Contender, ETCD, TestedServer, leader_first, names, pids};
 use crate::fill::fill;
-use crate::lease::keep_alives;
+use crate::lease::run_keep_alives;
+use crate::maintenance::{PhaseResult, SteadyPuts, run_maintenance};
+use crate::metric::Metric;
 use crate::options::Choice;
-use crate::ordinary::{self, Destination};
-use crate::outcome::Outcome;
-use crate::plan::{Generator, HISTORY, Plan, Stage, Trial};
+use crate::outcome::LoadOutcome;
+use crate::plan::{Generator, Plan, Stage, Trial, VERSIONS_PER_KEY};
 use crate::pool::Pool;
-use crate::report::{Report, Timeline, about, plural};
-use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, get_any};
+use crate::report::{LatencyTimeline, Report, format_estimate, plural};
+use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, probe_get};
 use crate::runner::Runner;
 use crate::setting::Setting;
-use crate::side::{ETCD, Side, Tested, leader_first, names, pids};
-use crate::upkeep::{Phase, Steady, upkeep};
-use crate::usage::{MIB, Usage, bytes_below, disk_written, engine_bytes};
+use crate::tonic_client::{self, Destination};
+use crate::usage::{MIB, Usage, directory_bytes, disk_written, engine_bytes};
 use crate::users;
-use crate::watch::{Watching, watch};
-use crate::wire::Broken;
+use crate::watch::{WatchParams, watch};
+use crate::wire::BenchError;
 
 /// The length of many Kubernetes objects.
 const LARGE_VALUE_BYTES: usize = 1_024;
@@ -49,13 +49,13 @@ const KEEP_ALIVES: usize = 1_000;
 const STEADY_PUTS: u32 = 1_000;
 
 /// How long a member has been idle before its memory is measured.
-const IDLE: Duration = Duration::from_secs(3);
+const IDLE_TIME: Duration = Duration::from_secs(3);
 
 /// How long a restart or a join may take before it counts as failed.
-const RESTART_MAX: Duration = Duration::from_secs(600);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The timeout of one read during a restart. A cluster without a leader does not respond.
-const ATTEMPT_MAX: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait between two attempts. It limits the precision, so it is much shorter than the
 /// shortest restart.
@@ -63,10 +63,10 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Compares servers that accept etcd's flags, one after the other.
 #[derive(Args, Debug)]
-#[command(after_help = durations())]
-pub struct Versus {
+#[command(after_help = duration_help())]
+pub struct VersusBench {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The servers to compare with, each `[NAME=]PATH` or a version of etcd that
     /// integration/setup installs; default: 3.7.
     #[arg(long, value_name = "SERVER,…")]
@@ -116,37 +116,41 @@ pub struct Versus {
     output: Option<PathBuf>,
 }
 
-impl Versus {
+impl VersusBench {
     /// Runs the benchmark, and prints its report. Returns whether nothing has failed.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         let plan = self.plan()?;
-        let mut sides = match &self.reference {
-            Some(references) => self.tested.after(references.split(','))?,
-            None if self.authenticated => vec![self.tested.side()?; 2],
-            None => self.tested.after([ETCD])?,
+        let mut contenders = match &self.reference {
+            Some(references) => self.tested.with_references(references.split(','))?,
+            None if self.authenticated => vec![self.tested.contender()?; 2],
+            None => self.tested.with_references([ETCD])?,
         };
-        if let Some(tested) = sides.last_mut().filter(|_| self.authenticated) {
+        if let Some(tested) = contenders.last_mut().filter(|_| self.authenticated) {
             tested.name += " with authentication";
             tested.authenticated = true;
         }
-        eprintln!("this takes {}", about(plan.estimate(sides.len())));
-        Ok(compare(&sides, &plan, self.output.clone()).finish())
+        eprintln!("this takes {}", format_estimate(plan.estimate(contenders.len())));
+        Ok(compare(&contenders, &plan, self.output.clone()).finish())
     }
 
-    fn plan(&self) -> Result<Plan, Broken> {
+    fn plan(&self) -> Result<Plan, BenchError> {
         let base = match (self.quick, self.full) {
             (true, _) => Plan::quick(),
             (_, true) => Plan::full(),
-            _ => Plan::usual(),
+            _ => Plan::standard(),
         };
         let trials = match &self.loads {
-            Some(names) => Trial::parse(names).map_err(Broken)?,
+            Some(names) => Trial::parse(names).map_err(BenchError)?,
             None if self.authenticated => vec![Trial::Get, Trial::Put],
             None => base.trials,
         };
-        if let Some(unfit) = trials.iter().find(|trial| self.authenticated && !trial.is_for_users())
+        if let Some(unsupported) =
+            trials.iter().find(|trial| self.authenticated && !trial.works_without_root())
         {
-            return Err(Broken(format!("--authenticated does not support {}", unfit.name())));
+            return Err(BenchError(format!(
+                "--authenticated does not support {}",
+                unsupported.name()
+            )));
         }
         let measured = self.seconds.filter(|n| *n > 0).map_or(base.measured, Duration::from_secs);
         let plan = Plan {
@@ -163,41 +167,53 @@ impl Versus {
             generator: self.generator,
         };
         if plan.keys == 0 || plan.keys_max <= plan.keys {
-            return Err(Broken("--keys must be at least 1, and less than --keys-max".to_owned()));
+            return Err(BenchError(
+                "--keys must be at least 1, and less than --keys-max".to_owned(),
+            ));
         }
         Ok(plan)
     }
 }
 
-fn durations() -> String {
-    let plans = [Plan::usual(), Plan::quick(), Plan::full()];
-    let [usual, quick, full] = plans.map(|plan| about(plan.estimate(2)));
-    format!("On two cores this takes {usual}, with --quick {quick}, with --full {full}.")
+fn duration_help() -> String {
+    let plans = [Plan::standard(), Plan::quick(), Plan::full()];
+    let [standard, quick, full] = plans.map(|plan| format_estimate(plan.estimate(2)));
+    format!("On two cores this takes {standard}, with --quick {quick}, with --full {full}.")
 }
 
 /// Runs the plan with each server in turn. A failure ends the current stage only.
-pub(crate) fn compare(sides: &[Side], plan: &Plan, folder: Option<PathBuf>) -> Runner {
-    let mut runner = Runner::new(Report::new(names(sides), &plan.settings()));
-    (runner.folder, runner.planned) = (folder, Some(plan.estimate(sides.len())));
+pub(crate) fn compare(contenders: &[Contender], plan: &Plan, directory: Option<PathBuf>) -> Runner {
+    let mut runner = Runner::new(Report::new(names(contenders), &plan.settings()));
+    (runner.output_dir, runner.estimated_total) =
+        (directory, Some(plan.estimate(contenders.len())));
     let with_sizes = |&setting| plan.members.iter().map(move |&members| (setting, members));
     for (setting, members) in plan.settings.iter().flat_map(with_sizes) {
         (runner.members, runner.suffix) = (Some(members), setting.suffix());
         for trials in plan.stages() {
             let stage = trials[0].stage();
-            runner.turns(&Trial::list(trials), sides, plan.rounds, |runner, side| {
-                // The members must stop before their network is removed.
-                let link = setting.link(members)?;
-                let places = link.as_ref().map_or(&[][..], Link::places);
-                let cluster = side.start_at(places, members, stage.flags(), |position, member| {
-                    let prefix = setting.prefix(places.get(position));
-                    member.run_by(&prefix.iter().map(String::as_str).collect::<Vec<_>>());
-                });
-                StageRun { plan, members, runner, cluster, with_few: Vec::new() }.take(side, trials)
-            });
+            runner.run_rounds(
+                &Trial::list(trials),
+                contenders,
+                plan.rounds,
+                |runner, contender| {
+                    // The members must stop before their network is removed.
+                    let link = setting.create_networks(members)?;
+                    let networks = link.as_ref().map_or(&[][..], SimulatedNetwork::namespaces);
+                    let cluster =
+                        contender.start_at(networks, members, stage.flags(), |position, member| {
+                            let prefix = setting.command_prefix(networks.get(position));
+                            member.set_launcher(
+                                &prefix.iter().map(String::as_str).collect::<Vec<_>>(),
+                            );
+                        });
+                    StageRun { plan, members, runner, cluster, first_values: Vec::new() }
+                        .run_trials(contender, trials)
+                },
+            );
         }
     }
     // The last step can have failed.
-    runner.done(Duration::ZERO);
+    runner.completed(Duration::ZERO);
     runner
 }
 
@@ -207,50 +223,50 @@ struct StageRun<'a> {
     members: usize,
     runner: &'a mut Runner,
     cluster: Cluster,
-    /// The first values that [`StageRun::note_growth`] has received, with few keys.
-    with_few: Vec<(&'static str, f64)>,
+    /// The first values that [`StageRun::add_growth`] has received, with few keys.
+    first_values: Vec<(&'static str, f64)>,
 }
 
 impl StageRun<'_> {
     /// Runs trials that have the same stage.
-    fn take(mut self, side: &Side, trials: &[Trial]) -> Result<(), Broken> {
-        if side.authenticated {
+    fn run_trials(mut self, contender: &Contender, trials: &[Trial]) -> Result<(), BenchError> {
+        if contender.authenticated {
             self.cluster.user = Some(users::enable(&mut self.pool()?)?);
         }
         if trials.contains(&Trial::Idle) {
-            self.idle()?;
+            self.measure_idle()?;
         }
         let (stage, Plan { keys, keys_max, .. }) = (trials[0].stage(), self.plan);
-        let versions = if stage == Stage::Upkeep { HISTORY } else { 1 };
+        let versions = if stage == Stage::Maintenance { VERSIONS_PER_KEY } else { 1 };
         for _ in 0..versions {
             self.fill(0, *keys)?;
         }
-        if stage == Stage::Many {
-            self.weigh(*keys)?;
+        if stage == Stage::ManyKeys {
+            self.measure_footprint(*keys)?;
             self.fill(*keys, *keys_max)?;
-            self.weigh(*keys_max)?;
+            self.measure_footprint(*keys_max)?;
         }
-        self.runner.done(self.plan.stage_estimate(stage, self.members));
+        self.runner.completed(self.plan.stage_estimate(stage, self.members));
         for &trial in trials {
-            self.ask(trial)?;
-            self.runner.done(self.plan.trial_estimate(trial, self.members));
+            self.run_trial(trial)?;
+            self.runner.completed(self.plan.trial_estimate(trial, self.members));
         }
         Ok(())
     }
 
     /// Measures the memory of members that have only been started.
-    fn idle(&mut self) -> Result<(), Broken> {
-        thread::sleep(IDLE);
+    fn measure_idle(&mut self) -> Result<(), BenchError> {
+        thread::sleep(IDLE_TIME);
         let usage = Usage::of(&pids(&mut self.cluster))?;
         let each = MIB * self.members as f64;
-        note(self.runner, "idle, each", "resident MiB", usage.resident_bytes as f64 / each);
+        add_metric(self.runner, "idle, each", "resident MiB", usage.resident_bytes as f64 / each);
         let anonymous = usage.anonymous_bytes as f64 / each;
-        note(self.runner, "idle, each", "of it anonymous", anonymous);
+        add_metric(self.runner, "idle, each", "of it anonymous", anonymous);
         Ok(())
     }
 
     /// Runs a trial on a filled cluster.
-    fn ask(&mut self, trial: Trial) -> Result<(), Broken> {
+    fn run_trial(&mut self, trial: Trial) -> Result<(), BenchError> {
         let keys = self.plan.keys;
         let value_bytes = VALUE_BYTES;
         let (name, load) = match trial {
@@ -273,15 +289,17 @@ impl StageRun<'_> {
             Trial::Put1k => ("put of 1 KiB", Load::Put { keys, value_bytes: LARGE_VALUE_BYTES }),
             Trial::Mix => ("nine gets for a put", Load::Mix { keys, value_bytes }),
             Trial::Txn => ("transaction", Load::Txn { keys, value_bytes }),
-            Trial::Watch => return self.watch(None),
+            Trial::Watch => return self.measure_watch(None),
             Trial::FanOut => {
-                return FAN_OUTS.into_iter().try_for_each(|crowd| self.watch(Some(crowd)));
+                return FAN_OUTS
+                    .into_iter()
+                    .try_for_each(|fan_out| self.measure_watch(Some(fan_out)));
             }
-            Trial::FanOut10k => return self.watch(Some(FAN_OUT_10K)),
-            Trial::Lease => return self.keep_alives(),
+            Trial::FanOut10k => return self.measure_watch(Some(FAN_OUT_10K)),
+            Trial::Lease => return self.measure_keep_alives(),
             Trial::Unsynced => ("put without syncs", Load::Put { keys, value_bytes }),
-            Trial::Maintenance => return self.upkeep(),
-            Trial::Join => return self.join(keys),
+            Trial::Maintenance => return self.measure_maintenance(),
+            Trial::Join => return self.measure_join(keys),
             // These are measured before the cluster is filled, or meanwhile.
             Trial::Idle | Trial::Million | Trial::Restart => return Ok(()),
         };
@@ -291,14 +309,14 @@ impl StageRun<'_> {
         Ok(())
     }
 
-    fn run(&mut self, name: &str, load: Load, clients: usize) -> Result<(), Broken> {
+    fn run(&mut self, name: &str, load: Load, clients: usize) -> Result<(), BenchError> {
         let Plan { warmup, measured, .. } = *self.plan;
         let pids = pids(&mut self.cluster);
         let mut pool = self.pool()?;
         let before = disk_written(self.cluster.path())?;
-        let amount = Amount { clients, warmup, measured };
+        let params = LoadParams { clients, warmup, measured };
         let outcome = match self.plan.generator {
-            Generator::Wire => run(&mut pool, load, amount, &pids)?,
+            Generator::Wire => run(&mut pool, load, params, &pids)?,
             Generator::Tonic => {
                 let token = self.cluster.user.map(|_| users::token(&mut pool, users::CLIENT));
                 let destination = Destination {
@@ -306,113 +324,125 @@ impl StageRun<'_> {
                     connections: self.plan.connections,
                     token: token.transpose()?,
                 };
-                ordinary::run(&destination, load, amount, &pids)?
+                tonic_client::run(&destination, load, params, &pids)?
             }
         };
         let after = disk_written(self.cluster.path())?;
         let name = format!("{name}, {}", plural(clients, "client"));
-        note_outcome(self.runner, &name, &outcome);
+        add_outcome(self.runner, &name, &outcome);
         if matches!(load, Load::Put { .. } | Load::Txn { .. }) {
-            self.note_written(&name, before, after, outcome.answered_ever as f64);
+            self.add_bytes_written(&name, before, after, outcome.total_responses as f64);
         }
         Ok(())
     }
 
-    fn note_written(&mut self, name: &str, before: Option<u64>, after: Option<u64>, each: f64) {
+    fn add_bytes_written(
+        &mut self,
+        name: &str,
+        before: Option<u64>,
+        after: Option<u64>,
+        each: f64,
+    ) {
         if let (Some(before), Some(after)) = (before, after) {
             let written = (after - before) as f64 / 1_024.0 / each;
-            note(self.runner, name, "KiB written each", written);
+            add_metric(self.runner, name, "KiB written each", written);
         }
     }
 
     /// Measures the latency of events: for one watcher that receives each put before the next one
-    /// is sent, or for a `crowd` and puts at a steady rate.
-    fn watch(&mut self, crowd: Option<(usize, usize, u32)>) -> Result<(), Broken> {
-        let (watchers, streams, _) = crowd.unwrap_or((1, 1, 0));
-        let watching = Watching {
+    /// is sent, or for a `fan_out` and puts at a steady rate.
+    fn measure_watch(&mut self, fan_out: Option<(usize, usize, u32)>) -> Result<(), BenchError> {
+        let (watchers, streams, _) = fan_out.unwrap_or((1, 1, 0));
+        let params = WatchParams {
             watchers,
             streams,
-            per_second: crowd.map(|(.., rate)| rate),
+            per_second: fan_out.map(|(.., rate)| rate),
             value_bytes: VALUE_BYTES,
             warmup: self.plan.warmup,
             measured: self.plan.measured,
         };
         let pids = pids(&mut self.cluster);
-        let outcome = watch(&mut self.pool()?, watching, &pids)?;
-        let name = match crowd {
+        let outcome = watch(&mut self.pool()?, params, &pids)?;
+        let name = match fan_out {
             None => "one watcher, one put after the other".to_owned(),
             Some((.., rate)) => format!("{watchers} watchers of {rate} puts a second"),
         };
-        note_outcome(self.runner, &name, &outcome);
+        add_outcome(self.runner, &name, &outcome);
         Ok(())
     }
 
-    fn keep_alives(&mut self) -> Result<(), Broken> {
+    fn measure_keep_alives(&mut self) -> Result<(), BenchError> {
         let Plan { warmup, measured, .. } = *self.plan;
         let pids = pids(&mut self.cluster);
-        let amount = Amount { clients: KEEP_ALIVES, warmup, measured };
-        let outcome = keep_alives(&mut self.pool()?, LEASES, amount, &pids)?;
-        note_outcome(self.runner, &format!("keep-alives of {LEASES} leases"), &outcome);
+        let params = LoadParams { clients: KEEP_ALIVES, warmup, measured };
+        let outcome = run_keep_alives(&mut self.pool()?, LEASES, params, &pids)?;
+        add_outcome(self.runner, &format!("keep-alives of {LEASES} leases"), &outcome);
         Ok(())
     }
 
-    fn upkeep(&mut self) -> Result<(), Broken> {
-        let steady = Steady {
+    fn measure_maintenance(&mut self) -> Result<(), BenchError> {
+        let steady = SteadyPuts {
             per_second: STEADY_PUTS,
             keys: self.plan.keys,
             value_bytes: VALUE_BYTES,
-            phase: self.plan.measured,
+            phase_min: self.plan.measured,
         };
         let pids = pids(&mut self.cluster);
-        let upkeep = upkeep(&mut self.pool()?, steady, self.members, &pids)?;
+        let results = run_maintenance(&mut self.pool()?, steady, self.members, &pids)?;
         let load = format!("{STEADY_PUTS} puts a second");
-        note_phase(self.runner, &format!("{load} in calm"), &upkeep.calm);
+        add_phase(self.runner, &format!("{load} in calm"), &results.baseline);
         let mut marks = Vec::new();
-        for (chore, phase) in [("compaction", upkeep.compaction), ("Defragment", upkeep.defragment)]
+        for (operation, phase) in
+            [("compaction", results.compaction), ("Defragment", results.defragment)]
         {
-            let load = format!("{load} during {chore}");
-            note_phase(self.runner, &load, &phase);
-            for (name, share) in [("p99 ÷ calm p99", 0.99), ("longest ÷ calm longest", 1.0)] {
-                let calm = upkeep.calm.outcome.latencies.quantile_ms(share);
-                note(self.runner, &load, name, phase.outcome.latencies.quantile_ms(share) / calm);
+            let load = format!("{load} during {operation}");
+            add_phase(self.runner, &load, &phase);
+            for (name, quantile) in [("p99 ÷ calm p99", 0.99), ("longest ÷ calm longest", 1.0)] {
+                let baseline = results.baseline.outcome.latencies.quantile_ms(quantile);
+                add_metric(
+                    self.runner,
+                    &load,
+                    name,
+                    phase.outcome.latencies.quantile_ms(quantile) / baseline,
+                );
             }
-            note(self.runner, &load, "seconds", phase.chore.as_secs_f64());
-            marks.push((chore, phase.began.as_secs_f64()));
+            add_metric(self.runner, &load, "seconds", phase.operation_time.as_secs_f64());
+            marks.push((operation, phase.began.as_secs_f64()));
         }
         let (case, server) = (self.runner.case(&load), self.runner.server);
-        let longest_ms = upkeep.timeline.iter().map(|time| time.as_secs_f64() * 1e3).collect();
-        self.runner.report.timelines.push(Timeline { case, server, longest_ms, marks });
+        let longest_ms = results.timeline.iter().map(|time| time.as_secs_f64() * 1e3).collect();
+        self.runner.report.timelines.push(LatencyTimeline { case, server, longest_ms, marks });
         Ok(())
     }
 
     /// Measures memory and disk space with this number of keys, and the time of a restart.
-    fn weigh(&mut self, keys: usize) -> Result<(), Broken> {
+    fn measure_footprint(&mut self, keys: usize) -> Result<(), BenchError> {
         let name = format!("{keys} keys");
         if self.plan.has(Trial::Million) {
-            let resident = self.note_memory(&name)?;
-            self.note_growth(&name, "resident ÷ that with few keys", resident);
+            let resident = self.add_memory(&name)?;
+            self.add_growth(&name, "resident ÷ that with few keys", resident);
             let (mut files, mut engines) = (0, 0);
             for member in &self.cluster.members {
-                files += bytes_below(&member.data_dir)?;
+                files += directory_bytes(&member.data_dir)?;
                 engines += engine_bytes(&member.data_dir.join("member"))?;
             }
-            note(self.runner, &name, "disk MiB", files as f64 / MIB);
+            add_metric(self.runner, &name, "disk MiB", files as f64 / MIB);
             let of_engines = format!("engine's files with {name}");
-            note(self.runner, &of_engines, "disk MiB", engines as f64 / MIB);
+            add_metric(self.runner, &of_engines, "disk MiB", engines as f64 / MIB);
             // A restart must follow the writes at once, so that it has entries to apply.
             if !self.plan.has(Trial::Restart) {
-                thread::sleep(IDLE);
-                self.note_memory(&format!("{name}, {IDLE:?} later"))?;
+                thread::sleep(IDLE_TIME);
+                self.add_memory(&format!("{name}, {IDLE_TIME:?} later"))?;
             }
         }
         if self.plan.has(Trial::Restart) {
-            self.restart(&format!("restart with {name}"))?;
+            self.measure_restart(&format!("restart with {name}"))?;
         }
         Ok(())
     }
 
     /// Kills all members, and measures the time from their start to the first linearizable get.
-    fn restart(&mut self, name: &str) -> Result<(), Broken> {
+    fn measure_restart(&mut self, name: &str) -> Result<(), BenchError> {
         thread::scope(|scope| {
             for member in &mut self.cluster.members {
                 scope.spawn(|| member.kill());
@@ -423,65 +453,65 @@ impl StageRun<'_> {
             member.spawn();
         }
         let endpoints = self.cluster.endpoints();
-        let seconds = seconds_until(name, started, || Ok(serves(&endpoints)))?;
-        note(self.runner, name, "seconds", seconds);
-        self.note_growth(name, "seconds ÷ those with few keys", seconds);
+        let seconds = seconds_until(name, started, || Ok(is_serving(&endpoints)))?;
+        add_metric(self.runner, name, "seconds", seconds);
+        self.add_growth(name, "seconds ÷ those with few keys", seconds);
         for member in &mut self.cluster.members {
             member.wait_until_ready();
         }
         self.cluster.leader();
-        self.note_memory(name)?;
+        self.add_memory(name)?;
         Ok(())
     }
 
     /// Measures the time from a new member's start until it has the same revision as the others. It
     /// needs a snapshot, because the logs of the others are trimmed.
-    fn join(&mut self, keys: usize) -> Result<(), Broken> {
+    fn measure_join(&mut self, keys: usize) -> Result<(), BenchError> {
         let name = format!("a new member with {keys} keys");
-        let position = self.cluster.add(Joining::AsLearner);
+        let position = self.cluster.add(JoinMode::AsLearner);
         let started = Instant::now();
         self.cluster.members[position].start();
         let seconds = seconds_until(&name, started, || have_same_revision(&mut self.cluster))?;
-        note(self.runner, &name, "seconds", seconds);
+        add_metric(self.runner, &name, "seconds", seconds);
         Ok(())
     }
 
     /// Remembers the first value of a figure, and adds the ratio of a later one to it.
-    fn note_growth(&mut self, load: &str, name: &'static str, value: f64) {
-        match self.with_few.iter().find(|(known, _)| *known == name) {
-            Some((_, few)) => note(self.runner, load, name, value / few),
-            None => self.with_few.push((name, value)),
+    fn add_growth(&mut self, load: &str, name: &'static str, value: f64) {
+        match self.first_values.iter().find(|(known, _)| *known == name) {
+            Some((_, few)) => add_metric(self.runner, load, name, value / few),
+            None => self.first_values.push((name, value)),
         }
     }
 
     /// Adds the members' memory to the report, and returns the resident part in MiB.
-    fn note_memory(&mut self, name: &str) -> Result<f64, Broken> {
+    fn add_memory(&mut self, name: &str) -> Result<f64, BenchError> {
         let usage = Usage::of(&pids(&mut self.cluster))?;
         let resident = usage.resident_bytes as f64 / MIB;
-        note(self.runner, name, "resident MiB", resident);
-        note(self.runner, name, "of it anonymous", usage.anonymous_bytes as f64 / MIB);
+        add_metric(self.runner, name, "resident MiB", resident);
+        add_metric(self.runner, name, "of it anonymous", usage.anonymous_bytes as f64 / MIB);
         Ok(resident)
     }
 
-    fn fill(&mut self, from: usize, to: usize) -> Result<(), Broken> {
+    fn fill(&mut self, from: usize, to: usize) -> Result<(), BenchError> {
         let pids = pids(&mut self.cluster);
         let mut pool = self.pool()?;
         let before = disk_written(self.cluster.path())?;
         let outcome = fill(&mut pool, from, to, VALUE_BYTES, &pids)?;
         if to == self.plan.keys_max {
             let after = disk_written(self.cluster.path())?;
-            let Outcome { servers, measured, .. } = outcome;
+            let LoadOutcome { servers, measured, .. } = outcome;
             let (name, keys) = (format!("fill up to {to} keys"), (to - from) as f64);
-            note(self.runner, &name, "per second", keys / measured.as_secs_f64());
+            add_metric(self.runner, &name, "per second", keys / measured.as_secs_f64());
             let cpu = servers.cpu_seconds * 1_000.0 / keys;
-            note(self.runner, &name, "CPU s per 1,000", cpu);
-            self.note_written(&name, before, after, keys);
+            add_metric(self.runner, &name, "CPU s per 1,000", cpu);
+            self.add_bytes_written(&name, before, after, keys);
         }
         Ok(())
     }
 
     /// Connects to all members. Waits until earlier requests are done.
-    fn pool(&mut self) -> Result<Pool, Broken> {
+    fn pool(&mut self) -> Result<Pool, BenchError> {
         let mut pool = Pool::open(&leader_first(&mut self.cluster), self.plan.connections)?;
         if self.cluster.user.is_some() {
             users::log_in(&mut pool)?;
@@ -491,48 +521,48 @@ impl StageRun<'_> {
     }
 }
 
-fn note(runner: &mut Runner, load: &str, name: &str, value: f64) {
-    runner.add(load, &[Figure::usual(name, value).expect("it lists each figure of this module")]);
+fn add_metric(runner: &mut Runner, load: &str, name: &str, value: f64) {
+    runner.add(load, &[Metric::by_name(name, value).expect("it lists each figure of this module")]);
 }
 
 /// Adds throughput, latencies and CPU time of a load.
-fn note_outcome(runner: &mut Runner, load: &str, outcome: &Outcome) {
-    runner.step(load, |_| outcome.require_success().map(drop));
-    if outcome.answered == 0 {
-        return runner.fail(load, "no response in the measured time");
+fn add_outcome(runner: &mut Runner, load: &str, outcome: &LoadOutcome) {
+    runner.run_step(load, |_| outcome.require_success().map(drop));
+    if outcome.responses == 0 {
+        return runner.add_failure(load, "no response in the measured time");
     }
-    note(runner, load, "per second", outcome.per_second());
-    note_latencies(runner, load, outcome);
-    note(runner, load, "CPU s per 1,000", outcome.cpu_per_thousand());
-    note(runner, load, "generator's CPU µs each", outcome.own_cpu_us());
+    add_metric(runner, load, "per second", outcome.per_second());
+    add_latencies(runner, load, outcome);
+    add_metric(runner, load, "CPU s per 1,000", outcome.cpu_per_thousand());
+    add_metric(runner, load, "generator's CPU µs each", outcome.generator_cpu_us());
 }
 
 /// Adds the latencies of the puts that were due in a phase of [`upkeep`].
-fn note_phase(runner: &mut Runner, load: &str, Phase { outcome, .. }: &Phase) {
-    runner.step(load, |_| outcome.require_success().map(drop));
-    note_latencies(runner, load, outcome);
-    note(runner, load, "longest ms", outcome.latencies.quantile_ms(1.0));
-    if outcome.answered > 0 {
-        note(runner, load, "CPU s per 1,000", outcome.cpu_per_thousand());
+fn add_phase(runner: &mut Runner, load: &str, PhaseResult { outcome, .. }: &PhaseResult) {
+    runner.run_step(load, |_| outcome.require_success().map(drop));
+    add_latencies(runner, load, outcome);
+    add_metric(runner, load, "longest ms", outcome.latencies.quantile_ms(1.0));
+    if outcome.responses > 0 {
+        add_metric(runner, load, "CPU s per 1,000", outcome.cpu_per_thousand());
     }
 }
 
-fn note_latencies(runner: &mut Runner, load: &str, outcome: &Outcome) {
-    for (name, share) in [("p50 ms", 0.5), ("p99 ms", 0.99), ("p99.9 ms", 0.999)] {
-        note(runner, load, name, outcome.latencies.quantile_ms(share));
+fn add_latencies(runner: &mut Runner, load: &str, outcome: &LoadOutcome) {
+    for (name, quantile) in [("p50 ms", 0.5), ("p99 ms", 0.99), ("p99.9 ms", 0.999)] {
+        add_metric(runner, load, name, outcome.latencies.quantile_ms(quantile));
     }
-    runner.report.add_curve(runner.server, runner.case(load), &outcome.latencies);
+    runner.report.add_histogram(runner.server, runner.case(load), &outcome.latencies);
 }
 
 /// The seconds from `started` until a restart or a join is complete.
 fn seconds_until(
     name: &str,
     started: Instant,
-    mut is_complete: impl FnMut() -> Result<bool, Broken>,
-) -> Result<f64, Broken> {
+    mut is_complete: impl FnMut() -> Result<bool, BenchError>,
+) -> Result<f64, BenchError> {
     while !is_complete()? {
-        if started.elapsed() > RESTART_MAX {
-            return Err(Broken(format!("{name}: not complete after {RESTART_MAX:?}")));
+        if started.elapsed() > RESTART_TIMEOUT {
+            return Err(BenchError(format!("{name}: not complete after {RESTART_TIMEOUT:?}")));
         }
         thread::sleep(ATTEMPT_INTERVAL);
     }
@@ -540,16 +570,16 @@ fn seconds_until(
 }
 
 /// Whether any member serves a linearizable get.
-fn serves(endpoints: &[String]) -> bool {
+fn is_serving(endpoints: &[String]) -> bool {
     endpoints.iter().any(|endpoint| {
         let pool = Pool::open(std::slice::from_ref(endpoint), 1);
-        pool.is_ok_and(|mut pool| pool.ask(RANGE, &get_any(), ATTEMPT_MAX).is_ok())
+        pool.is_ok_and(|mut pool| pool.call(RANGE, &probe_get(), ATTEMPT_TIMEOUT).is_ok())
     })
 }
 
 /// Whether all members have the same revision.
-fn have_same_revision(cluster: &mut Cluster) -> Result<bool, Broken> {
-    let statuses = cluster.statuses().map_err(Broken)?;
+fn have_same_revision(cluster: &mut Cluster) -> Result<bool, BenchError> {
+    let statuses = cluster.statuses().map_err(BenchError)?;
     let mut revisions = statuses.iter().map(|(_, status)| status.revision);
     let first = revisions.next();
     Ok(revisions.all(|revision| Some(revision) == first))
@@ -560,11 +590,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_load_is_reported_without_figures() {
+    fn a_failed_workload_is_reported_without_metrics() {
         let mut runner = Runner::new(Report::new(vec!["a".to_owned()], "here"));
-        let mut outcome = Outcome::default();
-        outcome.fail("too many".to_owned());
-        note_outcome(&mut runner, "put", &outcome);
+        let mut outcome = LoadOutcome::default();
+        outcome.record_failure("too many".to_owned());
+        add_outcome(&mut runner, "put", &outcome);
         let Report { lines, failures, .. } = runner.report;
         assert_eq!((lines.len(), failures.len()), (0, 2));
         assert_eq!(failures[0], "put, a: 1 failed requests, the last one with: too many");

@@ -16,6 +16,6 @@ mod connection;
 mod frame;
 mod header;
 
-pub use connection::Broken;
-pub(crate) use connection::{Connection, Event, Failure, StreamId, Streams, framed};
-pub(crate) use header::Token;
+pub use connection::BenchError;
+pub(crate) use connection::{CallFailure, Connection, Event, StreamId, Streams, framed};
+pub(crate) use header::AuthToken;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{PATIENCE, Process};
+use integration::{Process, WAIT_MAX};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{PutRequest, RangeRequest, TxnRequest};
 use tempfile::TempDir;
@@ -17,20 +17,20 @@ fn spawn(file: &Path, role: &str) -> Process {
     Process::spawn(command.args(["floor", role, &format!("--file={}", file.display())]), None)
 }
 
-fn address(member: &Process, words: &str) -> String {
-    let line = member.wait_for_line(words, PATIENCE).expect("the member starts");
-    line.trim_start_matches(words).to_owned()
+fn address(member: &Process, prefix: &str) -> String {
+    let line = member.wait_for_line(prefix, WAIT_MAX).expect("the member starts");
+    line.trim_start_matches(prefix).to_owned()
 }
 
 /// Sends each kind of request to a member. Returns how many files have the value when its put is
 /// answered.
-async fn copies(url: String, value: &'static str, folder: &Path) -> usize {
+async fn count_copies(url: String, value: &'static str, directory: &Path) -> usize {
     let endpoint = Endpoint::from_shared(url).expect("the URL is valid");
     let mut kv = KvClient::new(endpoint.connect().await.expect("the member listens"));
     let put = PutRequest { key: "key".into(), value: value.into(), ..PutRequest::default() };
     kv.put(put).await.expect("the put is answered");
-    let files = fs::read_dir(folder).expect("the folder exists");
-    let copies = files
+    let files = fs::read_dir(directory).expect("the folder exists");
+    let count = files
         .map(|file| fs::read(file.expect("it is listed").path()).expect("it is readable"))
         .filter(|bytes| String::from_utf8_lossy(&bytes[..1_024]).contains(value))
         .count();
@@ -38,25 +38,25 @@ async fn copies(url: String, value: &'static str, folder: &Path) -> usize {
     assert!(txn.get_ref().succeeded);
     let range = kv.range(RangeRequest::default()).await.expect("the get is answered");
     assert_eq!(range.get_ref().kvs[0].value.len(), 256);
-    copies
+    count
 }
 
 #[test]
-fn each_member_answers_a_put_after_a_majority_has_it_in_its_files() {
+fn each_member_acknowledges_a_put_only_after_a_majority_has_written_it() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     for followers in [0_usize, 2] {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let mut members =
-            vec![spawn(&folder.path().join("0"), &format!("--followers={followers}"))];
+            vec![spawn(&directory.path().join("0"), &format!("--followers={followers}"))];
         let role = format!("--leader={}", address(&members[0], "peers at "));
         for number in 1..=followers {
-            members.push(spawn(&folder.path().join(number.to_string()), &role));
+            members.push(spawn(&directory.path().join(number.to_string()), &role));
             address(&members[number], "clients at ");
         }
         for (member, value) in members.iter().zip(["first", "second", "third"]) {
-            let asking = copies(address(member, "clients at "), value, folder.path());
-            let found = runtime.block_on(async { timeout(PATIENCE, asking).await }).unwrap();
-            assert!(found > members.len() / 2, "{found} files have {value}");
+            let requests = count_copies(address(member, "clients at "), value, directory.path());
+            let copies = runtime.block_on(async { timeout(WAIT_MAX, requests).await }).unwrap();
+            assert!(copies > members.len() / 2, "{copies} files have {value}");
         }
     }
 }

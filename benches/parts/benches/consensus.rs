@@ -16,7 +16,7 @@ const BATCH: usize = 100;
 const COMMAND_BYTES: usize = 300;
 
 /// The position before the first entry of a new cluster's log.
-const FOUNDED: Position = Position { term: Term(1), index: Index(1) };
+const BOOTSTRAP_POSITION: Position = Position { term: Term(1), index: Index(1) };
 
 const LIMITS: Limits = Limits {
     message_bytes_max: 1 << 20,
@@ -28,32 +28,35 @@ const LIMITS: Limits = Limits {
 };
 
 /// Members whose messages and writes take no time.
-struct World {
-    machines: Vec<Box<dyn Consensus>>,
+struct InMemoryCluster {
+    nodes: Vec<Box<dyn Consensus>>,
     now: Time,
     applied: Vec<Index>,
 }
 
-impl World {
-    fn new(part: &dyn ConsensusPart, members: u64) -> Self {
+impl InMemoryCluster {
+    fn new(component: &dyn ConsensusPart, members: u64) -> Self {
         let voters = (1..=members).map(NodeId).collect();
-        let marker =
-            Marker { position: FOUNDED, conf_state: ConfState { voters, ..ConfState::default() } };
+        let marker = Marker {
+            position: BOOTSTRAP_POSITION,
+            conf_state: ConfState { voters, ..ConfState::default() },
+        };
         let now = Time(Duration::ZERO);
-        let machine = |id: u64| {
-            let hard_state = HardState { term: Term(1), vote: None, commit: FOUNDED.index };
+        let node = |id: u64| {
+            let hard_state =
+                HardState { term: Term(1), vote: None, commit: BOOTSTRAP_POSITION.index };
             let start = Start {
                 marker: marker.clone(),
                 hard_state,
                 runs: Vec::new(),
-                last: FOUNDED,
-                applied: FOUNDED.index,
+                last: BOOTSTRAP_POSITION,
+                applied: BOOTSTRAP_POSITION.index,
             };
-            part.make(now, config(id), start)
+            component.make(now, config(id), start)
         };
-        let machines = (1..=members).map(machine).collect();
-        let applied = vec![FOUNDED.index; members as usize];
-        let mut this = Self { machines, now, applied };
+        let nodes = (1..=members).map(node).collect();
+        let applied = vec![BOOTSTRAP_POSITION.index; members as usize];
+        let mut this = Self { nodes, now, applied };
         this.elect();
         this
     }
@@ -61,44 +64,44 @@ impl World {
     /// Advances the time until there is a leader.
     fn elect(&mut self) {
         while self.leader().is_none() {
-            let deadlines = self.machines.iter().filter_map(|machine| machine.deadline());
+            let deadlines = self.nodes.iter().filter_map(|node| node.deadline());
             self.now = deadlines.min().unwrap_or(self.now).max(self.now);
-            for machine in &mut self.machines {
-                machine.handle_timeout(self.now);
+            for node in &mut self.nodes {
+                node.handle_timeout(self.now);
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 
     fn leader(&self) -> Option<usize> {
-        self.machines.iter().position(|machine| machine.status().role == Role::Leader)
+        self.nodes.iter().position(|node| node.status().role == Role::Leader)
     }
 
     /// Performs the effects of all members until there are none left.
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         let mut is_busy = true;
         while is_busy {
             is_busy = false;
-            for at in 0..self.machines.len() {
-                while let Some(effect) = self.machines[at].poll() {
+            for at in 0..self.nodes.len() {
+                while let Some(effect) = self.nodes[at].poll() {
                     is_busy = true;
-                    self.act(at, effect);
+                    self.handle_effect(at, effect);
                 }
             }
         }
     }
 
-    fn act(&mut self, at: usize, effect: Effect) {
+    fn handle_effect(&mut self, at: usize, effect: Effect) {
         match effect {
-            Effect::Append { ticket, .. } => self.machines[at].persisted(self.now, ticket),
+            Effect::Append { ticket, .. } => self.nodes[at].persisted(self.now, ticket),
             Effect::Apply { entries } => {
                 let last = entries.last().map_or(self.applied[at], |entry| entry.index);
                 self.applied[at] = last;
-                self.machines[at].applied(self.now, last);
+                self.nodes[at].applied(self.now, last);
             }
             Effect::Send(message) => {
                 let to = usize::try_from(message.to.0).expect("IDs are small numbers") - 1;
-                self.machines[to].step(self.now, message);
+                self.nodes[to].step(self.now, message);
             }
             Effect::Changed(_) => {}
             other => panic!("this benchmark does not support the effect {other:?}"),
@@ -106,18 +109,18 @@ impl World {
     }
 
     /// Proposes commands, and waits until all members have applied them.
-    fn order(&mut self, leader: usize, commands: Vec<Bytes>) {
-        let wanted = Index(self.applied[leader].0 + commands.len() as u64);
-        self.machines[leader].propose(self.now, commands).expect("the leader accepts proposals");
-        self.settle();
-        while self.applied.iter().any(|applied| *applied < wanted) {
+    fn replicate(&mut self, leader: usize, commands: Vec<Bytes>) {
+        let last_index = Index(self.applied[leader].0 + commands.len() as u64);
+        self.nodes[leader].propose(self.now, commands).expect("the leader accepts proposals");
+        self.run_until_idle();
+        while self.applied.iter().any(|applied| *applied < last_index) {
             // Followers learn the last commit index with the next heartbeat.
-            let deadlines = self.machines.iter().filter_map(|machine| machine.deadline());
+            let deadlines = self.nodes.iter().filter_map(|node| node.deadline());
             self.now = deadlines.min().expect("the leader has a heartbeat timer").max(self.now);
-            for machine in &mut self.machines {
-                machine.handle_timeout(self.now);
+            for node in &mut self.nodes {
+                node.handle_timeout(self.now);
             }
-            self.settle();
+            self.run_until_idle();
         }
     }
 }
@@ -141,15 +144,15 @@ fn consensus(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("order a hundred proposals");
     group.throughput(Throughput::Elements(BATCH as u64));
     for name in parts.consensus.names() {
-        let part = parts.consensus.get(name).expect("`names` returns existing parts");
+        let component = parts.consensus.get(name).expect("`names` returns existing parts");
         for members in [1, 3] {
-            if part.members_max().is_some_and(|max| max < members) {
+            if component.members_max().is_some_and(|max| max < members) {
                 continue;
             }
-            let mut world = World::new(&*part, members as u64);
-            let leader = world.leader().expect("`new` elects a leader");
+            let mut cluster = InMemoryCluster::new(&*component, members as u64);
+            let leader = cluster.leader().expect("`new` elects a leader");
             group.bench_function(BenchmarkId::new(name, members), |bencher| {
-                bencher.iter(|| world.order(leader, vec![command.clone(); BATCH]));
+                bencher.iter(|| cluster.replicate(leader, vec![command.clone(); BATCH]));
             });
         }
     }

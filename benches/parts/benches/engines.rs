@@ -15,7 +15,7 @@ const HEADS: Table = Table { id: 2, name: "heads" };
 /// Puts in one batch. A busy member applies groups of about this size.
 const BATCH: usize = 100;
 
-const SOUND: &str = "storage for benchmarks does not fail";
+const NO_STORAGE_ERROR: &str = "storage for benchmarks does not fail";
 
 /// Writes all puts in one batch, each to both tables. Does not wait for the disk.
 fn write(engine: &dyn Backend, puts: &[Put]) {
@@ -24,13 +24,13 @@ fn write(engine: &dyn Backend, puts: &[Put]) {
         batch.put(HISTORY, revision.to_vec(), value.clone());
         batch.put(HEADS, key.clone(), value.clone());
     }
-    engine.write(batch).expect(SOUND);
+    engine.write(batch).expect(NO_STORAGE_ERROR);
     // A member also creates a view after each write, for its readers.
     drop(black_box(engine.view()));
 }
 
 /// The total length of the values of the page that begins with the key `from`.
-fn page(engine: &dyn Backend, from: &[u8]) -> usize {
+fn scan_page(engine: &dyn Backend, from: &[u8]) -> usize {
     let (mut seen, mut bytes) = (0, 0);
     let bounds = (Bound::Included(from), Bound::Unbounded);
     let visit = &mut |_: &[u8], value: &[u8]| {
@@ -39,7 +39,8 @@ fn page(engine: &dyn Backend, from: &[u8]) -> usize {
         if seen < PAGE { Step::Next } else { Step::Stop }
     };
     let view = engine.view();
-    view.scan(HEADS, bounds, Direction::Ascending, Projection::Records, visit).expect(SOUND);
+    view.scan(HEADS, bounds, Direction::Ascending, Projection::Records, visit)
+        .expect(NO_STORAGE_ERROR);
     bytes
 }
 
@@ -51,7 +52,7 @@ fn measure(criterion: &mut Criterion, name: &str, engine: &dyn Backend) {
         let puts: Vec<Put> = (first..last).map(|number| records.put(key(number))).collect();
         write(engine, &puts);
     }
-    engine.sync().expect(SOUND);
+    engine.sync().expect(NO_STORAGE_ERROR);
     let mut group = criterion.benchmark_group("write a hundred puts");
     group.throughput(Throughput::Elements(BATCH as u64));
     group.bench_function(name, |bencher| {
@@ -67,14 +68,14 @@ fn measure(criterion: &mut Criterion, name: &str, engine: &dyn Backend) {
     group.bench_function(name, |bencher| {
         bencher.iter(|| {
             write(engine, &records.puts(1));
-            engine.sync().expect(SOUND);
+            engine.sync().expect(NO_STORAGE_ERROR);
         });
     });
     group.finish();
     let mut group = criterion.benchmark_group("get");
     group.bench_function(name, |bencher| {
         bencher.iter(|| {
-            let value = engine.view().get(HEADS, &records.any_key()).expect(SOUND);
+            let value = engine.view().get(HEADS, &records.random_key()).expect(NO_STORAGE_ERROR);
             assert!(value.is_some());
         });
     });
@@ -82,7 +83,7 @@ fn measure(criterion: &mut Criterion, name: &str, engine: &dyn Backend) {
     let mut group = criterion.benchmark_group("page of 500");
     group.throughput(Throughput::Elements(PAGE as u64));
     group.bench_function(name, |bencher| {
-        bencher.iter(|| page(engine, &records.any_key()));
+        bencher.iter(|| scan_page(engine, &records.random_key()));
     });
     group.finish();
 }
@@ -90,9 +91,9 @@ fn measure(criterion: &mut Criterion, name: &str, engine: &dyn Backend) {
 fn engines(criterion: &mut Criterion) {
     let parts = Parts::compiled_in();
     for name in parts.engines.names() {
-        let part = parts.engines.get(name).expect("`names` returns existing parts");
+        let component = parts.engines.get(name).expect("`names` returns existing parts");
         let directory = TempDir::new().expect("a temporary directory can be created");
-        let engine = part.open(&directory.path().join("engine")).expect(SOUND);
+        let engine = component.open(&directory.path().join("engine")).expect(NO_STORAGE_ERROR);
         measure(criterion, name, &*engine);
     }
 }

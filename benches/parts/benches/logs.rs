@@ -13,18 +13,18 @@ const ENTRY_BYTES: usize = 300;
 /// The log is trimmed after this number of entries, like that of a member.
 const TRIM_EVERY: u64 = 10_000;
 
-const SOUND: &str = "storage for benchmarks does not fail";
+const NO_STORAGE_ERROR: &str = "storage for benchmarks does not fail";
 
 /// A log that grows at its end and is trimmed regularly.
-struct Growing {
+struct LogWriter {
     log: Box<dyn RaftLog>,
     last: u64,
     trimmed: u64,
     data: Bytes,
 }
 
-impl Growing {
-    fn add(&mut self, len: u64) {
+impl LogWriter {
+    fn append_and_sync(&mut self, len: u64) {
         let entry = |index| Entry {
             kind: EntryKind::Normal,
             term: Term(1),
@@ -33,12 +33,12 @@ impl Growing {
         };
         let entries: Vec<Entry> = (self.last + 1..=self.last + len).map(entry).collect();
         let hard_state = HardState { term: Term(1), vote: None, commit: Index(self.last) };
-        self.log.append(&entries, Some(hard_state)).expect(SOUND);
-        self.log.sync().expect(SOUND);
+        self.log.append(&entries, Some(hard_state)).expect(NO_STORAGE_ERROR);
+        self.log.sync().expect(NO_STORAGE_ERROR);
         if self.last >= self.trimmed + TRIM_EVERY {
             let position = Position { term: Term(1), index: Index(self.last) };
             let marker = Marker { position, conf_state: ConfState::default() };
-            self.log.trim(&marker).expect(SOUND);
+            self.log.trim(&marker).expect(NO_STORAGE_ERROR);
             self.trimmed = self.last;
         }
         self.last += len;
@@ -48,18 +48,18 @@ impl Growing {
 fn logs(criterion: &mut Criterion) {
     let parts = Parts::compiled_in();
     for name in parts.logs.names() {
-        let part = parts.logs.get(name).expect("`names` returns existing parts");
+        let component = parts.logs.get(name).expect("`names` returns existing parts");
         let directory = TempDir::new().expect("a temporary directory can be created");
         let site = LogSite { directory: &directory.path().join("log"), skips_syncs: false };
         let identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
-        let opened = part.create(&site, identity).expect(SOUND);
+        let opened = component.create(&site, identity).expect(NO_STORAGE_ERROR);
         let data = Bytes::from(vec![b'x'; ENTRY_BYTES]);
-        let mut growing = Growing { log: opened.log, last: 0, trimmed: 0, data };
+        let mut writer = LogWriter { log: opened.log, last: 0, trimmed: 0, data };
         for len in [1, 100] {
             let mut group = criterion.benchmark_group(format!("append {len} and sync"));
             group.throughput(Throughput::Elements(len));
             group.sample_size(30);
-            group.bench_function(name, |bencher| bencher.iter(|| growing.add(len)));
+            group.bench_function(name, |bencher| bencher.iter(|| writer.append_and_sync(len)));
             group.finish();
         }
     }

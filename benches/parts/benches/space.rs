@@ -27,27 +27,28 @@ const VALUE_BYTES: usize = 1000;
 /// The approximate size of a record without its value.
 const RECORD_BYTES: u64 = 100;
 const PUTS_PER_SECOND: u64 = 2000;
-const COMPACTED_EVERY: Duration = Duration::from_secs(30);
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(30);
 /// How many versions a compaction deletes in one batch.
-const DELETED_AT_ONCE: usize = 1000;
+const DELETE_BATCH: usize = 1000;
 const SECONDS: u64 = 120;
 
-const SOUND: &str = "storage for benchmarks does not fail";
+const NO_STORAGE_ERROR: &str = "storage for benchmarks does not fail";
 
 fn main() {
     // Cargo adds the flag `--bench`.
     let mut arguments = std::env::args().skip(1).filter(|argument| !argument.starts_with("--"));
-    let wanted = arguments.next();
+    let engine_filter = arguments.next();
     let seconds =
         arguments.next().map_or(SECONDS, |text| text.parse().expect("[seconds] must be a number"));
     println!("files over size in use: median, 99 % of the time below, at most");
     let parts = Parts::compiled_in();
-    for name in parts.engines.names().filter(|name| wanted.as_deref().is_none_or(|it| it == *name))
+    for name in
+        parts.engines.names().filter(|name| engine_filter.as_deref().is_none_or(|it| it == *name))
     {
-        let part = parts.engines.get(name).expect("`names` returns existing parts");
+        let component = parts.engines.get(name).expect("`names` returns existing parts");
         let directory = TempDir::new().expect("a temporary directory can be created");
-        let engine = part.open(&directory.path().join("engine")).expect(SOUND);
-        let mut ratios = Load::new(&*engine).run(Duration::from_secs(seconds));
+        let engine = component.open(&directory.path().join("engine")).expect(NO_STORAGE_ERROR);
+        let mut ratios = KeyspaceLoad::new(&*engine).run(Duration::from_secs(seconds));
         ratios.sort_by(f64::total_cmp);
         let at = |percent: usize| ratios[(ratios.len() - 1) * percent / 100];
         println!("{name}: {:.2} {:.2} {:.2}", at(50), at(99), at(100));
@@ -55,7 +56,7 @@ fn main() {
 }
 
 /// Writes to an engine like a member's keyspace.
-struct Load<'a> {
+struct KeyspaceLoad<'a> {
     engine: &'a dyn Backend,
     rng: Rng,
     /// The newest revision of each key.
@@ -68,7 +69,7 @@ struct Load<'a> {
     versions: u64,
 }
 
-impl<'a> Load<'a> {
+impl<'a> KeyspaceLoad<'a> {
     fn new(engine: &'a dyn Backend) -> Self {
         let (rng, heads) = (Rng::with_seed(1), Vec::new());
         let superseded = VecDeque::new();
@@ -77,7 +78,7 @@ impl<'a> Load<'a> {
             this.heads.push(0);
             this.put(number);
         }
-        engine.defragment().expect(SOUND);
+        engine.defragment().expect(NO_STORAGE_ERROR);
         this
     }
 
@@ -91,7 +92,7 @@ impl<'a> Load<'a> {
         batch.put(REVISIONS, revision.to_vec(), value);
         batch.put(HEADS, key(number), revision.to_vec());
         batch.put(HISTORY, [&key(number)[..], &revision].concat(), Vec::new());
-        self.engine.write(batch).expect(SOUND);
+        self.engine.write(batch).expect(NO_STORAGE_ERROR);
         let head = usize::try_from(number).expect("the number is below KEYS");
         let before = std::mem::replace(&mut self.heads[head], self.revision);
         if before > 0 {
@@ -103,10 +104,10 @@ impl<'a> Load<'a> {
     /// of them are deleted.
     fn compact(&mut self, to: u64) -> bool {
         let mut batch = Batch::new();
-        for _ in 0..DELETED_AT_ONCE {
+        for _ in 0..DELETE_BATCH {
             let Some((_, number, revision)) = self.superseded.pop_front_if(|one| one.0 <= to)
             else {
-                self.engine.write(batch).expect(SOUND);
+                self.engine.write(batch).expect(NO_STORAGE_ERROR);
                 self.engine.merge_soon();
                 return true;
             };
@@ -114,25 +115,25 @@ impl<'a> Load<'a> {
             batch.delete(REVISIONS, revision.to_vec());
             batch.delete(HISTORY, [&key(number)[..], &revision].concat());
         }
-        self.engine.write(batch).expect(SOUND);
+        self.engine.write(batch).expect(NO_STORAGE_ERROR);
         false
     }
 
     /// Runs the load, and returns the measured ratios of disk space to the size in use.
     fn run(mut self, time: Duration) -> Vec<f64> {
-        let (begin, mut puts, mut ratios) = (Instant::now(), 0, Vec::new());
-        let (mut next, mut compacted_next) = (COMPACTED_EVERY, self.revision);
+        let (start, mut puts, mut ratios) = (Instant::now(), 0, Vec::new());
+        let (mut next, mut next_compact_revision) = (COMPACTION_INTERVAL, self.revision);
         let mut compacting = None;
-        while begin.elapsed() < time {
-            let due = begin.elapsed().as_millis() as u64 * PUTS_PER_SECOND / 1000;
+        while start.elapsed() < time {
+            let due = start.elapsed().as_millis() as u64 * PUTS_PER_SECOND / 1000;
             while puts < due {
                 puts += 1;
                 let number = self.rng.u64(..KEYS);
                 self.put(number);
             }
-            if begin.elapsed() >= next {
-                next += COMPACTED_EVERY;
-                let to = std::mem::replace(&mut compacted_next, self.revision);
+            if start.elapsed() >= next {
+                next += COMPACTION_INTERVAL;
+                let to = std::mem::replace(&mut next_compact_revision, self.revision);
                 let gone = self.superseded.iter().take_while(|one| one.0 <= to).count();
                 self.versions -= gone as u64;
                 compacting = Some(to);
@@ -143,7 +144,7 @@ impl<'a> Load<'a> {
             std::thread::sleep(Duration::from_millis(10));
             let in_use = self.versions * (VALUE_BYTES as u64 + RECORD_BYTES);
             // Before, the engine may still have files from the initial puts.
-            if begin.elapsed() > COMPACTED_EVERY / 2 {
+            if start.elapsed() > COMPACTION_INTERVAL / 2 {
                 ratios.push(self.engine.stats().disk_bytes as f64 / in_use as f64);
             }
         }

@@ -34,21 +34,21 @@ const FRAME_BYTES: usize = 300;
 const HEARTBEAT_BYTES: usize = 30;
 
 /// The size of a snapshot's pieces, and their number.
-const PIECE_BYTES: usize = 1 << 20;
-const PIECES: usize = 32;
+const CHUNK_BYTES: usize = 1 << 20;
+const CHUNKS: usize = 32;
 
 /// The flow-control window of a stream and of a connection, as on a member's peer port.
 const WINDOW_BYTES: u32 = 4 << 20;
 
 /// How long to wait for sent bytes before the benchmark fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const CLUSTER: ClusterId = ClusterId(1);
 const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 
 /// Two members that are connected by a transport.
-struct Pair {
+struct MemberPair {
     one: Arc<dyn Transport>,
     _two: Arc<dyn Transport>,
     sink_of_one: Arc<CountingSink>,
@@ -60,15 +60,15 @@ struct Pair {
 /// heartbeats to their sender instead.
 #[derive(Default)]
 struct CountingSink {
-    heard: Heard,
-    back: OnceLock<Weak<dyn Transport>>,
+    received: ByteCounter,
+    echo_via: OnceLock<Weak<dyn Transport>>,
 }
 
 impl Sink for CountingSink {
     fn frame(&self, from: NodeId, lane: Lane, frame: Bytes) {
-        match self.back.get().and_then(Weak::upgrade) {
+        match self.echo_via.get().and_then(Weak::upgrade) {
             Some(transport) if lane == Lane::Heartbeat => transport.send(from, lane, frame),
-            _ => self.heard.add(frame.len()),
+            _ => self.received.add(frame.len()),
         }
     }
 
@@ -79,17 +79,17 @@ impl Sink for CountingSink {
         source: &mut dyn Source,
     ) -> Result<(), UnreadableSnapshot> {
         while let Some(chunk) = source.next()? {
-            self.heard.add(chunk.len());
+            self.received.add(chunk.len());
         }
         Ok(())
     }
 
     fn snapshot_sent(&self, _to: NodeId, arrived: bool) {
         assert!(arrived, "a snapshot did not arrive");
-        self.heard.add(1);
+        self.received.add(1);
     }
 
-    fn call(&self, _from: NodeId, _request: Bytes, _answer: Box<dyn Responder>) {}
+    fn call(&self, _from: NodeId, _request: Bytes, _responder: Box<dyn Responder>) {}
     fn called(&self, _ticket: CallTicket, _result: Result<Bytes, CallError>) {}
     fn unreachable(&self, _peer: NodeId) {}
     fn removed(&self, _by: NodeId) {}
@@ -97,23 +97,23 @@ impl Sink for CountingSink {
 
 /// Counts the bytes that a member has received.
 #[derive(Debug, Default)]
-struct Heard {
-    count: Mutex<Count>,
+struct ByteCounter {
+    count: Mutex<ByteCounts>,
     enough: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct Count {
-    heard: usize,
-    wanted: usize,
+struct ByteCounts {
+    received: usize,
+    expected: usize,
 }
 
-impl Heard {
+impl ByteCounter {
     /// Adds received bytes.
     fn add(&self, bytes: usize) {
         let mut count = self.count.lock();
-        count.heard += bytes;
-        if count.heard >= count.wanted {
+        count.received += bytes;
+        if count.received >= count.expected {
             self.enough.notify_one();
         }
     }
@@ -121,51 +121,51 @@ impl Heard {
     /// Waits for this number of bytes, in addition to those of earlier calls.
     fn wait_for(&self, bytes: usize) {
         let mut count = self.count.lock();
-        count.wanted += bytes;
-        self.enough.wait_while_for(&mut count, |count| count.heard < count.wanted, PATIENCE);
-        assert!(count.heard >= count.wanted, "bytes are missing after {PATIENCE:?}: {count:?}");
+        count.expected += bytes;
+        self.enough.wait_while_for(&mut count, |count| count.received < count.expected, TIMEOUT);
+        assert!(count.received >= count.expected, "bytes are missing after {TIMEOUT:?}: {count:?}");
     }
 }
 
 /// A snapshot that repeats the same piece.
-struct Pieces {
-    piece: Bytes,
+struct RepeatedChunks {
+    chunk: Bytes,
     left: usize,
 }
 
-impl Source for Pieces {
+impl Source for RepeatedChunks {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
-        Ok(Some(self.piece.clone()))
+        Ok(Some(self.chunk.clone()))
     }
 }
 
-impl Pair {
+impl MemberPair {
     /// Sends frames, and waits until they have arrived.
     fn send(&self, frames: &[Bytes]) {
         for frame in frames {
             self.one.send(TWO, Lane::Append, frame.clone());
         }
-        self.sink_of_two.heard.wait_for(frames.iter().map(Bytes::len).sum());
+        self.sink_of_two.received.wait_for(frames.iter().map(Bytes::len).sum());
     }
 
     /// Sends a heartbeat, and waits until the other member has sent it back.
-    fn ask(&self, frame: &Bytes) {
+    fn round_trip(&self, frame: &Bytes) {
         self.one.send(TWO, Lane::Heartbeat, frame.clone());
-        self.sink_of_one.heard.wait_for(frame.len());
+        self.sink_of_one.received.wait_for(frame.len());
     }
 
     /// Sends a snapshot, and waits until both members know that it has arrived.
-    fn pass(&self, piece: &Bytes, pieces: usize) {
-        let source = Pieces { piece: piece.clone(), left: pieces };
+    fn send_snapshot(&self, chunk: &Bytes, chunks: usize) {
+        let source = RepeatedChunks { chunk: chunk.clone(), left: chunks };
         self.one.send_snapshot(TWO, Bytes::from_static(b"header"), Box::new(source));
-        self.sink_of_two.heard.wait_for(pieces * piece.len());
-        self.sink_of_one.heard.wait_for(1);
+        self.sink_of_two.received.wait_for(chunks * chunk.len());
+        self.sink_of_one.received.wait_for(1);
     }
 
     /// Starts and connects two members with this part.
-    fn of(part: &dyn TransportPart) -> Self {
+    fn start_with(component: &dyn TransportPart) -> Self {
         let directory = TempDir::new().expect("a temporary directory can be created");
         let own = self_made(directory.path(), &["127.0.0.1"], 1);
         let own = own.expect("a certificate can be created");
@@ -175,7 +175,7 @@ impl Pair {
         let runtime = |()| Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtimes = [(); 2].map(runtime).map(|built| built.expect("a thread can be started"));
         let start = |id, sink: &Arc<CountingSink>, runtime| {
-            start(part, id, Arc::clone(sink), &tls, runtime)
+            start(component, id, Arc::clone(sink), &tls, runtime)
         };
         let (one, at_one) = start(ONE, &sinks[0], &runtimes[0]);
         let (two, at_two) = start(TWO, &sinks[1], &runtimes[1]);
@@ -183,10 +183,10 @@ impl Pair {
             [(ONE, at_one), (TWO, at_two)].map(|(id, url)| Peer { id, urls: vec![url] });
         one.set_peers(&[peer_two]);
         two.set_peers(&[peer_one]);
-        Self::between([one, two], sinks, Some(runtimes))
+        Self::connect([one, two], sinks, Some(runtimes))
     }
 
-    fn within_memory() -> Self {
+    fn in_memory() -> Self {
         let network = Network::default();
         let sinks = [(); 2].map(|()| Arc::<CountingSink>::default());
         let join = |id, sink: &Arc<CountingSink>| network.join(CLUSTER, id, Arc::clone(sink) as _);
@@ -195,10 +195,10 @@ impl Pair {
         for (end, peer) in ends.iter().zip([TWO, ONE]) {
             end.set_peers(&[Peer { id: peer, urls: Vec::new() }]);
         }
-        Self::between(ends, sinks, None)
+        Self::connect(ends, sinks, None)
     }
 
-    fn between(
+    fn connect(
         [one, two]: [Arc<dyn Transport>; 2],
         [sink_of_one, sink_of_two]: [Arc<CountingSink>; 2],
         runtimes: Option<[Runtime; 2]>,
@@ -206,21 +206,21 @@ impl Pair {
         while one.connected(TWO).is_none() || two.connected(ONE).is_none() {
             yield_now();
         }
-        let told = sink_of_two.back.set(Arc::downgrade(&two));
-        assert!(told.is_ok(), "`back` was already set");
+        let result = sink_of_two.echo_via.set(Arc::downgrade(&two));
+        assert!(result.is_ok(), "`back` was already set");
         Self { one, _two: two, sink_of_one, sink_of_two, _runtimes: runtimes }
     }
 }
 
 /// Starts a member without peers, and returns its URL.
 fn start(
-    part: &dyn TransportPart,
+    component: &dyn TransportPart,
     id: NodeId,
     sink: Arc<CountingSink>,
     tls: &Settings,
     runtime: &Runtime,
 ) -> (Arc<dyn Transport>, String) {
-    let over_quic = part.schemes().contains(&Scheme::Quic);
+    let over_quic = component.schemes().contains(&Scheme::Quic);
     let socket = over_quic.then(|| UdpSocket::bind("127.0.0.1:0").expect("a port is free"));
     let bound = socket.as_ref().map(|socket| socket.local_addr().expect("the socket is bound"));
     let options = TransportOptions {
@@ -239,7 +239,8 @@ fn start(
         tls: tls.clone(),
         runtime: runtime.handle().clone(),
     };
-    let Carrier { transport, served, .. } = part.start(site, sink).expect("the transport starts");
+    let Carrier { transport, served, .. } =
+        component.start(site, sink).expect("the transport starts");
     let url = match bound {
         Some(address) => format!("quic://{address}"),
         None => format!("http://{}", serve(runtime, served)),
@@ -268,7 +269,7 @@ fn serve(runtime: &Runtime, router: Router) -> SocketAddr {
     address
 }
 
-fn measure(criterion: &mut Criterion, name: &str, pair: &Pair) {
+fn measure(criterion: &mut Criterion, name: &str, pair: &MemberPair) {
     let frames = vec![Bytes::from(vec![b'x'; FRAME_BYTES]); BATCH];
     let mut group = criterion.benchmark_group("send a hundred frames");
     group.throughput(Throughput::Elements(BATCH as u64));
@@ -276,23 +277,23 @@ fn measure(criterion: &mut Criterion, name: &str, pair: &Pair) {
     group.finish();
     let heartbeat = Bytes::from(vec![b'x'; HEARTBEAT_BYTES]);
     let mut group = criterion.benchmark_group("there and back");
-    group.bench_function(name, |bencher| bencher.iter(|| pair.ask(&heartbeat)));
+    group.bench_function(name, |bencher| bencher.iter(|| pair.round_trip(&heartbeat)));
     group.finish();
-    let piece = Bytes::from(vec![b'x'; PIECE_BYTES]);
+    let chunk = Bytes::from(vec![b'x'; CHUNK_BYTES]);
     let mut group = criterion.benchmark_group("pass a snapshot of 32 MiB");
-    group.throughput(Throughput::Bytes((PIECES * PIECE_BYTES) as u64));
+    group.throughput(Throughput::Bytes((CHUNKS * CHUNK_BYTES) as u64));
     group.sample_size(20);
-    group.bench_function(name, |bencher| bencher.iter(|| pair.pass(&piece, PIECES)));
+    group.bench_function(name, |bencher| bencher.iter(|| pair.send_snapshot(&chunk, CHUNKS)));
     group.finish();
 }
 
 fn transports(criterion: &mut Criterion) {
     let parts = Parts::compiled_in();
     for name in parts.transports.names() {
-        let part = parts.transports.get(name).expect("`names` returns existing parts");
-        measure(criterion, name, &Pair::of(&*part));
+        let component = parts.transports.get(name).expect("`names` returns existing parts");
+        measure(criterion, name, &MemberPair::start_with(&*component));
     }
-    measure(criterion, "memory", &Pair::within_memory());
+    measure(criterion, "memory", &MemberPair::in_memory());
 }
 
 criterion_group!(benches, transports);

@@ -32,7 +32,7 @@ impl Default for Records {
 
 impl Records {
     /// A random key.
-    pub fn any_key(&mut self) -> Vec<u8> {
+    pub fn random_key(&mut self) -> Vec<u8> {
         key(self.rng.u64(..KEYS))
     }
 
@@ -48,7 +48,7 @@ impl Records {
     pub fn puts(&mut self, len: usize) -> Vec<Put> {
         (0..len)
             .map(|_| {
-                let key = self.any_key();
+                let key = self.random_key();
                 self.put(key)
             })
             .collect()

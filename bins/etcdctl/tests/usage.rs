@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use harness::{PATIENCE, docs, eventually, help, output, succeed};
+use harness::{WAIT_MAX, docs, eventually, help, output, succeed};
 
 const ETCDCTL: &str = env!("CARGO_BIN_EXE_etcdctl");
 
@@ -13,7 +13,7 @@ fn stdout_of(arguments: &[&str]) -> String {
 /// Runs a `get` that must fail with this exit code. Returns its standard error.
 fn failed_get(endpoints: &str, code: i32) -> String {
     let arguments = ["get", "k", endpoints, "--command-timeout=200ms"];
-    let output = output(Command::new(ETCDCTL).args(arguments), "", PATIENCE);
+    let output = output(Command::new(ETCDCTL).args(arguments), "", WAIT_MAX);
     assert_eq!(output.status.code(), Some(code), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
@@ -37,7 +37,7 @@ fn help_is_printed() {
 fn an_unreachable_endpoint_is_reported_with_the_cause() {
     // On a slow machine, the command can time out before its first attempt has failed.
     let failed = |endpoints, expected| {
-        eventually(PATIENCE, expected, || {
+        eventually(WAIT_MAX, expected, || {
             let err = failed_get(endpoints, 1);
             if err.contains(expected) { Ok(err) } else { Err(err) }
         })
@@ -57,7 +57,8 @@ fn the_command_reference_is_current() {
 
 #[test]
 fn every_command_has_valid_examples() {
-    for command in help::leaves(ETCDCTL.as_ref()).iter().filter(|command| *command != "help") {
+    for command in help::leaf_commands(ETCDCTL.as_ref()).iter().filter(|command| *command != "help")
+    {
         docs::assert_valid_examples(ETCDCTL.as_ref(), command);
     }
 }

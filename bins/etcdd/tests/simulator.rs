@@ -1,12 +1,12 @@
 //! A few simulator seeds for plain `cargo test`. The `sim` crate is not a default member, because
 //! `cargo build` would then compile it, and put its simulated disk into the server.
 
-use sim::{ConsensusPart, Options, run};
+use sim::{ConsensusKind, Options, run};
 
 #[test]
 fn simulated_clusters_violate_no_invariant() {
-    let raft = || Options::of(2_000);
-    let journal = Options { part: ConsensusPart::Journal, ..raft() };
+    let raft = || Options::new(2_000);
+    let journal = Options { consensus: ConsensusKind::Journal, ..raft() };
     for (seeds, options) in [(8, raft()), (3, journal), (1, Options { autopilot: true, ..raft() })]
     {
         for seed in 1..=seeds {

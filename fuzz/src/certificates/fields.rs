@@ -9,11 +9,11 @@ use super::der::{
     BIT_STRING, BOOLEAN, IDENTIFIER, INTEGER, OCTET_STRING, SEQUENCE, SET, element, sequence,
 };
 use super::signers::{FAST_SIGNERS, SIGNERS};
-use crate::input::{mutate, pick, several, word};
+use crate::input::{mutate, pick, pick_word, several};
 
 /// The extensions that a chain varies. If it varied all, hardly any chain would be valid.
 #[derive(Clone, Copy)]
-pub(super) enum Topic {
+pub(super) enum ExtensionGroup {
     /// Names and constraints with this tag.
     Names(u8),
     Policies,
@@ -22,14 +22,14 @@ pub(super) enum Topic {
     References,
 }
 
-pub(super) const TOPICS: [Topic; 7] = [
-    Topic::Names(MAILBOX),
-    Topic::Names(HOST),
-    Topic::Names(URI),
-    Topic::Names(ADDRESS),
-    Topic::Policies,
-    Topic::Usages,
-    Topic::References,
+pub(super) const EXTENSION_GROUPS: [ExtensionGroup; 7] = [
+    ExtensionGroup::Names(MAILBOX),
+    ExtensionGroup::Names(HOST),
+    ExtensionGroup::Names(URI),
+    ExtensionGroup::Names(ADDRESS),
+    ExtensionGroup::Policies,
+    ExtensionGroup::Usages,
+    ExtensionGroup::References,
 ];
 
 const MAILBOX: u8 = 0x81;
@@ -51,7 +51,7 @@ pub(super) struct Subject {
     pub(super) signer: usize,
     name: Vec<u8>,
     key: Vec<u8>,
-    is_authority: bool,
+    is_ca: bool,
 }
 
 impl Subject {
@@ -62,7 +62,7 @@ impl Subject {
         // Some subjects have the name of their issuer.
         let number = height + usize::from(random.u8(..6) == 0);
         let key = SIGNERS[signer].public_key.clone();
-        Self { signer, name: name(random, number), key, is_authority: height > 0 }
+        Self { signer, name: name(random, number), key, is_ca: height > 0 }
     }
 
     /// The same subject with a key of X25519 or DSA, or with an invalid point.
@@ -87,12 +87,12 @@ pub(super) fn signed_fields(
     random: &mut Rng,
     subject: &Subject,
     issuer: &Subject,
-    topic: Topic,
+    group: ExtensionGroup,
 ) -> Vec<u8> {
     let version = if random.u8(..24) == 0 { random.u8(..2) } else { 2 };
-    let validity = ["200101000000Z", "20500101000000Z"].map(|usual| match random.u8(..40) {
-        0 => time(word(random, "291231235959Z 300101000000Z 300101000001Z 990101000000Z")),
-        _ => time(usual),
+    let validity = ["200101000000Z", "20500101000000Z"].map(|default| match random.u8(..40) {
+        0 => time(pick_word(random, "291231235959Z 300101000000Z 300101000001Z 990101000000Z")),
+        _ => time(default),
     });
     let unique_id = if random.u8(..16) == 0 { element(0x81, [0, 1]) } else { Vec::new() };
     [
@@ -104,7 +104,7 @@ pub(super) fn signed_fields(
         subject.name.clone(),
         subject.key.clone(),
         unique_id,
-        element(0xa3, sequence(&extensions(random, subject, topic))),
+        element(0xa3, sequence(&extensions(random, subject, group))),
     ]
     .concat()
 }
@@ -126,15 +126,15 @@ pub(super) fn time(text: &str) -> Vec<u8> {
     element(if has_century { 0x18 } else { 0x17 }, text)
 }
 
-fn extensions(random: &mut Rng, subject: &Subject, topic: Topic) -> Vec<Vec<u8>> {
-    let mut all = match topic {
-        Topic::Names(tag) => names(random, subject, tag),
-        Topic::Policies => policies(random),
-        Topic::Usages => usages(random),
-        Topic::References => references(random),
+fn extensions(random: &mut Rng, subject: &Subject, group: ExtensionGroup) -> Vec<Vec<u8>> {
+    let mut all = match group {
+        ExtensionGroup::Names(tag) => names(random, subject, tag),
+        ExtensionGroup::Policies => policies(random),
+        ExtensionGroup::Usages => usages(random),
+        ExtensionGroup::References => references(random),
     };
     all.retain(|_| random.u8(..3) != 0);
-    if subject.is_authority {
+    if subject.is_ca {
         let mut fields = vec![element(BOOLEAN, [0xff])];
         fields.extend((random.u8(..8) == 0).then(|| element(INTEGER, [random.u8(..3)])));
         all.push(standard(19, sequence(&fields)));
@@ -162,7 +162,7 @@ fn names(random: &mut Rng, subject: &Subject, tag: u8) -> Vec<Extension> {
         URI => element(tag, text(random, URIS)),
         _ => element(tag, text(random, HOSTS)),
     };
-    if !subject.is_authority || random.u8(..6) == 0 {
+    if !subject.is_ca || random.u8(..6) == 0 {
         return vec![standard(17, sequence(&several(random, 2, name)))];
     }
     let subtree = |random: &mut Rng| {
@@ -179,7 +179,7 @@ fn names(random: &mut Rng, subject: &Subject, tag: u8) -> Vec<Extension> {
 }
 
 fn text(random: &mut Rng, words: &'static str) -> Vec<u8> {
-    let mut text = word(random, words).into();
+    let mut text = pick_word(random, words).into();
     if random.u8(..6) == 0 {
         mutate(random, &mut text);
     }
@@ -187,7 +187,7 @@ fn text(random: &mut Rng, words: &'static str) -> Vec<u8> {
 }
 
 fn address(random: &mut Rng) -> Vec<u8> {
-    match word(random, ADDRESSES).parse().expect("it is an address") {
+    match pick_word(random, ADDRESSES).parse().expect("it is an address") {
         IpAddr::V4(address) => address.octets().to_vec(),
         IpAddr::V6(address) => address.octets().to_vec(),
     }

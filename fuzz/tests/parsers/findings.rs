@@ -10,7 +10,7 @@ fn accepts(target: &str, sections: &[&[u8]]) -> bool {
 }
 
 #[test]
-fn a_log_with_the_highest_index_is_rejected() {
+fn a_wal_with_index_u64_max_is_rejected() {
     // These records end with the key of their index.
     let (entry, hard_state, marker) = (b"\x02\x18", b"\x03\x18", b"\x05\x08");
     for records in [[entry, entry], [marker, hard_state]] {
@@ -22,7 +22,7 @@ fn a_log_with_the_highest_index_is_rejected() {
 }
 
 #[test]
-fn a_false_length_in_a_revocation_list_is_not_allocated() {
+fn a_bogus_length_in_a_revocation_list_causes_no_large_allocation() {
     let head = b"\x30\x26\x30\x24\x02\x01\x01\x30\x05\x06\x03\x2b\x65\x70\x30\x00";
     let (date, long_serial) = (b"\x17\x0d290101000000Z", b"\x30\x07\x30\x05\x02\x83\xff\xff\xff");
     assert!(!accepts("revocations", &[&[&head[..], date, long_serial].concat()]));

@@ -9,8 +9,8 @@ use fastrand::Rng;
 use fuzz::{TARGETS, mutate};
 
 /// The size of a test: the number in a variable, or one that takes seconds.
-fn size(variable: &str, usual: u64) -> u64 {
-    env::var(variable).map_or(usual, |number| number.parse().expect("the variable is a number"))
+fn iterations(env_var: &str, default: u64) -> u64 {
+    env::var(env_var).map_or(default, |number| number.parse().expect("the variable is a number"))
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn seeds_and_their_mutations_pass_all_checks() {
         };
         let valid = seeds.iter().filter(|seed| accepts(seed)).count();
         let mut rejected = 0;
-        for (number, seed) in (0..size("ETCDD_MUTATIONS", 500)).zip(seeds.iter().cycle()) {
+        for (number, seed) in (0..iterations("ETCDD_MUTATIONS", 500)).zip(seeds.iter().cycle()) {
             let (mut random, mut input) = (Rng::with_seed(number), seed.clone());
             for _ in 0..random.u8(1..4) {
                 mutate(&mut random, &mut input);

@@ -11,7 +11,7 @@ use fuzz::certificates::{Chain, NOW, chain};
 use harness::installed;
 use serde_json::{Value, json};
 
-use crate::size;
+use crate::iterations;
 
 /// A seed beyond the usual ones. Its certificate has a further element after its version.
 const RARE_SEED: u64 = 3532;
@@ -20,34 +20,34 @@ const RARE_SEED: u64 = 3532;
 fn no_chain_is_accepted_that_go_rejects() {
     let mut go = Command::new(installed("bin/x509"));
     let mut go = go.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let mut questions = go.stdin.take().unwrap();
-    let mut answers = BufReader::new(go.stdout.take().unwrap()).lines();
-    let (count, mut accepted) = (size("ETCDD_CHAINS", 3000), 0);
+    let mut requests = go.stdin.take().unwrap();
+    let mut responses = BufReader::new(go.stdout.take().unwrap()).lines();
+    let (count, mut accepted) = (iterations("ETCDD_CHAINS", 3000), 0);
     let [mut laxer, mut stricter] = [(); 2].map(|()| BTreeMap::<String, Vec<u64>>::new());
     for seed in (0..count - 1).chain([RARE_SEED]) {
         let chain = Chain::sign(&chain(&mut Rng::with_seed(seed)));
-        questions.write_all(question(&chain).as_bytes()).unwrap();
+        requests.write_all(encode_request(&chain).as_bytes()).unwrap();
         let ours = chain.verify();
-        let answer: Value = serde_json::from_str(&answers.next().unwrap().unwrap()).unwrap();
-        match (ours, answer["error"].as_str()) {
+        let response: Value = serde_json::from_str(&responses.next().unwrap().unwrap()).unwrap();
+        match (ours, response["error"].as_str()) {
             (Ok(name), None) => {
-                assert_eq!(answer["name"], name, "the users of seed {seed} differ");
+                assert_eq!(response["name"], name, "the users of seed {seed} differ");
                 accepted += 1;
             }
-            (Ok(_), Some(why)) => laxer.entry(why.to_owned()).or_default().push(seed),
-            (Err(why), None) => stricter.entry(why).or_default().push(seed),
+            (Ok(_), Some(reason)) => laxer.entry(reason.to_owned()).or_default().push(seed),
+            (Err(reason), None) => stricter.entry(reason).or_default().push(seed),
             (Err(_), Some(_)) => {}
         }
     }
-    drop(questions);
+    drop(requests);
     assert!(go.wait().unwrap().success());
     let [only_ours, only_go] =
         [&laxer, &stricter].map(|seeds| seeds.values().flatten().count() as u64);
     println!(
         "of {count} chains, both accept {accepted}, only etcdd {only_ours}, only Go {only_go}"
     );
-    for (why, seeds) in stricter {
-        println!("only etcdd rejects {seeds:?}: {why}");
+    for (reason, seeds) in stricter {
+        println!("only etcdd rejects {seeds:?}: {reason}");
     }
     assert!(laxer.is_empty(), "only Go rejects these seeds: {laxer:?}");
     assert!(accepted > count / 10, "too few chains are valid");
@@ -55,9 +55,9 @@ fn no_chain_is_accepted_that_go_rejects() {
     assert!(only_go <= count / 200, "etcdd rejects too many valid chains");
 }
 
-fn question(chain: &Chain) -> String {
+fn encode_request(chain: &Chain) -> String {
     let encode = |all: &[Vec<u8>]| all.iter().map(|der| STANDARD.encode(der)).collect::<Vec<_>>();
-    let (sent, trusted) = (encode(&chain.sent), encode(&chain.trusted));
+    let (sent, trusted) = (encode(&chain.presented), encode(&chain.trusted));
     json!({ "host": chain.host, "sent": sent, "trusted": trusted, "now": NOW.as_secs() })
         .to_string()
 }

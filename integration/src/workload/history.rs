@@ -16,9 +16,9 @@ pub(super) struct Change {
 
 /// The changes of consecutive revisions.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct WatchHistory {
     /// The revision before the first one.
-    before: i64,
+    base_revision: i64,
     revisions: BTreeMap<i64, Vec<Change>>,
     /// How many progress notifications have arrived.
     pub(super) notifications: usize,
@@ -26,15 +26,20 @@ pub(super) struct History {
     pub(super) allows_early_progress: bool,
 }
 
-impl History {
+impl WatchHistory {
     /// An empty history that begins after this revision.
     pub(super) fn after(before: i64) -> Self {
-        Self { before, revisions: BTreeMap::new(), notifications: 0, allows_early_progress: false }
+        Self {
+            base_revision: before,
+            revisions: BTreeMap::new(),
+            notifications: 0,
+            allows_early_progress: false,
+        }
     }
 
     /// The newest revision.
-    pub(super) fn last(&self) -> i64 {
-        self.revisions.last_key_value().map_or(self.before, |(revision, _)| *revision)
+    pub(super) fn last_revision(&self) -> i64 {
+        self.revisions.last_key_value().map_or(self.base_revision, |(revision, _)| *revision)
     }
 
     /// The changes of a revision.
@@ -44,10 +49,10 @@ impl History {
 
     /// Adds the events of one response. They must begin a new revision, and leave no gap.
     pub(super) fn extend(&mut self, events: Vec<Event>) -> Result<(), String> {
-        let known = self.last();
+        let known = self.last_revision();
         for event in events {
             let record = Record::from(event.kv.unwrap_or_default());
-            let (revision, last) = (record.mod_revision, self.last());
+            let (revision, last) = (record.mod_revision, self.last_revision());
             if revision != last + 1 && (revision != last || revision == known) {
                 return Err(format!("an event of revision {revision} follows revision {last}"));
             }
@@ -58,9 +63,9 @@ impl History {
     }
 
     /// Counts a progress notification. All events up to its revision must have arrived.
-    pub(super) fn progress(&mut self, revision: i64) -> Result<(), String> {
+    pub(super) fn record_progress(&mut self, revision: i64) -> Result<(), String> {
         self.notifications += 1;
-        let last = self.last();
+        let last = self.last_revision();
         if revision > last && !self.allows_early_progress {
             return Err(format!("progress to revision {revision} follows revision {last}"));
         }
@@ -103,15 +108,15 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_repeated_revisions_are_noticed() {
-        let mut history = History::after(4);
+    fn missing_and_duplicate_revisions_are_detected() {
+        let mut history = WatchHistory::after(4);
         assert_eq!(history.extend(puts(&[5, 6, 6])), Ok(()));
-        assert_eq!((history.last(), history.at(6).len()), (6, 2));
+        assert_eq!((history.last_revision(), history.at(6).len()), (6, 2));
         for revision in [5, 6, 8] {
             assert!(history.extend(puts(&[revision])).is_err(), "{revision}");
         }
-        assert!(history.progress(6).is_ok() && history.progress(7).is_err());
-        let mut other = History::after(4);
+        assert!(history.record_progress(6).is_ok() && history.record_progress(7).is_err());
+        let mut other = WatchHistory::after(4);
         assert_eq!(other.extend(puts(&[5, 6, 7])), Ok(()));
         assert_eq!(history.first_difference(&other), Some(6));
     }

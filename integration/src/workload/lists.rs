@@ -5,34 +5,34 @@ use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::requests::{PREFIX, PREFIX_END};
-use crate::client::{Client, Failure};
+use crate::client::{Client, RequestError};
 
 /// Few enough that the keys of three writers fill several pages.
 const PAGE_LEN: i64 = 10;
 
 /// A list of all keys. Its first page has the newest revision, and the others have the same one.
 #[derive(Debug)]
-pub(super) struct List {
+pub(super) struct PaginatedList {
     /// The first key that the next page may contain.
-    from: Bytes,
+    next_key: Bytes,
     /// The revision of the list; 0 before its first page.
     revision: i64,
     /// The revision of a write that was acknowledged before the list began.
     revision_min: i64,
     /// The number of keys according to the first page, minus those received.
-    left: i64,
+    remaining: i64,
 }
 
-impl List {
+impl PaginatedList {
     /// A list that must contain the write with this revision.
     pub(super) fn new(revision_min: i64) -> Self {
-        Self { from: PREFIX.into(), revision: 0, revision_min, left: 0 }
+        Self { next_key: PREFIX.into(), revision: 0, revision_min, remaining: 0 }
     }
 
     /// Reads the next page.
-    pub(super) fn read(&self, client: &mut Client) -> Result<RangeResponse, Failure> {
+    pub(super) fn read(&self, client: &mut Client) -> Result<RangeResponse, RequestError> {
         let request = RangeRequest {
-            key: self.from.clone(),
+            key: self.next_key.clone(),
             range_end: PREFIX_END.into(),
             limit: PAGE_LEN,
             revision: self.revision,
@@ -45,21 +45,21 @@ impl List {
     pub(super) fn add(&mut self, page: &RangeResponse) -> Result<(), String> {
         if self.revision == 0 {
             self.revision = page.header.as_ref().map_or(0, |header| header.revision);
-            self.left = page.count;
+            self.remaining = page.count;
         }
         let Self { revision, revision_min, .. } = *self;
         if revision < revision_min {
             return Err(format!("a list has revision {revision} after a write at {revision_min}"));
         }
         for kv in &page.kvs {
-            if kv.key < self.from || kv.mod_revision > revision {
+            if kv.key < self.next_key || kv.mod_revision > revision {
                 return Err(format!("a list of revision {revision} has {kv:?} out of order"));
             }
-            self.from = [&kv.key[..], &[0_u8][..]].concat().into();
-            self.left -= 1;
+            self.next_key = [&kv.key[..], &[0_u8][..]].concat().into();
+            self.remaining -= 1;
         }
-        if !page.more && self.left != 0 {
-            return Err(format!("a list of revision {revision} lacks {} keys", self.left));
+        if !page.more && self.remaining != 0 {
+            return Err(format!("a list of revision {revision} lacks {} keys", self.remaining));
         }
         Ok(())
     }
@@ -79,13 +79,13 @@ mod tests {
     }
 
     #[test]
-    fn outdated_unordered_and_incomplete_lists_are_noticed() {
-        assert!(List::new(10).add(&page("a", 1, 0)).is_err());
-        assert!(List::new(9).add(&page("a", 2, 0)).is_err());
-        for (second, is_right) in [("a", false), ("b", true)] {
-            let mut list = List::new(9);
+    fn stale_unordered_and_incomplete_lists_are_detected() {
+        assert!(PaginatedList::new(10).add(&page("a", 1, 0)).is_err());
+        assert!(PaginatedList::new(9).add(&page("a", 2, 0)).is_err());
+        for (second, is_valid) in [("a", false), ("b", true)] {
+            let mut list = PaginatedList::new(9);
             assert_eq!(list.add(&page("a", 2, 1)), Ok(()));
-            assert_eq!(list.add(&page(second, 1, 0)).is_ok(), is_right);
+            assert_eq!(list.add(&page(second, 1, 0)).is_ok(), is_valid);
         }
     }
 }

@@ -21,8 +21,8 @@ use proto::etcdserverpb::{
 use tokio::time::{interval, sleep, timeout};
 use tonic::{Response, Status};
 
-use super::history::{Change, History};
-use crate::client::{Client, Connection, Failure, Record};
+use super::history::{Change, WatchHistory};
+use crate::client::{Client, Connection, Record, RequestError};
 
 /// The prefix of all keys, and the first key after them.
 pub(crate) const PREFIX: &str = "/registry/";
@@ -38,7 +38,7 @@ const DELETES_ONE_IN: usize = 9;
 const STEADY_KEYS: usize = 256;
 
 /// The most steady puts without an answer. etcd refuses writes when 5,000 wait to be applied.
-const UNANSWERED_MAX: usize = 4_000;
+const IN_FLIGHT_MAX: usize = 4_000;
 
 /// How often an idle watcher checks whether it must end.
 const IDLE_CHECK: Duration = Duration::from_millis(100);
@@ -61,7 +61,10 @@ impl Writer {
 
     /// Changes the next key. Returns the change with its revision, or `None` if an earlier request
     /// has changed the key without an answer.
-    pub(super) fn write(&mut self, client: &mut Client) -> Result<Option<(i64, Change)>, Failure> {
+    pub(super) fn write(
+        &mut self,
+        client: &mut Client,
+    ) -> Result<Option<(i64, Change)>, RequestError> {
         self.sequence += 1;
         let object = self.sequence % OBJECTS;
         let known = &mut self.revisions[object];
@@ -70,14 +73,15 @@ impl Writer {
             key: format!("{PREFIX}pods/{}/{object}", self.number),
             value: is_put.then(|| format!("version {}", self.sequence)),
         };
-        let request = conditional(&change, *known);
-        let answer = client.call(|channel| async { KvClient::new(channel).txn(request).await })?;
-        if answer.succeeded {
-            let revision = answer.header.map_or(0, |header| header.revision);
+        let request = conditional_txn(&change, *known);
+        let response =
+            client.call(|channel| async { KvClient::new(channel).txn(request).await })?;
+        if response.succeeded {
+            let revision = response.header.map_or(0, |header| header.revision);
             *known = if is_put { revision } else { 0 };
             return Ok(Some((revision, change)));
         }
-        *known = match answer.responses.first().and_then(|first| first.response.as_ref()) {
+        *known = match response.responses.first().and_then(|first| first.response.as_ref()) {
             Some(response_op::Response::ResponseRange(range)) => {
                 range.kvs.first().map_or(0, |kv| kv.mod_revision)
             }
@@ -87,14 +91,14 @@ impl Writer {
     }
 }
 
-/// Begins a put after each `period`, also if earlier ones have no answer, until `is_over` returns
+/// Begins a put after each `period`, also if earlier ones have no answer, until `should_stop` returns
 /// true. Adds the acknowledged ones to the list, with their revisions.
 pub(super) fn put_steadily(
     client: &mut Client,
     period: Duration,
     acknowledged: &Mutex<Vec<(i64, Change)>>,
-    is_over: &dyn Fn() -> bool,
-) -> Result<(), Failure> {
+    should_stop: &dyn Fn() -> bool,
+) -> Result<(), RequestError> {
     client.call(|channel| async move {
         let numbers =
             stream::unfold((interval(period), 0_usize), |(mut ticks, number)| async move {
@@ -102,11 +106,11 @@ pub(super) fn put_steadily(
                 Some((number, (ticks, number + 1)))
             });
         let puts = numbers.map(|number| numbered_put(channel.clone(), number));
-        let mut answers = pin!(puts.buffer_unordered(UNANSWERED_MAX));
-        while !is_over()
-            && let Some(answer) = answers.next().await
+        let mut responses = pin!(puts.buffer_unordered(IN_FLIGHT_MAX));
+        while !should_stop()
+            && let Some(result) = responses.next().await
         {
-            let written = answer?;
+            let written = result?;
             acknowledged.lock().push(written);
         }
         Ok::<_, Status>(Response::new(()))
@@ -114,7 +118,11 @@ pub(super) fn put_steadily(
 }
 
 /// Grants a lease, and attaches the key with this name to it. Returns the lease's id.
-pub(crate) fn put_with_lease(client: &mut Client, name: &str, ttl: i64) -> Result<i64, Failure> {
+pub(crate) fn put_with_lease(
+    client: &mut Client,
+    name: &str,
+    ttl: i64,
+) -> Result<i64, RequestError> {
     let granted = client.call(|channel| async move {
         LeaseClient::new(channel).lease_grant(LeaseGrantRequest { id: 0, ttl }).await
     })?;
@@ -125,15 +133,15 @@ pub(crate) fn put_with_lease(client: &mut Client, name: &str, ttl: i64) -> Resul
 }
 
 /// Renews a lease. Returns its TTL, which is 0 if the lease does not exist.
-pub(crate) fn renew(client: &mut Client, id: i64) -> Result<i64, Failure> {
+pub(crate) fn renew(client: &mut Client, id: i64) -> Result<i64, RequestError> {
     client.call(|channel| keep_alive(channel, id))
 }
 
 /// Compacts the history up to a revision, unless that has been done.
-pub(super) fn compact(client: &mut Client, revision: i64) -> Result<(), Failure> {
+pub(super) fn compact(client: &mut Client, revision: i64) -> Result<(), RequestError> {
     let request = CompactionRequest { revision, physical: false };
     match client.call(|channel| async move { KvClient::new(channel).compact(request).await }) {
-        Err(failure) if !failure.says("has been compacted") => Err(failure),
+        Err(failure) if !failure.has_message("has been compacted") => Err(failure),
         _ => Ok(()),
     }
 }
@@ -142,26 +150,26 @@ pub(super) fn compact(client: &mut Client, revision: i64) -> Result<(), Failure>
 pub(super) fn keys(
     client: &mut Client,
     revision: i64,
-) -> Result<BTreeMap<String, (i64, String)>, Failure> {
+) -> Result<BTreeMap<String, (i64, String)>, RequestError> {
     let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
     let request = RangeRequest { key, range_end, revision, ..RangeRequest::default() };
-    let answer = client.call(|channel| async { KvClient::new(channel).range(request).await })?;
-    let records = answer.kvs.into_iter().map(Record::from);
+    let response = client.call(|channel| async { KvClient::new(channel).range(request).await })?;
+    let records = response.kvs.into_iter().map(Record::from);
     Ok(records.map(|record| (record.key, (record.mod_revision, record.value))).collect())
 }
 
-/// Continues a history with the events of one member, until `is_over` returns true. The inner error
+/// Continues a history with the events of one member, until `should_stop` returns true. The inner error
 /// describes events that are missing or repeated.
 pub(super) fn watch(
     client: &mut Client,
-    history: &Mutex<History>,
-    is_over: &dyn Fn() -> bool,
-) -> Result<Result<(), String>, Failure> {
-    client.call(|channel| follow(channel, history, is_over))
+    history: &Mutex<WatchHistory>,
+    should_stop: &dyn Fn() -> bool,
+) -> Result<Result<(), String>, RequestError> {
+    client.call(|channel| receive_events(channel, history, should_stop))
 }
 
 /// The transaction that makes a change if its key has this revision, and reads the key otherwise.
-fn conditional(change: &Change, revision: i64) -> TxnRequest {
+fn conditional_txn(change: &Change, revision: i64) -> TxnRequest {
     let key = || Bytes::from(change.key.clone());
     let write = match change.value.clone() {
         Some(value) => Request::RequestPut(PutRequest {
@@ -193,27 +201,27 @@ async fn numbered_put(channel: Connection, number: usize) -> Result<(i64, Change
     let value = format!("version {number}");
     let change = Change { key: key.clone(), value: Some(value.clone()) };
     let request = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
-    let answer = KvClient::new(channel).put(request).await?.into_inner();
-    Ok((answer.header.map_or(0, |header| header.revision), change))
+    let response = KvClient::new(channel).put(request).await?.into_inner();
+    Ok((response.header.map_or(0, |header| header.revision), change))
 }
 
 async fn keep_alive(channel: Connection, id: i64) -> Result<Response<i64>, Status> {
     let requests = stream::iter([LeaseKeepAliveRequest { id }]).chain(stream::pending());
     let mut responses = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
-    let response = responses.message().await?.ok_or_else(has_ended)?;
+    let response = responses.message().await?.ok_or_else(stream_closed)?;
     Ok(Response::new(response.ttl))
 }
 
-async fn follow(
+async fn receive_events(
     channel: Connection,
-    history: &Mutex<History>,
-    is_over: &dyn Fn() -> bool,
+    history: &Mutex<WatchHistory>,
+    should_stop: &dyn Fn() -> bool,
 ) -> Result<Response<Result<(), String>>, Status> {
     // After this read, the member is not behind the history. Older releases of etcd lose the events
     // of a watcher that waits for a future revision while they install a snapshot.
     let read = RangeRequest { key: PREFIX.into(), ..RangeRequest::default() };
     KvClient::new(channel.clone()).range(read).await?;
-    let start_revision = history.lock().last() + 1;
+    let start_revision = history.lock().last_revision() + 1;
     let (key, range_end) = (PREFIX.into(), PREFIX_END.into());
     let create = WatchCreateRequest {
         key,
@@ -232,15 +240,15 @@ async fn follow(
     let requests = stream::iter([request]).chain(progress);
     let mut responses = WatchClient::new(channel).watch(requests).await?.into_inner();
     let mut is_created = false;
-    while !is_over() {
+    while !should_stop() {
         let Ok(response) = timeout(IDLE_CHECK, responses.message()).await else { continue };
-        let response = response?.ok_or_else(has_ended)?;
+        let response = response?.ok_or_else(stream_closed)?;
         if response.canceled {
             // The next watcher continues the history. If none can, the wait for its events fails.
             return Err(Status::aborted(response.cancel_reason));
         }
         let extended = if is_created && response.events.is_empty() {
-            history.lock().progress(response.header.map_or(0, |header| header.revision))
+            history.lock().record_progress(response.header.map_or(0, |header| header.revision))
         } else {
             history.lock().extend(response.events)
         };
@@ -252,6 +260,6 @@ async fn follow(
     Ok(Response::new(Ok(())))
 }
 
-fn has_ended() -> Status {
+fn stream_closed() -> Status {
     Status::unavailable("the member has ended the stream")
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 
 use integration::{
-    Cluster, Etcdctl, PATIENCE, Server, Tools, User, eventually, repeat_if_spoiled, run_script,
+    Cluster, Etcdctl, Server, Tools, User, WAIT_MAX, eventually, retry_if_flaky, run_script,
 };
 use rustix::process::Signal;
 use serde_json::{Map, Value};
@@ -72,7 +72,7 @@ const REQUESTS: &str = "
 ";
 
 /// The requests of alice while the leader is down, and after it is back.
-const FEWER_REQUESTS: &str = "
+const FAILOVER_REQUESTS: &str = "
     put alice/key value
     get alice/key
     get other
@@ -100,31 +100,33 @@ const CHANGE: &str = "
 ";
 
 #[test]
-fn etcdctl_3_5_gets_the_same_answers() {
-    compare("etcdctl 3.5.1", |cluster| use_etcdctl(cluster, "3.5.1"));
+fn etcdctl_3_5_gets_the_same_responses_as_from_etcd() {
+    compare_with_etcd("etcdctl 3.5.1", |cluster| run_etcdctl_scenario(cluster, "3.5.1"));
 }
 
 #[test]
-fn etcdctl_3_7_gets_the_same_answers() {
-    compare("etcdctl 3.7.5", |cluster| use_etcdctl(cluster, "3.7"));
+fn etcdctl_3_7_gets_the_same_responses_as_from_etcd() {
+    compare_with_etcd("etcdctl 3.7.5", |cluster| run_etcdctl_scenario(cluster, "3.7"));
 }
 
 #[test]
-fn go_gets_the_same_answers() {
-    compare("Go client/v3 3.7", |cluster| {
+fn go_gets_the_same_responses_as_from_etcd() {
+    compare_with_etcd("Go client/v3 3.7", |cluster| {
         let mut client = Command::new(Tools::installed().client("client-go"));
         run_script(cluster, client.arg("accounts"))
     });
 }
 
 #[test]
-fn python_gets_the_same_answers() {
-    compare("Python etcd3 0.12", |cluster| run_script(cluster, &mut python("accounts.py")));
+fn python_gets_the_same_responses_as_from_etcd() {
+    compare_with_etcd("Python etcd3 0.12", |cluster| {
+        run_script(cluster, &mut python("accounts.py"))
+    });
 }
 
 #[test]
-fn java_gets_the_same_answers() {
-    compare("jetcd 0.8", |cluster| {
+fn java_gets_the_same_responses_as_from_etcd() {
+    compare_with_etcd("jetcd 0.8", |cluster| {
         let mut client = Tools::installed().java_client();
         run_script(cluster, client.arg("accounts"))
     });
@@ -132,23 +134,23 @@ fn java_gets_the_same_answers() {
 
 /// Each member logs what commands do to users and roles. Passwords are in no line.
 #[test]
-fn members_log_the_same_changes() {
-    compare("log", |cluster| {
+fn members_log_the_same_auth_changes_as_etcd() {
+    compare_with_etcd("log", |cluster| {
         run_all(&cluster.etcdctl("3.7"), CREATE);
-        run_all(&sign_in(cluster, "3.7", "root:root"), CHANGE);
+        run_all(&etcdctl_as(cluster, "3.7", "root:root"), CHANGE);
         // A member that has this key has logged everything before it.
         cluster.etcdctl("3.7").run(&["put", "last", "value"]);
         cluster.check_same_data();
         let logs = cluster.members.iter().map(|member| member.log_tail(usize::MAX));
         let logs: Vec<String> = logs.collect();
         assert!(!logs.iter().any(|log| log.contains("secret")), "a password is in the log");
-        let lines = |log: &String| log.lines().filter_map(change_in).collect::<Vec<_>>();
+        let lines = |log: &String| log.lines().filter_map(parse_auth_change).collect::<Vec<_>>();
         logs.iter().flat_map(lines).collect()
     });
 }
 
 /// What a line of a log says about a change of users or roles.
-fn change_in(line: &str) -> Option<String> {
+fn parse_auth_change(line: &str) -> Option<String> {
     let mut line: Map<String, Value> = serde_json::from_str(line).ok()?;
     let message = line["msg"].as_str()?;
     let is_change = ["user-name", "role-name"].iter().any(|field| line.contains_key(*field))
@@ -170,23 +172,23 @@ pub(crate) fn start(server: &Server) -> Cluster {
     // Each member rejects these requests until it knows the versions of all members.
     for endpoint in cluster.endpoints() {
         let ctl = cluster.etcdctl("3.5.1").to(&[endpoint]);
-        eventually(PATIENCE, "accounts", || ctl.attempt(&["auth", "disable"]));
+        eventually(WAIT_MAX, "accounts", || ctl.try_run(&["auth", "disable"]));
     }
     cluster
 }
 
 /// Runs a program on both servers at the same time, and compares the answers that it returns.
-fn compare(name: &str, ask: impl Fn(&mut Cluster) -> Vec<String> + Sync) {
+fn compare_with_etcd(name: &str, scenario: impl Fn(&mut Cluster) -> Vec<String> + Sync) {
     let etcd = Server::at(Tools::installed().etcd_3_7());
-    let ask_all = |server: &Server| {
+    let run_on = |server: &Server| {
         let mut cluster = start(server);
-        let answers = ask(&mut cluster);
+        let responses = scenario(&mut cluster);
         cluster.check_same_data();
-        answers
+        responses
     };
     let (ours, theirs) = thread::scope(|scope| {
-        let theirs = scope.spawn(|| repeat_if_spoiled(|| ask_all(&etcd)));
-        let ours = repeat_if_spoiled(|| ask_all(Server::under_test()));
+        let theirs = scope.spawn(|| retry_if_flaky(|| run_on(&etcd)));
+        let ours = retry_if_flaky(|| run_on(Server::under_test()));
         (ours, theirs.join().expect("etcd answers the program"))
     });
     for (ours, theirs) in ours.iter().zip(&theirs) {
@@ -194,32 +196,32 @@ fn compare(name: &str, ask: impl Fn(&mut Cluster) -> Vec<String> + Sync) {
     }
     assert_eq!(ours.len(), theirs.len(), "{name}");
     println!("{name}, three members, leader killed and restarted: {} equal answers", ours.len());
-    for answer in ours {
-        println!("  {answer}");
+    for response in ours {
+        println!("  {response}");
     }
 }
 
 /// Runs all commands. Returns each with its answer.
-fn use_etcdctl(cluster: &mut Cluster, version: &str) -> Vec<String> {
-    let mut answers = run_all(&cluster.etcdctl(version), CREATE);
+fn run_etcdctl_scenario(cluster: &mut Cluster, version: &str) -> Vec<String> {
+    let mut responses = run_all(&cluster.etcdctl(version), CREATE);
     for caller in CALLERS {
-        answers.push(format!("as {caller:?}"));
-        answers.extend(run_all(&sign_in(cluster, version, caller), REQUESTS));
+        responses.push(format!("as {caller:?}"));
+        responses.extend(run_all(&etcdctl_as(cluster, version, caller), REQUESTS));
     }
     cluster.kill_leader();
     for phase in ["during", "after"] {
         // Requests may fail while the members have no leader.
         cluster.leader();
-        answers.push(phase.to_owned());
-        answers.extend(run_all(&sign_in(cluster, version, "alice:alice"), FEWER_REQUESTS));
+        responses.push(phase.to_owned());
+        responses.extend(run_all(&etcdctl_as(cluster, version, "alice:alice"), FAILOVER_REQUESTS));
         cluster.start_all();
     }
-    answers.extend(run_all(&sign_in(cluster, version, "root:root"), CHANGE));
-    answers
+    responses.extend(run_all(&etcdctl_as(cluster, version, "root:root"), CHANGE));
+    responses
 }
 
 /// An `etcdctl` that sends its requests as this user.
-fn sign_in(cluster: &mut Cluster, version: &str, user: &str) -> Etcdctl {
+fn etcdctl_as(cluster: &mut Cluster, version: &str, user: &str) -> Etcdctl {
     let mut ctl = cluster.etcdctl(version).to(&cluster.running_endpoints());
     if !user.is_empty() {
         ctl.flags.push(format!("--user={user}"));
@@ -235,9 +237,9 @@ fn run_all(ctl: &Etcdctl, commands: &str) -> Vec<String> {
             return format!("{command}: {}", elect(ctl, &arguments, candidate));
         }
         // Some commands read a password.
-        match ctl.attempt_with_input(&arguments, "secret\n") {
+        match ctl.try_run_with_input(&arguments, "secret\n") {
             Ok(output) => format!("{command}: {output}"),
-            Err(error) => format!("{command}: {}", reason(&error)),
+            Err(error) => format!("{command}: {}", error_message(&error)),
         }
     };
     commands.map(run).collect()
@@ -246,16 +248,16 @@ fn run_all(ctl: &Etcdctl, commands: &str) -> Vec<String> {
 /// Waits until the candidate is elected, and lets it resign by a signal.
 fn elect(ctl: &Etcdctl, arguments: &[&str], candidate: &str) -> String {
     let mut process = ctl.spawn(arguments);
-    let is_elected = process.wait_for_line(candidate, PATIENCE).is_ok();
+    let is_elected = process.wait_for_line(candidate, WAIT_MAX).is_ok();
     if is_elected {
         process.signal(Signal::INT);
     }
-    let status = process.wait(PATIENCE).expect("it ends after a signal or an error");
-    format!("elected: {is_elected}, {status}, {}", reason(&process.lines().join("\n")))
+    let status = process.wait(WAIT_MAX).expect("it ends after a signal or an error");
+    format!("elected: {is_elected}, {status}, {}", error_message(&process.lines().join("\n")))
 }
 
 /// The error that a command reports, without its log, which contains times and addresses.
-fn reason(error: &str) -> String {
+fn error_message(error: &str) -> String {
     let lines = error.lines().filter_map(|line| line.find("Error: ").map(|at| &line[at..]));
     lines.collect::<Vec<_>>().join(", ")
 }

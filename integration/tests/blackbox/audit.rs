@@ -10,15 +10,15 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The transactions of a flood. Their records are twice the size of an output's buffer.
-const FLOOD: u64 = 250;
+const FLOOD_TXNS: u64 = 250;
 
-struct Audited {
+struct AuditedMember {
     cluster: Cluster,
     ctl: Etcdctl,
     dir: TempDir,
 }
 
-impl Audited {
+impl AuditedMember {
     fn start(flags: &[&str]) -> Self {
         let dir = TempDir::new().expect("a temporary directory");
         let output = format!("--audit-log-outputs={}/audit.log", dir.path().display());
@@ -29,7 +29,7 @@ impl Audited {
     /// Runs commands. One that starts with `!` must fail.
     fn run(&self, lines: &[&str]) {
         for line in lines {
-            let result = self.ctl.attempt(&Vec::from_iter(line.trim_start_matches('!').split(' ')));
+            let result = self.ctl.try_run(&Vec::from_iter(line.trim_start_matches('!').split(' ')));
             assert_eq!(result.is_err(), line.starts_with('!'), "{line}: {result:?}");
         }
     }
@@ -44,7 +44,7 @@ impl Audited {
     }
 
     /// Stops the member, and returns its audit log.
-    fn text(mut self) -> String {
+    fn stop_and_read_log(mut self) -> String {
         self.cluster.members[0].terminate();
         let file = self.dir.path().join("audit.log");
         assert_eq!(file.metadata().expect("it exists").permissions().mode() & 0o777, 0o600);
@@ -52,8 +52,8 @@ impl Audited {
     }
 
     /// Stops the member, and returns the main fields of each record.
-    fn records(self) -> Vec<String> {
-        let text = self.text();
+    fn stop_and_summarize(self) -> Vec<String> {
+        let text = self.stop_and_read_log();
         assert!(!text.contains("secret") && !text.contains("c2VjcmV0"), "{text}");
         let summary = |line: &str| {
             let it: Value = serde_json::from_str(line).expect(line);
@@ -86,8 +86,11 @@ fn check_contains(records: &[String], expected: &[&str]) {
 
 #[test]
 fn writes_are_logged_on_each_front_end_unless_they_are_excluded() {
-    let it =
-        Audited::start(&["--audit-log-exclude-prefixes=/x/,", "--enable-v2", "--enable-console"]);
+    let it = AuditedMember::start(&[
+        "--audit-log-exclude-prefixes=/x/,",
+        "--enable-v2",
+        "--enable-console",
+    ]);
     it.run(&["put a\nb secret", "get a", "put /x/1 v", "del /x/ --prefix", "del /x/ --from-key"]);
     it.ctl.run_with_input(
         &["txn"],
@@ -116,12 +119,12 @@ fn writes_are_logged_on_each_front_end_unless_they_are_excluded() {
         "@KV/Compact ok 9",
         "@Maintenance/Snapshot ok 9",
     ];
-    assert_eq!(it.records(), expected);
+    assert_eq!(it.stop_and_summarize(), expected);
 }
 
 #[test]
 fn logins_and_denials_are_logged_without_passwords() {
-    let it = Audited::start(&["--audit-log-exclude-prefixes=k", "--enable-v2"]);
+    let it = AuditedMember::start(&["--audit-log-exclude-prefixes=k", "--enable-v2"]);
     it.run(&[
         "user add root:secret",
         "user add app:secret",
@@ -141,7 +144,7 @@ fn logins_and_denials_are_logged_without_passwords() {
     it.curl("/v2/keys/old", &["-u", "app:secret"]);
     it.run(&["auth disable --user=root:secret"]);
     check_contains(
-        &it.records(),
+        &it.stop_and_summarize(),
         &[
             "@Auth/UserAdd ok 1",
             "app@Auth/Authenticate ok 1",
@@ -160,15 +163,18 @@ fn logins_and_denials_are_logged_without_passwords() {
 }
 
 #[test]
-fn reads_are_logged_on_request() {
-    let it = Audited::start(&["--audit-log-reads"]);
+fn reads_are_logged_if_enabled() {
+    let it = AuditedMember::start(&["--audit-log-reads"]);
     it.run(&["put k secret", "history k"]);
-    check_contains(&it.records(), &["@KV/Range get:k ok 2", "@Watch/Watch watch:k ok 2"]);
+    check_contains(
+        &it.stop_and_summarize(),
+        &["@KV/Range get:k ok 2", "@Watch/Watch watch:k ok 2"],
+    );
 }
 
 #[test]
-fn a_deleted_file_returns_and_only_the_author_of_a_revision_has_changed_it() {
-    let mut it = Audited::start(&[]);
+fn a_deleted_log_is_recreated_and_only_effective_writes_are_marked_changed() {
+    let mut it = AuditedMember::start(&[]);
     let file = it.dir.path().join("audit.log");
     fs::remove_file(&file).expect("it exists");
     it.run(&["put k v", "del k", "del k", "!user grant-role app:secret root"]);
@@ -180,7 +186,7 @@ fn a_deleted_file_returns_and_only_the_author_of_a_revision_has_changed_it() {
 }
 
 #[test]
-fn a_full_file_keeps_whole_lines_and_a_blocked_output_delays_no_other() {
+fn a_full_disk_leaves_whole_lines_and_a_blocked_output_delays_no_other_output() {
     let dir = TempDir::new().expect("a temporary directory");
     let [small, pipe] = ["small", "pipe"].map(|name| dir.path().join(name).display().to_string());
     let outputs = format!("--audit-log-outputs={small}/log,{pipe}");
@@ -188,31 +194,34 @@ fn a_full_file_keeps_whole_lines_and_a_blocked_output_delays_no_other() {
     let script = format!(
         "mkfifo {pipe}; mkdir {small}; mount -t tmpfs -o size=1200k none {small}; exec \"$@\""
     );
-    cluster.members[0].run_by(&["unshare", "--mount", "sh", "-ec", &script, "sh"]);
+    cluster.members[0].set_launcher(&["unshare", "--mount", "sh", "-ec", &script, "sh"]);
     cluster.start_all();
     flood(&cluster.own_etcdctl());
     let log = File::open(format!("/proc/{}/root{small}/log", cluster.members[0].process().pid()));
     cluster.members[0].terminate();
     assert!(cluster.members[0].log_tail(100).contains("an output is too slow"));
     let text = std::io::read_to_string(log.expect("it exists")).expect("it is readable");
-    assert_eq!(text.lines().map(records_in).sum::<u64>(), FLOOD);
+    assert_eq!(text.lines().map(calls_in).sum::<u64>(), FLOOD_TXNS);
 }
 
 /// The number of calls that a line accounts for.
-fn records_in(line: &str) -> u64 {
+fn calls_in(line: &str) -> u64 {
     serde_json::from_str::<Value>(line).expect("it is JSON")["dropped"].as_u64().unwrap_or(1)
 }
 
-/// Writes about 10 MB of records, in [`FLOOD`] transactions.
+/// Writes about 10 MB of records, in [`FLOOD_TXNS`] transactions.
 fn flood(ctl: &Etcdctl) {
-    let lines = (0..128 * FLOOD).map(|at| format!("{{\"key\":\"{at:0300}\",\"value\":\"\"}}\n"));
+    let lines =
+        (0..128 * FLOOD_TXNS).map(|at| format!("{{\"key\":\"{at:0300}\",\"value\":\"\"}}\n"));
     ctl.run_with_input(&["import", "-"], &String::from_iter(lines));
 }
 
 #[test]
 fn rotation_loses_no_record() {
-    let mut it =
-        Audited::start(&["--enable-log-rotation", r#"--log-rotation-config-json={"maxsize":1}"#]);
+    let mut it = AuditedMember::start(&[
+        "--enable-log-rotation",
+        r#"--log-rotation-config-json={"maxsize":1}"#,
+    ]);
     let mut client = it.cluster.client();
     for _ in 0..600 {
         client.put(&"k".repeat(4_000), "").expect("the put succeeds");
@@ -235,7 +244,7 @@ fn a_blocked_or_full_output_drops_and_counts_records() {
             let mut cluster = Cluster::start_with(1, &["--audit-log-outputs", output]);
             flood(&cluster.own_etcdctl());
             cluster.members[0].wait_for_log(&["dropped audit records", why]);
-            let (_, metrics) = cluster.client().page("/metrics").expect("the member responds");
+            let (_, metrics) = cluster.client().http_get("/metrics").expect("the member responds");
             let dropped = metrics
                 .lines()
                 .find_map(|it| it.strip_prefix("etcdd_audit_records_dropped_total "));
@@ -246,11 +255,11 @@ fn a_blocked_or_full_output_drops_and_counts_records() {
         });
     let (mut lines, mut accounted) =
         (BufReader::new(File::open(pipe).expect("it exists")).lines(), 0);
-    while accounted < FLOOD {
+    while accounted < FLOOD_TXNS {
         let line = lines.next().expect("the pipe is open").expect("it is readable");
-        accounted += records_in(&line);
+        accounted += calls_in(&line);
     }
-    assert_eq!(accounted, FLOOD);
+    assert_eq!(accounted, FLOOD_TXNS);
 }
 
 #[test]
@@ -264,15 +273,15 @@ fn doctor_reports_a_member_without_an_audit_log() {
 
 #[test]
 fn a_record_has_a_size_limit_and_keeps_its_writes() {
-    let it = Audited::start(&["--audit-log-reads"]);
+    let it = AuditedMember::start(&["--audit-log-reads"]);
     let key = |at: usize| format!("\"{at}{}\"", "\\x01".repeat(4_000));
     let compares = String::from_iter((0..128).map(|at| format!("version({}) = \"0\"\n", key(at))));
     let gets = String::from_iter((0..127).map(|at| format!("get {}\n", key(at))));
     let txn = format!("{compares}\n{gets}put hidden v\n\n\n");
     it.ctl.run_with_input(&["txn"], &txn);
     it.run(&["user add root:secret", "auth enable"]);
-    it.ctl.attempt_with_input(&["txn"], &txn).unwrap_err();
-    let text = it.text();
+    it.ctl.try_run_with_input(&["txn"], &txn).unwrap_err();
+    let text = it.stop_and_read_log();
     let records = Vec::from_iter(text.lines().filter(|line| line.contains("KV/Txn")));
     for (line, limit) in records.iter().zip([64 << 10, 5 << 10]) {
         let record: Value = serde_json::from_str(line).unwrap();
@@ -284,8 +293,8 @@ fn a_record_has_a_size_limit_and_keeps_its_writes() {
 }
 
 #[test]
-fn a_call_without_rights_that_times_out_counts_as_refused() {
-    let mut it = Audited::start(&[]);
+fn an_unauthorized_call_that_times_out_has_the_size_limit_of_a_denial() {
+    let mut it = AuditedMember::start(&[]);
     it.run(&["user add root:secret", "auth enable"]);
     // Without the second voter, no transaction gets as far as its denial.
     it.ctl.run(&[
@@ -297,19 +306,19 @@ fn a_call_without_rights_that_times_out_counts_as_refused() {
     ]);
     let puts = String::from_iter((0..128).map(|at| format!("put {at:0200} v\n")));
     it.ctl.flags.push("--command-timeout=2s".to_owned());
-    it.ctl.attempt_with_input(&["txn"], &format!("\n{puts}\n\n")).unwrap_err();
-    let text = it.text();
+    it.ctl.try_run_with_input(&["txn"], &format!("\n{puts}\n\n")).unwrap_err();
+    let text = it.stop_and_read_log();
     let record = text.lines().find(|line| line.contains("KV/Txn")).expect(&text);
     assert!(record.contains("\"unknown\"") && record.len() <= 5 << 10, "{record}");
 }
 
 #[test]
 fn only_a_revocation_that_deletes_keys_has_a_revision() {
-    let it = Audited::start(&[]);
+    let it = AuditedMember::start(&[]);
     let grant =
         |ttl| format!("{:x}", it.ctl.json(&["lease", "grant", ttl])["ID"].as_i64().unwrap());
     let [empty, emptied, used] = ["600"; 3].map(grant);
-    while it.ctl.attempt(&["put", "expires", "v", "--lease", &grant("1")]).is_err() {}
+    while it.ctl.try_run(&["put", "expires", "v", "--lease", &grant("1")]).is_err() {}
     harness::until("the expiry", || it.ctl.run(&["get", "expires"]).is_empty());
     it.run(&[
         &format!("lease revoke {empty}"),
@@ -319,14 +328,14 @@ fn only_a_revocation_that_deletes_keys_has_a_revision() {
         &format!("put k v --lease={used}"),
         &format!("lease revoke {used}"),
     ]);
-    let records = it.records().into_iter().filter(|it| it.contains("LeaseRevoke"));
+    let records = it.stop_and_summarize().into_iter().filter(|it| it.contains("LeaseRevoke"));
     let revisions = Vec::from_iter(records.map(|it| it.replace("@Lease/LeaseRevoke ok ", "")));
     assert_eq!(revisions, ["null", "null", "7"]);
 }
 
 #[test]
 fn the_console_causes_no_denial_for_a_limited_user() {
-    let it = Audited::start(&["--enable-console"]);
+    let it = AuditedMember::start(&["--enable-console"]);
     it.run(&["user add root:secret", "user add app:secret", "auth enable"]);
     let call = |name: &str, body: &str, token: &str| {
         let token = format!("authorization: {token}");
@@ -342,6 +351,6 @@ fn the_console_causes_no_denial_for_a_limited_user() {
     assert_eq!(call("info", r#"{"user":"app"}"#, token)["is_root"], false);
     assert_eq!(call("ping", "{}", token)["needs_login"], false);
     assert!(call("survey", "{}", token)["leader"].is_string());
-    let text = it.text();
+    let text = it.stop_and_read_log();
     assert!(!text.contains("denied"), "{text}");
 }

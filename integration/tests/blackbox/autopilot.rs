@@ -22,7 +22,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Etcdctl, Machine, PATIENCE, Process, Server, eventually};
+use integration::{Cluster, Etcdctl, Machine, Process, Server, WAIT_MAX, eventually};
 use serde_json::Value;
 
 /// Keys of age that protect nothing but these tests. The first one belongs to the recipient.
@@ -33,16 +33,16 @@ const IDENTITIES: [&str; 2] = [
 ];
 
 /// Writes the right and the wrong key, with the line ends of Windows.
-pub(crate) fn identity_files(folder: &Path) -> [String; 2] {
+pub(crate) fn identity_files(dir: &Path) -> [String; 2] {
     [0, 1].map(|at| {
-        let path = folder.join(format!("identity-{at}"));
+        let path = dir.join(format!("identity-{at}"));
         fs::write(&path, format!("# a key\r\n{}\r\n", IDENTITIES[at])).expect("it is writable");
         path.display().to_string()
     })
 }
 
 /// Members with the autopilot, of which the first three are the founders.
-fn piloted(members: usize, flags: &[&str]) -> Cluster {
+fn prepare_with_autopilot(members: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
     let urls = Vec::from_iter(cluster.members.iter().map(|member| member.peer_url.clone()));
     for member in &mut cluster.members {
@@ -68,21 +68,21 @@ pub(crate) fn three_machines(flags: &[&str]) -> ([Machine; 3], String) {
 /// Runs a command whose words have no spaces. It must fail with this text.
 #[track_caller]
 fn check_fails(etcdctl: &Etcdctl, line: &str, text: &str) {
-    let error = etcdctl.attempt(&Vec::from_iter(line.split(' '))).expect_err(line);
+    let error = etcdctl.try_run(&Vec::from_iter(line.split(' '))).expect_err(line);
     assert!(error.contains(text), "{line}: {error}");
 }
 
 /// Runs a command whose words have no spaces. It must succeed. Returns its standard error.
 #[track_caller]
-fn remarks(etcdctl: &Etcdctl, line: &str) -> String {
+fn run_for_stderr(etcdctl: &Etcdctl, line: &str) -> String {
     let output = etcdctl.output(&Vec::from_iter(line.split(' ')), "");
-    let remarks = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{line}: {remarks}");
-    remarks
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{line}: {stderr}");
+    stderr
 }
 
 /// Runs a program with a terminal. Its input and output are those of the returned process.
-fn in_terminal(command: &Command) -> Process {
+fn spawn_in_terminal(command: &Command) -> Process {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = String::from_iter(words.map(|word| format!(" '{}'", word.display())));
     Process::spawn(Command::new("script").args(["-qec", &format!("exec{line}"), "/dev/null"]), None)
@@ -90,12 +90,12 @@ fn in_terminal(command: &Command) -> Process {
 
 /// Runs `etcdctl` with a terminal, and types these replies. Returns whether it has succeeded, and
 /// what the terminal shows.
-fn converse(etcdctl: &Etcdctl, line: &str, replies: &[&str]) -> (bool, String) {
+fn run_interactive(etcdctl: &Etcdctl, line: &str, replies: &[&str]) -> (bool, String) {
     let mut command = Command::new(&etcdctl.path);
     command.args(&etcdctl.flags).args(["--endpoints", &etcdctl.endpoints[0]]).args(line.split(' '));
-    let mut terminal = in_terminal(&command);
-    replies.iter().for_each(|reply| terminal.tell(reply));
-    (terminal.wait(PATIENCE).expect("it exits").success(), terminal.lines().join("\n"))
+    let mut terminal = spawn_in_terminal(&command);
+    replies.iter().for_each(|reply| terminal.write_line(reply));
+    (terminal.wait(WAIT_MAX).expect("it exits").success(), terminal.lines().join("\n"))
 }
 
 /// Adds a line to a machine's `etcdd.conf`.
@@ -107,8 +107,8 @@ fn append_setting(machine: &Machine, line: &str) {
 /// Waits until exactly these members vote or are replicas, and the autopilot has nothing to do.
 #[track_caller]
 pub(crate) fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
-    eventually(PATIENCE, &format!("voters {voters} and replicas {replicas}"), || {
-        let text = etcdctl.attempt(&["autopilot", "status", "-w=json"])?;
+    eventually(WAIT_MAX, &format!("voters {voters} and replicas {replicas}"), || {
+        let text = etcdctl.try_run(&["autopilot", "status", "-w=json"])?;
         let status: Value = serde_json::from_str(&text).expect("it is JSON");
         let names = |roles: &[&str]| {
             let members = status["members"].as_array().expect("a list").iter();
@@ -116,16 +116,16 @@ pub(crate) fn wait_for_roles(etcdctl: &Etcdctl, voters: &str, replicas: &str) {
                 .filter(|it| it["state"] == "ok" && roles.iter().any(|role| it["role"] == *role));
             Vec::from_iter(members.filter_map(|member| member["name"].as_str())).join(" ")
         };
-        let fits = names(&["leader", "voter"]) == voters && names(&["replica"]) == replicas;
-        if fits && status["next"] == "nothing" { Ok(()) } else { Err(text) }
+        let roles_match = names(&["leader", "voter"]) == voters && names(&["replica"]) == replicas;
+        if roles_match && status["next"] == "nothing" { Ok(()) } else { Err(text) }
     });
 }
 
 /// Waits until the output of a command has a line with all these texts.
 #[track_caller]
 fn wait_for_line(etcdctl: &Etcdctl, arguments: &[&str], texts: &[&str]) {
-    eventually(PATIENCE, &format!("{texts:?}"), || {
-        let output = etcdctl.attempt(arguments)?;
+    eventually(WAIT_MAX, &format!("{texts:?}"), || {
+        let output = etcdctl.try_run(arguments)?;
         let has_all = |line: &str| texts.iter().all(|text| line.contains(text));
         if output.lines().any(has_all) { Ok(()) } else { Err(output) }
     });
@@ -134,16 +134,16 @@ fn wait_for_line(etcdctl: &Etcdctl, arguments: &[&str], texts: &[&str]) {
 /// Writes a key, and waits until the cluster has saved it in a backup. Returns its revision.
 #[track_caller]
 fn put_and_wait_for_backup(etcdctl: &Etcdctl, key: &str, target: &str) -> i64 {
-    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", key, "precious"]));
+    eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", key, "precious"]));
     let revision = etcdctl.json(&["get", key])["header"]["revision"].as_i64().expect("a number");
     wait_for_line(etcdctl, &["backup", "list", target], &[&format!(" to {revision},")]);
     revision
 }
 
 /// Whether a file below this path contains the text.
-fn is_stored(path: &Path, text: &str) -> bool {
+fn contains_on_disk(path: &Path, text: &str) -> bool {
     match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().any(|entry| is_stored(&entry.path(), text)),
+        Ok(entries) => entries.flatten().any(|entry| contains_on_disk(&entry.path(), text)),
         Err(_) if path.ends_with("reserve") => false,
         Err(_) => fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),
     }

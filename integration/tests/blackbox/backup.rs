@@ -9,42 +9,42 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use integration::{
-    Client, Cluster, Etcdctl, Load, PATIENCE, Process, Relay, Server, Tools, succeed,
+    Client, Cluster, Etcdctl, Load, Process, Relay, Server, Tools, WAIT_MAX, succeed,
 };
 use serde_json::Value;
 
 /// A cluster, our `etcdctl`, and the target of its backups.
-struct Site {
+struct BackupFixture {
     cluster: Cluster,
     ctl: Etcdctl,
     etcdutl: PathBuf,
     target: String,
-    variables: Vec<(&'static str, String)>,
+    env: Vec<(&'static str, String)>,
 }
 
-impl Site {
+impl BackupFixture {
     fn start() -> Self {
-        Self::of(Server::under_test(), 1)
+        Self::with_server(Server::under_test(), 1)
     }
 
-    fn of_etcd(program: PathBuf) -> Self {
+    fn with_etcd(binary: PathBuf) -> Self {
         let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
-        Self { etcdutl, ..Self::of(&Server::at(program), 1) }
+        Self { etcdutl, ..Self::with_server(&Server::at(binary), 1) }
     }
 
-    fn of(server: &Server, members: usize) -> Self {
-        let cluster = Cluster::start_of(server, members, &[]);
+    fn with_server(server: &Server, members: usize) -> Self {
+        let cluster = Cluster::start_server(server, members, &[]);
         fs::create_dir(cluster.path().join("tmp")).expect("created");
-        let (ctl, etcdutl) = (cluster.own_etcdctl(), Server::under_test().beside("etcdutl"));
-        Self { cluster, ctl, etcdutl, target: "backups".into(), variables: Vec::new() }
+        let (ctl, etcdutl) = (cluster.own_etcdctl(), Server::under_test().sibling("etcdutl"));
+        Self { cluster, ctl, etcdutl, target: "backups".into(), env: Vec::new() }
     }
 
     fn path(&self, name: &str) -> String {
         self.cluster.path().join(name).display().to_string()
     }
 
-    fn names(&self, folder: &str) -> Vec<String> {
-        let entries = fs::read_dir(self.path(folder)).expect("the folder exists");
+    fn file_names(&self, dir: &str) -> Vec<String> {
+        let entries = fs::read_dir(self.path(dir)).expect("the folder exists");
         let mut names: Vec<_> =
             entries.map(|entry| entry.expect("listed").file_name().display().to_string()).collect();
         names.sort();
@@ -58,9 +58,9 @@ impl Site {
     }
 
     /// A program that gets no settings or credentials from the environment of the test.
-    fn program(&self, path: PathBuf) -> Command {
+    fn isolated_command(&self, path: PathBuf) -> Command {
         let mut command = Command::new(path);
-        command.env_clear().envs(self.variables.clone()).env("TMPDIR", self.path("tmp"));
+        command.env_clear().envs(self.env.clone()).env("TMPDIR", self.path("tmp"));
         command.env("ETCDCTL_ENDPOINTS", self.ctl.endpoints.join(","));
         command.env("ETCDCTL_COMMAND_TIMEOUT", "30s").env("ETCDCTL_DIAL_TIMEOUT", "30s");
         command.current_dir(self.cluster.path());
@@ -70,28 +70,28 @@ impl Site {
     /// A subcommand of `backup`. The target is inserted after its first word.
     fn command(&self, line: &str) -> Command {
         let (mut command, mut words) =
-            (self.program(self.ctl.path.clone()), line.split_whitespace());
+            (self.isolated_command(self.ctl.path.clone()), line.split_whitespace());
         command.arg("backup").args(words.next()).arg(&self.target).args(words).arg("-wjson");
         command.args(&self.ctl.flags);
         command
     }
 
     #[track_caller]
-    fn attempt(&self, line: &str) -> Result<Vec<Value>, String> {
+    fn try_backup(&self, line: &str) -> Result<Vec<Value>, String> {
         let output = self.command(line).output().expect("etcdctl runs");
-        assert_eq!(self.names("tmp"), [""; 0], "{line} leaves temporary files");
-        let answer = output.status.success().then(|| objects(&output.stdout));
-        answer.ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
+        assert_eq!(self.file_names("tmp"), [""; 0], "{line} leaves temporary files");
+        let results = output.status.success().then(|| parse_json_lines(&output.stdout));
+        results.ok_or_else(|| String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
     #[track_caller]
     fn backup(&self, line: &str) -> Vec<Value> {
-        self.attempt(line).expect(line)
+        self.try_backup(line).expect(line)
     }
 
     #[track_caller]
-    fn refuses(&self, line: &str, expected: &str) {
-        let error = self.attempt(line).expect_err(line);
+    fn check_fails(&self, line: &str, expected: &str) {
+        let error = self.try_backup(line).expect_err(line);
         assert!(error.contains(expected), "{line}: {error}");
     }
 
@@ -113,8 +113,8 @@ impl Site {
 
     /// The revision, the compacted revision and the hash of the first member.
     fn state(&self) -> [Value; 3] {
-        let answer = &self.ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
-        [&answer["header"]["revision"], &answer["compact_revision"], &answer["hash"]]
+        let response = &self.ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
+        [&response["header"]["revision"], &response["compact_revision"], &response["hash"]]
             .map(Value::clone)
     }
 
@@ -132,12 +132,12 @@ impl Site {
 
     /// Replaces the data of the only member with a snapshot. The cluster keeps its ID.
     fn restart_from(&mut self, file: &str) {
-        self.restart_as(file, &self.cluster.members[0].peer_url.clone());
+        self.restart_with_peer_url(file, &self.cluster.members[0].peer_url.clone());
     }
 
     /// As [`Self::restart_from`]. The peer URL determines the ID of the cluster.
-    fn restart_as(&mut self, file: &str, peer_url: &str) {
-        let mut restore = self.program(self.etcdutl.clone());
+    fn restart_with_peer_url(&mut self, file: &str, peer_url: &str) {
+        let mut restore = self.isolated_command(self.etcdutl.clone());
         let member = &mut self.cluster.members[0];
         member.kill();
         member.wipe();
@@ -149,210 +149,212 @@ impl Site {
     }
 }
 
-fn objects(lines: &[u8]) -> Vec<Value> {
-    let objects = serde_json::Deserializer::from_slice(lines).into_iter();
-    objects.collect::<Result<_, _>>().expect("the output is JSON")
+fn parse_json_lines(lines: &[u8]) -> Vec<Value> {
+    let parse_json_lines = serde_json::Deserializer::from_slice(lines).into_iter();
+    parse_json_lines.collect::<Result<_, _>>().expect("the output is JSON")
 }
 
-fn restore_each_moment(mut site: Site, after_compaction: &str) {
-    site.run("put a 1; put b 1");
-    let before_snapshot = site.state();
-    site.run("put a 2; put c 1");
-    site.save("first");
-    site.ctl.run_with_input(&["txn"], "\nput z 1\ndel a c\nput d \"\"\n\n\n");
-    let between_backups = site.state();
-    site.run("put a 3; del z");
-    let (second, at_second) = (site.save("changes"), site.state());
-    site.compact();
-    site.save("changes");
-    site.verify("");
-    site.run("put a 4; put e 1");
-    site.save(after_compaction);
-    site.verify("");
+fn check_point_in_time_restores(mut fixture: BackupFixture, after_compaction: &str) {
+    fixture.run("put a 1; put b 1");
+    let before_snapshot = fixture.state();
+    fixture.run("put a 2; put c 1");
+    fixture.save("first");
+    fixture.ctl.run_with_input(&["txn"], "\nput z 1\ndel a c\nput d \"\"\n\n\n");
+    let between_backups = fixture.state();
+    fixture.run("put a 3; del z");
+    let (second, at_second) = (fixture.save("changes"), fixture.state());
+    fixture.compact();
+    fixture.save("changes");
+    fixture.verify("");
+    fixture.run("put a 4; put e 1");
+    fixture.save(after_compaction);
+    fixture.verify("");
 
     for (flags, expected) in [
-        (String::new(), site.state()),
+        (String::new(), fixture.state()),
         (format!("--time={}", second["time"].as_str().expect("a time")), at_second),
         (format!("--rev={}", between_backups[0]), between_backups),
         (format!("--rev={}", before_snapshot[0]), before_snapshot),
     ] {
-        site.roll_back(&flags);
-        assert_eq!(site.state(), expected, "{flags}");
+        fixture.roll_back(&flags);
+        assert_eq!(fixture.state(), expected, "{flags}");
     }
-    site.refuses("restore tmp/out --rev=99", "has no backup with revision 99");
-    site.refuses("restore tmp/out --time=2001-01-01T00:00:00Z", "has no backup from 2001");
-    site.refuses("restore tmp/out --time=noon", "is not a time");
-    site.refuses("restore tmp/out --rev=2 --time=noon", "does not go with");
+    fixture.check_fails("restore tmp/out --rev=99", "has no backup with revision 99");
+    fixture.check_fails("restore tmp/out --time=2001-01-01T00:00:00Z", "has no backup from 2001");
+    fixture.check_fails("restore tmp/out --time=noon", "is not a time");
+    fixture.check_fails("restore tmp/out --rev=2 --time=noon", "does not go with");
 }
 
 #[test]
-fn a_restored_member_has_the_hash_of_that_moment() {
-    let site = Site::start();
-    restore_each_moment(site, "changes");
+fn a_restored_member_has_the_hash_of_the_restore_point() {
+    let fixture = BackupFixture::start();
+    check_point_in_time_restores(fixture, "changes");
 }
 
 #[test]
-fn etcd_itself_is_saved_and_restored() {
-    let site = Site::of_etcd(Tools::installed().etcd_3_7());
+fn upstream_etcd_is_backed_up_and_restored() {
+    let fixture = BackupFixture::with_etcd(Tools::installed().etcd_3_7());
     // etcd cannot repeat the hash of its compacted revision, so nothing proves its chain.
-    restore_each_moment(site, "compacted");
+    check_point_in_time_restores(fixture, "compacted");
 }
 
 #[test]
 fn large_changes_are_received_in_fragments() {
-    for mut site in [Site::start(), Site::of_etcd(Tools::installed().etcd_3_7())] {
-        site.run("put a 1");
-        site.save("first");
-        let mut client = Client::with_timeout(site.cluster.endpoints(), PATIENCE);
+    for mut fixture in
+        [BackupFixture::start(), BackupFixture::with_etcd(Tools::installed().etcd_3_7())]
+    {
+        fixture.run("put a 1");
+        fixture.save("first");
+        let mut client = Client::with_timeout(fixture.cluster.endpoints(), WAIT_MAX);
         for key in 0..90 {
             client.put(&format!("long/{key:030000}"), "").expect("the key is written");
         }
         // The last revision alone is larger than a message may be.
-        site.run("del --prefix long/");
-        site.ctl.flags.push("--max-recv-bytes=2200000".to_owned());
-        site.save("changes");
-        site.verify("");
+        fixture.run("del --prefix long/");
+        fixture.ctl.flags.push("--max-recv-bytes=2200000".to_owned());
+        fixture.save("changes");
+        fixture.verify("");
     }
 }
 
 #[test]
 fn backups_and_single_keep_alives_pass_through_etcds_proxy() {
-    let (mut site, etcd) = (Site::start(), Server::at(Tools::installed().etcd_3_7()));
-    let proxy = Relay::proxy(&etcd, &site.cluster.endpoints(), &[]);
-    site.ctl.endpoints = vec![proxy.url.clone()];
-    let granted = site.run("lease grant 600; put a 1");
+    let (mut fixture, etcd) = (BackupFixture::start(), Server::at(Tools::installed().etcd_3_7()));
+    let proxy = Relay::proxy(&etcd, &fixture.cluster.endpoints(), &[]);
+    fixture.ctl.endpoints = vec![proxy.url.clone()];
+    let granted = fixture.run("lease grant 600; put a 1");
     let lease = granted.split(' ').nth(1).expect("the output names the lease");
-    site.save("first");
-    site.run(&format!("lease keep-alive --once {lease}; put b 1; del a"));
-    site.save("changes");
-    site.verify("");
+    fixture.save("first");
+    fixture.run(&format!("lease keep-alive --once {lease}; put b 1; del a"));
+    fixture.save("changes");
+    fixture.verify("");
 }
 
 #[test]
 fn a_proxy_with_a_namespace_allows_only_full_backups() {
     for server in [Server::under_test(), &Server::at(Tools::installed().etcd_3_7())] {
-        let mut site = Site::start();
-        let proxy = Relay::proxy(server, &site.cluster.endpoints(), &["--namespace=/team/"]);
-        site.run("put outside 1");
-        site.ctl.endpoints = vec![proxy.url.clone()];
-        site.save("first");
-        site.run("put a 1");
-        site.refuses("save", "a proxy with --namespace");
-        site.backup("save --full");
-        site.ctl.endpoints = site.cluster.endpoints();
-        site.run("put outside 2; compaction --physical 2");
-        site.backup("save");
-        site.verify("");
+        let mut fixture = BackupFixture::start();
+        let proxy = Relay::proxy(server, &fixture.cluster.endpoints(), &["--namespace=/team/"]);
+        fixture.run("put outside 1");
+        fixture.ctl.endpoints = vec![proxy.url.clone()];
+        fixture.save("first");
+        fixture.run("put a 1");
+        fixture.check_fails("save", "a proxy with --namespace");
+        fixture.backup("save --full");
+        fixture.ctl.endpoints = fixture.cluster.endpoints();
+        fixture.run("put outside 2; compaction --physical 2");
+        fixture.backup("save");
+        fixture.verify("");
     }
 }
 
 #[test]
-fn a_backup_waits_at_its_users_rate_limit() {
-    let mut site = Site::start();
-    site.run("user add root:p; user grant-role root root; user add b:p; user grant-role b root");
-    site.run("lease grant 600; limit set b --requests-per-second=5; auth enable");
+fn a_backup_waits_when_its_user_is_rate_limited() {
+    let mut fixture = BackupFixture::start();
+    fixture.run("user add root:p; user grant-role root root; user add b:p; user grant-role b root");
+    fixture.run("lease grant 600; limit set b --requests-per-second=5; auth enable");
     for kind in ["first", "changes"] {
-        site.ctl.flags = vec!["--user=root:p".to_owned()];
-        site.run("put a 1");
-        site.ctl.flags = vec!["--user=b:p".to_owned()];
-        site.save(kind);
+        fixture.ctl.flags = vec!["--user=root:p".to_owned()];
+        fixture.run("put a 1");
+        fixture.ctl.flags = vec!["--user=b:p".to_owned()];
+        fixture.save(kind);
     }
 }
 
 #[test]
-fn older_releases_of_etcd_are_saved() {
+fn older_etcd_releases_are_backed_up() {
     for (release, kind) in [("3.4.23", "auth_unknown"), ("3.5.1", "changes")] {
-        let site = Site::of_etcd(Tools::installed().etcd(release));
-        site.save("first");
-        site.run("put a 1; put b 1; del a");
-        site.save(kind);
-        site.verify("");
+        let fixture = BackupFixture::with_etcd(Tools::installed().etcd(release));
+        fixture.save("first");
+        fixture.run("put a 1; put b 1; del a");
+        fixture.save(kind);
+        fixture.verify("");
     }
 }
 
 #[test]
 fn a_chain_continues_under_load_and_from_another_member() {
-    let mut site = Site::of(Server::under_test(), 3);
-    let load = Load::start("load", site.cluster.endpoints(), 2);
+    let mut fixture = BackupFixture::with_server(Server::under_test(), 3);
+    let load = Load::start("load", fixture.cluster.endpoints(), 2);
     for kind in ["first", "changes", "changes"] {
         load.wait_for_more(100);
-        site.save(kind);
-        site.ctl.endpoints.rotate_left(1);
+        fixture.save(kind);
+        fixture.ctl.endpoints.rotate_left(1);
     }
     load.finish();
-    site.verify("");
+    fixture.verify("");
 }
 
 #[test]
 fn every_restored_key_has_its_lease() {
-    let mut site = Site::start();
+    let mut fixture = BackupFixture::start();
     let lease = |ttl: &str| {
-        let id = site.ctl.json(&["lease", "grant", ttl])["ID"].as_i64().expect("an ID");
-        site.run(&format!("put {ttl} v --lease={id:x}"));
+        let id = fixture.ctl.json(&["lease", "grant", ttl])["ID"].as_i64().expect("an ID");
+        fixture.run(&format!("put {ttl} v --lease={id:x}"));
         format!("{id:x}")
     };
     let old = lease("1000");
-    site.save("first");
+    fixture.save("first");
     let (new, brief) = (lease("2000"), lease("3000"));
-    site.run(&format!("lease revoke {old}; lease revoke {brief}"));
-    site.save("changes");
+    fixture.run(&format!("lease revoke {old}; lease revoke {brief}"));
+    fixture.save("changes");
 
-    assert_eq!(site.roll_back("")["unknown_leases"], 0);
-    assert_eq!(site.run("lease list"), format!("found 1 leases\n{new:0>16}\n"));
-    assert_eq!(site.roll_back("--rev=4 --lease-ttl=500")["unknown_leases"], 1);
+    assert_eq!(fixture.roll_back("")["unknown_leases"], 0);
+    assert_eq!(fixture.run("lease list"), format!("found 1 leases\n{new:0>16}\n"));
+    assert_eq!(fixture.roll_back("--rev=4 --lease-ttl=500")["unknown_leases"], 1);
     for (id, ttl, key) in [(old, 1000, "[1000]"), (new, 2000, "[2000]"), (brief, 500, "[3000]")] {
-        let shown = site.run(&format!("lease timetolive --keys {id}"));
-        assert!(shown.contains(&format!("TTL({ttl}s)")) && shown.contains(key), "{shown}");
+        let output = fixture.run(&format!("lease timetolive --keys {id}"));
+        assert!(output.contains(&format!("TTL({ttl}s)")) && output.contains(key), "{output}");
     }
 }
 
 #[test]
-fn changes_of_users_begin_a_new_chain() {
-    let mut site = Site::start();
-    site.save("first");
-    site.run("user add root:secret; role add root; user grant-role root root");
-    site.save("auth_changed");
-    site.run("auth enable");
-    site.refuses("save", "user name is empty");
-    site.ctl.flags = vec!["--user=root:secret".into()];
-    site.save("auth_changed");
-    site.run("put k v --dial-timeout=30s");
-    site.save("changes");
-    site.ctl.flags.clear();
-    site.verify("");
-    site.roll_back("");
-    assert!(site.ctl.attempt(&["get", "k"]).is_err());
-    assert_eq!(site.run("get k --user=root:secret"), "k\nv\n");
+fn user_changes_start_a_new_chain() {
+    let mut fixture = BackupFixture::start();
+    fixture.save("first");
+    fixture.run("user add root:secret; role add root; user grant-role root root");
+    fixture.save("auth_changed");
+    fixture.run("auth enable");
+    fixture.check_fails("save", "user name is empty");
+    fixture.ctl.flags = vec!["--user=root:secret".into()];
+    fixture.save("auth_changed");
+    fixture.run("put k v --dial-timeout=30s");
+    fixture.save("changes");
+    fixture.ctl.flags.clear();
+    fixture.verify("");
+    fixture.roll_back("");
+    assert!(fixture.ctl.try_run(&["get", "k"]).is_err());
+    assert_eq!(fixture.run("get k --user=root:secret"), "k\nv\n");
 }
 
 #[test]
-fn histories_are_not_mixed() {
-    let mut site = Site::start();
-    site.run("put a 1; put b 1; put c 1");
-    site.save("first");
+fn backups_of_divergent_histories_are_not_mixed() {
+    let mut fixture = BackupFixture::start();
+    fixture.run("put a 1; put b 1; put c 1");
+    fixture.save("first");
     // These requests advance the raft index, so that only the data shows the restore.
-    let rewrite = |site: &mut Site, commands: &str, requests: usize| {
-        site.roll_back("--rev=2");
-        site.run(&format!("{commands}{}", "; del absent".repeat(requests)));
+    let rewrite = |fixture: &mut BackupFixture, commands: &str, requests: usize| {
+        fixture.roll_back("--rev=2");
+        fixture.run(&format!("{commands}{}", "; del absent".repeat(requests)));
     };
-    let save_new = |site: &Site| {
-        let saved = site.backup("save --keep=1");
+    let save_new = |fixture: &BackupFixture| {
+        let saved = fixture.backup("save --keep=1");
         assert_eq!((&saved[0]["kind"], &saved[1]["deleted"]), (&"new_history".into(), &0.into()));
     };
-    rewrite(&mut site, "put b 2; put c 1", 10);
-    save_new(&site);
-    rewrite(&mut site, "put b 2; put c 2; compaction 2", 20);
-    save_new(&site);
-    assert_eq!(site.backup("restore out --rev=4")[0]["number"], 3);
+    rewrite(&mut fixture, "put b 2; put c 1", 10);
+    save_new(&fixture);
+    rewrite(&mut fixture, "put b 2; put c 2; compaction 2", 20);
+    save_new(&fixture);
+    assert_eq!(fixture.backup("restore out --rev=4")[0]["number"], 3);
     // Only the timeline shows this restore: the last key is equal, and hashes are not comparable.
-    rewrite(&mut site, "put b 3; put c 2; compaction 3", 30);
-    save_new(&site);
+    rewrite(&mut fixture, "put b 3; put c 2; compaction 3", 30);
+    save_new(&fixture);
 
-    let mut other = Site::start();
-    other.target = site.path("backups");
-    other.refuses("save --keep=1", "pass --new-cluster");
+    let mut other = BackupFixture::start();
+    other.target = fixture.path("backups");
+    other.check_fails("save --keep=1", "pass --new-cluster");
     assert_eq!(other.backup("save --new-cluster")[0]["kind"], "new_history");
-    other.refuses("restore out --rev=3", "has no backup with revision 3");
+    other.check_fails("restore out --rev=3", "has no backup with revision 3");
     assert_eq!(other.backup("restore out --rev=3 --number=2")[0]["number"], 2);
 
     let id = other.cluster.member_id(0).to_string();
@@ -362,36 +364,36 @@ fn histories_are_not_mixed() {
         .post(format!("{}/v3/maintenance/alarm", other.ctl.endpoints[0]))
         .send_json(alarm)
         .expect("it is raised");
-    other.refuses("save", "the alarm CORRUPT is active");
+    other.check_fails("save", "the alarm CORRUPT is active");
 }
 
 #[test]
 fn retention_deletes_whole_chains() {
-    let site = Site::start();
-    site.save("first");
-    site.save("changes");
-    site.run("put a 1; put b 1; del a");
-    site.compact();
-    site.save("compacted");
-    site.refuses("restore out --rev=3", "has no backup with revision 3");
-    site.save("changes");
-    assert_eq!(site.backup("save --full-every=1ns")[0]["kind"], "due");
-    site.save("changes");
-    fs::write(site.path("backups/backup-0000000001.notes"), "foreign").expect("written");
+    let fixture = BackupFixture::start();
+    fixture.save("first");
+    fixture.save("changes");
+    fixture.run("put a 1; put b 1; del a");
+    fixture.compact();
+    fixture.save("compacted");
+    fixture.check_fails("restore out --rev=3", "has no backup with revision 3");
+    fixture.save("changes");
+    assert_eq!(fixture.backup("save --full-every=1ns")[0]["kind"], "due");
+    fixture.save("changes");
+    fs::write(fixture.path("backups/backup-0000000001.notes"), "foreign").expect("written");
 
-    site.refuses("prune", "needs --keep or --keep-for");
-    site.refuses("prune --keep=0", "must be positive");
-    assert_eq!(site.backup("prune --keep=1 --keep-for=1h")[0]["deleted"], 0);
-    let newest = site.backup("list")[4]["file"].as_str().map(|name| format!("backups/{name}"));
-    let newest = site.path(&newest.expect("a backup has a file"));
-    let sound = fs::read(&newest).expect("read");
-    fs::write(&newest, [&[!sound[0]], &sound[1..]].concat()).expect("written");
-    site.refuses("prune --keep=1", "nothing is deleted");
-    fs::write(&newest, sound).expect("written");
-    site.backup("prune --keep=2");
-    assert_eq!(site.numbers(), [3, 4, 5, 6]);
-    site.verify("--number=3");
-    site.backup("prune --keep-for=1ns");
-    assert_eq!(site.numbers(), [5, 6]);
-    assert_eq!(site.names("backups").len(), 5);
+    fixture.check_fails("prune", "needs --keep or --keep-for");
+    fixture.check_fails("prune --keep=0", "must be positive");
+    assert_eq!(fixture.backup("prune --keep=1 --keep-for=1h")[0]["deleted"], 0);
+    let newest = fixture.backup("list")[4]["file"].as_str().map(|name| format!("backups/{name}"));
+    let newest = fixture.path(&newest.expect("a backup has a file"));
+    let intact = fs::read(&newest).expect("read");
+    fs::write(&newest, [&[!intact[0]], &intact[1..]].concat()).expect("written");
+    fixture.check_fails("prune --keep=1", "nothing is deleted");
+    fs::write(&newest, intact).expect("written");
+    fixture.backup("prune --keep=2");
+    assert_eq!(fixture.numbers(), [3, 4, 5, 6]);
+    fixture.verify("--number=3");
+    fixture.backup("prune --keep-for=1ns");
+    assert_eq!(fixture.numbers(), [5, 6]);
+    assert_eq!(fixture.file_names("backups").len(), 5);
 }

@@ -1,18 +1,18 @@
 //! etcdd beside etcd, with the entries that careless clients cause, and with members that differ.
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, PATIENCE, Server, Tools, User, eventually,
+    Cluster, Consistency, Etcdctl, JoinMode, Server, Tools, User, WAIT_MAX, eventually,
 };
 use proto::OUT_OF_SERVICE;
 
-use crate::doctor::{Report, commands_in, paste, shell};
+use crate::doctor::{Report, commands_in, run_in_shell, shell};
 use crate::migration::{check_problem, put, put_v2};
 
 /// A message whose first field is a name that is not UTF-8.
-const LATIN_NAME: &[u8] = b"\x0a\x06m\xfcller";
+const NON_UTF8_NAME: &[u8] = b"\x0a\x06m\xfcller";
 
 /// Replaces these members of etcd, and lets the first member lead.
-fn replace(cluster: &mut Cluster, positions: &[usize]) {
+fn migrate_members(cluster: &mut Cluster, positions: &[usize]) {
     for position in positions {
         cluster.members[*position].restart_as(Server::under_test());
     }
@@ -20,7 +20,7 @@ fn replace(cluster: &mut Cluster, positions: &[usize]) {
 }
 
 /// Our `etcdctl` at the first member.
-fn first(cluster: &Cluster) -> Etcdctl {
+fn first_etcdctl(cluster: &Cluster) -> Etcdctl {
     cluster.own_etcdctl().to(&cluster.endpoints()[..1])
 }
 
@@ -32,13 +32,13 @@ fn run_all(etcdctl: &Etcdctl, commands: &str) {
 
 /// Waits until all members serve and have the same state.
 fn wait_until_equal(etcdctl: &Etcdctl) {
-    eventually(PATIENCE, "equal states", || etcdctl.attempt(&["migrate", "status"]));
+    eventually(WAIT_MAX, "equal states", || etcdctl.try_run(&["migrate", "status"]));
 }
 
 /// Waits until a member is out of service. Returns the error in its status.
 fn wait_until_out_of_service(cluster: &Cluster, position: usize) -> String {
     let mut client = cluster.members[position].client();
-    eventually(PATIENCE, "the member is out of service", || {
+    eventually(WAIT_MAX, "the member is out of service", || {
         let errors = client.status().map_err(|error| error.to_string())?.errors;
         errors.into_iter().find(|error| error.starts_with(OUT_OF_SERVICE)).ok_or(String::new())
     })
@@ -53,20 +53,23 @@ pub(crate) fn delete_all_and_put_one(etcdctl: &Etcdctl) {
 #[test]
 fn names_that_are_not_utf_8_change_nothing() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &["--bcrypt-cost=4"]);
-    let mut etcdctl = first(&cluster);
+    let mut etcdctl = first_etcdctl(&cluster);
     run_all(&etcdctl, "user add root:root; auth enable");
     (cluster.user, etcdctl.flags) = (Some(User("root")), vec!["--user=root:root".to_owned()]);
-    let mut stranger = cluster.members[0].client();
+    let mut anonymous = cluster.members[0].client();
     let mut send_all = || {
         for method in ["UserGet", "UserDelete", "UserAdd", "RoleGet", "RoleAdd", "RoleDelete"] {
-            let answer = stranger.send(&format!("/etcdserverpb.Auth/{method}"), LATIN_NAME);
-            assert!(answer.as_ref().is_err_and(|it| it.says("user name is empty")), "{answer:?}");
+            let response = anonymous.send(&format!("/etcdserverpb.Auth/{method}"), NON_UTF8_NAME);
+            assert!(
+                response.as_ref().is_err_and(|it| it.has_message("user name is empty")),
+                "{response:?}"
+            );
         }
     };
     // The conversion meets them in the log, and then the members do, under both leaders.
     send_all();
     etcdctl.run(&["put", "stored", ""]);
-    replace(&mut cluster, &[1, 2]);
+    migrate_members(&mut cluster, &[1, 2]);
     send_all();
     cluster.make_leader(1);
     send_all();
@@ -74,20 +77,20 @@ fn names_that_are_not_utf_8_change_nothing() {
 }
 
 #[test]
-fn members_that_cannot_apply_an_entry_keep_the_quorum_and_name_their_replacement() {
+fn members_that_cannot_apply_an_entry_keep_voting_and_explain_how_to_replace_them() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
-    replace(&mut cluster, &[1, 2]);
+    migrate_members(&mut cluster, &[1, 2]);
     cluster.make_leader(1);
-    let (etcdctl, etcd) = (first(&cluster), cluster.members[0].server().clone());
+    let (etcdctl, etcd) = (first_etcdctl(&cluster), cluster.members[0].server().clone());
     let watching = etcdctl.to(&cluster.endpoints()[1..2]).spawn(&["watch", "--prefix", ""]);
-    eventually(PATIENCE, "an event", || {
+    eventually(WAIT_MAX, "an event", || {
         put(&cluster.members[0], "early");
         watching.lines().first().cloned().ok_or("none")
     });
     cluster.make_leader(0);
     cluster.members[0]
         .client()
-        .send("/etcdserverpb.Auth/RoleAdd", LATIN_NAME)
+        .send("/etcdserverpb.Auth/RoleAdd", NON_UTF8_NAME)
         .expect("etcd adds it");
     wait_until_out_of_service(&cluster, 2);
     for restarts in [false, true] {
@@ -98,10 +101,10 @@ fn members_that_cannot_apply_an_entry_keep_the_quorum_and_name_their_replacement
         put(&cluster.members[0], "later");
         let mut client = cluster.members[1].client();
         let read = client.get("early", Consistency::Serializable);
-        assert!(read.as_ref().is_err_and(|it| it.says(OUT_OF_SERVICE)), "{read:?}");
-        let code = |page| client.page(page).expect("the member answers").0;
+        assert!(read.as_ref().is_err_and(|it| it.has_message(OUT_OF_SERVICE)), "{read:?}");
+        let code = |path| client.http_get(path).expect("the member answers").0;
         assert_eq!(["livez", "readyz", "health"].map(code), [200, 503, 503]);
-        eventually(PATIENCE, "etcd leads", || (cluster.leader() == 0).then_some(()).ok_or("no"));
+        eventually(WAIT_MAX, "etcd leads", || (cluster.leader() == 0).then_some(()).ok_or("no"));
     }
     assert!(!watching.lines().iter().any(|line| line == "later"));
     // Clients with all endpoints go elsewhere.
@@ -112,31 +115,32 @@ fn members_that_cannot_apply_an_entry_keep_the_quorum_and_name_their_replacement
     let is_open = String::from_utf8_lossy(&status.stdout).contains("cluster: open for etcd 3.6");
     assert!(is_open && status.status.code() == Some(1), "{status:?}");
     let at_etcdd = etcdctl.to(&cluster.endpoints()[1..2]);
-    at_etcdd.wait_for_refusal(&["migrate", "status", "--command-timeout=1s"], "at another member");
+    at_etcdd
+        .wait_for_rejection(&["migrate", "status", "--command-timeout=1s"], "at another member");
     let report = Report::wait_for(&etcdctl, &[], &["member-out-of-service m1"]);
-    let asked = report.command("member-out-of-service", "migrate status", &[]);
-    let status = harness::output(&mut shell(&asked), "", PATIENCE);
+    let command = report.command("member-out-of-service", "migrate status", &[]);
+    let status = harness::output(&mut shell(&command), "", WAIT_MAX);
     assert!(String::from_utf8_lossy(&status.stdout).contains("member remove"), "{status:?}");
 
     for position in [1, 2] {
         let notice = wait_until_out_of_service(&cluster, position);
-        paste(commands_in(&notice).next().expect("it names a command"));
-        cluster.members[position].wait_for_end();
+        run_in_shell(commands_in(&notice).next().expect("it names a command"));
+        cluster.members[position].wait_for_exit();
     }
-    let added = cluster.add(Joining::AsLearner);
+    let added = cluster.add(JoinMode::AsLearner);
     cluster.wait_until_listed(added);
-    cluster.members[added].replace_program(&etcd);
+    cluster.members[added].replace_binary(&etcd);
     cluster.members[added].start();
 }
 
 #[test]
-fn a_deep_v2_key_costs_no_quorum_even_in_a_snapshot() {
+fn a_too_deep_v2_key_does_not_break_the_quorum_even_in_a_snapshot() {
     let mut cluster = Cluster::start_genuine("3.5.1", 3, &["--enable-v2", "--snapshot-count=5"]);
-    replace(&mut cluster, &[1]);
+    migrate_members(&mut cluster, &[1]);
     let deep = "d/".repeat(100) + "key";
     assert_eq!(put_v2(&cluster.members[0], &deep).0, 201);
     wait_until_out_of_service(&cluster, 1);
-    check_problem(&first(&cluster), "more than 60 levels");
+    check_problem(&first_etcdctl(&cluster), "more than 60 levels");
     // etcd keeps 5,000 entries for followers.
     cluster.members[1].kill();
     let load = integration::Load::start("load", cluster.endpoints()[..1].to_vec(), 16);
@@ -150,10 +154,10 @@ fn a_deep_v2_key_costs_no_quorum_even_in_a_snapshot() {
 }
 
 #[test]
-fn a_reversed_range_is_decided_as_by_etcd() {
+fn permissions_for_a_reversed_range_are_checked_as_in_etcd() {
     let mut cluster = Cluster::start_genuine("3.7", 2, &["--bcrypt-cost=4"]);
-    replace(&mut cluster, &[1]);
-    let mut root = first(&cluster);
+    migrate_members(&mut cluster, &[1]);
+    let mut root = first_etcdctl(&cluster);
     run_all(&root, "user add root:root; user add u:u; role add r; user grant-role u r");
     for prefix in ["/a/", "/b/", "/c/"] {
         root.run(&["role", "grant-permission", "r", "--prefix", "readwrite", prefix]);
@@ -161,7 +165,7 @@ fn a_reversed_range_is_decided_as_by_etcd() {
     root.run(&["auth", "enable"]);
     let user = Etcdctl { flags: vec!["--user=u:u".to_owned()], ..root.clone() };
     let txn =
-        |end| user.attempt_with_input(&["txn"], &format!("\ndel /c/old {end}\nput /c/x 1\n\n\n"));
+        |end| user.try_run_with_input(&["txn"], &format!("\ndel /c/old {end}\nput /c/x 1\n\n\n"));
     assert!(txn("/a/old").is_err_and(|error| error.contains("permission denied")));
     assert!(txn("/b/old").is_ok());
     root.flags.push("--user=root:root".to_owned());
@@ -170,23 +174,23 @@ fn a_reversed_range_is_decided_as_by_etcd() {
 }
 
 #[test]
-fn the_cluster_s_version_follows_an_upgrade_of_etcd() {
+fn the_cluster_version_follows_an_etcd_upgrade() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
-    replace(&mut cluster, &[2]);
+    migrate_members(&mut cluster, &[2]);
     let newer = Server::at(Tools::installed().etcd("3.7"));
     cluster.members[..2].iter_mut().for_each(|member| member.restart_as(&newer));
     cluster.members[2].wait_for_log(&["the cluster is open for etcd", "3.7"]);
-    let etcdctl = first(&cluster);
+    let etcdctl = first_etcdctl(&cluster);
     run_all(&etcdctl, "put a 1; put a 2; compact 3");
-    let refusal = etcdctl.attempt_with_input(&["txn"], "\nget a --rev=2\nput b 1\n\n\n");
+    let refusal = etcdctl.try_run_with_input(&["txn"], "\nget a --rev=2\nput b 1\n\n\n");
     assert!(refusal.is_err_and(|error| error.contains("compacted")));
     wait_until_equal(&etcdctl);
 }
 
 #[test]
-fn an_old_doubt_raises_no_alarm_in_a_learner() {
+fn an_old_entry_on_which_etcd_may_diverge_raises_no_alarm_in_a_learner() {
     let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
-    let etcdctl = first(&cluster);
+    let etcdctl = first_etcdctl(&cluster);
     // The learner then meets the entry after it has begun to serve.
     (0..8).for_each(|_| drop(etcdctl.run_with_input(&["put", "large"], &"v".repeat(1 << 20))));
     etcdctl.run(&["role", "add", "r"]);
@@ -195,8 +199,8 @@ fn an_old_doubt_raises_no_alarm_in_a_learner() {
     }
     run_all(&etcdctl, "role grant-permission r readwrite k z; role grant-permission r readwrite k");
     run_all(&etcdctl, "role grant-permission r read k; role delete r");
-    let learner = cluster.add(Joining::AsLearner);
-    cluster.members[learner].replace_program(Server::under_test());
+    let learner = cluster.add(JoinMode::AsLearner);
+    cluster.members[learner].replace_binary(Server::under_test());
     cluster.members[learner].start();
     cluster.members[learner].wait_for_log(&["initial corruption checking passed"]);
     cluster.promote(learner);
@@ -205,33 +209,38 @@ fn an_old_doubt_raises_no_alarm_in_a_learner() {
 }
 
 #[test]
-fn members_with_other_roles_prevent_the_end_of_a_migration() {
+fn members_whose_roles_differ_block_migrate_finish() {
     let mut cluster = Cluster::start_genuine("3.5.1", 3, &[]);
-    replace(&mut cluster, &[2]);
-    let etcdctl = first(&cluster);
+    migrate_members(&mut cluster, &[2]);
+    let etcdctl = first_etcdctl(&cluster);
     // The two programs show the role root differently.
     etcdctl.run(&["role", "add", "root"]);
     wait_until_equal(&etcdctl);
     // Only etcd 3.5.1 grants a reversed range.
     run_all(&etcdctl, "role add r; role grant-permission r readwrite z a");
-    replace(&mut cluster, &[1, 0]);
-    let named = format!("({}) differs from other members in its users", cluster.members[2].name);
+    migrate_members(&mut cluster, &[1, 0]);
+    let expected = format!("({}) differs from other members in its users", cluster.members[2].name);
     let status = etcdctl.output(&["migrate", "status"], "");
-    assert!(!status.status.success() && String::from_utf8_lossy(&status.stdout).contains(&named));
-    etcdctl.wait_for_refusal(&["migrate", "finish"], &named);
+    assert!(
+        !status.status.success() && String::from_utf8_lossy(&status.stdout).contains(&expected)
+    );
+    etcdctl.wait_for_rejection(&["migrate", "finish"], &expected);
 }
 
 /// etcd 3.6 makes the writes of a failed transaction on all members but the one that was called.
 #[test]
-fn a_member_of_etcd_that_lacks_a_write_is_named_and_harms_no_etcdd() {
+fn an_etcd_member_that_lacks_a_write_is_reported_and_does_not_affect_etcdd() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
-    let etcdctl = first(&cluster);
+    let etcdctl = first_etcdctl(&cluster);
     run_all(&etcdctl, "put a 1; put a 2; compact 3");
-    assert!(etcdctl.attempt_with_input(&["txn"], "\nget a --rev=2\nput b 1\n\n\n").is_err());
-    let named = format!("({}) differs from other members in its revision", cluster.members[0].name);
-    check_problem(&etcdctl, &named);
+    assert!(etcdctl.try_run_with_input(&["txn"], "\nget a --rev=2\nput b 1\n\n\n").is_err());
+    let expected =
+        format!("({}) differs from other members in its revision", cluster.members[0].name);
+    check_problem(&etcdctl, &expected);
     let status = etcdctl.output(&["migrate", "status"], "");
-    assert!(!status.status.success() && String::from_utf8_lossy(&status.stdout).contains(&named));
+    assert!(
+        !status.status.success() && String::from_utf8_lossy(&status.stdout).contains(&expected)
+    );
 
     put(&cluster.members[1], "stored");
     cluster.members[2].restart_as(Server::under_test());
@@ -242,14 +251,14 @@ fn a_member_of_etcd_that_lacks_a_write_is_named_and_harms_no_etcdd() {
 
 /// etcd 3.5.1 checks no permissions in a nested transaction.
 #[test]
-fn a_minority_that_differs_leaves_service_instead_of_stopping_the_cluster() {
+fn a_diverged_minority_goes_out_of_service_instead_of_stopping_the_cluster() {
     let mut cluster = Cluster::start_genuine("3.5.1", 3, &["--bcrypt-cost=4"]);
-    let mut etcdctl = first(&cluster);
+    let mut etcdctl = first_etcdctl(&cluster);
     run_all(&etcdctl, "user add root:root; user add u:u; auth enable");
     (cluster.user, etcdctl.flags) = (Some(User("root")), vec!["--user=root:root".to_owned()]);
     etcdctl.run(&["put", "stored", ""]);
     cluster.members[2].add_flag("--unsafe-allow-outdated-etcd".to_owned());
-    replace(&mut cluster, &[2]);
+    migrate_members(&mut cluster, &[2]);
     let nested_put = b"\x12\x09\x22\x07\x12\x05\x12\x03\x0a\x01k";
     let mut user = cluster.members[0].client().with_user(Some(User("u")));
     user.send("/etcdserverpb.KV/Txn", nested_put).expect("etcd applies it");
@@ -258,42 +267,42 @@ fn a_minority_that_differs_leaves_service_instead_of_stopping_the_cluster() {
 }
 
 #[test]
-fn the_hash_is_etcd_s_after_all_keys_were_deleted_and_one_put_again() {
+fn the_hash_matches_etcd_after_a_txn_deletes_all_keys_and_puts_one_again() {
     let mut cluster = Cluster::start_genuine("3.7", 2, &[]);
-    replace(&mut cluster, &[1]);
-    let etcdctl = first(&cluster);
+    migrate_members(&mut cluster, &[1]);
+    let etcdctl = first_etcdctl(&cluster);
     delete_all_and_put_one(&etcdctl);
     wait_until_equal(&etcdctl);
     let file = cluster.path().join("snapshot.db");
     let file = file.to_str().expect("the path is text");
     etcdctl.run(&["snapshot", "save", file]);
-    let mut etcdutl = std::process::Command::new(Server::under_test().beside("etcdutl"));
+    let mut etcdutl = std::process::Command::new(Server::under_test().sibling("etcdutl"));
     let of_file = integration::succeed(etcdutl.args(["hashkv", file]));
     let of_etcd = etcdctl.json(&["endpoint", "hashkv"])[0]["HashKV"]["hash"].to_string();
     assert!(of_file.starts_with(&format!("{of_etcd},")), "{of_file} is not {of_etcd}");
 }
 
 #[test]
-fn a_cluster_is_reopened_for_the_version_from_which_it_came() {
+fn migrate_reopen_uses_the_etcd_version_from_before_the_migration() {
     let mut cluster = Cluster::start_genuine("3.6", 2, &[]);
-    replace(&mut cluster, &[1, 0]);
-    let etcdctl = first(&cluster);
-    eventually(PATIENCE, "the end of the migration", || etcdctl.attempt(&["migrate", "finish"]));
+    migrate_members(&mut cluster, &[1, 0]);
+    let etcdctl = first_etcdctl(&cluster);
+    eventually(WAIT_MAX, "the end of the migration", || etcdctl.try_run(&["migrate", "finish"]));
     assert!(etcdctl.run(&["upgrade", "status"]).ends_with("next: nothing\n"));
     assert_eq!(etcdctl.run(&["migrate", "reopen"]), "the cluster is open for etcd 3.6\n");
 }
 
 #[test]
-fn a_converted_single_member_is_reopened_for_its_former_version() {
+fn a_converted_single_member_is_reopened_for_its_previous_etcd_version() {
     let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
     cluster.members[0].restart_as(Server::under_test());
     let etcdctl = cluster.own_etcdctl();
-    let answer = eventually(PATIENCE, "reopen", || etcdctl.attempt(&["migrate", "reopen"]));
-    assert_eq!(answer, "the cluster is open for etcd 3.6\n");
+    let response = eventually(WAIT_MAX, "reopen", || etcdctl.try_run(&["migrate", "reopen"]));
+    assert_eq!(response, "the cluster is open for etcd 3.6\n");
 }
 
 #[test]
-fn the_check_warns_that_status_will_need_a_login() {
+fn migrate_check_warns_that_status_will_require_a_login() {
     let cluster = Cluster::start_genuine("3.5.1", 1, &["--bcrypt-cost=4"]);
     let mut etcdctl = cluster.own_etcdctl();
     let warns = |etcdctl: &Etcdctl| {
@@ -308,16 +317,16 @@ fn the_check_warns_that_status_will_need_a_login() {
 }
 
 #[test]
-fn the_check_foresees_the_refusal_of_data() {
+fn migrate_check_reports_data_that_etcdd_would_reject() {
     let cluster = Cluster::start_genuine("3.6", 1, &[]);
-    let etcdctl = first(&cluster);
+    let etcdctl = first_etcdctl(&cluster);
     etcdctl.run(&["migrate", "check"]);
     let file = cluster.path().join("snapshot.db");
     etcdctl.run(&["snapshot", "save", file.to_str().expect("the path is text")]);
     let mut bumped = Cluster::prepare(cluster.members[0].server(), 1, &[]);
-    let (member, listing) = (&bumped.members[0], bumped.listing());
-    let mut restore = member.restore_command(&member.server().beside("etcdutl"), &file, &listing);
+    let (member, listing) = (&bumped.members[0], bumped.initial_cluster());
+    let mut restore = member.restore_command(&member.server().sibling("etcdutl"), &file, &listing);
     integration::succeed(restore.args(["--bump-revision=1000", "--mark-compacted"]));
     bumped.start_all();
-    check_problem(&first(&bumped), "bump-revision");
+    check_problem(&first_etcdctl(&bumped), "bump-revision");
 }

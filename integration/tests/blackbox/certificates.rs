@@ -8,11 +8,11 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::{client_tls_flags, member_tls_flags, own_host};
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, succeed};
+use harness::{client_tls_flags, loopback_ip, member_tls_flags};
+use integration::{Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually, succeed};
 use tempfile::TempDir;
 
-use crate::secured::refusal;
+use crate::secured::wait_for_tls_error;
 
 const EC: &[&str] = &["EC", "ec_paramgen_curve:P-256"];
 const P521: &[&str] = &["EC", "ec_paramgen_curve:P-521"];
@@ -24,7 +24,7 @@ const ED25519: &[&str] = &["ED25519"];
 const REJECTED: &str = "rejected connection on client endpoint";
 
 /// A kind of certificate, and whether etcd accepts it.
-struct Row {
+struct CertificateCase {
     /// The tool or command that creates such certificates.
     tool: &'static str,
     key: &'static [&'static str],
@@ -36,111 +36,126 @@ struct Row {
     /// Further flags of `openssl x509`.
     flags: &'static [&'static str],
     /// The error that both servers log when they reject the certificate; `None` if it is accepted.
-    refused: Option<&'static str>,
+    rejection: Option<&'static str>,
 }
 
-const USUAL: Row =
-    Row { tool: "", key: RSA, subject: "/CN=client", extensions: "", flags: &[], refused: None };
+const DEFAULT_CASE: CertificateCase = CertificateCase {
+    tool: "",
+    key: RSA,
+    subject: "/CN=client",
+    extensions: "",
+    flags: &[],
+    rejection: None,
+};
 
 const WRONG_USAGE: Option<&str> = Some(
     "tls: failed to verify certificate: x509: certificate specifies an incompatible key usage",
 );
 
 /// Certificates of clients.
-const CLIENTS: &[Row] = &[
+const CLIENTS: &[CertificateCase] = &[
     // OpenSSL before 3.2 creates an X.509 certificate of version 1 here.
-    Row { tool: "openssl x509 -req", ..USUAL },
-    Row { tool: "openssl, P-521", key: P521, ..USUAL },
-    Row { tool: "openssl, RSA with 1024 bits", key: RSA_1024, ..USUAL },
-    Row { tool: "openssl, Ed25519", key: ED25519, ..USUAL },
-    Row {
+    CertificateCase { tool: "openssl x509 -req", ..DEFAULT_CASE },
+    CertificateCase { tool: "openssl, P-521", key: P521, ..DEFAULT_CASE },
+    CertificateCase { tool: "openssl, RSA with 1024 bits", key: RSA_1024, ..DEFAULT_CASE },
+    CertificateCase { tool: "openssl, Ed25519", key: ED25519, ..DEFAULT_CASE },
+    CertificateCase {
         tool: "easy-rsa build-client-full",
         extensions: "basicConstraints=CA:FALSE\nsubjectKeyIdentifier=hash\n\
                      authorityKeyIdentifier=keyid,issuer:always\nextendedKeyUsage=clientAuth\n\
                      keyUsage=digitalSignature",
-        ..USUAL
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "easy-rsa build-server-full",
         extensions: "basicConstraints=CA:FALSE\nsubjectKeyIdentifier=hash\n\
                      authorityKeyIdentifier=keyid,issuer:always\nextendedKeyUsage=serverAuth\n\
                      keyUsage=digitalSignature,keyEncipherment",
-        refused: WRONG_USAGE,
-        ..USUAL
+        rejection: WRONG_USAGE,
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "cfssl gencert, with etcd's profile for peers",
         key: EC,
         extensions: "keyUsage=critical,digitalSignature,keyEncipherment\n\
                      extendedKeyUsage=serverAuth,clientAuth\nbasicConstraints=critical,CA:FALSE\n\
                      subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n$hosts",
-        ..USUAL
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "cfssl gencert, without a profile",
         key: EC,
         extensions: "keyUsage=critical,digitalSignature,keyEncipherment\n\
                      extendedKeyUsage=serverAuth\nbasicConstraints=critical,CA:FALSE\n\
                      subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid",
-        refused: WRONG_USAGE,
-        ..USUAL
+        rejection: WRONG_USAGE,
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "step ca certificate",
         key: EC,
         extensions: "keyUsage=critical,digitalSignature\nextendedKeyUsage=serverAuth,clientAuth\n\
                      subjectKeyIdentifier=hash\nauthorityKeyIdentifier=keyid\n$hosts\n\
                      1.3.6.1.4.1.37476.9000.64.1=ASN1:UTF8String:admin",
-        ..USUAL
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "cert-manager, without a common name",
         subject: "/",
         extensions: "keyUsage=critical,digitalSignature,keyEncipherment\n\
                      basicConstraints=critical,CA:FALSE\nauthorityKeyIdentifier=keyid\n\
                      subjectAltName=critical,DNS:client.example",
-        ..USUAL
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "openssl, with an unknown critical extension",
         extensions: "1.2.3.4=critical,ASN1:NULL",
-        refused: Some("tls: failed to verify certificate: x509: unhandled critical extension"),
-        ..USUAL
+        rejection: Some("tls: failed to verify certificate: x509: unhandled critical extension"),
+        ..DEFAULT_CASE
     },
-    Row {
+    CertificateCase {
         tool: "openssl x509 -req -sha1",
         flags: &["-sha1"],
-        refused: Some(
+        rejection: Some(
             "tls: failed to verify certificate: x509: certificate signed by unknown authority \
              (possibly because of \\\"x509: cannot verify signature: insecure algorithm \
              SHA1-RSA\\\" while trying to verify candidate authority certificate \\\"an \
              authority\\\")",
         ),
-        ..USUAL
+        ..DEFAULT_CASE
     },
 ];
 
 /// Certificates of servers.
-const SERVERS: &[Row] = &[
-    Row { tool: "openssl, with hosts", extensions: "$hosts", ..USUAL },
-    Row { tool: "openssl, P-521", key: P521, extensions: "$hosts", ..USUAL },
-    Row { tool: "openssl, RSA with 1024 bits", key: RSA_1024, extensions: "$hosts", ..USUAL },
-    Row { tool: "openssl x509 -req", refused: Some("x509: cannot validate certificate"), ..USUAL },
-    Row {
+const SERVERS: &[CertificateCase] = &[
+    CertificateCase { tool: "openssl, with hosts", extensions: "$hosts", ..DEFAULT_CASE },
+    CertificateCase { tool: "openssl, P-521", key: P521, extensions: "$hosts", ..DEFAULT_CASE },
+    CertificateCase {
+        tool: "openssl, RSA with 1024 bits",
+        key: RSA_1024,
+        extensions: "$hosts",
+        ..DEFAULT_CASE
+    },
+    CertificateCase {
+        tool: "openssl x509 -req",
+        rejection: Some("x509: cannot validate certificate"),
+        ..DEFAULT_CASE
+    },
+    CertificateCase {
         tool: "openssl, for clients only",
         extensions: "extendedKeyUsage=clientAuth\n$hosts",
-        refused: Some("x509: certificate specifies an incompatible key usage"),
-        ..USUAL
+        rejection: Some("x509: certificate specifies an incompatible key usage"),
+        ..DEFAULT_CASE
     },
 ];
 
 /// A folder with an authority and the certificates that it has signed.
-struct Files(TempDir);
+struct CertificateDir(TempDir);
 
-impl Files {
+impl CertificateDir {
     fn new() -> Self {
         let files = Self(TempDir::with_prefix("etcdd-certificates-").expect("a temporary folder"));
-        files.sign_itself("ca", "/CN=an authority", &[]);
+        files.self_sign("ca", "/CN=an authority", &[]);
         files
     }
 
@@ -158,7 +173,7 @@ impl Files {
 
     /// Creates `<name>.pem` and its key with `openssl req -x509`. By default this makes a
     /// self-signed authority.
-    fn sign_itself(&self, name: &str, subject: &str, flags: &[&str]) {
+    fn self_sign(&self, name: &str, subject: &str, flags: &[&str]) {
         let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
         let usual = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2"];
         let named = ["-subj", subject, "-keyout", &key, "-out", &out];
@@ -166,33 +181,33 @@ impl Files {
     }
 
     /// Creates `<name>.pem` and its key.
-    fn certify(&self, name: &str, row: &Row) {
+    fn certify(&self, name: &str, case: &CertificateCase) {
         let (key, out) = (format!("{name}-key.pem"), format!("{name}.pem"));
-        let (algorithm, options) = row.key.split_first().expect("a key has an algorithm");
+        let (algorithm, options) = case.key.split_first().expect("a key has an algorithm");
         let mut generate = vec!["genpkey", "-algorithm", algorithm, "-out", &key];
         generate.extend(options.iter().flat_map(|option| ["-pkeyopt", *option]));
         self.openssl(&generate);
-        self.openssl(&["req", "-new", "-key", &key, "-subj", row.subject, "-out", "request.pem"]);
+        self.openssl(&["req", "-new", "-key", &key, "-subj", case.subject, "-out", "request.pem"]);
         let sign = ["x509", "-req", "-in", "request.pem", "-CA", "ca.pem", "-CAkey", "ca-key.pem"];
         let mut sign = [&sign[..], &["-CAcreateserial", "-days", "2", "-out", &out]].concat();
-        if !row.extensions.is_empty() {
-            let extensions = row.extensions.replace("$hosts", &alternative_names());
+        if !case.extensions.is_empty() {
+            let extensions = case.extensions.replace("$hosts", &san_extension());
             fs::write(self.path("extensions"), extensions).expect("the file can be written");
             sign.extend(["-extfile", "extensions"]);
         }
-        sign.extend(row.flags);
+        sign.extend(case.flags);
         self.openssl(&sign);
     }
 
     /// The flags of an `etcdctl` that uses this certificate.
-    fn of_client(&self, name: &str) -> Vec<String> {
+    fn client_flags(&self, name: &str) -> Vec<String> {
         client_tls_flags(self.0.path(), name)
     }
 }
 
 /// The extension with the addresses of all members of this process.
-fn alternative_names() -> String {
-    format!("subjectAltName=DNS:localhost,IP:127.0.0.1,IP:{}", own_host())
+fn san_extension() -> String {
+    format!("subjectAltName=DNS:localhost,IP:127.0.0.1,IP:{}", loopback_ip())
 }
 
 /// etcd 3.7, and the server under test.
@@ -207,7 +222,7 @@ fn clients(cluster: &Cluster) -> [Etcdctl; 2] {
 
 /// Starts a member that uses the certificate `member`. The test may replace the file while the
 /// member runs.
-fn start(server: &Server, files: &Files, flags: &[&str]) -> Cluster {
+fn start(server: &Server, files: &CertificateDir, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare_secured(server, 1, flags);
     let member = &mut cluster.members[0];
     files.certify("member", &SERVERS[0]);
@@ -220,33 +235,33 @@ fn start(server: &Server, files: &Files, flags: &[&str]) -> Cluster {
 
 /// Reads a key. The timeout is short if the certificate should be rejected, because the client then
 /// retries until the timeout.
-fn attempt(ctl: &Etcdctl, flags: &[String], row: &Row) -> Result<String, String> {
-    let timeout = if row.refused.is_some() { "1s" } else { "15s" };
+fn try_get(ctl: &Etcdctl, flags: &[String], case: &CertificateCase) -> Result<String, String> {
+    let timeout = if case.rejection.is_some() { "1s" } else { "15s" };
     let ctl = Etcdctl { flags: flags.to_vec(), ..ctl.clone() };
-    ctl.attempt(&[&format!("--command-timeout={timeout}"), "get", "k"])
+    ctl.try_run(&[&format!("--command-timeout={timeout}"), "get", "k"])
 }
 
 #[test]
-fn clients_are_let_in_and_refused_as_by_etcd() {
-    let files = Files::new();
-    for (number, row) in CLIENTS.iter().enumerate() {
-        files.certify(&format!("client{number}"), row);
+fn client_certificates_are_accepted_and_rejected_as_in_etcd() {
+    let files = CertificateDir::new();
+    for (number, case) in CLIENTS.iter().enumerate() {
+        files.certify(&format!("client{number}"), case);
     }
     for server in servers() {
         let mut cluster = start(&server, &files, &[]);
-        for (number, row) in CLIENTS.iter().enumerate() {
-            let flags = files.of_client(&format!("client{number}"));
+        for (number, case) in CLIENTS.iter().enumerate() {
+            let flags = files.client_flags(&format!("client{number}"));
             for ctl in clients(&cluster) {
-                let attempted = attempt(&ctl, &flags, row);
-                let case = (row.tool, &ctl.path, &server.path);
-                assert_eq!(attempted.is_ok(), row.refused.is_none(), "{case:?}: {attempted:?}");
+                let result = try_get(&ctl, &flags, case);
+                let context = (case.tool, &ctl.path, &server.path);
+                assert_eq!(result.is_ok(), case.rejection.is_none(), "{context:?}: {result:?}");
             }
-            if let Some(why) = row.refused {
+            if let Some(why) = case.rejection {
                 let why = format!("\"error\":\"{why}\"");
                 // On a slow machine, the commands can time out before their handshakes.
-                let line = eventually(PATIENCE, row.tool, || {
+                let line = eventually(WAIT_MAX, case.tool, || {
                     let logged = cluster.members[0].process().wait_for_line(&why, Duration::ZERO);
-                    logged.inspect_err(|_| drop(attempt(&clients(&cluster)[0], &flags, row)))
+                    logged.inspect_err(|_| drop(try_get(&clients(&cluster)[0], &flags, case)))
                 });
                 assert!(line.contains(REJECTED), "{line}");
                 if server.is_etcdd() {
@@ -259,23 +274,23 @@ fn clients_are_let_in_and_refused_as_by_etcd() {
 }
 
 #[test]
-fn servers_are_trusted_as_etcds_are() {
-    let files = Files::new();
-    files.certify("client", &USUAL);
-    let client = files.of_client("client");
+fn server_certificates_are_accepted_and_rejected_as_in_etcd() {
+    let files = CertificateDir::new();
+    files.certify("client", &DEFAULT_CASE);
+    let client = files.client_flags("client");
     for server in servers() {
         let cluster = start(&server, &files, &[]);
-        for (number, row) in SERVERS.iter().enumerate() {
+        for (number, case) in SERVERS.iter().enumerate() {
             // Both servers read their certificate again for each connection. They start with the
             // first one, because etcd exits if its files are incomplete when it starts.
             if number > 0 {
-                files.certify("member", row);
+                files.certify("member", case);
             }
             for ctl in clients(&cluster) {
-                println!("{:?}", (row.tool, &ctl.path, &server.path));
-                match row.refused {
-                    Some(why) => refusal(&ctl, &client, &["get", "k"], why),
-                    None => attempt(&ctl, &client, row).expect("the certificate is trusted"),
+                println!("{:?}", (case.tool, &ctl.path, &server.path));
+                match case.rejection {
+                    Some(why) => wait_for_tls_error(&ctl, &client, &["get", "k"], why),
+                    None => try_get(&ctl, &client, case).expect("the certificate is trusted"),
                 };
             }
         }
@@ -284,11 +299,11 @@ fn servers_are_trusted_as_etcds_are() {
 }
 
 #[test]
-fn one_self_signed_certificate_serves_all() {
-    let files = Files::new();
+fn one_self_signed_certificate_works_for_all_members_and_clients() {
+    let files = CertificateDir::new();
     let server = Server::under_test();
     let mut cluster = Cluster::prepare_secured(server, 3, &[]);
-    files.sign_itself("ca", "/CN=one for all", &["-addext", &alternative_names()]);
+    files.self_sign("ca", "/CN=one for all", &["-addext", &san_extension()]);
     for member in &mut cluster.members {
         for flag in member_tls_flags(files.0.path(), "ca") {
             member.add_flag(flag);
@@ -296,22 +311,22 @@ fn one_self_signed_certificate_serves_all() {
     }
     cluster.start_all();
     for ctl in clients(&cluster) {
-        let found = attempt(&ctl, &files.of_client("ca"), &USUAL);
+        let found = try_get(&ctl, &files.client_flags("ca"), &DEFAULT_CASE);
         assert_eq!(found.as_deref(), Ok(""), "{}", ctl.path.display());
     }
     println!("one self-signed certificate for three members and their clients");
 }
 
 #[test]
-fn cipher_suites_that_only_etcd_has_are_left_out() {
-    let files = Files::new();
-    files.certify("client", &USUAL);
+fn cipher_suites_that_only_etcd_supports_are_ignored() {
+    let files = CertificateDir::new();
+    files.certify("client", &DEFAULT_CASE);
     let (cbc, gcm) = ("TLS_RSA_WITH_AES_128_CBC_SHA", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256");
     let flags = [&*format!("--cipher-suites={cbc},{gcm}"), "--tls-max-version=TLS1.2"];
     for server in servers() {
         let mut cluster = start(&server, &files, &flags);
         for ctl in clients(&cluster) {
-            let served = attempt(&ctl, &files.of_client("client"), &USUAL);
+            let served = try_get(&ctl, &files.client_flags("client"), &DEFAULT_CASE);
             served.expect("both servers support the GCM suite");
         }
         if server.is_etcdd() {

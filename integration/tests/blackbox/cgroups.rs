@@ -5,7 +5,7 @@
 
 use std::{env, io, process, thread};
 
-use integration::{Cgroup, Client, Cluster, Member, PATIENCE, Server, Tools};
+use integration::{Cgroup, Client, Cluster, Member, Server, Tools, WAIT_MAX};
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
@@ -24,14 +24,14 @@ const WITHOUT_CGROUP_MIB_MIN: usize = 344;
 type Call = fn(&str) -> Result<(), String>;
 
 const CALLS: [(&str, Call); 7] = [
-    ("large puts", |url| at_once(|| client(url).put("large", &"v".repeat(1_400_000)))),
+    ("large puts", |url| call_concurrently(|| client(url).put("large", &"v".repeat(1_400_000)))),
     ("range", |url| send(url, "Range", &range(SortOrder::None))),
     ("sorted range", |url| send(url, "Range", &range(SortOrder::Descend))),
     ("transaction", |url| {
         let read = RequestOp { request: Some(Request::RequestRange(range(SortOrder::None))) };
         send(url, "Txn", &TxnRequest { success: vec![read], ..TxnRequest::default() })
     }),
-    ("ranges at once", |url| at_once(|| send(url, "Range", &range(SortOrder::None)))),
+    ("ranges at once", |url| call_concurrently(|| send(url, "Range", &range(SortOrder::None)))),
     ("JSON", |url| post(url, "")),
     ("sorted JSON", |url| post(url, r#","sort_target":"MOD","sort_order":"DESCEND""#)),
 ];
@@ -41,25 +41,25 @@ fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
     let (limits, steps) =
         env::var("ETCDD_CGROUP_MIB").map_or(("128".to_owned(), 3), |limits| (limits, 4));
     for limit in limits.split(',').map(|limit| limit.parse().expect("a limit is a number")) {
-        let mut etcd = Limited::start(&Server::at(Tools::installed().etcd_3_7()), limit);
-        let mut ours = Limited::start(Server::under_test(), limit);
+        let mut etcd = LimitedMember::start(&Server::at(Tools::installed().etcd_3_7()), limit);
+        let mut ours = LimitedMember::start(Server::under_test(), limit);
         let (mut stored, mut compared, mut refused) = (0, 0, Vec::new());
         for keys in KEYS_PER_MIB.map(|keys| keys * etcd.limit_mib).into_iter().take(steps) {
             let write = |url: &str| put_keys(&mut client(url), stored..keys);
-            if !etcd.serves(write) {
+            if !etcd.can_serve(write) {
                 break;
             }
             write(&ours.member().client_url).expect("etcd has stored them");
             for (name, call) in CALLS {
-                let (by_etcd, answer) = (etcd.serves(call), call(&ours.member().client_url));
+                let (etcd_served, result) = (etcd.can_serve(call), call(&ours.member().client_url));
                 let (limit, peak) = (ours.limit_mib, peak_bytes(ours.member()) >> 20);
                 println!(
-                    "{limit} MiB, {keys} keys, {name}: etcd {by_etcd}; {answer:?}, {peak} MiB"
+                    "{limit} MiB, {keys} keys, {name}: etcd {etcd_served}; {result:?}, {peak} MiB"
                 );
-                refused.extend(answer.err().filter(|_| by_etcd));
+                refused.extend(result.err().filter(|_| etcd_served));
                 assert!(ours.is_within_limit(), "{name} of {keys} keys: {peak} MiB");
-                compared += usize::from(by_etcd);
-                if !by_etcd {
+                compared += usize::from(etcd_served);
+                if !etcd_served {
                     // A restart frees memory, so both servers get one.
                     [&mut etcd, &mut ours].into_iter().for_each(|one| one.member().restart());
                 }
@@ -71,14 +71,14 @@ fn etcdd_serves_what_etcd_serves_within_the_same_memory() {
 }
 
 /// A single member within a limit. The fields are dropped in this order.
-struct Limited {
+struct LimitedMember {
     cluster: Cluster,
     cgroup: Option<Cgroup>,
     limit_mib: usize,
     _disk: TempDir,
 }
 
-impl Limited {
+impl LimitedMember {
     fn start(server: &Server, mut limit_mib: usize) -> Self {
         let mut cluster = Cluster::prepare(server, 1, &["--unsafe-no-fsync"]);
         // Files in a tmpfs would count as memory.
@@ -108,13 +108,13 @@ impl Limited {
             && (self.cgroup.is_some() || peak_bytes(self.member()) >> 20 < self.limit_mib)
     }
 
-    fn serves<E>(&mut self, call: impl FnOnce(&str) -> Result<(), E>) -> bool {
+    fn can_serve<E>(&mut self, call: impl FnOnce(&str) -> Result<(), E>) -> bool {
         call(&self.member().client_url).is_ok() && self.is_within_limit()
     }
 }
 
 fn client(url: &str) -> Client {
-    Client::with_timeout(vec![url.to_owned()], PATIENCE)
+    Client::with_timeout(vec![url.to_owned()], WAIT_MAX)
 }
 
 fn range(order: SortOrder) -> RangeRequest {
@@ -125,20 +125,21 @@ fn range(order: SortOrder) -> RangeRequest {
 }
 
 fn send(url: &str, method: &str, request: &impl Message) -> Result<(), String> {
-    let answer = client(url).send(&format!("/etcdserverpb.KV/{method}"), &request.encode_to_vec());
-    answer.map(drop).map_err(|failure| failure.to_string())
+    let response =
+        client(url).send(&format!("/etcdserverpb.KV/{method}"), &request.encode_to_vec());
+    response.map(drop).map_err(|failure| failure.to_string())
 }
 
 fn post(url: &str, more_fields: &str) -> Result<(), String> {
-    let agent = Agent::config_builder().proxy(None).timeout_global(Some(PATIENCE)).build();
+    let agent = Agent::config_builder().proxy(None).timeout_global(Some(WAIT_MAX)).build();
     let range = format!(r#"{{"key":"aw==","range_end":"bA=="{more_fields}}}"#);
-    let answer = agent.new_agent().post(format!("{url}/v3/kv/range")).send(range);
-    let mut text = answer.map_err(|error| error.to_string())?.into_body().into_reader();
+    let response = agent.new_agent().post(format!("{url}/v3/kv/range")).send(range);
+    let mut text = response.map_err(|error| error.to_string())?.into_body().into_reader();
     io::copy(&mut text, &mut io::sink()).map(drop).map_err(|error| error.to_string())
 }
 
 /// Makes a call from four clients at once.
-fn at_once<T, E: ToString>(call: impl Fn() -> Result<T, E> + Sync) -> Result<(), String> {
+fn call_concurrently<T, E: ToString>(call: impl Fn() -> Result<T, E> + Sync) -> Result<(), String> {
     let call = || call().map(drop).map_err(|error| error.to_string());
     thread::scope(|scope| {
         let clients = [(); 4].map(|()| scope.spawn(call));

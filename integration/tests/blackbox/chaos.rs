@@ -15,32 +15,32 @@ use integration::{Cluster, Load};
 const ROUNDS: usize = 10;
 
 /// The number of rounds for RocksDB, which the nemesis seeds of the suites do not use.
-const ROUNDS_OF_ROCKSDB: usize = 3;
+const ROCKSDB_ROUNDS: usize = 3;
 
 /// With a low snapshot count, snapshots are taken and the log is trimmed all the time. So kills
 /// also happen during these steps.
 #[test]
 fn five_members_survive_rounds_of_kill_9_with_snapshots() {
-    try_rounds(5, &["--snapshot-count=200"], ROUNDS);
+    run_kill_rounds(5, &["--snapshot-count=200"], ROUNDS);
 }
 
 #[test]
-fn members_that_keep_all_in_rocksdb_survive_kill_9() {
+fn members_with_log_and_engine_in_rocksdb_survive_kill_9() {
     let flags = ["--raft-log=rocksdb", "--backend=rocksdb", "--snapshot-count=200"];
-    try_rounds(3, &flags, ROUNDS_OF_ROCKSDB);
+    run_kill_rounds(3, &flags, ROCKSDB_ROUNDS);
 }
 
 /// The number in an environment variable, if it is set.
-pub(crate) fn variable<T: FromStr>(name: &str) -> Option<T> {
+pub(crate) fn env_number<T: FromStr>(name: &str) -> Option<T> {
     let text = env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, which is not a number")))
 }
 
 /// In each round, between one and all members are killed while clients write. One of the others may
 /// be paused at the same time.
-fn try_rounds(members: usize, flags: &[&str], rounds: usize) {
-    let rounds = variable("ETCDD_ROUNDS").unwrap_or(rounds);
-    let seed = variable("ETCDD_SEED").unwrap_or_else(|| fastrand::u64(..));
+fn run_kill_rounds(members: usize, flags: &[&str], rounds: usize) {
+    let rounds = env_number("ETCDD_ROUNDS").unwrap_or(rounds);
+    let seed = env_number("ETCDD_SEED").unwrap_or_else(|| fastrand::u64(..));
     println!("members: {members} {flags:?}, rounds: {rounds}, ETCDD_SEED={seed}");
     let mut rng = Rng::with_seed(seed);
     let mut cluster = Cluster::start_with(members, flags);
@@ -51,22 +51,22 @@ fn try_rounds(members: usize, flags: &[&str], rounds: usize) {
         let mut order: Vec<usize> = (0..members).collect();
         rng.shuffle(&mut order);
         let (killed, others) = order.split_at(rng.usize(1..=members));
-        let asleep = others.first().copied().filter(|_| rng.bool());
-        println!("round {round}: kill {killed:?}, pause {asleep:?}");
-        if let Some(asleep) = asleep {
-            cluster.members[asleep].pause();
+        let paused = others.first().copied().filter(|_| rng.bool());
+        println!("round {round}: kill {killed:?}, pause {paused:?}");
+        if let Some(paused) = paused {
+            cluster.members[paused].pause();
         }
         for &position in killed {
             cluster.members[position].kill();
             kills += 1;
         }
-        if killed.len() + usize::from(asleep.is_some()) <= (members - 1) / 2 {
+        if killed.len() + usize::from(paused.is_some()) <= (members - 1) / 2 {
             load.wait_for_more(20);
         }
-        if let Some(asleep) = asleep {
-            cluster.members[asleep].resume();
+        if let Some(paused) = paused {
+            cluster.members[paused].resume();
         }
-        cluster.start_these(killed);
+        cluster.start_members(killed);
     }
     load.wait_for_more(100);
     let ledger = load.finish();

@@ -6,56 +6,56 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use harness::installed;
-use integration::{Cluster, Tools, repeat_if_spoiled, run_script};
+use integration::{Cluster, Tools, retry_if_flaky, run_script};
 
 #[test]
 fn python_with_one_member() {
-    try_client("Python etcd3 0.12", || python("client.py"), 1);
+    check_client("Python etcd3 0.12", || python("client.py"), 1);
 }
 
 #[test]
 fn python_with_three_members() {
-    try_client("Python etcd3 0.12", || python("client.py"), 3);
+    check_client("Python etcd3 0.12", || python("client.py"), 3);
 }
 
 #[test]
 fn rust_with_one_member() {
-    try_client("Rust etcd-client 0.21", || compiled("client-rust"), 1);
+    check_client("Rust etcd-client 0.21", || compiled("client-rust"), 1);
 }
 
 #[test]
 fn rust_with_three_members() {
-    try_client("Rust etcd-client 0.21", || compiled("client-rust"), 3);
+    check_client("Rust etcd-client 0.21", || compiled("client-rust"), 3);
 }
 
 #[test]
 fn go_with_one_member() {
-    try_client("Go client/v3 3.7", || compiled("client-go"), 1);
+    check_client("Go client/v3 3.7", || compiled("client-go"), 1);
 }
 
 #[test]
 fn go_with_three_members() {
-    try_client("Go client/v3 3.7", || compiled("client-go"), 3);
+    check_client("Go client/v3 3.7", || compiled("client-go"), 3);
 }
 
 #[test]
 fn python_over_json_with_one_member() {
-    try_client("Python etcd3gw 2.8 and tooz 9.2", python_over_json, 1);
+    check_client("Python etcd3gw 2.8 and tooz 9.2", python_over_json, 1);
 }
 
 #[test]
 fn python_over_json_with_three_members() {
-    try_client("Python etcd3gw 2.8 and tooz 9.2", python_over_json, 3);
+    check_client("Python etcd3gw 2.8 and tooz 9.2", python_over_json, 3);
 }
 
 #[test]
 fn node_with_one_member() {
-    try_client("Node etcd3 1.1", node, 1);
+    check_client("Node etcd3 1.1", node, 1);
 }
 
 #[test]
 fn node_with_three_members() {
-    try_client("Node etcd3 1.1", node, 3);
+    check_client("Node etcd3 1.1", node, 3);
 }
 
 /// The command that runs a script of `clients/python`, which uses gRPC.
@@ -89,8 +89,8 @@ fn client_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(path)
 }
 
-fn try_client(name: &str, command: fn() -> Command, members: usize) {
-    let mut covered = repeat_if_spoiled(|| {
+fn check_client(name: &str, command: fn() -> Command, members: usize) {
+    let mut covered = retry_if_flaky(|| {
         let mut cluster = Cluster::start(members);
         let covered = run_script(&mut cluster, &mut command());
         cluster.check_same_data();
@@ -99,7 +99,7 @@ fn try_client(name: &str, command: fn() -> Command, members: usize) {
     covered.sort();
     covered.dedup();
     println!("{name}, members: {members}, leader killed and restarted:");
-    for what in covered {
-        println!("  {what}");
+    for feature in covered {
+        println!("  {feature}");
     }
 }

@@ -8,26 +8,28 @@ use std::env;
 use harness::help;
 use integration::{Cluster, Server, Tools};
 
-use session::{Session, Step};
+use session::{ScriptSession, ScriptStep};
 
 const SCRIPT: &str = include_str!("commands/script.txt");
 
 #[test]
-fn our_programs_have_all_commands_and_flags_of_etcd() {
+fn etcdctl_and_etcdutl_have_all_upstream_commands_and_flags() {
     for (name, expected) in [("etcdctl", (52, 92)), ("etcdutl", (8, 31))] {
-        let genuine = Tools::installed().etcdctl("3.7").with_file_name(name);
-        let ours = Server::under_test().beside(name);
-        let (leaves, our_leaves) = (help::leaves(&genuine), help::leaves(&ours));
+        let upstream = Tools::installed().etcdctl("3.7").with_file_name(name);
+        let ours = Server::under_test().sibling(name);
+        let (leaves, our_leaves) = (help::leaf_commands(&upstream), help::leaf_commands(&ours));
         let our_shared = help::flags(&ours, "options");
         let mut pages = Vec::from_iter(leaves.iter().map(|leaf| format!("{leaf} --help")));
         pages.extend(leaves.get("options").cloned());
         let mut missing = Vec::from_iter(leaves.difference(&our_leaves).cloned());
         let mut flags = 0;
         for page in pages {
-            let wanted = help::flags(&genuine, &page);
-            let present = &help::flags(&ours, &page) | &our_shared;
-            missing.extend(wanted.difference(&present).map(|flag| format!("{page}: {flag}")));
-            flags += wanted.len();
+            let upstream_flags = help::flags(&upstream, &page);
+            let our_flags = &help::flags(&ours, &page) | &our_shared;
+            missing.extend(
+                upstream_flags.difference(&our_flags).map(|flag| format!("{page}: {flag}")),
+            );
+            flags += upstream_flags.len();
         }
         assert_eq!(missing, [""; 0], "our {name} lacks these");
         assert_eq!((leaves.len(), flags), expected, "commands and flags in the help of {name}");
@@ -36,24 +38,24 @@ fn our_programs_have_all_commands_and_flags_of_etcd() {
 
 #[test]
 fn all_commands_of_etcdctl_3_4_give_equal_results() {
-    compare("3.4.23");
+    compare_with_etcd("3.4.23");
 }
 
 #[test]
 fn all_commands_of_etcdctl_3_5_give_equal_results() {
-    compare("3.5.1");
+    compare_with_etcd("3.5.1");
 }
 
 #[test]
 fn all_commands_of_etcdctl_3_7_give_equal_results() {
-    compare("3.7");
+    compare_with_etcd("3.7");
 }
 
-fn compare(release: &str) {
+fn compare_with_etcd(release: &str) {
     let form = if env::var_os("ETCDD_FULL_CHECKS").is_some() { "full" } else { "quick" };
     let tags = [&release[..3], form];
-    let steps = Vec::from_iter(SCRIPT.lines().filter_map(|line| Step::parse(line, &tags)));
-    let leaves = help::leaves(&Tools::installed().etcdctl(release));
+    let steps = Vec::from_iter(SCRIPT.lines().filter_map(|line| ScriptStep::parse(line, &tags)));
+    let leaves = help::leaf_commands(&Tools::installed().etcdctl(release));
     assert!(leaves.contains("snapshot save"), "the help was misread: {leaves:?}");
     for leaf in &leaves {
         assert!(steps.iter().any(|step| step.invokes(leaf)), "the script does not run `{leaf}`");
@@ -62,8 +64,8 @@ fn compare(release: &str) {
     // The servers run in turn at the same addresses, so that they compute the same ids.
     let etcd = Server::at(Tools::installed().etcd_3_7());
     let mut cluster = prepare(&etcd);
-    let [theirs, ours] =
-        [&etcd, Server::under_test()].map(|it| Session::run(&mut cluster, it, release, &steps));
+    let [theirs, ours] = [&etcd, Server::under_test()]
+        .map(|it| ScriptSession::run(&mut cluster, it, release, &steps));
     let differences = steps.iter().zip(theirs.iter().zip(&ours)).filter(|(_, (a, b))| a != b);
     let differences = String::from_iter(differences.map(|(step, (theirs, ours))| {
         format!("\n{}\n  etcd:  {theirs:?}\n  etcdd: {ours:?}", step.command)
@@ -76,12 +78,13 @@ fn compare(release: &str) {
 fn prepare(server: &Server) -> Cluster {
     let flags = ["--strict-reconfig-check=false", "--bcrypt-cost=4"];
     let mut cluster = Cluster::prepare(server, 3, &flags);
-    let [first, second, other] = [0, 1, 2].map(|position| cluster.members[position].listing());
+    let [first, second, other] =
+        [0, 1, 2].map(|position| cluster.members[position].initial_cluster_entry());
     let both = format!("{first},{second}");
     let starts = [(first, "new"), (both, "existing"), (other, "new")];
-    for (member, (listing, state)) in cluster.members.iter_mut().zip(starts) {
+    for (member, (initial_cluster, state)) in cluster.members.iter_mut().zip(starts) {
         member.remove_flags("--initial-cluster");
-        member.add_flag(format!("--initial-cluster={listing}"));
+        member.add_flag(format!("--initial-cluster={initial_cluster}"));
         member.add_flag(format!("--initial-cluster-state={state}"));
     }
     cluster.members[2].add_flag("--quota-backend-bytes=1000000".to_owned());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
 use harness::within;
-use integration::{Cluster, repeat_if_spoiled};
+use integration::{Cluster, retry_if_flaky};
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::request_op::Request as Operation;
@@ -22,40 +22,40 @@ use tokio::time::timeout;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::chaos::variable;
+use crate::chaos::env_number;
 
 /// The number of leases if `ETCDD_LEASES` is not set. The connection has one watcher for every five
 /// leases.
 const LEASES: i64 = 12_000;
 
 /// The number of reads that are cancelled while the member is paused.
-const CANCELLED: usize = 2_000;
+const CANCELLED_READS: usize = 2_000;
 
 /// The timeout after which the client cancels these reads.
-const SHORT: Duration = Duration::from_millis(500);
+const CANCEL_AFTER: Duration = Duration::from_millis(500);
 
 /// The TTL of the leases. No lease expires during the test, which only checks that each renewal is
 /// answered.
 const TTL_S: i64 = 3_600;
 
 /// The number of concurrent requests while the leases are granted.
-const AT_ONCE: usize = 512;
+const CONCURRENT_GRANTS: usize = 512;
 
 /// The number of writes in a transaction. This is etcd's limit.
 const OPERATIONS_MAX: usize = 128;
 
 /// The number of renewals that are sent while the member is paused and reads none. They fit into
 /// the flow-control window of a stream.
-const SENT_BEFORE_ANSWERS: i64 = 15_000;
+const PIPELINED_RENEWALS: i64 = 15_000;
 
 /// The flow-control window of the connection. The library `h2` derives from it how many small
 /// unread messages it accepts.
 const WINDOW_BYTES: u32 = 1 << 30;
 
 #[test]
-fn a_busy_connection_outlives_a_pause_of_its_member() {
-    repeat_if_spoiled(|| {
-        let leases = variable("ETCDD_LEASES").unwrap_or(LEASES);
+fn a_busy_connection_survives_a_pause_of_its_member() {
+    retry_if_flaky(|| {
+        let leases = env_number("ETCDD_LEASES").unwrap_or(LEASES);
         let watchers = leases / 5;
         let mut cluster = Cluster::start(3);
         let follower = (cluster.leader() + 1) % 3;
@@ -74,20 +74,20 @@ fn a_busy_connection_outlives_a_pause_of_its_member() {
             let watched = tokio::spawn(watch(channel.clone(), watchers, created));
             let put = PutRequest { key: "patient".into(), ..PutRequest::default() };
             let mut kv = KvClient::new(channel.clone());
-            let patient = tokio::spawn(async move { kv.put(put).await });
+            let pending_put = tokio::spawn(async move { kv.put(put).await });
             cancel_reads(&channel).await;
             member.resume();
 
-            let written = within("a put is answered", patient).await.expect("the task runs");
+            let written = within("a put is answered", pending_put).await.expect("the task runs");
             written.expect("a put on the same connection succeeds");
             renewed.await.expect("all renewals are answered");
             creating.await.expect("all watchers are created");
             write(&channel, watchers).await;
             within("all watchers get an event", watched).await.expect("the task runs");
-            check(&channel, leases).await;
+            check_leases_exist(&channel, leases).await;
         });
         println!(
-            "{leases} leases, {watchers} watchers, {CANCELLED} cancelled reads, one connection"
+            "{leases} leases, {watchers} watchers, {CANCELLED_READS} cancelled reads, one connection"
         );
     });
 }
@@ -107,7 +107,7 @@ async fn grant(channel: &Channel, leases: i64) {
         let mut client = LeaseClient::new(channel.clone());
         async move { client.lease_grant(LeaseGrantRequest { id, ttl: TTL_S }).await }
     });
-    let granted = grants.buffer_unordered(AT_ONCE);
+    let granted = grants.buffer_unordered(CONCURRENT_GRANTS);
     granted.for_each(async |granted| drop(granted.expect("a lease is granted"))).await;
 }
 
@@ -115,12 +115,12 @@ async fn grant(channel: &Channel, leases: i64) {
 async fn write(channel: &Channel, leases: i64) {
     let mut client = KvClient::new(channel.clone());
     let leases: Vec<i64> = (1..=leases).collect();
-    for some in leases.chunks(OPERATIONS_MAX) {
+    for chunk in leases.chunks(OPERATIONS_MAX) {
         let put = |lease: &i64| {
             let put = PutRequest { key: key(*lease), lease: *lease, ..PutRequest::default() };
             RequestOp { request: Some(Operation::RequestPut(put)) }
         };
-        let success = some.iter().map(put).collect();
+        let success = chunk.iter().map(put).collect();
         let written = client.txn(TxnRequest { success, ..TxnRequest::default() }).await;
         assert!(written.expect("the leases exist").into_inner().succeeded);
     }
@@ -138,27 +138,27 @@ fn one_by_one<T: Send + 'static>(
 }
 
 /// Waits for the next answer of a stream. No single answer takes long, even if there are many.
-async fn next<T>(answers: &mut Streaming<T>) -> T {
-    let answer = within("the next answer", answers.message()).await;
-    answer.expect("the stream does not fail").expect("each request has an answer")
+async fn next<T>(responses: &mut Streaming<T>) -> T {
+    let response = within("the next answer", responses.message()).await;
+    response.expect("the stream does not fail").expect("each request has an answer")
 }
 
 /// Renews all leases on one stream without waiting for answers, as etcd's Go client does. Notifies
-/// `sent` when [`SENT_BEFORE_ANSWERS`] requests are sent.
+/// `sent` when [`PIPELINED_RENEWALS`] requests are sent.
 async fn renew(channel: Channel, leases: i64, sent: oneshot::Sender<()>) {
     let mut sent = Some(sent);
     let requests = (1..=leases).map(move |id| {
-        if id == leases.min(SENT_BEFORE_ANSWERS) {
+        if id == leases.min(PIPELINED_RENEWALS) {
             sent.take().into_iter().for_each(|sent| sent.send(()).expect("the test waits for it"));
         }
         LeaseKeepAliveRequest { id }
     });
     let requests = one_by_one(requests);
-    let answers = LeaseClient::new(channel).lease_keep_alive(requests).await;
-    let mut answers = answers.expect("the stream is opened").into_inner();
+    let responses = LeaseClient::new(channel).lease_keep_alive(requests).await;
+    let mut responses = responses.expect("the stream is opened").into_inner();
     for id in 1..=leases {
-        let answer = next(&mut answers).await;
-        assert_eq!((answer.id, answer.ttl), (id, TTL_S));
+        let response = next(&mut responses).await;
+        assert_eq!((response.id, response.ttl), (id, TTL_S));
     }
 }
 
@@ -169,37 +169,37 @@ async fn watch(channel: Channel, watchers: i64, created: oneshot::Sender<()>) {
         let create = WatchCreateRequest { key: key(lease), ..WatchCreateRequest::default() };
         WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
     });
-    let answers = WatchClient::new(channel).watch(one_by_one(requests)).await;
-    let mut answers = answers.expect("the stream is opened").into_inner();
+    let responses = WatchClient::new(channel).watch(one_by_one(requests)).await;
+    let mut responses = responses.expect("the stream is opened").into_inner();
     for _ in 0..watchers {
-        assert!(next(&mut answers).await.created);
+        assert!(next(&mut responses).await.created);
     }
     created.send(()).expect("the test waits for it");
     let mut seen = vec![false; usize::try_from(watchers).expect("the number is positive")];
     for _ in 0..watchers {
         // This wait has no timeout, because the changes are made later. The test has a timeout for
         // this task.
-        let answer = answers.message().await.expect("the stream does not fail");
-        let answer = answer.expect("each watcher gets an event");
-        assert_eq!(answer.events.len(), 1);
-        let watcher = usize::try_from(answer.watch_id).expect("ids begin with 0");
+        let response = responses.message().await.expect("the stream does not fail");
+        let response = response.expect("each watcher gets an event");
+        assert_eq!(response.events.len(), 1);
+        let watcher = usize::try_from(response.watch_id).expect("ids begin with 0");
         assert!(!std::mem::replace(&mut seen[watcher], true), "watcher {watcher} got two events");
     }
 }
 
-/// Sends many reads at the same time, and cancels all of them after [`SHORT`].
+/// Sends many reads at the same time, and cancels all of them after [`CANCEL_AFTER`].
 async fn cancel_reads(channel: &Channel) {
-    let reads = (0..CANCELLED).map(|_| {
+    let reads = (0..CANCELLED_READS).map(|_| {
         let mut client = KvClient::new(channel.clone());
         let request = RangeRequest { key: key(1), ..RangeRequest::default() };
-        async move { timeout(SHORT, client.range(request)).await }
+        async move { timeout(CANCEL_AFTER, client.range(request)).await }
     });
-    let answers = futures_util::future::join_all(reads).await;
-    assert!(answers.iter().all(Result::is_err), "a paused member answered a read");
+    let responses = futures_util::future::join_all(reads).await;
+    assert!(responses.iter().all(Result::is_err), "a paused member answered a read");
 }
 
 /// Checks that all leases and their keys still exist.
-async fn check(channel: &Channel, leases: i64) {
+async fn check_leases_exist(channel: &Channel, leases: i64) {
     let known = LeaseClient::new(channel.clone()).lease_leases(LeaseLeasesRequest {}).await;
     let known = known.expect("the leases can be listed").into_inner().leases.len();
     let all = RangeRequest {

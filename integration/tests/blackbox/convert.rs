@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Load, PATIENCE, Process, Server};
+use integration::{Cluster, Consistency, Load, Process, Server, WAIT_MAX};
 use rustix::process::Signal;
 
 fn convert(source: &Path, output: &Path, timeout: &str) -> Process {
-    let mut command = Command::new(Server::under_test().beside("etcdutl"));
+    let mut command = Command::new(Server::under_test().sibling("etcdutl"));
     command
         .arg("convert")
         .arg(format!("--data-dir={}", source.display()))
@@ -25,11 +25,11 @@ const ATTEMPTS: usize = 10;
 
 /// Starts a conversion and kills it when it prints this step. Returns false if the conversion has
 /// completed before, and then removes its output.
-fn is_killed(step: &str, source: &Path, output: &Path) -> bool {
+fn kill_at_step(step: &str, source: &Path, output: &Path) -> bool {
     let mut killed = convert(source, output, "10s");
-    killed.wait_for_line(step, PATIENCE).expect("the conversion reaches this step");
+    killed.wait_for_line(step, WAIT_MAX).expect("the conversion reaches this step");
     killed.signal(Signal::KILL);
-    let is_done = killed.wait(PATIENCE).expect("a killed process exits").success();
+    let is_done = killed.wait(WAIT_MAX).expect("a killed process exits").success();
     if is_done {
         fs::remove_dir_all(output).expect("the output can be removed");
     }
@@ -50,7 +50,7 @@ fn members_are_converted_one_by_one_under_load() {
         let output = source.with_extension("converted");
 
         assert!(
-            (0..ATTEMPTS).any(|_| is_killed(step, &source, &output)),
+            (0..ATTEMPTS).any(|_| kill_at_step(step, &source, &output)),
             "every conversion completed before it was killed"
         );
         fs::rename(&source, source.with_extension("former")).expect("renamed");
@@ -60,10 +60,10 @@ fn members_are_converted_one_by_one_under_load() {
         member.wipe();
         fs::rename(source.with_extension("former"), &source).expect("renamed");
 
-        let mut whole = convert(&source, &output, "10s");
-        let status = whole.wait(PATIENCE).expect("the conversion completes");
-        assert!(status.success(), "{}", whole.tail(20));
-        whole.wait_for_line("\"hashRevision\":", PATIENCE).expect("the result is printed");
+        let mut conversion = convert(&source, &output, "10s");
+        let status = conversion.wait(WAIT_MAX).expect("the conversion completes");
+        assert!(status.success(), "{}", conversion.tail(20));
+        conversion.wait_for_line("\"hashRevision\":", WAIT_MAX).expect("the result is printed");
         let member = &mut cluster.members[position];
         member.wipe();
         fs::rename(&output, &source).expect("renamed");
@@ -73,7 +73,7 @@ fn members_are_converted_one_by_one_under_load() {
     let ledger = load.finish();
     for position in 0..3 {
         let mut client = cluster.members[position].client();
-        ledger.check_alone("load", &mut client, Consistency::Linearizable);
+        ledger.check_exclusive("load", &mut client, Consistency::Linearizable);
     }
     cluster.check_same_data();
     println!("all converted members have the {} acknowledged writes", ledger.len());
@@ -82,19 +82,19 @@ fn members_are_converted_one_by_one_under_load() {
 /// `etcdutl` waits for a running member until `--timeout`. It does not disturb the member, and
 /// converts the directory once the member has stopped.
 #[test]
-fn a_member_that_runs_is_not_converted() {
+fn a_running_member_is_not_converted() {
     let mut cluster = Cluster::start(1);
     cluster.client().put("k", "v").expect("put");
     let source = cluster.members[0].data_dir.clone();
     let output = source.with_extension("converted");
     let mut refused = convert(&source, &output, "100ms");
-    assert!(!refused.wait(PATIENCE).expect("the conversion times out").success());
-    refused.wait_for_line("is in use by another process", PATIENCE).expect("the reason is printed");
+    assert!(!refused.wait(WAIT_MAX).expect("the conversion times out").success());
+    refused.wait_for_line("is in use by another process", WAIT_MAX).expect("the reason is printed");
     assert!(!output.exists(), "the failed conversion has created its output");
     let mut waiting = convert(&source, &output, "0");
     cluster.client().put("k", "w").expect("put");
     assert!(cluster.terminate(0).success());
-    let status = waiting.wait(PATIENCE).expect("the conversion completes");
+    let status = waiting.wait(WAIT_MAX).expect("the conversion completes");
     assert!(status.success(), "{}", waiting.tail(20));
     cluster.members[0].wipe();
     fs::rename(&output, &source).expect("renamed");

@@ -1,6 +1,6 @@
 //! The corruption checks raise no alarm in an intact cluster.
 
-use integration::{Cluster, PATIENCE, Release, Server, eventually, repeat_if_spoiled};
+use integration::{Cluster, Release, Server, WAIT_MAX, eventually, retry_if_flaky};
 
 const CHECKS: [&str; 3] = [
     "--corrupt-check-time=5ms",
@@ -10,9 +10,9 @@ const CHECKS: [&str; 3] = [
 
 #[test]
 fn compactions_restarts_and_older_members_raise_no_alarm() {
-    let former = Server::of_release(Release::V0_1_0);
+    let old_server = Server::of_release(Release::V0_1_0);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &CHECKS);
-    cluster.members[2].replace_program(&former);
+    cluster.members[2].replace_binary(&old_server);
     CHECKS.iter().for_each(|flag| cluster.members[2].remove_flags(flag));
     cluster.start_all();
     // The third member must not lead, because an older one would check nothing. It gets the long
@@ -21,26 +21,26 @@ fn compactions_restarts_and_older_members_raise_no_alarm() {
     cluster.members[2].add_flag("--election-timeout=50000".to_owned());
     cluster.members[2].add_flag("--initial-election-tick-advance=false".to_owned());
     cluster.start_all();
-    change_until(&mut cluster, "finished peer corruption check");
+    write_and_compact_until(&mut cluster, "finished peer corruption check");
     cluster.members[2].kill();
-    change_until(&mut cluster, "was not able to check all peers");
-    cluster.members[2].replace_program(Server::under_test());
+    write_and_compact_until(&mut cluster, "was not able to check all peers");
+    cluster.members[2].replace_binary(Server::under_test());
     cluster.members[2].start();
-    change_until(&mut cluster, "successfully checked hash on whole cluster");
+    write_and_compact_until(&mut cluster, "successfully checked hash on whole cluster");
     assert_eq!(cluster.etcdctl("3.5.1").run(&["alarm", "list"]), "");
 }
 
 /// Writes and compacts for some rounds, until a leader has logged this text. Every second
 /// compaction is at the deletion of the last key, for which etcd's hash has special rules.
-fn change_until(cluster: &mut Cluster, text: &str) {
+fn write_and_compact_until(cluster: &mut Cluster, text: &str) {
     let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..2]);
     let mut client = cluster.members[0].client();
     let mut rounds = 0;
-    eventually(PATIENCE, text, || {
+    eventually(WAIT_MAX, text, || {
         let revision = client.put("a", "1").map_err(|failure| failure.to_string())?;
-        etcdctl.attempt(&["compact", &revision.to_string()])?;
-        etcdctl.attempt(&["del", "a"])?;
-        etcdctl.attempt(&["compact", &(revision + 1).to_string()])?;
+        etcdctl.try_run(&["compact", &revision.to_string()])?;
+        etcdctl.try_run(&["del", "a"])?;
+        etcdctl.try_run(&["compact", &(revision + 1).to_string()])?;
         rounds += 1;
         let mut lines = cluster.members[..2].iter_mut().flat_map(|member| member.process().lines());
         let is_done = rounds >= 3 && lines.any(|line| line.contains(text));
@@ -49,16 +49,16 @@ fn change_until(cluster: &mut Cluster, text: &str) {
 }
 
 #[test]
-fn a_member_starts_that_has_missed_the_compaction_of_the_last_key() {
-    repeat_if_spoiled(|| {
+fn a_member_that_missed_the_compaction_of_the_last_key_passes_the_initial_check() {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &["--feature-gates=InitialCorruptCheck=true"]);
-        let away = (cluster.leader() + 1) % 3;
-        let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[away..=away]);
+        let stopped = (cluster.leader() + 1) % 3;
+        let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[stopped..=stopped]);
         for command in [&["put", "a", "1"][..], &["compact", "2", "--physical"], &["del", "a"]] {
             etcdctl.run(command);
         }
-        cluster.terminate(away);
+        cluster.terminate(stopped);
         etcdctl.to(&cluster.running_endpoints()).run(&["compact", "3"]);
-        cluster.members[away].start();
+        cluster.members[stopped].start();
     });
 }

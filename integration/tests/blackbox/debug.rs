@@ -5,13 +5,13 @@ use std::io::Write;
 use std::process::Command;
 
 use harness::installed;
-use integration::{Cluster, Load, PATIENCE, eventually, succeed};
+use integration::{Cluster, Load, WAIT_MAX, eventually, succeed};
 
 use crate::gateway::connect;
 use crate::paths::{request, send};
 
 /// The functions of a profile, as `go tool pprof -top` prints them.
-fn top(cluster: &Cluster, profile: &str) -> String {
+fn pprof_top(cluster: &Cluster, profile: &str) -> String {
     let url = format!("{}/debug/pprof/{profile}", cluster.members[0].client_url);
     let mut pprof = Command::new(installed("bin/pprof"));
     pprof.env("PPROF_TMPDIR", cluster.path());
@@ -19,17 +19,17 @@ fn top(cluster: &Cluster, profile: &str) -> String {
 }
 
 /// Waits until a page contains a text, and returns the page.
-fn page_with(url: &str, path: &str, text: &str) -> String {
-    eventually(PATIENCE, text, || {
-        let page = send(url, "GET", path, "");
-        if page.contains(text) { Ok(page) } else { Err(page) }
+fn wait_for_body(url: &str, path: &str, text: &str) -> String {
+    eventually(WAIT_MAX, text, || {
+        let body = send(url, "GET", path, "");
+        if body.contains(text) { Ok(body) } else { Err(body) }
     })
 }
 
 /// The value of a metric without labels, at the first member.
 pub(crate) fn metric(cluster: &Cluster, name: &str) -> f64 {
-    let (_, page) = cluster.members[0].client().page("metrics").expect("the member serves");
-    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    let (_, body) = cluster.members[0].client().http_get("metrics").expect("the member serves");
+    let value = body.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     value.and_then(|value| value.parse().ok()).expect(name)
 }
 
@@ -39,8 +39,8 @@ fn pprof_reads_profiles_of_a_working_member() {
     let url = &cluster.members[0].client_url;
     let load = Load::start("load", cluster.endpoints(), 2);
     load.wait_for_more(1);
-    eventually(PATIENCE, "a sample in the API", || {
-        let cpu = top(&cluster, "profile?seconds=1");
+    eventually(WAIT_MAX, "a sample in the API", || {
+        let cpu = pprof_top(&cluster, "profile?seconds=1");
         if cpu.contains("Type: cpu") && cpu.contains("api::") { Ok(()) } else { Err(cpu) }
     });
     load.wait_for_more(1);
@@ -51,27 +51,31 @@ fn pprof_reads_profiles_of_a_working_member() {
         cluster.client().put(&number.to_string(), &"x".repeat(1 << 20)).expect("it is written");
     }
     for (profile, kind) in [("heap", "Type: inuse_space"), ("allocs", "Type: alloc_space")] {
-        let heap = top(&cluster, profile);
+        let heap = pprof_top(&cluster, profile);
         assert!(heap.contains(kind) && heap.contains("mvcc::"), "{heap}");
     }
-    page_with(url, "/debug/pprof/", "href=\"heap");
-    page_with(url, "/debug/pprof/cmdline", "\0--enable-pprof");
-    page_with(url, "/debug/pprof/heap?seconds=1", "400 Bad Request");
-    page_with(url, "/debug/pprof/other", "Unknown profile");
-    page_with(url, "/debug/requests", "404 Not Found");
+    wait_for_body(url, "/debug/pprof/", "href=\"heap");
+    wait_for_body(url, "/debug/pprof/cmdline", "\0--enable-pprof");
+    wait_for_body(url, "/debug/pprof/heap?seconds=1", "400 Bad Request");
+    wait_for_body(url, "/debug/pprof/other", "Unknown profile");
+    wait_for_body(url, "/debug/requests", "404 Not Found");
 
     // A recording excludes others until its client disconnects.
     let short = "/debug/pprof/profile?seconds=1&debug=1";
     let endless = request("GET", &format!("/debug/pprof/profile?seconds={}", u64::MAX), "");
-    let recording = eventually(PATIENCE, "a refusal", || {
+    let recording = eventually(WAIT_MAX, "a refusal", || {
         let mut recording = connect(url);
         recording.write_all(endless.as_bytes()).expect("it is sent");
-        page_with(url, "/health", "true");
-        let answer = send(url, "GET", short, "");
-        if answer.contains("cpu profiling already in use") { Ok(recording) } else { Err(answer) }
+        wait_for_body(url, "/health", "true");
+        let response = send(url, "GET", short, "");
+        if response.contains("cpu profiling already in use") {
+            Ok(recording)
+        } else {
+            Err(response)
+        }
     });
     drop(recording);
-    page_with(url, short, "200 OK");
+    wait_for_body(url, short, "200 OK");
 }
 
 #[test]
@@ -82,22 +86,22 @@ fn pprof_reads_profiles_of_threads() {
         ("threadcreate", ["Type: threadcreate", "thread clients-0", "thread etcdd"]),
         ("block", ["Type: delay", "thread clients-0", "epoll_"]),
     ] {
-        eventually(PATIENCE, profile, || {
-            let top = top(&cluster, profile);
-            if texts.iter().all(|text| top.contains(text)) { Ok(()) } else { Err(top) }
+        eventually(WAIT_MAX, profile, || {
+            let report = pprof_top(&cluster, profile);
+            if texts.iter().all(|text| report.contains(text)) { Ok(()) } else { Err(report) }
         });
     }
-    let locks = top(&cluster, "mutex");
+    let locks = pprof_top(&cluster, "mutex");
     assert!(locks.contains("Type: delay") && !locks.contains("epoll_"), "{locks}");
     cluster.client().put("key", "value").expect("the interrupted threads continue");
 
     let start = entry_point(cluster.members[0].process().pid());
     let (url, named) = (&cluster.members[0].client_url, format!(": 1\n{start:#x} _start\n"));
-    page_with(url, "/debug/pprof/symbol", "num_symbols: 1");
+    wait_for_body(url, "/debug/pprof/symbol", "num_symbols: 1");
     let symbols = |list: &str| send(url, "POST", "/debug/pprof/symbol", list);
     assert!(symbols(&format!("0+x+{start:#x}+{}", usize::MAX)).ends_with(&named));
     assert!(symbols(&"1+".repeat(20_000)).contains("400 Bad Request"));
-    page_with(url, "/debug/pprof/trace", "501 Not Implemented");
+    wait_for_body(url, "/debug/pprof/trace", "501 Not Implemented");
 }
 
 /// The address at which a process has begun.
@@ -109,7 +113,7 @@ fn entry_point(pid: u32) -> usize {
 }
 
 #[test]
-fn the_figures_of_the_heap_follow_the_data() {
+fn heap_metrics_grow_with_the_data() {
     let cluster = Cluster::start(1);
     let read = || {
         ["alloc_bytes", "alloc_bytes_total", "sys_bytes"]
@@ -121,12 +125,12 @@ fn the_figures_of_the_heap_follow_the_data() {
         cluster.client().put("key", &"x".repeat(1_000_000)).expect("it is written");
     }
     let after = read();
-    let [live, all, system] = [0, 1, 2].map(|figure| after[figure] - before[figure]);
+    let [live, all, system] = [0, 1, 2].map(|index| after[index] - before[index]);
     assert!(live > 7.0 && all > live + 7.0 && system > 7.0, "{before:?}, {after:?}");
 }
 
 #[test]
-fn the_debug_level_shows_active_recent_and_failed_calls() {
+fn the_debug_log_level_shows_active_recent_and_failed_calls() {
     let cluster = Cluster::start_with(1, &["--log-level=debug"]);
     let url = &cluster.members[0].client_url;
     cluster.client().put("", "value").expect_err("the key is missing");
@@ -136,12 +140,12 @@ fn the_debug_level_shows_active_recent_and_failed_calls() {
     let mut watching = connect(url);
     let watch = request("POST", "/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
     watching.write_all(watch.as_bytes()).expect("it is sent");
-    let requests = page_with(url, "/debug/requests", "Watch/Watch<td>active<td>1<");
+    let requests = wait_for_body(url, "/debug/requests", "Watch/Watch<td>active<td>1<");
     assert_eq!(requests.matches("KV/Put<td>OK").count(), 10, "{requests}");
     assert!(!requests.contains("secret"), "{requests}");
     drop(watching);
-    page_with(url, "/debug/requests", "Active calls: 0");
-    let events = page_with(url, "/debug/events", "KV/Put<td>InvalidArgument");
+    wait_for_body(url, "/debug/requests", "Active calls: 0");
+    let events = wait_for_body(url, "/debug/events", "KV/Put<td>InvalidArgument");
     assert!(!events.contains("<td>OK"), "{events}");
-    page_with(url, "/debug/pprof/", "200 OK");
+    wait_for_body(url, "/debug/pprof/", "200 OK");
 }

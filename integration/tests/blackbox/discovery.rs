@@ -5,13 +5,13 @@ mod name_server;
 use std::fs;
 use std::process::Command;
 
-use integration::{Cluster, Member, PATIENCE, Process, Server, eventually};
+use integration::{Cluster, Member, Process, Server, WAIT_MAX, eventually};
 use tls::authority::{Authority, Subject};
 
 use self::name_server::NameServer;
 
 /// Members whose flags do not list their cluster.
-fn unlisted(members: usize, flags: &[&str]) -> Cluster {
+fn prepare_without_initial_cluster(members: usize, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(Server::under_test(), members, flags);
     cluster.members.iter_mut().for_each(|member| member.remove_flags("--initial-cluster="));
     cluster
@@ -19,9 +19,9 @@ fn unlisted(members: usize, flags: &[&str]) -> Cluster {
 
 /// Runs a program to its end, and checks its exit code and its output. Returns the output.
 #[track_caller]
-fn ends(command: &mut Command, code: i32, text: &str) -> String {
+fn check_exit(command: &mut Command, code: i32, text: &str) -> String {
     let mut process = Process::spawn(command, None);
-    let status = process.wait(PATIENCE).unwrap_or_else(|why| panic!("{text}: {why}"));
+    let status = process.wait(WAIT_MAX).unwrap_or_else(|why| panic!("{text}: {why}"));
     let output = process.lines().join("\n");
     assert!(status.code() == Some(code) && output.contains(text), "{status}: {output}");
     output
@@ -29,14 +29,15 @@ fn ends(command: &mut Command, code: i32, text: &str) -> String {
 
 /// `etcdctl` for a cluster in the domain `a.test`.
 fn etcdctl(dns: &NameServer, arguments: &[&str]) -> Command {
-    let mut command = dns.for_command(Command::new(Server::under_test().beside("etcdctl")));
+    let mut command = dns.for_command(Command::new(Server::under_test().sibling("etcdctl")));
     command.args(["--discovery-srv=a.test", "--endpoints=,"]).args(arguments);
     command
 }
 
 #[test]
 fn members_and_clients_find_a_cluster_in_srv_records() {
-    let cluster = unlisted(3, &["--discovery-srv=a.test", "--discovery-srv-name=x"]);
+    let cluster =
+        prepare_without_initial_cluster(3, &["--discovery-srv=a.test", "--discovery-srv-name=x"]);
     let [a, b, other] = &cluster.members[..] else { panic!("there are three") };
     let dns = NameServer::start(&[
         ("_etcd-server-x._tcp.a.test", &a.peer_url),
@@ -45,29 +46,33 @@ fn members_and_clients_find_a_cluster_in_srv_records() {
         ("_etcd-client-bad._tcp.a.test", "http://a,b=c:1"),
     ]);
     let command = |member: &Member| dns.for_command(member.command());
-    ends(&mut command(other), 1, "cannot find local etcd member");
-    ends(command(other).arg("--discovery-srv-name=y"), 1, "y._tcp.a.test: no such host");
+    check_exit(&mut command(other), 1, "cannot find local etcd member");
+    check_exit(command(other).arg("--discovery-srv-name=y"), 1, "y._tcp.a.test: no such host");
     assert!(!other.data_dir.exists());
     let running = [a, b].map(|member| Process::spawn(&mut command(member), None));
     for process in &running {
-        process.wait_for_line(Server::under_test().ready_line(), PATIENCE).expect("it joins");
+        process.wait_for_line(Server::under_test().ready_line(), WAIT_MAX).expect("it joins");
     }
     let list = |suffix| etcdctl(&dns, &["member", "list", "--discovery-srv-name", suffix]);
-    ends(&mut list("x"), 0, &format!("started, m0, {}", a.peer_url));
-    ends(list("x").arg("--insecure-discovery=false"), 2, "ignoring discovered insecure endpoint");
-    ends(&mut list("y"), 1, "dns lookup errors: ");
-    ends(&mut list("bad"), 1, "invalid host name");
+    check_exit(&mut list("x"), 0, &format!("started, m0, {}", a.peer_url));
+    check_exit(
+        list("x").arg("--insecure-discovery=false"),
+        2,
+        "ignoring discovered insecure endpoint",
+    );
+    check_exit(&mut list("y"), 1, "dns lookup errors: ");
+    check_exit(&mut list("bad"), 1, "invalid host name");
 }
 
 #[test]
 fn secure_discovery_verifies_certificates() {
     let mut service = Cluster::prepare_secured(Server::under_test(), 1, &["--peer-auto-tls"]);
-    let (authority, ca) = (Authority::new("an authority"), service.path().join("ca.pem"));
-    fs::write(&ca, authority.certificate()).expect("it can be written");
+    let (ca_issuer, ca) = (Authority::new("an authority"), service.path().join("ca.pem"));
+    fs::write(&ca, ca_issuer.certificate()).expect("it can be written");
     let url = service.members[0].client_url.clone();
     let subject =
         Subject { hosts: &["a.test", name_server::address(&url).0], ..Subject::here("m") };
-    let pair = authority.certify(subject).write(service.path(), "m");
+    let pair = ca_issuer.certify(subject).write(service.path(), "m");
     let [ca, cert, key] =
         [&ca, &pair.certificate, &pair.key].map(|path| path.display().to_string());
     for (flag, file) in [("trusted-ca", &ca), ("cert", &cert), ("key", &key)] {
@@ -80,11 +85,15 @@ fn secure_discovery_verifies_certificates() {
     ]);
     let mut put = etcdctl(&dns, &["put", "/_etcd/registry/t/_config/size", "1"]);
     put.args(["--insecure-discovery=false", "--cacert", &ca, "--cert", &cert, "--key", &key]);
-    ends(&mut put, 0, "OK");
+    check_exit(&mut put, 0, "OK");
     // The certificate is valid for the member's address, but not for this domain.
-    ends(put.args(["--discovery-srv=b.test", "--command-timeout=1s"]), 1, "deadline exceeded");
+    check_exit(
+        put.args(["--discovery-srv=b.test", "--command-timeout=1s"]),
+        1,
+        "deadline exceeded",
+    );
 
-    let mut cluster = unlisted(1, &["--discovery-token=t"]);
+    let mut cluster = prepare_without_initial_cluster(1, &["--discovery-token=t"]);
     for (flag, value) in [("endpoints", url), ("cacert", ca), ("cert", cert), ("key", key)] {
         cluster.members[0].add_flag(format!("--discovery-{flag}={value}"));
     }
@@ -92,19 +101,22 @@ fn secure_discovery_verifies_certificates() {
 }
 
 #[test]
-fn the_first_members_that_register_found_the_cluster() {
+fn the_first_members_to_register_bootstrap_the_cluster() {
     let service = Cluster::start_with(1, &["--bcrypt-cost=4"]);
     let etcdctl = service.etcdctl("3.5.1");
     let endpoints = format!("--discovery-endpoints={}", service.members[0].client_url);
-    let mut cluster = unlisted(3, &[&endpoints, "--discovery-token=t", "--discovery-user=root"]);
+    let mut cluster = prepare_without_initial_cluster(
+        3,
+        &[&endpoints, "--discovery-token=t", "--discovery-user=root"],
+    );
     let mut late = cluster.members[2].command();
     for (why, size) in [("size key not found", "0"), ("size key is bad", "2")] {
-        ends(&mut late, 1, &format!("failed to join discovery cluster (discovery: {why})"));
+        check_exit(&mut late, 1, &format!("failed to join discovery cluster (discovery: {why})"));
         etcdctl.run(&["put", "/_etcd/registry/t/_config/size", size]);
     }
-    eventually(PATIENCE, "a user", || etcdctl.attempt(&["user", "add", "root:sesame"]));
+    eventually(WAIT_MAX, "a user", || etcdctl.try_run(&["user", "add", "root:sesame"]));
     etcdctl.run(&["auth", "enable"]);
-    ends(late.env("ETCD_DISCOVERY_PASSWORD", "other"), 1, "authentication failed");
+    check_exit(late.env("ETCD_DISCOVERY_PASSWORD", "other"), 1, "authentication failed");
     cluster.members[0].add_flag("--discovery-password=sesame".to_owned());
     cluster.members[1].add_flag("--discovery-user=root:sesame".to_owned());
     // A member that is killed while it waits keeps its place.
@@ -119,7 +131,8 @@ fn the_first_members_that_register_found_the_cluster() {
     let key = format!("/_etcd/registry/t/members/{:x}", cluster.member_id(0));
     let registered = etcdctl.run(&["get", &key, "--user=root:sesame"]);
     assert_eq!(registered, format!("{key}\nm0={}\n", cluster.members[0].peer_url));
-    let log = ends(late.env("ETCD_DISCOVERY_PASSWORD", "sesame"), 1, "discovery: cluster is full");
+    let log =
+        check_exit(late.env("ETCD_DISCOVERY_PASSWORD", "sesame"), 1, "discovery: cluster is full");
     for log in cluster.members.iter().map(|member| member.log_tail(usize::MAX)).chain([log]) {
         assert!(!log.contains("sesame"), "{log}");
     }

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::{
-    Client, Cluster, Consistency, Failure, Joining, Load, PATIENCE, Server, eventually, succeed,
+    Client, Cluster, Consistency, JoinMode, Load, RequestError, Server, WAIT_MAX, eventually,
+    succeed,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
@@ -14,10 +15,10 @@ use tempfile::TempDir;
 
 use crate::doctor::Report;
 use crate::large_stores::{
-    SHORT_LOG, SLOW_SNAPSHOTS, begin_slow_snapshot, put_megabytes, write_past_a_trim,
+    SHORT_LOG, SLOW_SNAPSHOTS, put_megabytes, start_slow_snapshot, write_past_a_trim,
 };
 use crate::migration::put;
-use crate::timelines::{FENCED, force, wait_for_timeline};
+use crate::timelines::{FENCED, force_new_cluster, wait_for_timeline};
 
 /// The size of the disk. The first files of the raft log fit, with a little space left.
 const DISK_MIB: u32 = 400;
@@ -26,7 +27,7 @@ const DISK_MIB: u32 = 400;
 const RESOURCE_EXHAUSTED: i64 = 8;
 
 #[test]
-fn one_member_with_a_full_disk() {
+fn a_single_member_rejects_writes_and_serves_reads_while_its_disk_is_full() {
     harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
@@ -37,18 +38,18 @@ fn one_member_with_a_full_disk() {
 
     disk.fill();
     let mut client = cluster.client();
-    until_refused(&mut client);
-    reads_go_on(&mut client);
+    write_until_rejected(&mut client);
+    check_reads_succeed(&mut client);
     assert!(cluster.members[0].is_running(), "the member stopped because of a full disk");
 
     // The same holds after a crash, because the member has reserved the space that a start needs.
     cluster.members[0].kill();
     cluster.start_all();
-    until_refused(&mut client);
-    reads_go_on(&mut client);
+    write_until_rejected(&mut client);
+    check_reads_succeed(&mut client);
 
-    disk.make_room();
-    eventually(PATIENCE, "writes with room", || client.put("again", "written"));
+    disk.free_space();
+    eventually(WAIT_MAX, "writes with room", || client.put("again", "written"));
     load.wait_for_more(100);
     let ledger = load.finish();
     ledger.check("load/", &mut client, Consistency::Linearizable);
@@ -62,17 +63,17 @@ fn one_member_with_a_full_disk() {
 }
 
 #[test]
-fn a_slow_snapshot_gives_up_its_obsolete_files_before_the_disk_is_full() {
+fn a_slow_snapshot_releases_its_obsolete_files_before_the_disk_is_full() {
     harness::require_root();
     let disk = Disk::of_size("1g");
     let flags = [&SHORT_LOG[..], &["--snapshot-rate-limit=10kB"]].concat();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &flags);
     cluster.members[0].data_dir = disk.data_dir();
     cluster.start_all();
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     put_megabytes(&cluster.members[0], 0..80);
     write_past_a_trim(&mut cluster.members[0]);
-    let learner = cluster.add(Joining::AsLearner);
+    let learner = cluster.add(JoinMode::AsLearner);
     cluster.members[learner].spawn();
     cluster.members[learner].wait_for_log(&["receiving database snapshot"]);
     let revision = put_megabytes(&cluster.members[0], 0..80).to_string();
@@ -84,7 +85,7 @@ fn a_slow_snapshot_gives_up_its_obsolete_files_before_the_disk_is_full() {
 }
 
 #[test]
-fn three_members_whose_disks_fill_up() {
+fn three_members_with_full_disks_elect_a_leader_and_serve_reads() {
     harness::require_root();
     let disks = [Disk::new(), Disk::new(), Disk::new()];
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
@@ -97,21 +98,21 @@ fn three_members_whose_disks_fill_up() {
 
     disks.iter().for_each(Disk::fill);
     for member in &cluster.members {
-        until_refused(&mut member.client());
+        write_until_rejected(&mut member.client());
     }
     // Votes and terms are written to reserved space, so the members can still elect a new leader.
     let leader = cluster.leader();
     cluster.members[leader].kill();
     cluster.leader();
     for position in cluster.running() {
-        reads_go_on(&mut cluster.members[position].client());
+        check_reads_succeed(&mut cluster.members[position].client());
     }
     cluster.members[leader].start();
 
-    disks.iter().for_each(Disk::make_room);
+    disks.iter().for_each(Disk::free_space);
     for member in &cluster.members {
         let mut client = member.client();
-        eventually(PATIENCE, "writes with room", || client.put("again", "written"));
+        eventually(WAIT_MAX, "writes with room", || client.put("again", "written"));
     }
     load.wait_for_more(100);
     let ledger = load.finish();
@@ -126,7 +127,7 @@ fn three_members_whose_disks_fill_up() {
 }
 
 #[test]
-fn a_small_store_needs_little_free_space_also_after_a_restart() {
+fn a_small_store_needs_little_free_space_even_after_a_restart() {
     harness::require_root();
     let disk = Disk::of_size("1g");
     disk.fill_up_to(100 << 20);
@@ -139,7 +140,7 @@ fn a_small_store_needs_little_free_space_also_after_a_restart() {
 }
 
 #[test]
-fn a_fence_is_stored_and_lifted_on_a_full_disk() {
+fn a_member_can_be_fenced_and_unfenced_on_a_full_disk() {
     harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
@@ -149,20 +150,20 @@ fn a_fence_is_stored_and_lifted_on_a_full_disk() {
     disk.fill();
     cluster.members[1].wait_for_log(&["removed the reserve file"]);
     disk.fill();
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     cluster.members[1].wait_for_log(&[FENCED]);
     cluster.members.iter_mut().for_each(integration::Member::kill);
-    disk.make_room();
+    disk.free_space();
     cluster.members[1].fail_to_start(&[FENCED]);
     disk.fill();
-    let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
+    let mut unfence = Command::new(Server::under_test().sibling("etcdutl"));
     succeed(unfence.args(["unfence", "--data-dir"]).arg(disk.data_dir()));
-    disk.make_room();
-    force(&mut cluster.members[1]);
+    disk.free_space();
+    force_new_cluster(&mut cluster.members[1]);
 }
 
 #[test]
-fn a_follower_that_restarts_on_a_full_disk_says_so_and_serves_once_there_is_room() {
+fn a_follower_restarted_on_a_full_disk_reports_it_and_waits_for_free_space() {
     harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
@@ -178,7 +179,7 @@ fn a_follower_that_restarts_on_a_full_disk_says_so_and_serves_once_there_is_room
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     Report::wait_for(&etcdctl, &[], &["member-down m2"])
         .check_mentions("member-down", "waiting for free disk space");
-    disk.make_room();
+    disk.free_space();
     cluster.members[2].wait_until_ready();
     cluster.check_same_data();
 }
@@ -191,7 +192,7 @@ fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
     cluster.members[1].data_dir = disk.data_dir();
     cluster.start_all();
     cluster.make_leader(0);
-    begin_slow_snapshot(&mut cluster);
+    start_slow_snapshot(&mut cluster);
     disk.fill();
     cluster.members[1].wait_for_log(&["removed the reserve file"]);
     disk.fill();
@@ -201,10 +202,10 @@ fn a_snapshot_has_no_rate_limit_while_a_full_disk_stalls_the_writes() {
 }
 
 /// Writes until the member rejects writes for lack of space.
-fn until_refused(client: &mut Client) {
+fn write_until_rejected(client: &mut Client) {
     let filler = "x".repeat(100_000);
-    eventually(PATIENCE, "a refusal", || match client.put("filler", &filler) {
-        Err(Failure::Refused { code: RESOURCE_EXHAUSTED, message })
+    eventually(WAIT_MAX, "a refusal", || match client.put("filler", &filler) {
+        Err(RequestError::Rejected { code: RESOURCE_EXHAUSTED, message })
             if message == "etcdserver: mvcc: database space exceeded" =>
         {
             Ok(())
@@ -213,9 +214,9 @@ fn until_refused(client: &mut Client) {
     });
 }
 
-fn reads_go_on(client: &mut Client) {
+fn check_reads_succeed(client: &mut Client) {
     for consistency in [Consistency::Linearizable, Consistency::Serializable] {
-        let read = eventually(PATIENCE, "a read", || client.get("load/0/00000000", consistency));
+        let read = eventually(WAIT_MAX, "a read", || client.get("load/0/00000000", consistency));
         assert!(read.is_some(), "an acknowledged write is lost");
     }
 }
@@ -263,9 +264,9 @@ impl Disk {
         let file = file.expect("the filler's inode");
         let size = || file.metadata().expect("the filler's size").len();
         let free =
-            || statvfs(self.path()).map(|room| room.f_bavail * room.f_frsize).expect("statvfs");
-        let wanted = size() + free() - left_bytes;
-        while let bytes @ 1.. = (wanted - size()).min(free()).min(STEP_BYTES) {
+            || statvfs(self.path()).map(|stats| stats.f_bavail * stats.f_frsize).expect("statvfs");
+        let target_size = size() + free() - left_bytes;
+        while let bytes @ 1.. = (target_size - size()).min(free()).min(STEP_BYTES) {
             match fallocate(&file, FallocateFlags::empty(), size(), bytes) {
                 Ok(()) | Err(Errno::NOSPC) => {}
                 Err(error) => panic!("the disk cannot be filled: {error}"),
@@ -273,7 +274,7 @@ impl Disk {
         }
     }
 
-    pub(crate) fn make_room(&self) {
+    pub(crate) fn free_space(&self) {
         fs::remove_file(self.filler()).expect("the filler exists");
     }
 }

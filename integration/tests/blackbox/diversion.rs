@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use futures_util::stream;
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Process, Relay, Server, eventually,
+    Cluster, Consistency, Etcdctl, JoinMode, Member, Process, Relay, Server, WAIT_MAX, eventually,
 };
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -26,7 +26,7 @@ const SERVING: [u8; 2] = [8, 1];
 const NOT_SERVING: [u8; 2] = [8, 2];
 
 /// Three members. The first is a follower, and has a fault while the returned file exists.
-fn cluster_with(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
+fn cluster_with_fault(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let switch = cluster.path().join("fault");
     set_faults(&mut cluster, 0, &[&format!("{fault}={}", switch.display())]);
@@ -36,10 +36,10 @@ fn cluster_with(fault: &str, flags: &[&str]) -> (Cluster, PathBuf) {
     (cluster, switch)
 }
 
-fn wait_for_health(member: &Member, wanted: [u8; 2]) {
-    eventually(PATIENCE, "the member's health", || {
+fn wait_for_health(member: &Member, expected: [u8; 2]) {
+    eventually(WAIT_MAX, "the member's health", || {
         match member.client().send("/grpc.health.v1.Health/Check", &[]) {
-            Ok(answer) if answer == wanted => Ok(()),
+            Ok(response) if response == expected => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });
@@ -47,7 +47,7 @@ fn wait_for_health(member: &Member, wanted: [u8; 2]) {
 
 /// Writes and reads through clients that begin at any of their endpoints. No write is repeated.
 fn check_calls(etcdctl: &Etcdctl, prefix: &str) {
-    let etcdctl = etcdctl.clone().patient();
+    let etcdctl = etcdctl.clone().with_long_timeout();
     for key in (0..6).map(|number| format!("{prefix}/{number}")) {
         etcdctl.run(&["put", &key, "value"]);
         assert_eq!(etcdctl.json(&["get", &key])["kvs"][0]["version"], 1);
@@ -59,7 +59,7 @@ fn watch_quiet_key(cluster: &Cluster, clients: &[Etcdctl]) -> Vec<Process> {
     let watchers =
         Vec::from_iter(clients.iter().map(|it| it.spawn(&["watch", "before", "--rev=1"])));
     for watcher in &watchers {
-        watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+        watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     }
     compact_other_keys(cluster);
     watchers
@@ -74,29 +74,29 @@ fn compact_other_keys(cluster: &Cluster) {
 
 /// Checks that the watchers get a new value, and have seen no progress notification.
 fn check_watchers(writer: &Member, watchers: &[Process], value: &str) {
-    eventually(PATIENCE, "a put", || writer.client().put("before", value));
+    eventually(WAIT_MAX, "a put", || writer.client().put("before", value));
     for watcher in watchers {
-        watcher.wait_for_line(value, PATIENCE).expect("the watcher continues");
+        watcher.wait_for_line(value, WAIT_MAX).expect("the watcher continues");
         assert!(!watcher.tail(usize::MAX).contains("progress"), "{}", watcher.tail(9));
     }
 }
 
 #[test]
 fn a_stalled_member_keeps_the_streams_of_a_go_client() {
-    let (cluster, stall) = cluster_with("FAULT_STALL_BY", &["--bcrypt-cost=4"]);
-    let mut etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let (cluster, stall) = cluster_with_fault("FAULT_STALL_BY", &["--bcrypt-cost=4"]);
+    let mut etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).with_long_timeout();
     let watchers = watch_quiet_key(&cluster, std::slice::from_ref(&etcdctl));
     gateway::log_in(&cluster.endpoints()[0]);
     etcdctl.flags.push("--user=root:r".to_owned());
     let granted = etcdctl.run(&["lease", "grant", "9"]);
     let holder = etcdctl.spawn(&["lease", "keep-alive", granted.split(' ').nth(1).expect("an ID")]);
-    holder.wait_for_line("keepalived", PATIENCE).expect("the lease is renewed");
+    holder.wait_for_line("keepalived", WAIT_MAX).expect("the lease is renewed");
     fs::write(&stall, "").expect("the folder is writable");
     let at_leader = etcdctl.to(&cluster.endpoints()[1..2]);
     at_leader.run(&["put", "during", "1"]);
     wait_for_health(&cluster.members[0], NOT_SERVING);
     for _ in 0..2 {
-        let lines = holder.lines_from(holder.lines().len(), PATIENCE);
+        let lines = holder.lines_from(holder.lines().len(), WAIT_MAX);
         assert!(lines[0].contains("keepalived"), "{lines:?}");
     }
     fs::remove_file(&stall).expect("the file exists");
@@ -106,22 +106,22 @@ fn a_stalled_member_keeps_the_streams_of_a_go_client() {
 
 #[test]
 fn a_streamed_range_waits_for_a_partition_to_end() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
     fs::write(&cut, "").expect("the folder is writable");
     wait_for_health(&cluster.members[0], NOT_SERVING);
-    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
-    let error = etcdctl.attempt(&["get", "--stream", "before"]).expect_err("there is no quorum");
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).with_long_timeout();
+    let error = etcdctl.try_run(&["get", "--stream", "before"]).expect_err("there is no quorum");
     assert!(error.contains("etcdserver: request timed out"), "{error}");
 }
 
 #[test]
-fn a_drained_member_refuses_nothing() {
+fn a_drained_member_rejects_no_request() {
     let mut cluster = Cluster::start(3);
     put(&cluster.members[0], "before");
     let clients = [cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]), cluster.own_etcdctl()];
     let watchers = watch_quiet_key(&cluster, &clients);
     let drain = ["member", "drain", &cluster.members[0].name];
-    eventually(PATIENCE, "the drain", || clients[1].attempt(&drain));
+    eventually(WAIT_MAX, "the drain", || clients[1].try_run(&drain));
     wait_for_health(&cluster.members[0], NOT_SERVING);
     assert_ne!(cluster.leader(), 0);
     for (client, prefix) in clients.iter().zip(["go", "own"]) {
@@ -129,14 +129,14 @@ fn a_drained_member_refuses_nothing() {
         assert!(client.run(&["get", "--stream", "before"]).contains("before"));
     }
     check_watchers(&cluster.members[0], &watchers, "afterwards");
-    let page = |path| cluster.members[0].client().page(path).expect("it answers");
+    let page = |path| cluster.members[0].client().http_get(path).expect("it answers");
     assert_eq!(page("readyz").0, 503);
     assert!(page("metrics").1.contains("\netcdd_diverted_total 0\n"));
 }
 
 #[test]
 fn our_client_and_proxy_resume_quiet_watchers_after_a_compaction() {
-    let (mut cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    let (mut cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
     let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
     let behind_proxy = cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url));
     let watchers = watch_quiet_key(&cluster, &[cluster.own_etcdctl(), behind_proxy]);
@@ -162,23 +162,23 @@ fn our_client_resumes_through_the_proxy_after_its_token_is_lost() {
     etcdctl.run(&["put", "quiet", "before"]);
     let watcher =
         etcdctl.to(std::slice::from_ref(&proxy.url)).spawn(&["watch", "quiet", "--rev=1"]);
-    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     (0..3).for_each(|_| _ = etcdctl.run(&["put", "other", "1"]));
     etcdctl.run(&["compact", "5"]);
     cluster.terminate(0);
     cluster.members[0].start();
     etcdctl.run(&["put", "quiet", "after the restart"]);
-    watcher.wait_for_line("after the restart", PATIENCE).expect("the watcher has resumed");
+    watcher.wait_for_line("after the restart", WAIT_MAX).expect("the watcher has resumed");
 }
 
 #[test]
-fn clients_leave_a_member_that_is_cut_off() {
-    let (mut cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+fn clients_leave_a_partitioned_member() {
+    let (mut cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
     let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints(), &[]);
     fs::write(&cut, "").expect("the folder is writable");
     wait_for_health(&cluster.members[0], NOT_SERVING);
     cluster.members[0].wait_for_log(&[DIVERTING, "reaches no quorum"]);
-    let (code, page) = cluster.members[0].client().page("readyz").expect("it answers");
+    let (code, page) = cluster.members[0].client().http_get("readyz").expect("it answers");
     assert!(code == 503 && page.contains("reaches no quorum"), "{page}");
     for version in ["3.4.23", "3.5.1", "3.7"] {
         check_calls(&cluster.etcdctl(version), version);
@@ -195,7 +195,7 @@ fn clients_leave_a_member_that_is_cut_off() {
 
 #[test]
 fn watchers_that_have_opted_in_leave_a_member_whose_disk_stalls() {
-    let (cluster, stall) = cluster_with("FAULT_STALL_BY", &[]);
+    let (cluster, stall) = cluster_with_fault("FAULT_STALL_BY", &[]);
     let (server, endpoints) = (Server::under_test(), cluster.endpoints());
     // Each of these begins at its first endpoint.
     let proxy = Relay::proxy(server, &endpoints, &[]);
@@ -203,12 +203,12 @@ fn watchers_that_have_opted_in_leave_a_member_whose_disk_stalls() {
         [cluster.own_etcdctl(), cluster.etcdctl("3.7").to(std::slice::from_ref(&proxy.url))];
     let watchers = clients.map(|one| one.spawn(&["watch", "--prefix", "", "--rev=1"]));
     for watcher in &watchers {
-        watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+        watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     }
     fs::write(&stall, "").expect("the folder is writable");
     put(&cluster.members[1], "during");
     for watcher in &watchers {
-        watcher.wait_for_line("during", PATIENCE).expect("the watcher moves");
+        watcher.wait_for_line("during", WAIT_MAX).expect("the watcher moves");
     }
     check_calls(&cluster.own_etcdctl(), "own");
 }
@@ -223,27 +223,27 @@ fn clients_leave_a_member_whose_disk_is_full() {
     cluster.make_leader(1);
     put(&cluster.members[0], "before");
     let watcher = cluster.own_etcdctl().spawn(&["watch", "--prefix", "", "--rev=1"]);
-    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     disk.fill();
     cluster.members[0].wait_for_log(&[DIVERTING, "low on disk space"]);
     wait_for_health(&cluster.members[0], NOT_SERVING);
     check_calls(&cluster.own_etcdctl(), "low");
     let alone = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]);
-    alone.wait_for_refusal(&["put", "a", "1"], "database space exceeded");
+    alone.wait_for_rejection(&["put", "a", "1"], "database space exceeded");
     // This takes the space of the reserve, too.
     disk.fill();
     cluster.members[0].wait_for_log(&["disk is full"]);
     put(&cluster.members[1], "during");
-    watcher.wait_for_line("during", PATIENCE).expect("the watcher moves");
+    watcher.wait_for_line("during", WAIT_MAX).expect("the watcher moves");
     check_calls(&cluster.etcdctl("3.7"), "full");
 }
 
 #[test]
 fn a_client_with_one_endpoint_waits_as_with_etcd() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
-    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).with_long_timeout();
     let watcher = etcdctl.spawn(&["watch", "before", "--rev=1"]);
-    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     fs::write(&cut, "").expect("the folder is writable");
     wait_for_health(&cluster.members[0], NOT_SERVING);
     let [read, write] =
@@ -251,20 +251,20 @@ fn a_client_with_one_endpoint_waits_as_with_etcd() {
     etcdctl.run(&["endpoint", "status"]);
     assert!(etcdctl.run(&["get", "--consistency=s", "before"]).contains("before"));
     etcdctl.run(&["snapshot", "save", &cluster.path().join("saved").to_string_lossy()]);
-    watcher.wait_for_line("no leader", PATIENCE).expect("the watcher requires a leader");
+    watcher.wait_for_line("no leader", WAIT_MAX).expect("the watcher requires a leader");
     // This is etcd's answer after 7 s, which is longer than 100 refused attempts would take.
-    read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read is admitted");
-    write.wait_for_line("DeadlineExceeded", PATIENCE).expect("the write is retried");
+    read.wait_for_line("etcdserver: request timed out", WAIT_MAX).expect("the read is admitted");
+    write.wait_for_line("DeadlineExceeded", WAIT_MAX).expect("the write is retried");
     fs::remove_file(&cut).expect("the file exists");
-    read.wait_for_line("before", PATIENCE).expect("the read succeeds");
-    write.wait_for_line("OK", PATIENCE).expect("the write succeeds");
+    read.wait_for_line("before", WAIT_MAX).expect("the read succeeds");
+    write.wait_for_line("OK", WAIT_MAX).expect("the write succeeds");
 }
 
 #[test]
 fn a_reader_behind_the_gateway_leaves_a_stalled_member() {
-    let (cluster, stall) = cluster_with("FAULT_STALL_BY", &[]);
+    let (cluster, stall) = cluster_with_fault("FAULT_STALL_BY", &[]);
     let gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
-    let behind = cluster.etcdctl("3.7").to(std::slice::from_ref(&gateway.url)).patient();
+    let behind = cluster.etcdctl("3.7").to(std::slice::from_ref(&gateway.url)).with_long_timeout();
     fs::write(&stall, "").expect("the folder is writable");
     put(&cluster.members[1], "during");
     wait_for_health(&cluster.members[0], NOT_SERVING);
@@ -274,19 +274,19 @@ fn a_reader_behind_the_gateway_leaves_a_stalled_member() {
 
 #[test]
 fn a_client_behind_a_load_balancer_keeps_its_connection_to_a_member_without_a_quorum() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &[]);
+    let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &[]);
     fs::write(&cut, "").expect("the folder is writable");
     wait_for_health(&cluster.members[0], NOT_SERVING);
     // A second connection would reach another member, which would serve the read.
     let gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
-    let behind = cluster.etcdctl("3.7").to(std::slice::from_ref(&gateway.url)).patient();
+    let behind = cluster.etcdctl("3.7").to(std::slice::from_ref(&gateway.url)).with_long_timeout();
     let read = behind.spawn(&["get", "before"]);
-    read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read waits");
+    read.wait_for_line("etcdserver: request timed out", WAIT_MAX).expect("the read waits");
 }
 
 #[test]
-fn a_watcher_whose_login_the_member_has_missed_is_sent_away_and_not_denied() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
+fn a_watcher_whose_login_the_member_missed_is_diverted_instead_of_denied() {
+    let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &["--bcrypt-cost=4"]);
     let urls = cluster.endpoints();
     gateway::log_in(&urls[0]);
     fs::write(&cut, "").expect("the folder is writable");
@@ -312,29 +312,29 @@ fn a_watcher_whose_login_the_member_has_missed_is_sent_away_and_not_denied() {
 }
 
 #[test]
-fn a_flag_keeps_the_errors_of_etcd() {
-    let (cluster, cut) = cluster_with("FAULT_CUT_BY", &["--divert-clients=false"]);
+fn clients_get_etcd_errors_if_diversion_is_disabled() {
+    let (cluster, cut) = cluster_with_fault("FAULT_CUT_BY", &["--divert-clients=false"]);
     fs::write(&cut, "").expect("the folder is writable");
-    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).patient();
+    let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[..1]).with_long_timeout();
     let read = etcdctl.spawn(&["get", "before"]);
-    read.wait_for_line("etcdserver: request timed out", PATIENCE).expect("the read waits");
+    read.wait_for_line("etcdserver: request timed out", WAIT_MAX).expect("the read waits");
     assert!(!read.tail(usize::MAX).contains(proto::DIVERTED), "{}", read.tail(9));
     wait_for_health(&cluster.members[0], SERVING);
 }
 
 #[test]
-fn a_replica_that_is_cut_off_has_no_leader() {
+fn a_partitioned_read_replica_reports_no_leader() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
-    let (replica, cut) = (cluster.add(Joining::AsLearner), cluster.path().join("cut"));
+    let (replica, cut) = (cluster.add(JoinMode::AsLearner), cluster.path().join("cut"));
     set_faults(&mut cluster, replica, &[&format!("FAULT_CUT_BY={}", cut.display())]);
     cluster.members[replica].add_flag("--learner-serves".to_owned());
     cluster.members[replica].start();
     put(&cluster.members[replica], "before");
     let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[replica..]);
     let watcher = etcdctl.spawn(&["watch", "before", "--rev=1"]);
-    watcher.wait_for_line("before", PATIENCE).expect("the watcher runs");
+    watcher.wait_for_line("before", WAIT_MAX).expect("the watcher runs");
     fs::write(&cut, "").expect("the folder is writable");
-    watcher.wait_for_line("no leader", PATIENCE).expect("the watcher requires a leader");
+    watcher.wait_for_line("no leader", WAIT_MAX).expect("the watcher requires a leader");
     let read = cluster.members[replica].client().get("before", Consistency::Serializable);
     assert!(matches!(read, Ok(Some(_))), "{read:?}");
 }

@@ -11,7 +11,7 @@ mod scaled;
 use std::process::Command;
 
 use harness::output;
-use integration::{Cluster, Etcdctl, Member, PATIENCE, Server, eventually};
+use integration::{Cluster, Etcdctl, Member, Server, WAIT_MAX, eventually};
 use serde_json::Value;
 
 /// The shortest time between the two samples. A later flag overrides it.
@@ -23,7 +23,7 @@ pub(crate) struct Report(Value);
 
 impl Report {
     /// Runs the command. Checks its exit code, and that each finding has evidence and a command.
-    pub(crate) fn of(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Self, String> {
+    pub(crate) fn run(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Self, String> {
         let output =
             etcdctl.output(&[&["doctor", "--write-out=json", INTERVAL], flags].concat(), "");
         let Some(code @ (0 | 1)) = output.status.code() else { return Err(format!("{output:?}")) };
@@ -44,8 +44,8 @@ impl Report {
     /// members that the finding must name. With `!` before it, no finding may match.
     #[track_caller]
     pub(crate) fn wait_for(etcdctl: &Etcdctl, flags: &[&str], patterns: &[&str]) -> Self {
-        eventually(PATIENCE, &patterns.join(", "), || {
-            let report = Self::of(etcdctl, flags)?;
+        eventually(WAIT_MAX, &patterns.join(", "), || {
+            let report = Self::run(etcdctl, flags)?;
             let holds = |pattern: &str| match pattern.strip_prefix('!') {
                 Some(pattern) => report.find(pattern).is_none(),
                 None => report.find(pattern).is_some(),
@@ -79,8 +79,8 @@ impl Report {
     #[track_caller]
     pub(crate) fn check_mentions(&self, pattern: &str, text: &str) {
         let finding = self.finding(pattern);
-        let said = format!("{} {}", finding["summary"], finding["evidence"]);
-        assert!(said.contains(text), "no {text:?} in {finding:#}");
+        let reported = format!("{} {}", finding["summary"], finding["evidence"]);
+        assert!(reported.contains(text), "no {text:?} in {finding:#}");
     }
 
     /// The commands of a finding: its own, and then those between backticks in its advice.
@@ -106,7 +106,7 @@ impl Report {
     /// Pastes the first command of a finding that contains this text into a shell.
     #[track_caller]
     pub(crate) fn follow(&self, pattern: &str, text: &str) -> String {
-        paste(&self.command(pattern, text, &[]))
+        run_in_shell(&self.command(pattern, text, &[]))
     }
 
     /// Restarts the running members, one at a time, as the command with this text says.
@@ -127,12 +127,12 @@ fn restart(member: &mut Member, command: &str) {
 
 /// Runs each call of a line until it succeeds. Returns the output of the last one.
 #[track_caller]
-pub(crate) fn paste(line: &str) -> String {
+pub(crate) fn run_in_shell(line: &str) -> String {
     // A prompt for a password gets this one.
     const TYPED: &str = "root\nroot\n";
     line.split(" && ").fold(String::new(), |_, call| {
-        eventually(PATIENCE, call, || {
-            let output = output(&mut shell(call), TYPED, PATIENCE);
+        eventually(WAIT_MAX, call, || {
+            let output = output(&mut shell(call), TYPED, WAIT_MAX);
             let printed = String::from_utf8_lossy(&output.stdout).into_owned();
             if output.status.success() { Ok(printed) } else { Err(format!("{output:?}")) }
         })
@@ -146,9 +146,9 @@ pub(crate) fn commands_in(text: &str) -> impl Iterator<Item = &str> {
 
 /// A shell that has our `etcdctl` in its path.
 pub(crate) fn shell(line: &str) -> Command {
-    let program = Server::under_test().beside("etcdctl");
-    let folder = program.parent().expect("a program is in a folder").display();
+    let binary = Server::under_test().sibling("etcdctl");
+    let directory = binary.parent().expect("a program is in a folder").display();
     let mut command = Command::new("bash");
-    command.args(["-c", line]).env("PATH", format!("{folder}:/usr/bin:/bin"));
+    command.args(["-c", line]).env("PATH", format!("{directory}:/usr/bin:/bin"));
     command
 }

@@ -1,6 +1,6 @@
 //! `etcdctl downgrade` lowers the cluster's version, and raises it again.
 
-use integration::{Client, Cluster, PATIENCE, eventually};
+use integration::{Client, Cluster, WAIT_MAX, eventually};
 
 #[test]
 fn a_downgrade_is_enabled_survives_a_restart_and_is_cancelled() {
@@ -8,7 +8,7 @@ fn a_downgrade_is_enabled_survives_a_restart_and_is_cancelled() {
     let etcdctl = cluster.own_etcdctl();
     let peer = Client::new(vec![cluster.members[0].peer_url.clone()]);
     let wait_for = |path: &str, text: &str| {
-        eventually(PATIENCE, text, || match peer.page(path) {
+        eventually(WAIT_MAX, text, || match peer.http_get(path) {
             Ok((200, page)) if page.contains(text) => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -27,7 +27,7 @@ fn a_downgrade_is_enabled_survives_a_restart_and_is_cancelled() {
     wait_for("downgrade/enabled", "true");
     let status = etcdctl.json(&["endpoint", "status"]);
     assert_eq!(status[0]["Status"]["downgradeInfo"]["targetVersion"], "3.6.0");
-    let refusal = etcdctl.attempt(&["downgrade", "enable", "3.5"]).expect_err("one is enabled");
+    let refusal = etcdctl.try_run(&["downgrade", "enable", "3.5"]).expect_err("one is enabled");
     assert!(refusal.contains("cluster has a downgrade job in progress"), "{refusal}");
     succeeds("cancel", "3.6");
     wait_for("version", r#""etcdcluster":"3.7.0""#);

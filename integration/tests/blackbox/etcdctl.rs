@@ -2,37 +2,37 @@
 //! and the cluster. Each runs before the leader is killed, while it is down, and after it is back.
 
 use integration::{
-    Cluster, Etcdctl, LEASE_EXPIRED, PATIENCE, Process, Tools, eventually, repeat_if_spoiled,
+    Cluster, Etcdctl, LEASE_EXPIRED, Process, Tools, WAIT_MAX, eventually, retry_if_flaky,
 };
 use serde_json::Value;
 
 #[test]
-fn etcdctl_3_4_with_one_member() {
-    repeat_if_spoiled(|| try_everything("3.4.23", 1));
+fn etcdctl_3_4_works_with_one_member() {
+    retry_if_flaky(|| run_all_commands("3.4.23", 1));
 }
 
 #[test]
-fn etcdctl_3_4_with_three_members() {
-    repeat_if_spoiled(|| try_everything("3.4.23", 3));
+fn etcdctl_3_4_works_with_three_members() {
+    retry_if_flaky(|| run_all_commands("3.4.23", 3));
 }
 
 #[test]
-fn etcdctl_3_5_with_one_member() {
-    repeat_if_spoiled(|| try_everything("3.5.1", 1));
+fn etcdctl_3_5_works_with_one_member() {
+    retry_if_flaky(|| run_all_commands("3.5.1", 1));
 }
 
 #[test]
-fn etcdctl_3_5_with_three_members() {
-    repeat_if_spoiled(|| try_everything("3.5.1", 3));
+fn etcdctl_3_5_works_with_three_members() {
+    retry_if_flaky(|| run_all_commands("3.5.1", 3));
 }
 
-fn try_everything(version: &str, members: usize) {
+fn run_all_commands(version: &str, members: usize) {
     let mut cluster = Cluster::start(members);
     let ctl = cluster.etcdctl(version);
 
-    let before = Phase::new(&mut cluster, version, "before");
-    before.try_all();
-    let mut long = LongRunning::start(&ctl);
+    let before = CommandRound::new(&mut cluster, version, "before");
+    before.run_all();
+    let mut long = LongRunningClients::start(&ctl);
 
     let killed = cluster.kill_leader();
     if members == 1 {
@@ -40,15 +40,15 @@ fn try_everything(version: &str, members: usize) {
     }
     cluster.leader();
     long.wait_for_renewal(&ctl);
-    let during = Phase::new(&mut cluster, version, "during");
-    during.try_all();
-    long.go_on(&ctl, "while the leader was away");
+    let during = CommandRound::new(&mut cluster, version, "during");
+    during.run_all();
+    long.check_still_working(&ctl, "while the leader was away");
 
     cluster.start_all();
-    let after = Phase::new(&mut cluster, version, "after");
-    after.try_all();
-    long.go_on(&ctl, "after it came back");
-    long.end(&ctl);
+    let after = CommandRound::new(&mut cluster, version, "after");
+    after.run_all();
+    long.check_still_working(&ctl, "after it came back");
+    long.stop(&ctl);
 
     if members > 1 {
         move_leader(&mut cluster, version, killed);
@@ -66,23 +66,23 @@ fn try_everything(version: &str, members: usize) {
 }
 
 /// A watch and a keep-alive that continue while the leader changes.
-struct LongRunning {
+struct LongRunningClients {
     watch: Process,
-    keeper: Process,
+    keep_alive: Process,
     lease: String,
 }
 
-impl LongRunning {
+impl LongRunningClients {
     fn start(ctl: &Etcdctl) -> Self {
         let watch = ctl.spawn(&["watch", "--prefix", "long/"]);
         // `watch` prints nothing when it has been created. So this writes until it prints an event.
-        eventually(PATIENCE, "the watch's first event", || {
+        eventually(WAIT_MAX, "the watch's first event", || {
             ctl.run(&["put", "long/start", "started"]);
             watch.wait_for_line("started", std::time::Duration::from_millis(200))
         });
         let lease = put_with_short_lease(ctl, "leased-for-long", 5);
-        let keeper = ctl.spawn(&["lease", "keep-alive", &lease]);
-        let mut long = Self { watch, keeper, lease };
+        let keep_alive = ctl.spawn(&["lease", "keep-alive", &lease]);
+        let mut long = Self { watch, keep_alive, lease };
         long.wait_for_renewal(ctl);
         long
     }
@@ -90,20 +90,20 @@ impl LongRunning {
     /// Waits for the next renewal. `etcdctl` gives up if an election takes longer than the TTL. It
     /// is then started again, because a new leader must give the lease its whole TTL.
     fn wait_for_renewal(&mut self, ctl: &Etcdctl) {
-        eventually(PATIENCE, "a renewal", || {
-            let lines = self.keeper.lines_from(self.keeper.lines().len(), PATIENCE);
+        eventually(WAIT_MAX, "a renewal", || {
+            let lines = self.keep_alive.lines_from(self.keep_alive.lines().len(), WAIT_MAX);
             if lines.is_empty() {
                 self.check_key(ctl);
-                self.keeper = ctl.spawn(&["lease", "keep-alive", &self.lease]);
+                self.keep_alive = ctl.spawn(&["lease", "keep-alive", &self.lease]);
             }
             let is_renewed = lines.iter().any(|line| line.contains("keepalived with TTL(5)"));
             if is_renewed { Ok(()) } else { Err(lines.join("\n")) }
         });
     }
 
-    fn go_on(&mut self, ctl: &Etcdctl, when: &str) {
+    fn check_still_working(&mut self, ctl: &Etcdctl, when: &str) {
         ctl.run(&["put", "long/go-on", when]);
-        self.watch.wait_for_line(when, PATIENCE).expect("the watch goes on");
+        self.watch.wait_for_line(when, WAIT_MAX).expect("the watch goes on");
         self.wait_for_renewal(ctl);
         self.check_key(ctl);
     }
@@ -114,14 +114,14 @@ impl LongRunning {
         assert_eq!(found, "leased-for-long\nhere\n");
     }
 
-    fn end(mut self, ctl: &Etcdctl) {
+    fn stop(mut self, ctl: &Etcdctl) {
         self.watch.kill();
-        if let Err(error) = ctl.attempt(&["lease", "revoke", &self.lease]) {
+        if let Err(error) = ctl.try_run(&["lease", "revoke", &self.lease]) {
             panic!("{}", if error.contains("lease not found") { LEASE_EXPIRED } else { &error });
         }
         assert_eq!(ctl.run(&["get", "leased-for-long"]), "");
         // The server reports that the lease has ended, so the command exits.
-        self.keeper.wait(PATIENCE).expect("the keep-alive ends with its lease");
+        self.keep_alive.wait(WAIT_MAX).expect("the keep-alive ends with its lease");
     }
 }
 
@@ -130,20 +130,20 @@ fn move_leader(cluster: &mut Cluster, version: &str, to: usize) {
     cluster.within_one_term(|_, leader| {
         let error = ctl
             .to(&ctl.endpoints[leader..=leader])
-            .attempt(&["move-leader", "1"])
+            .try_run(&["move-leader", "1"])
             .expect_err("no member has the id 1");
         let is_refused = error.contains("etcdserver: bad leader transferee");
         if is_refused { Ok(()) } else { Err(error) }
     });
     // A leader gives up a transfer after an election timeout, so a slow one is repeated.
-    eventually(PATIENCE, "a transfer and one back", || {
+    eventually(WAIT_MAX, "a transfer and one back", || {
         let from = cluster.leader();
         let to = if from == to { (to + 1) % cluster.members.len() } else { to };
         let [source, target] = [from, to].map(|at| format!("{:x}", cluster.member_id(at)));
         // With all endpoints, the command finds the leader by itself.
-        let printed = ctl.attempt(&["move-leader", &target])?;
+        let printed = ctl.try_run(&["move-leader", &target])?;
         let next = cluster.leader();
-        ctl.to(&ctl.endpoints[to..=to]).attempt(&["move-leader", &source])?;
+        ctl.to(&ctl.endpoints[to..=to]).try_run(&["move-leader", &source])?;
         let expected = format!("Leadership transferred from {source} to {target}\n");
         let is_done = printed == expected && [next, cluster.leader()] == [to, from];
         if is_done { Ok(()) } else { Err(printed) }
@@ -151,19 +151,19 @@ fn move_leader(cluster: &mut Cluster, version: &str, to: usize) {
 }
 
 /// One run of all commands, with its own keys.
-struct Phase {
+struct CommandRound {
     ctl: Etcdctl,
     /// The same program with running members only, because some commands fail if one endpoint does
     /// not answer.
     live: Etcdctl,
     is_3_5: bool,
     name: &'static str,
-    members: usize,
+    member_count: usize,
     leader: String,
     snapshot: String,
 }
 
-impl Phase {
+impl CommandRound {
     fn new(cluster: &mut Cluster, version: &str, name: &'static str) -> Self {
         let leader = cluster.leader();
         let ctl = cluster.etcdctl(version);
@@ -172,13 +172,13 @@ impl Phase {
             ctl,
             is_3_5: version.starts_with("3.5"),
             name,
-            members: cluster.members.len(),
+            member_count: cluster.members.len(),
             leader: cluster.members[leader].client_url.clone(),
             snapshot: cluster.path().join(format!("{name}.snapshot")).display().to_string(),
         }
     }
 
-    fn try_all(&self) {
+    fn run_all(&self) {
         self.put_and_get();
         self.range_options();
         self.delete();
@@ -190,11 +190,11 @@ impl Phase {
         // do not expect.
         let expiring = self.key("lease/expiring");
         put_with_short_lease(&self.ctl, &expiring, 1);
-        self.members();
+        self.member_count();
         self.endpoints();
         self.maintenance();
         self.lock_and_elect();
-        eventually(PATIENCE, "the lease's end", || match self.run(&["get", &expiring]) {
+        eventually(WAIT_MAX, "the lease's end", || match self.run(&["get", &expiring]) {
             gone if gone.is_empty() => Ok(()),
             here => Err(here),
         });
@@ -211,16 +211,16 @@ impl Phase {
     }
 
     #[track_caller]
-    fn fails(&self, arguments: &[&str], with: &str) {
-        match self.ctl.attempt(arguments) {
+    fn check_fails(&self, arguments: &[&str], expected_error: &str) {
+        match self.ctl.try_run(arguments) {
             Ok(output) => panic!("etcdctl {arguments:?} succeeded: {output}"),
-            Err(error) => assert!(error.contains(with), "etcdctl {arguments:?}: {error}"),
+            Err(error) => assert!(error.contains(expected_error), "etcdctl {arguments:?}: {error}"),
         }
     }
 
     fn revision(&self) -> i64 {
-        let answer = self.ctl.json(&["get", "nothing-here"]);
-        answer["header"]["revision"].as_i64().expect("a header has a revision")
+        let response = self.ctl.json(&["get", "nothing-here"]);
+        response["header"]["revision"].as_i64().expect("a header has a revision")
     }
 
     fn put_and_get(&self) {
@@ -234,17 +234,17 @@ impl Phase {
         assert_eq!(self.ctl.run_with_input(&["put", key], "from stdin"), "OK\n");
         assert_eq!(self.run(&["get", key, "--hex", "--print-value-only"]), hex("from stdin"));
 
-        let answer = self.ctl.json(&["get", key]);
-        let record = &answer["kvs"][0];
-        assert_eq!(answer["count"], 1);
+        let response = self.ctl.json(&["get", key]);
+        let record = &response["kvs"][0];
+        assert_eq!(response["count"], 1);
         assert_eq!(record["key"], base64(key));
         assert_eq!(record["value"], base64("from stdin"));
         assert_eq!(record["version"], 3);
-        assert_eq!(record["mod_revision"], answer["header"]["revision"]);
+        assert_eq!(record["mod_revision"], response["header"]["revision"]);
         let created = record["create_revision"].as_i64().expect("a revision");
         assert_eq!(record["mod_revision"], created + 2);
         for field in ["cluster_id", "member_id", "raft_term"] {
-            assert!(answer["header"][field].is_u64(), "{field} in {answer}");
+            assert!(response["header"][field].is_u64(), "{field} in {response}");
         }
         let fields = self.run(&["get", key, "--write-out=fields"]);
         assert!(fields.contains("\"Value\" : \"from stdin\""), "{fields}");
@@ -254,19 +254,28 @@ impl Phase {
             self.run(&["get", key, "--print-value-only", &format!("--rev={revision}")])
         };
         assert_eq!((at(created), at(created + 1)), ("one\n".to_owned(), "two\n".to_owned()));
-        self.fails(&["get", key, "--rev=1000000000"], "required revision is a future revision");
+        self.check_fails(
+            &["get", key, "--rev=1000000000"],
+            "required revision is a future revision",
+        );
 
         assert_eq!(self.ctl.json(&["put", key, "four", "--prev-kv"])["prev_kv"]["version"], 3);
         assert_eq!(self.run(&["put", key, "--ignore-value"]), "OK\n");
         assert_eq!(self.run(&["get", key, "--print-value-only"]), "four\n");
         assert_eq!(self.run(&["put", key, "five", "--ignore-lease"]), "OK\n");
-        self.fails(&["put", &self.key("absent"), "--ignore-value"], "etcdserver: key not found");
-        self.fails(&["put", key, "six", "--lease=123"], "etcdserver: requested lease not found");
-        self.fails(&["put", "", "empty"], "etcdserver: key is not provided");
+        self.check_fails(
+            &["put", &self.key("absent"), "--ignore-value"],
+            "etcdserver: key not found",
+        );
+        self.check_fails(
+            &["put", key, "six", "--lease=123"],
+            "etcdserver: requested lease not found",
+        );
+        self.check_fails(&["put", "", "empty"], "etcdserver: key is not provided");
         let consistency = |c: &str| self.run(&["get", key, &format!("--consistency={c}")]);
         assert_eq!(consistency("l"), format!("{key}\nfive\n"));
         // The member that answers a serializable read may not have applied the last write.
-        eventually(PATIENCE, "a serializable read", || match consistency("s") {
+        eventually(WAIT_MAX, "a serializable read", || match consistency("s") {
             seen if seen == format!("{key}\nfive\n") => Ok(()),
             seen => Err(seen),
         });
@@ -302,10 +311,10 @@ impl Phase {
                 assert_eq!(sorted("--order=DESCEND"), descending, "{target}");
             }
         }
-        let answer = self.ctl.json(&["get", prefix, "--prefix", "--limit=3"]);
-        assert_eq!(answer["count"], 4);
-        assert_eq!(answer["more"], true);
-        assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(3));
+        let response = self.ctl.json(&["get", prefix, "--prefix", "--limit=3"]);
+        assert_eq!(response["count"], 4);
+        assert_eq!(response["more"], true);
+        assert_eq!(response["kvs"].as_array().map(Vec::len), Some(3));
         if self.is_3_5 {
             let counted =
                 self.run(&["get", prefix, "--prefix", "--count-only", "--write-out=fields"]);
@@ -323,9 +332,9 @@ impl Phase {
         let expected = format!("1\n{}\nvalue 1\n", key(1));
         assert_eq!(self.run(&["del", &key(1), "--prev-kv"]), expected);
         assert_eq!(self.run(&["del", &key(2), &key(5)]), "3\n");
-        let answer = self.ctl.json(&["del", &self.key("del/"), "--prefix", "--prev-kv"]);
-        assert_eq!(answer["deleted"], 3);
-        assert_eq!(answer["prev_kvs"][2]["value"], base64("value 7"));
+        let response = self.ctl.json(&["del", &self.key("del/"), "--prefix", "--prev-kv"]);
+        assert_eq!(response["deleted"], 3);
+        assert_eq!(response["prev_kvs"][2]["value"], base64("value 7"));
         self.run(&["put", "zzz/last", "of all"]);
         assert_eq!(self.run(&["del", "zzz/", "--from-key"]), "1\n");
         let before = self.revision();
@@ -375,12 +384,12 @@ impl Phase {
         assert_eq!(self.revision(), before + 1, "a transaction is one revision");
 
         let script = format!("value(\"{b}\") = \"other\"\n\n\nput {b} else\n\n");
-        let answer = self.ctl.run_with_input(&["txn", "--write-out=json"], &script);
-        let answer: Value = serde_json::from_str(&answer).expect("JSON");
-        assert_eq!(answer["succeeded"], Value::Null, "false is left out");
-        assert_eq!(answer["responses"].as_array().map(Vec::len), Some(1));
+        let response = self.ctl.run_with_input(&["txn", "--write-out=json"], &script);
+        let response: Value = serde_json::from_str(&response).expect("JSON");
+        assert_eq!(response["succeeded"], Value::Null, "false is left out");
+        assert_eq!(response["responses"].as_array().map(Vec::len), Some(1));
         let twice = format!("\nput {a} 1\nput {a} 2\n\n\n");
-        let error = self.ctl.attempt_with_input(&["txn"], &twice).expect_err("a key put twice");
+        let error = self.ctl.try_run_with_input(&["txn"], &twice).expect_err("a key put twice");
         assert!(error.contains("etcdserver: duplicate key given in txn request"), "{error}");
     }
 
@@ -394,7 +403,7 @@ impl Phase {
         let history = |arguments: &[&str], expected: &str| {
             let mut watch = self.ctl.spawn(&[&["watch", &rev], arguments].concat());
             let expected: Vec<&str> = expected.split('|').collect();
-            let seen = eventually(PATIENCE, "events of the past", || {
+            let seen = eventually(WAIT_MAX, "events of the past", || {
                 let lines = watch.lines();
                 if lines.len() >= expected.len() { Ok(lines) } else { Err(lines.join("|")) }
             });
@@ -410,26 +419,26 @@ impl Phase {
         history(&[key, "--prev-kv"], &with_previous);
 
         let mut json = self.ctl.spawn(&["watch", "--write-out=json", &rev, key]);
-        let line = json.wait_for_line("Events", PATIENCE).expect("an event");
-        let answer: Value = serde_json::from_str(&line).expect("JSON");
-        assert_eq!(answer["Events"][0]["kv"]["mod_revision"], from);
+        let line = json.wait_for_line("Events", WAIT_MAX).expect("an event");
+        let response: Value = serde_json::from_str(&line).expect("JSON");
+        assert_eq!(response["Events"][0]["kv"]["mod_revision"], from);
         json.kill();
 
         // Several watches on one stream, created by lines on standard input.
         let other = &self.key("watch/other");
         let mut interactive = self.ctl.spawn(&["watch", "--interactive"]);
-        interactive.tell(&format!("watch {key} {rev}"));
-        interactive.tell(&format!("watch {other}"));
-        interactive.tell("progress");
-        interactive.wait_for_line("DELETE", PATIENCE).expect("the first watch's past");
-        eventually(PATIENCE, "the second watch's event", || {
+        interactive.write_line(&format!("watch {key} {rev}"));
+        interactive.write_line(&format!("watch {other}"));
+        interactive.write_line("progress");
+        interactive.wait_for_line("DELETE", WAIT_MAX).expect("the first watch's past");
+        eventually(WAIT_MAX, "the second watch's event", || {
             self.run(&["put", other, "seen by the second"]);
             interactive.wait_for_line("seen by the second", std::time::Duration::from_millis(200))
         });
         interactive.kill();
 
         let mut following = self.ctl.spawn(&["watch", key, &rev, "--", "echo", "ran"]);
-        following.wait_for_line("ran", PATIENCE).expect("the command of watch --");
+        following.wait_for_line("ran", WAIT_MAX).expect("the command of watch --");
         following.kill();
     }
 
@@ -444,22 +453,22 @@ impl Phase {
         self.run(&["put", b, "3", "--ignore-lease"]);
 
         let remaining = self.run(&["lease", "timetolive", &lease]);
-        let wanted = format!("lease {lease} granted with TTL(3600s), remaining(");
-        assert!(remaining.starts_with(&wanted), "{remaining}");
+        let expected = format!("lease {lease} granted with TTL(3600s), remaining(");
+        assert!(remaining.starts_with(&expected), "{remaining}");
         let in_any_order =
             [format!("attached keys([{a} {b}])\n"), format!("attached keys([{b} {a}])\n")];
         // The leader answers this request. It may apply a put later than the member that received
         // it.
-        eventually(PATIENCE, "the lease's keys", || {
+        eventually(WAIT_MAX, "the lease's keys", || {
             let keys = self.run(&["lease", "timetolive", &lease, "--keys"]);
-            let all = in_any_order.iter().any(|ending| keys.ends_with(ending));
+            let all = in_any_order.iter().any(|suffix| keys.ends_with(suffix));
             if all { Ok(()) } else { Err(keys) }
         });
-        let answer = self.ctl.json(&["lease", "timetolive", &lease, "--keys"]);
-        assert_eq!(answer["granted-ttl"], 3600);
-        assert_eq!(answer["keys"].as_array().map(Vec::len), Some(2));
+        let response = self.ctl.json(&["lease", "timetolive", &lease, "--keys"]);
+        assert_eq!(response["granted-ttl"], 3600);
+        assert_eq!(response["keys"].as_array().map(Vec::len), Some(2));
         assert!(self.run(&["lease", "list"]).lines().any(|line| line == lease));
-        assert!(answer["id"] == self.ctl.json(&["get", a])["kvs"][0]["lease"]);
+        assert!(response["id"] == self.ctl.json(&["get", a])["kvs"][0]["lease"]);
         let once = self.run(&["lease", "keep-alive", "--once", &lease]);
         assert_eq!(once, format!("lease {lease} keepalived with TTL(3600)\n"));
 
@@ -468,13 +477,13 @@ impl Phase {
         assert_eq!(self.run(&["lease", "revoke", &lease]), format!("lease {lease} revoked\n"));
         assert_eq!(self.run(&["get", a, "--print-value-only"]), "free\n");
         assert_eq!(self.run(&["get", b]), "");
-        eventually(PATIENCE, "no lease", || match self.run(&["lease", "timetolive", &lease]) {
-            told if told == format!("lease {lease} already expired\n") => Ok(()),
-            told => Err(told),
+        eventually(WAIT_MAX, "no lease", || match self.run(&["lease", "timetolive", &lease]) {
+            printed if printed == format!("lease {lease} already expired\n") => Ok(()),
+            printed => Err(printed),
         });
         assert_eq!(self.ctl.json(&["lease", "timetolive", &lease])["ttl"], -1);
-        self.fails(&["lease", "revoke", &lease], "etcdserver: requested lease not found");
-        self.fails(&["lease", "grant", "10000000000"], "etcdserver: too large lease TTL");
+        self.check_fails(&["lease", "revoke", &lease], "etcdserver: requested lease not found");
+        self.check_fails(&["lease", "grant", "10000000000"], "etcdserver: too large lease TTL");
     }
 
     fn compaction(&self) {
@@ -486,43 +495,44 @@ impl Phase {
         assert_eq!(self.run(&["compaction", &text]), format!("compacted revision {revision}\n"));
         self.run(&["put", key, "newer"]);
         let physical = (revision + 1).to_string();
-        let output = self.ctl.clone().patient().run(&["compaction", &physical, "--physical"]);
+        let output =
+            self.ctl.clone().with_long_timeout().run(&["compaction", &physical, "--physical"]);
         assert_eq!(output, format!("compacted revision {physical}\n"));
         let compacted = "etcdserver: mvcc: required revision has been compacted";
-        self.fails(&["compaction", &text], compacted);
-        self.fails(&["get", key, &format!("--rev={revision}")], compacted);
+        self.check_fails(&["compaction", &text], compacted);
+        self.check_fails(&["get", key, &format!("--rev={revision}")], compacted);
         let future = "etcdserver: mvcc: required revision is a future revision";
-        self.fails(&["compaction", "1000000000"], future);
+        self.check_fails(&["compaction", "1000000000"], future);
         let newest = self.run(&["get", key, &format!("--rev={physical}"), "--print-value-only"]);
         assert_eq!(newest, "newer\n");
         let watch = self.ctl.spawn(&["watch", key, &format!("--rev={revision}")]);
         watch
-            .wait_for_line("required revision has been compacted", PATIENCE)
+            .wait_for_line("required revision has been compacted", WAIT_MAX)
             .expect("a watch of compacted revisions reports the error");
     }
 
-    fn members(&self) {
+    fn member_count(&self) {
         let output = self.run(&["member", "list"]);
         let lines: Vec<&str> = output.lines().collect();
-        assert_eq!(lines.len(), self.members, "{output}");
+        assert_eq!(lines.len(), self.member_count, "{output}");
         for (position, endpoint) in self.ctl.endpoints.iter().enumerate() {
-            let wanted = format!(", {endpoint}, false");
-            let line = lines.iter().find(|line| line.ends_with(&wanted));
+            let suffix = format!(", {endpoint}, false");
+            let line = lines.iter().find(|line| line.ends_with(&suffix));
             let line = line.unwrap_or_else(|| panic!("{endpoint} is not in {output}"));
             assert!(line.contains(&format!(", started, m{position}, http://")), "{line}");
         }
-        let answer = self.ctl.json(&["member", "list"]);
-        let ids: Vec<u64> = answer["members"]
+        let response = self.ctl.json(&["member", "list"]);
+        let ids: Vec<u64> = response["members"]
             .as_array()
             .into_iter()
             .flatten()
             .filter_map(|m| m["ID"].as_u64())
             .collect();
-        assert!(ids.len() == self.members && ids.is_sorted(), "sorted by id: {answer}");
+        assert!(ids.len() == self.member_count && ids.is_sorted(), "sorted by id: {response}");
         let table = self.run(&["member", "list", "--write-out=table"]);
         assert!(table.contains("| IS LEARNER |"), "{table}");
         for change in ["remove", "promote"] {
-            self.ctl.wait_for_refusal(&["member", change, "1"], "etcdserver: member not found");
+            self.ctl.wait_for_rejection(&["member", change, "1"], "etcdserver: member not found");
         }
     }
 
@@ -530,48 +540,49 @@ impl Phase {
         let count = self.live.endpoints.len();
         let health = self.live.run(&["endpoint", "health"]);
         // 3.4 prints this to standard error.
-        let wanted = if self.is_3_5 { count } else { 0 };
+        let expected = if self.is_3_5 { count } else { 0 };
         let healthy = "is healthy: successfully committed proposal: took = ";
         assert_eq!(
             health.lines().filter(|line| line.contains(healthy)).count(),
-            wanted,
+            expected,
             "{health}"
         );
-        let answer = self.live.json(&["endpoint", "health"]);
-        let healthy = answer.as_array().into_iter().flatten().filter(|e| e["health"] == true);
-        assert_eq!(healthy.count(), count, "{answer}");
+        let response = self.live.json(&["endpoint", "health"]);
+        let healthy = response.as_array().into_iter().flatten().filter(|e| e["health"] == true);
+        assert_eq!(healthy.count(), count, "{response}");
         let status = self.live.run(&["endpoint", "status"]);
         assert_eq!(status.lines().count(), count);
-        let answer = self.live.json(&["endpoint", "status"]);
+        let response = self.live.json(&["endpoint", "status"]);
         let mut leaders = Vec::new();
-        for endpoint in answer.as_array().into_iter().flatten() {
+        for endpoint in response.as_array().into_iter().flatten() {
             let status = &endpoint["Status"];
             for field in
                 ["dbSize", "leader", "raftIndex", "raftTerm", "raftAppliedIndex", "dbSizeInUse"]
             {
-                assert!(status[field].as_u64() > Some(0), "{field} in {answer}");
+                assert!(status[field].as_u64() > Some(0), "{field} in {response}");
             }
             if status["leader"] == status["header"]["member_id"] {
                 leaders.push(endpoint["Endpoint"].as_str().expect("a URL").to_owned());
             }
         }
         assert_eq!(leaders, std::slice::from_ref(&self.leader));
-        if count == self.members {
+        if count == self.member_count {
             let cluster = self.live.to(&self.live.endpoints[..1]);
             let output = cluster.run(&["endpoint", "status", "--cluster"]);
-            assert_eq!(output.lines().count(), self.members, "{output}");
+            assert_eq!(output.lines().count(), self.member_count, "{output}");
         }
         let hash = self.live.run(&["endpoint", "hashkv"]);
         assert_eq!(hash.lines().count(), count, "{hash}");
         // An unreachable member is reported, and makes the command fail.
         let unreachable = self.ctl.to(&["http://127.0.0.1:1".to_owned()]);
-        let error = unreachable.attempt(&["endpoint", "health", "--command-timeout=200ms"]);
+        let error = unreachable.try_run(&["endpoint", "health", "--command-timeout=200ms"]);
         assert!(error.expect_err("no member listens there").contains("is unhealthy"));
     }
 
     fn maintenance(&self) {
         for endpoint in &self.live.endpoints {
-            let output = self.ctl.to(std::slice::from_ref(endpoint)).patient().run(&["defrag"]);
+            let output =
+                self.ctl.to(std::slice::from_ref(endpoint)).with_long_timeout().run(&["defrag"]);
             assert_eq!(output, format!("Finished defragmenting etcd member[{endpoint}]\n"));
         }
         assert_eq!(self.run(&["alarm", "list"]), "");
@@ -580,18 +591,18 @@ impl Phase {
         one.run(&["snapshot", "save", &self.snapshot]);
         // etcd's own tool verifies the checksum of the file and counts its keys.
         let reader = Etcdctl { path: Tools::installed().etcdctl("3.5.1"), ..one };
-        let answer = reader.json(&["snapshot", "status", &self.snapshot]);
-        assert!(answer["revision"].as_i64() > Some(1), "{answer}");
-        assert!(answer["totalKey"].as_i64() > Some(1), "{answer}");
+        let response = reader.json(&["snapshot", "status", &self.snapshot]);
+        assert!(response["revision"].as_i64() > Some(1), "{response}");
+        assert!(response["totalKey"].as_i64() > Some(1), "{response}");
     }
 
     fn lock_and_elect(&self) {
         let name = &self.key("lock");
         let first = self.ctl.spawn(&["lock", "--ttl=3600", name]);
-        let holder = first.wait_for_line(name, PATIENCE).expect("the lock");
+        let holder = first.wait_for_line(name, WAIT_MAX).expect("the lock");
         let mut second = self.ctl.spawn(&["lock", "--ttl=3600", name, "echo", "second holds it"]);
         let prefix = &format!("{name}/");
-        eventually(PATIENCE, "a waiting key", || {
+        eventually(WAIT_MAX, "a waiting key", || {
             let keys = self.run(&["get", prefix, "--prefix", "--keys-only"]);
             if keys.lines().filter(|line| line.starts_with(prefix)).count() == 2 {
                 Ok(())
@@ -601,27 +612,27 @@ impl Phase {
         });
         assert!(self.run(&["get", &holder, "--keys-only"]).starts_with(&holder));
         first.signal(rustix::process::Signal::INT);
-        second.wait_for_line("second holds it", PATIENCE).expect("the lock is handed on");
-        second.wait(PATIENCE).expect("the command under the lock ends");
+        second.wait_for_line("second holds it", WAIT_MAX).expect("the lock is handed on");
+        second.wait(WAIT_MAX).expect("the command under the lock ends");
 
         let name = &self.key("election");
         let mut leader = self.ctl.spawn(&["elect", name, "candidate"]);
-        leader.wait_for_line("candidate", PATIENCE).expect("the election");
+        leader.wait_for_line("candidate", WAIT_MAX).expect("the election");
         let mut observer = self.ctl.spawn(&["elect", "--listen", name]);
-        observer.wait_for_line("candidate", PATIENCE).expect("the observation");
+        observer.wait_for_line("candidate", WAIT_MAX).expect("the observation");
         observer.kill();
         leader.signal(rustix::process::Signal::INT);
-        leader.wait(PATIENCE).expect("a candidate that is interrupted resigns");
+        leader.wait(WAIT_MAX).expect("a candidate that is interrupted resigns");
     }
 }
 
 /// Writes a key with a new lease, and returns the lease's id.
 fn put_with_short_lease(ctl: &Etcdctl, key: &str, ttl: u32) -> String {
     // On a slow machine, the lease can expire before the key is attached or read.
-    eventually(PATIENCE, "a key with a short lease", || {
+    eventually(WAIT_MAX, "a key with a short lease", || {
         let id = ctl.json(&["lease", "grant", &ttl.to_string()])["ID"].as_i64();
         let lease = format!("{:x}", id.expect("a lease has an id"));
-        ctl.attempt(&["put", key, "here", &format!("--lease={lease}")])?;
+        ctl.try_run(&["put", key, "here", &format!("--lease={lease}")])?;
         let value = ctl.run(&["get", key, "--print-value-only"]);
         assert!(value == "here\n" || has_expired(ctl, &lease), "{key} is {value:?}");
         if value == "here\n" { Ok(lease) } else { Err(value) }
@@ -629,8 +640,8 @@ fn put_with_short_lease(ctl: &Etcdctl, key: &str, ttl: u32) -> String {
 }
 
 fn has_expired(ctl: &Etcdctl, lease: &str) -> bool {
-    let answer = eventually(PATIENCE, "a TTL", || ctl.attempt(&["lease", "timetolive", lease]));
-    answer.contains("already expired")
+    let response = eventually(WAIT_MAX, "a TTL", || ctl.try_run(&["lease", "timetolive", lease]));
+    response.contains("already expired")
 }
 
 fn base64(text: &str) -> String {

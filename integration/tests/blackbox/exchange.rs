@@ -32,12 +32,12 @@ macro_rules! releases {
         mod $module {
             #[test]
             fn snapshots_in_both_directions() {
-                super::seeds().for_each(|seed| super::snapshots($release, seed));
+                super::seeds().for_each(|seed| super::snapshot_round_trip($release, seed));
             }
 
             #[test]
             fn data_directories_in_both_directions() {
-                super::seeds().for_each(|seed| super::directories($release, seed));
+                super::seeds().for_each(|seed| super::data_directory_round_trip($release, seed));
             }
         }
     )*};
@@ -55,16 +55,16 @@ fn seeds() -> impl Iterator<Item = u64> {
 }
 
 /// The programs of etcdd or of a release of etcd.
-struct Programs {
+struct Binaries {
     server: Server,
     etcdctl: PathBuf,
     etcdutl: PathBuf,
 }
 
-impl Programs {
+impl Binaries {
     fn ours() -> Self {
         let server = Server::under_test().clone();
-        Self { etcdctl: server.beside("etcdctl"), etcdutl: server.beside("etcdutl"), server }
+        Self { etcdctl: server.sibling("etcdctl"), etcdutl: server.sibling("etcdutl"), server }
     }
 
     fn of(release: &str) -> Self {
@@ -78,8 +78,8 @@ impl Programs {
 
     /// Starts a cluster that has users.
     fn start(&self, members: usize) -> Cluster {
-        let cluster = Cluster::start_of(&self.server, members, &FLAGS);
-        Session::new(&cluster.members[0]).enable_users();
+        let cluster = Cluster::start_server(&self.server, members, &FLAGS);
+        Session::new(&cluster.members[0]).enable_auth();
         cluster
     }
 
@@ -97,7 +97,7 @@ impl Programs {
         for member in &cluster.members {
             succeed(
                 member
-                    .restore_command(&self.etcdutl, file.as_ref(), &cluster.listing())
+                    .restore_command(&self.etcdutl, file.as_ref(), &cluster.initial_cluster())
                     .args(flags),
             );
         }
@@ -126,24 +126,24 @@ fn flag(name: &str, path: &Path) -> String {
     format!("--{name}={}", path.display())
 }
 
-fn random_of(programs: &Programs, seed: u64) -> Rng {
+fn seeded_rng(binaries: &Binaries, seed: u64) -> Rng {
     println!("history {seed}");
-    Rng::with_seed(seed * 10 + u64::from(programs.server.version.1))
+    Rng::with_seed(seed * 10 + u64::from(binaries.server.version.1))
 }
 
 /// Writes a history, and returns the cluster's content.
-fn write(cluster: &Cluster, random: &mut Rng) -> Value {
-    let session = Session::of_root(&cluster.members[0]);
+fn write_history(cluster: &Cluster, random: &mut Rng) -> Value {
+    let session = Session::as_root(&cluster.members[0]);
     session.write(random);
     session.content()
 }
 
 /// Starts the cluster, and checks the content of each member.
 #[track_caller]
-fn check(cluster: &mut Cluster, expected: &Value) {
+fn start_and_check(cluster: &mut Cluster, expected: &Value) {
     cluster.start_all();
     for member in &cluster.members {
-        let found = Session::of_root(member).content();
+        let found = Session::as_root(member).content();
         for (name, expected) in expected.as_object().expect("a content has fields") {
             assert!(
                 found[name] == *expected,
@@ -155,73 +155,73 @@ fn check(cluster: &mut Cluster, expected: &Value) {
     }
 }
 
-fn check_by_bbolt(file: &Path) {
+fn check_with_bbolt(file: &Path) {
     let bbolt = Tools::installed().etcdctl("3.7").with_file_name("bbolt");
     let checked = Command::new(bbolt).arg("check").arg(file).output().expect("it starts");
     assert_eq!(checked.stdout, b"OK\n", "{checked:?}");
 }
 
-fn snapshots(release: &str, seed: u64) {
-    let (ours, theirs) = (Programs::ours(), Programs::of(release));
-    let mut random = random_of(&theirs, seed);
+fn snapshot_round_trip(release: &str, seed: u64) {
+    let (ours, theirs) = (Binaries::ours(), Binaries::of(release));
+    let mut random = seeded_rng(&theirs, seed);
     let first = theirs.start(1);
-    let content = write(&first, &mut random);
+    let content = write_history(&first, &mut random);
     let mut second = ours.restore(&ours.save(&first), 3, &[]);
-    check(&mut second, &content);
+    start_and_check(&mut second, &content);
 
-    let content = write(&second, &mut random);
+    let content = write_history(&second, &mut random);
     let file = theirs.save(&second);
-    check_by_bbolt(file.as_ref());
+    check_with_bbolt(file.as_ref());
     theirs.run(&["snapshot", "status", &file]);
     let mut third = theirs.restore(&file, 1, &[]);
-    check(&mut third, &content);
-    write(&third, &mut random);
+    start_and_check(&mut third, &content);
+    write_history(&third, &mut random);
 }
 
-fn directories(release: &str, seed: u64) {
-    let (ours, theirs) = (Programs::ours(), Programs::of(release));
-    let mut random = random_of(&theirs, seed);
+fn data_directory_round_trip(release: &str, seed: u64) {
+    let (ours, theirs) = (Binaries::ours(), Binaries::of(release));
+    let mut random = seeded_rng(&theirs, seed);
     let mut cluster = theirs.start(3);
-    let membership = |cluster: &Cluster| Session::of_root(&cluster.members[0]).membership();
+    let membership = |cluster: &Cluster| Session::as_root(&cluster.members[0]).membership();
     let add_learner = |cluster: &Cluster| {
         let url = format!("http://{}", integration::free_address());
         let request = json!({"peerURLs": [url], "isLearner": true});
-        Session::of_root(&cluster.members[0]).call("cluster/member/add", &request)
+        Session::as_root(&cluster.members[0]).call("cluster/member/add", &request)
     };
     let removed = json!({"ID": add_learner(&cluster)["member"]["ID"]});
-    let content = write(&cluster, &mut random);
-    check(&mut cluster, &content);
-    Session::of_root(&cluster.members[0]).call("cluster/member/remove", &removed);
+    let content = write_history(&cluster, &mut random);
+    start_and_check(&mut cluster, &content);
+    Session::as_root(&cluster.members[0]).call("cluster/member/remove", &removed);
     add_learner(&cluster);
     let members = membership(&cluster);
-    let content = stop(&mut cluster, &mut random);
+    let content = write_and_crash(&mut cluster, &mut random);
     let old = cluster.members[0].data_dir.join("member");
     let before = digests(&old);
-    cluster.members.iter_mut().for_each(|member| member.replace_program(&ours.server));
-    check(&mut cluster, &content);
+    cluster.members.iter_mut().for_each(|member| member.replace_binary(&ours.server));
+    start_and_check(&mut cluster, &content);
     assert_eq!(membership(&cluster), members);
 
-    let content = stop(&mut cluster, &mut random);
+    let content = write_and_crash(&mut cluster, &mut random);
     assert_eq!(digests(&old.join("etcd-former")), before, "etcd's files have changed");
     for member in &mut cluster.members {
         let back = member.data_dir.with_extension("back");
         let (from, to) = (flag("data-dir", &member.data_dir), flag("output-dir", &back));
         ours.run(&["convert", "--to", "etcd", &from, &to]);
-        check_by_bbolt(&back.join("member/snap/db"));
+        check_with_bbolt(&back.join("member/snap/db"));
         member.data_dir = back;
-        member.replace_program(&theirs.server);
+        member.replace_binary(&theirs.server);
     }
-    check(&mut cluster, &content);
+    start_and_check(&mut cluster, &content);
     assert_eq!(membership(&cluster), members);
-    let content = write(&cluster, &mut random);
-    check(&mut cluster, &content);
+    let content = write_history(&cluster, &mut random);
+    start_and_check(&mut cluster, &content);
 }
 
 /// Stops one member, writes a history that it misses, and kills the others, whose databases then
 /// lack the last entries of their logs. Returns the content.
-fn stop(cluster: &mut Cluster, random: &mut Rng) -> Value {
+fn write_and_crash(cluster: &mut Cluster, random: &mut Rng) -> Value {
     cluster.terminate(2);
-    let content = write(cluster, random);
+    let content = write_history(cluster, random);
     cluster.members.iter_mut().for_each(Member::kill);
     content
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use integration::{
-    Client, Cluster, PATIENCE, PinnedLoad, Relay, Release, Server, Tools, eventually, free_address,
-    repeat_if_spoiled,
+    Client, Cluster, PinnedLoad, Relay, Release, Server, Tools, WAIT_MAX, eventually, free_address,
+    retry_if_flaky,
 };
 
-use crate::chaos::variable;
+use crate::chaos::env_number;
 
 /// The number of kills and freezes if `ETCDD_ROUNDS` is not set. `cargo xtask integration failover`
 /// sets it.
@@ -24,41 +24,41 @@ enum Fault {
 
 #[test]
 fn kills_and_freezes_of_the_leader_cause_no_error_at_other_members() {
-    let rounds = variable("ETCDD_ROUNDS").unwrap_or(ROUNDS);
+    let rounds = env_number("ETCDD_ROUNDS").unwrap_or(ROUNDS);
     let faults: Vec<Fault> =
         [Fault::Kill, Fault::Freeze].into_iter().cycle().take(rounds).collect();
-    survive(&[], &faults);
+    check_failovers(&[], &faults);
 }
 
 #[test]
 fn sigterm_of_the_leader_causes_no_error_at_other_members() {
-    survive(&[], &[Fault::Terminate]);
+    check_failovers(&[], &[Fault::Terminate]);
 }
 
 #[test]
 fn a_kill_of_the_leader_over_quic_causes_no_error_at_other_members() {
-    survive(&["--peer-transport=quic"], &[Fault::Kill]);
+    check_failovers(&["--peer-transport=quic"], &[Fault::Kill]);
 }
 
 #[test]
-fn a_failover_beside_release_0_1_1_applies_nothing_twice() {
+fn a_failover_alongside_release_0_1_1_applies_nothing_twice() {
     let former = Server::of_release(Release::V0_1_1);
-    repeat_if_spoiled(|| fail_over_in_mixed(Cluster::start_of(&former, MEMBERS, &[])));
+    retry_if_flaky(|| check_mixed_failovers(Cluster::start_server(&former, MEMBERS, &[])));
 }
 
 #[test]
-fn a_failover_beside_etcd_applies_nothing_twice() {
+fn a_failover_alongside_etcd_applies_nothing_twice() {
     let etcd = Server::at(Tools::installed().etcd("3.6"));
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::prepare(&etcd, MEMBERS, &[]);
         cluster.start_etcd();
-        fail_over_in_mixed(cluster);
+        check_mixed_failovers(cluster);
     });
 }
 
 /// The followers' connections to the leader close and are refused, but the leader's own stay.
 #[test]
-fn a_relay_before_the_leader_restarts_without_an_election() {
+fn restarting_a_proxy_in_front_of_the_leader_causes_no_election() {
     let server = Server::under_test();
     // The relay must be back before the leader misses its quorum for an election timeout.
     let mut cluster = Cluster::prepare(server, MEMBERS, &["--election-timeout=3000"]);
@@ -69,17 +69,17 @@ fn a_relay_before_the_leader_restarts_without_an_election() {
     let mut relay = start_relay();
     cluster.start_all();
     // A stalled machine causes elections, too.
-    eventually(PATIENCE, "a restart of the relay within one term", || {
+    eventually(WAIT_MAX, "a restart of the relay within one term", || {
         cluster.make_leader(0);
         let before = term_after_writes(&cluster);
         relay.process.kill();
         // No acknowledgement reaches the leader. An early election would end before this timeout.
         let leader = vec![cluster.members[0].client_url.clone()];
-        let unanswered = Client::with_timeout(leader, Duration::from_millis(400)).put("a", "");
+        let put_result = Client::with_timeout(leader, Duration::from_millis(400)).put("a", "");
         relay = start_relay();
         let after = term_after_writes(&cluster);
-        let has_stayed = after == before;
-        has_stayed.then_some(()).ok_or(format!("term {before}, {unanswered:?}, term {after}"))
+        let is_same_term = after == before;
+        is_same_term.then_some(()).ok_or(format!("term {before}, {put_result:?}, term {after}"))
     });
 }
 
@@ -87,19 +87,19 @@ fn a_relay_before_the_leader_restarts_without_an_election() {
 fn term_after_writes(cluster: &Cluster) -> u64 {
     let terms = cluster.members.iter().map(|member| {
         let mut client = member.client();
-        eventually(PATIENCE, "a put", || client.put("a", ""));
-        eventually(PATIENCE, "a status", || client.status()).raft_term
+        eventually(WAIT_MAX, "a put", || client.put("a", ""));
+        eventually(WAIT_MAX, "a status", || client.status()).raft_term
     });
     terms.max().expect("a cluster has members")
 }
 
 /// Hits the leader of a new cluster with each fault.
-fn survive(flags: &[&str], faults: &[Fault]) {
-    repeat_if_spoiled(|| {
+fn check_failovers(flags: &[&str], faults: &[Fault]) {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(MEMBERS, flags);
         let load = PinnedLoad::start(cluster.endpoints());
         for &fault in faults {
-            hit_leader(&mut cluster, &load, fault);
+            fail_leader(&mut cluster, &load, fault);
         }
         assert_eq!(load.finish(), 0, "requests have failed at members without a fault");
         cluster.wait_for_same_hashes();
@@ -108,7 +108,7 @@ fn survive(flags: &[&str], faults: &[Fault]) {
 
 /// Lets the first member keep its program. A leader of each program is killed. Requests may fail,
 /// because a member repeats no proposal that it has sent to the other program.
-fn fail_over_in_mixed(mut cluster: Cluster) {
+fn check_mixed_failovers(mut cluster: Cluster) {
     for member in &mut cluster.members[1..] {
         member.restart_as(Server::under_test());
     }
@@ -116,14 +116,14 @@ fn fail_over_in_mixed(mut cluster: Cluster) {
     let load = PinnedLoad::start(cluster.endpoints());
     // One of the other members leads after the first fault.
     for _ in 0..2 {
-        hit_leader(&mut cluster, &load, Fault::Kill);
+        fail_leader(&mut cluster, &load, Fault::Kill);
     }
     println!("failures at members without a fault: {}", load.finish());
     cluster.wait_for_same_hashes();
 }
 
 /// Takes the leader away until the other members serve their clients, and then brings it back.
-fn hit_leader(cluster: &mut Cluster, load: &PinnedLoad, fault: Fault) {
+fn fail_leader(cluster: &mut Cluster, load: &PinnedLoad, fault: Fault) {
     let leader = cluster.leader();
     let member = &mut cluster.members[leader];
     println!("{fault:?}: {}", member.name);
@@ -135,7 +135,7 @@ fn hit_leader(cluster: &mut Cluster, load: &PinnedLoad, fault: Fault) {
             member.terminate();
         }
     }
-    (0..MEMBERS).filter(|&other| other != leader).for_each(|other| load.wait_for_answers(other));
+    (0..MEMBERS).filter(|&other| other != leader).for_each(|other| load.wait_for_responses(other));
     match fault {
         Fault::Freeze => member.resume(),
         Fault::Kill | Fault::Terminate => member.start(),

@@ -21,7 +21,7 @@ use tokio::runtime::Builder;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
-use crate::frames::Frames;
+use crate::frames::RawHttp2Client;
 
 /// The number of the setting `SETTINGS_MAX_CONCURRENT_STREAMS` of HTTP/2.
 const MAX_CONCURRENT_STREAMS: u16 = 3;
@@ -33,11 +33,11 @@ const REVISIONS: usize = 1_005;
 type Row = (&'static str, &'static str, String);
 
 #[test]
-fn limits_and_first_numbers_are_etcds() {
+fn limits_defaults_and_initial_values_match_etcd() {
     let mut cluster = Cluster::start(1);
     let url = cluster.members[0].client_url.clone();
     let mut rows = settings(&mut cluster);
-    let streams = Frames::connect(&url).settings[&MAX_CONCURRENT_STREAMS];
+    let streams = RawHttp2Client::connect(&url).settings[&MAX_CONCURRENT_STREAMS];
     rows.push(("streams of a connection", "4294967295", streams.to_string()));
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.expect("a Tokio runtime can be created").block_on(async {
@@ -87,15 +87,18 @@ fn settings(cluster: &mut Cluster) -> Vec<Row> {
 }
 
 /// An answer in words, or the message of an error.
-fn told<T>(answer: Result<Response<T>, Status>, words: impl FnOnce(T) -> String) -> String {
-    match answer {
-        Ok(answer) => words(answer.into_inner()),
+fn describe<T>(
+    response: Result<Response<T>, Status>,
+    format_response: impl FnOnce(T) -> String,
+) -> String {
+    match response {
+        Ok(response) => format_response(response.into_inner()),
         Err(status) => status.message().to_owned(),
     }
 }
 
-fn done<T>(answer: Result<Response<T>, Status>) -> String {
-    told(answer, |_| "done".to_owned())
+fn outcome<T>(response: Result<Response<T>, Status>) -> String {
+    describe(response, |_| "done".to_owned())
 }
 
 fn put(key: &'static str, length: usize) -> PutRequest {
@@ -106,18 +109,18 @@ async fn first_numbers(channel: &Channel) -> Vec<Row> {
     let mut maintenance = MaintenanceClient::new(channel.clone());
     let (mut kv, mut auth) = (KvClient::new(channel.clone()), AuthClient::new(channel.clone()));
     let hash = maintenance.hash_kv(HashKvRequest { revision: 0 }).await;
-    let hash = told(hash, |hash| {
+    let hash = describe(hash, |hash| {
         format!("{} at {}, {}", hash.hash, hash.hash_revision, hash.compact_revision)
     });
     let status = maintenance.status(StatusRequest {}).await;
-    let quota = told(status, |status| status.db_size_quota.to_string());
+    let quota = describe(status, |status| status.db_size_quota.to_string());
     let users = auth.auth_status(AuthStatusRequest {}).await;
-    let users = told(users, |status| status.auth_revision.to_string());
-    let first = told(kv.put(put("key", 1)).await, |answer| {
-        answer.header.map_or(0, |header| header.revision).to_string()
+    let users = describe(users, |status| status.auth_revision.to_string());
+    let first = describe(kv.put(put("key", 1)).await, |response| {
+        response.header.map_or(0, |header| header.revision).to_string()
     });
     let range = RangeRequest { key: "key".into(), ..RangeRequest::default() };
-    let version = told(kv.range(range).await, |answer| answer.kvs[0].version.to_string());
+    let version = describe(kv.range(range).await, |response| response.kvs[0].version.to_string());
     vec![
         ("hash of an empty store, its revision and compact revision", "1084519789 at 1, -1", hash),
         ("quota of a member", "2147483648", quota),
@@ -148,23 +151,23 @@ async fn sizes(channel: &Channel) -> Vec<Row> {
         keys.push(chunk.range_response.expect("a chunk has an answer").kvs.len());
     }
     vec![
-        ("a request of nearly 1.5 MiB", "done", done(kv.put(put("key", 1_572_700)).await)),
+        ("a request of nearly 1.5 MiB", "done", outcome(kv.put(put("key", 1_572_700)).await)),
         (
             "a longer request",
             "etcdserver: request is too large",
-            done(kv.put(put("key", 1_572_864)).await),
+            outcome(kv.put(put("key", 1_572_864)).await),
         ),
         (
             "a message that is longer by 512 KiB",
             "grpc: received message larger than max (2097153 vs. 2097152)",
             // The field has a head of four bytes.
-            done(kv.put(put("", 2_097_149)).await),
+            outcome(kv.put(put("", 2_097_149)).await),
         ),
-        ("a transaction with 128 operations", "done", done(kv.txn(txn(128)).await)),
+        ("a transaction with 128 operations", "done", outcome(kv.txn(txn(128)).await)),
         (
             "a transaction with 129 operations",
             "etcdserver: too many operations in txn request",
-            done(kv.txn(txn(129)).await),
+            outcome(kv.txn(txn(129)).await),
         ),
         ("keys in the parts of a streamed range", "[10, 20, 40, 5]", format!("{keys:?}")),
     ]
@@ -174,12 +177,12 @@ async fn leases(channel: &Channel) -> Vec<Row> {
     let mut client = LeaseClient::new(channel.clone());
     let mut grant = async |ttl| {
         let granted = client.lease_grant(LeaseGrantRequest { id: 0, ttl }).await;
-        told(granted, |lease| lease.ttl.to_string())
+        describe(granted, |lease| lease.ttl.to_string())
     };
     let (least, most, more) =
         (grant(1).await, grant(9_000_000_000).await, grant(9_000_000_001).await);
     let unknown = LeaseTimeToLiveRequest { id: 77, keys: false };
-    let left = told(client.lease_time_to_live(unknown).await, |left| {
+    let left = describe(client.lease_time_to_live(unknown).await, |left| {
         format!("{} of {}", left.ttl, left.granted_ttl)
     });
     let requests = futures_util::stream::iter([LeaseKeepAliveRequest { id: 77 }]);
@@ -217,16 +220,16 @@ async fn watches(channel: &Channel) -> Vec<Row> {
     };
     let (first, second, events) = (next().await, next().await, next().await);
 
-    let (ask, asked) = tokio::sync::mpsc::channel(2);
-    let asked = futures_util::stream::unfold(asked, |mut asked| async {
-        Some((asked.recv().await?, asked))
+    let (sender, receiver) = tokio::sync::mpsc::channel(2);
+    let receiver = futures_util::stream::unfold(receiver, |mut receiver| async {
+        Some((receiver.recv().await?, receiver))
     });
-    ask.send(create(0)).await.expect("the stream is open");
-    let responses = WatchClient::new(channel.clone()).watch(asked).await;
+    sender.send(create(0)).await.expect("the stream is open");
+    let responses = WatchClient::new(channel.clone()).watch(receiver).await;
     let mut responses = responses.expect("it begins").into_inner();
     responses.message().await.expect("it does not fail").expect("the watcher is created");
     let progress = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
-    ask.send(WatchRequest { request_union: progress }).await.expect("the stream is open");
+    sender.send(WatchRequest { request_union: progress }).await.expect("the stream is open");
     let progress = responses.message().await.expect("it does not fail");
     let progress = progress.expect("all changes were sent");
     vec![
@@ -240,10 +243,11 @@ async fn watches(channel: &Channel) -> Vec<Row> {
 async fn members(channel: &Channel) -> Vec<Row> {
     let mut client = ClusterClient::new(channel.clone());
     let list = client.member_list(MemberListRequest { linearizable: true }).await;
-    let revision = told(list, |list| list.header.map_or(-1, |header| header.revision).to_string());
+    let revision =
+        describe(list, |list| list.header.map_or(-1, |header| header.revision).to_string());
     let mut add = async || {
         let peer_urls = vec![format!("http://{}", free_address())];
-        done(client.member_add(MemberAddRequest { peer_urls, is_learner: true }).await)
+        outcome(client.member_add(MemberAddRequest { peer_urls, is_learner: true }).await)
     };
     let (first, second) = (add().await, add().await);
     vec![

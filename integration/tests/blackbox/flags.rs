@@ -8,31 +8,31 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{PATIENCE, Process, Server, eventually, free_address};
+use integration::{Process, Server, WAIT_MAX, eventually, free_address};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
 /// A flag with a value that is not its default.
-struct Row {
+struct FlagCase {
     flag: &'static str,
     value: &'static str,
     /// The key in a configuration file, and its sections before dots. Empty if the flag has none.
     key: &'static str,
     /// The value in a configuration file.
-    written: &'static str,
+    file_value: &'static str,
     /// What the line `starting an etcd server` contains then. Empty if it does not show the flag.
-    shown: &'static str,
+    logged: &'static str,
 }
 
-impl Row {
-    const fn showing(self, shown: &'static str) -> Self {
-        Self { shown, ..self }
+impl FlagCase {
+    const fn logged_as(self, logged: &'static str) -> Self {
+        Self { logged, ..self }
     }
 }
 
 /// A flag whose value is the same in a configuration file.
-const fn same(flag: &'static str, value: &'static str, shown: &'static str) -> Row {
-    Row { flag, value, key: flag, written: value, shown }
+const fn same(flag: &'static str, value: &'static str, logged: &'static str) -> FlagCase {
+    FlagCase { flag, value, key: flag, file_value: value, logged }
 }
 
 /// A flag whose value has another type in a configuration file: a duration, a list or a text that
@@ -40,113 +40,123 @@ const fn same(flag: &'static str, value: &'static str, shown: &'static str) -> R
 const fn typed(
     flag: &'static str,
     value: &'static str,
-    written: &'static str,
-    shown: &'static str,
-) -> Row {
-    Row { flag, value, key: flag, written, shown }
+    file_value: &'static str,
+    logged: &'static str,
+) -> FlagCase {
+    FlagCase { flag, value, key: flag, file_value, logged }
 }
 
 /// A flag whose key is in a section.
-const fn inside(
+const fn nested_typed(
     flag: &'static str,
     value: &'static str,
     key: &'static str,
-    written: &'static str,
-) -> Row {
-    Row { flag, value, key, written, shown: "" }
+    file_value: &'static str,
+) -> FlagCase {
+    FlagCase { flag, value, key, file_value, logged: "" }
 }
 
 /// A flag whose key is in a section, and whose value is the same there.
-const fn moved(flag: &'static str, value: &'static str, key: &'static str) -> Row {
-    inside(flag, value, key, value)
+const fn nested(flag: &'static str, value: &'static str, key: &'static str) -> FlagCase {
+    nested_typed(flag, value, key, value)
 }
 
 /// A flag without a key.
-const fn keyless(flag: &'static str, value: &'static str) -> Row {
-    Row { flag, value, key: "", written: "", shown: "" }
+const fn keyless(flag: &'static str, value: &'static str) -> FlagCase {
+    FlagCase { flag, value, key: "", file_value: "", logged: "" }
 }
 
 /// `{…}` stands for an address or a folder.
-const ROWS: [Row; 111] = [
+const FLAGS: [FlagCase; 111] = [
     same("advertise-client-urls", "{client}", r#""advertise-client-urls":["{client}"]"#),
     same("auth-token", "simple", ""),
     same("auth-token-ttl", "200", ""),
     same("auto-compaction-mode", "revision", r#""auto-compaction-mode":"revision""#),
     typed("auto-compaction-retention", "1000", "'1000'", ""),
-    moved("auto-tls", "true", "client-transport-security.auto-tls"),
+    nested("auto-tls", "true", "client-transport-security.auto-tls"),
     typed("backend-batch-interval", "1s", "1000000000", ""),
     same("backend-batch-limit", "100", ""),
     same("backend-bbolt-freelist-type", "map", ""),
     same("bcrypt-cost", "5", ""),
     same("bootstrap-defrag-threshold-megabytes", "100", ""),
-    moved("cert-file", "{dir}/m.pem", "client-transport-security.cert-file"),
+    nested("cert-file", "{dir}/m.pem", "client-transport-security.cert-file"),
     typed("cipher-suites", SUITE, "[TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256]", ""),
-    inside(
+    nested_typed(
         "client-cert-allowed-hostname",
         "a.example,b.example",
         "client-transport-security.allowed-hostname",
         "[a.example, b.example]",
     ),
-    moved("client-cert-auth", "true", "client-transport-security.client-cert-auth"),
-    moved("client-cert-file", "{dir}/m.pem", "client-transport-security.client-cert-file"),
+    nested("client-cert-auth", "true", "client-transport-security.client-cert-auth"),
+    nested("client-cert-file", "{dir}/m.pem", "client-transport-security.client-cert-file"),
     keyless("client-crl-file", "{dir}/none.crl"),
-    moved("client-key-file", "{dir}/m-key.pem", "client-transport-security.client-key-file"),
+    nested("client-key-file", "{dir}/m-key.pem", "client-transport-security.client-key-file"),
     typed("compact-hash-check-time", "2m", "120000000000", r#"time-interval":"2m0s""#),
     same("compaction-batch-limit", "100", ""),
     typed("compaction-sleep-interval", "1s", "1000000000", ""),
     typed("corrupt-check-time", "1h", "3600000000000", r#"time-interval":"1h0m0s""#),
     same("cors", "http://a.example:80", r#""cors":["http://a.example:80"]"#),
     same("data-dir", "{dir}/data", r#""data-dir":"{dir}/data""#),
-    moved("discovery-cacert", "ca.pem", "discovery-config.client.secure.cacert")
-        .showing(r#""discovery-cacert":"ca.pem""#),
-    moved("discovery-cert", "m.pem", "discovery-config.client.secure.cert")
-        .showing(r#""discovery-cert":"m.pem""#),
-    inside("discovery-dial-timeout", "7s", "discovery-config.client.dial-timeout", "7000000000")
-        .showing(r#""discovery-dial-timeout":"7s""#),
-    inside("discovery-endpoints", "{client}", "discovery-config.client.endpoints", "['{client}']"),
+    nested("discovery-cacert", "ca.pem", "discovery-config.client.secure.cacert")
+        .logged_as(r#""discovery-cacert":"ca.pem""#),
+    nested("discovery-cert", "m.pem", "discovery-config.client.secure.cert")
+        .logged_as(r#""discovery-cert":"m.pem""#),
+    nested_typed(
+        "discovery-dial-timeout",
+        "7s",
+        "discovery-config.client.dial-timeout",
+        "7000000000",
+    )
+    .logged_as(r#""discovery-dial-timeout":"7s""#),
+    nested_typed(
+        "discovery-endpoints",
+        "{client}",
+        "discovery-config.client.endpoints",
+        "['{client}']",
+    ),
     // Its other value is an error.
     keyless("discovery-fallback", "exit"),
-    moved(
+    nested(
         "discovery-insecure-skip-tls-verify",
         "true",
         "discovery-config.client.secure.insecure-skip-tls-verify",
     )
-    .showing(r#""discovery-insecure-skip-tls-verify":true"#),
-    moved(
+    .logged_as(r#""discovery-insecure-skip-tls-verify":true"#),
+    nested(
         "discovery-insecure-transport",
         "false",
         "discovery-config.client.secure.insecure-transport",
     )
-    .showing(r#""discovery-insecure-transport":false"#),
-    inside(
+    .logged_as(r#""discovery-insecure-transport":false"#),
+    nested_typed(
         "discovery-keepalive-time",
         "8s",
         "discovery-config.client.keepalive-time",
         "8000000000",
     )
-    .showing(r#""discovery-keepalive-time":"8s""#),
-    inside(
+    .logged_as(r#""discovery-keepalive-time":"8s""#),
+    nested_typed(
         "discovery-keepalive-timeout",
         "9s",
         "discovery-config.client.keepalive-timeout",
         "9000000000",
     )
-    .showing(r#""discovery-keepalive-timeout":"9s""#),
-    moved("discovery-key", "m-key.pem", "discovery-config.client.secure.key")
-        .showing(r#""discovery-key":"m-key.pem""#),
-    moved("discovery-password", "b", "discovery-config.client.auth.password"),
-    inside(
+    .logged_as(r#""discovery-keepalive-timeout":"9s""#),
+    nested("discovery-key", "m-key.pem", "discovery-config.client.secure.key")
+        .logged_as(r#""discovery-key":"m-key.pem""#),
+    nested("discovery-password", "b", "discovery-config.client.auth.password"),
+    nested_typed(
         "discovery-request-timeout",
         "4s",
         "discovery-config.client.request-timeout",
         "4000000000",
     )
-    .showing(r#""discovery-request-timeout":"4s""#),
+    .logged_as(r#""discovery-request-timeout":"4s""#),
     same("discovery-srv", "a.example", ""),
     same("discovery-srv-name", "a", ""),
-    moved("discovery-token", "a", "discovery-config.token"),
-    moved("discovery-user", "a", "discovery-config.client.auth.username")
-        .showing(r#""discovery-user":"a""#),
+    nested("discovery-token", "a", "discovery-config.token"),
+    nested("discovery-user", "a", "discovery-config.client.auth.username")
+        .logged_as(r#""discovery-user":"a""#),
     same("distributed-tracing-address", "{collector}", ""),
     same("distributed-tracing-instance-id", "a", ""),
     same("distributed-tracing-sampling-rate", "7", ""),
@@ -174,7 +184,7 @@ const ROWS: [Row; 111] = [
     same("initial-cluster-state", "new", r#""initial-cluster-state":"new""#),
     same("initial-cluster-token", "a", r#""initial-cluster-token":"a""#),
     same("initial-election-tick-advance", "false", r#""initial-election-tick-advance":false"#),
-    moved("key-file", "{dir}/m-key.pem", "client-transport-security.key-file"),
+    nested("key-file", "{dir}/m-key.pem", "client-transport-security.key-file"),
     same("listen-client-http-urls", "{http}", ""),
     same("listen-client-urls", "{client}", r#""listen-client-urls":["{client}"]"#),
     same("listen-metrics-urls", "{metrics}", r#""listen-metrics-urls":["{metrics}"]"#),
@@ -193,21 +203,26 @@ const ROWS: [Row; 111] = [
     same("memory-mlock", "true", ""),
     same("metrics", "extensive", ""),
     same("name", "m", r#""name":"m""#),
-    moved("peer-auto-tls", "true", "peer-transport-security.auto-tls"),
-    inside("peer-cert-allowed-cn", "m,n", "peer-transport-security.allowed-cn", "[m, n]"),
-    inside(HOST_NAME, "a.example", "peer-transport-security.allowed-hostname", "[a.example]"),
-    moved("peer-cert-file", "{dir}/m.pem", "peer-transport-security.cert-file"),
-    moved("peer-client-cert-auth", "true", "peer-transport-security.client-cert-auth"),
-    moved("peer-client-cert-file", "{dir}/m.pem", "peer-transport-security.client-cert-file"),
-    moved("peer-client-key-file", "{dir}/m-key.pem", "peer-transport-security.client-key-file"),
+    nested("peer-auto-tls", "true", "peer-transport-security.auto-tls"),
+    nested_typed("peer-cert-allowed-cn", "m,n", "peer-transport-security.allowed-cn", "[m, n]"),
+    nested_typed(
+        HOSTNAME_FLAG,
+        "a.example",
+        "peer-transport-security.allowed-hostname",
+        "[a.example]",
+    ),
+    nested("peer-cert-file", "{dir}/m.pem", "peer-transport-security.cert-file"),
+    nested("peer-client-cert-auth", "true", "peer-transport-security.client-cert-auth"),
+    nested("peer-client-cert-file", "{dir}/m.pem", "peer-transport-security.client-cert-file"),
+    nested("peer-client-key-file", "{dir}/m-key.pem", "peer-transport-security.client-key-file"),
     keyless("peer-crl-file", "{dir}/none.crl"),
-    moved("peer-key-file", "{dir}/m-key.pem", "peer-transport-security.key-file"),
-    moved(
+    nested("peer-key-file", "{dir}/m-key.pem", "peer-transport-security.key-file"),
+    nested(
         "peer-skip-client-san-verification",
         "true",
         "peer-transport-security.skip-client-san-verification",
     ),
-    moved("peer-trusted-ca-file", "{dir}/ca.pem", "peer-transport-security.trusted-ca-file"),
+    nested("peer-trusted-ca-file", "{dir}/ca.pem", "peer-transport-security.trusted-ca-file"),
     same("pre-vote", "false", r#""pre-vote":false"#),
     same("quota-backend-bytes", "3000000000", r#""quota-backend-bytes":3000000000"#),
     keyless("raft-read-timeout", "7s"),
@@ -215,12 +230,12 @@ const ROWS: [Row; 111] = [
     same("self-signed-cert-validity", "2", ""),
     same("snapshot-catchup-entries", "400", r#""snapshot-catchup-entries":400"#),
     same("snapshot-count", "500", r#""snapshot-count":500"#),
-    moved("socket-reuse-address", "true", "socket-options.reuse-address"),
-    moved("socket-reuse-port", "true", "socket-options.reuse-port"),
+    nested("socket-reuse-address", "true", "socket-options.reuse-address"),
+    nested("socket-reuse-port", "true", "socket-options.reuse-port"),
     same("strict-reconfig-check", "false", ""),
     same("tls-max-version", "TLS1.3", ""),
     same("tls-min-version", "TLS1.2", ""),
-    moved("trusted-ca-file", "{dir}/ca.pem", "client-transport-security.trusted-ca-file"),
+    nested("trusted-ca-file", "{dir}/ca.pem", "client-transport-security.trusted-ca-file"),
     same("unsafe-no-fsync", "true", ""),
     same("v2-deprecation", "gone", ""),
     same("wal-dir", "{dir}/wal", r#""wal-dir":"{dir}/wal""#),
@@ -233,11 +248,11 @@ const SUITE: &str = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
 
 /// Flags that this file does not list: the one for the file itself, and the one that starts no
 /// member.
-const OTHERS: [&str; 2] = ["config-file", "version"];
+const UNLISTED_FLAGS: [&str; 2] = ["config-file", "version"];
 
 /// This flag excludes `--peer-cert-allowed-cn`, so the member that reads a file has only this one.
-const HOST_NAME: &str = "peer-cert-allowed-hostname";
-const COMMON_NAME: &str = "peer-cert-allowed-cn";
+const HOSTNAME_FLAG: &str = "peer-cert-allowed-hostname";
+const CN_FLAG: &str = "peer-cert-allowed-cn";
 
 /// Flags that exclude `--initial-cluster`, and the error for both. `discovery.rs` uses them.
 const DISCOVERY: [(&str, &str); 3] = [
@@ -248,26 +263,26 @@ const DISCOVERY: [(&str, &str); 3] = [
 
 /// How a setting is given.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Way {
+enum ConfigSource {
     File,
     Flags,
-    Variables,
+    Environment,
 }
 
 /// The folder and the addresses of a member.
 struct MemberSetup {
     dir: TempDir,
-    names: [(&'static str, String); 6],
+    placeholders: [(&'static str, String); 6],
 }
 
 impl MemberSetup {
     fn new() -> Self {
         let dir = TempDir::with_prefix("etcdd-flags-").expect("a temporary folder");
-        let authority = Authority::new("an authority");
-        fs::write(dir.path().join("ca.pem"), authority.certificate()).expect("it can be written");
-        fs::write(dir.path().join("none.crl"), authority.revoke(&[])).expect("it can be written");
-        authority.certify(Subject::here("m")).write(dir.path(), "m");
-        let names = [
+        let ca = Authority::new("an authority");
+        fs::write(dir.path().join("ca.pem"), ca.certificate()).expect("it can be written");
+        fs::write(dir.path().join("none.crl"), ca.revoke(&[])).expect("it can be written");
+        ca.certify(Subject::here("m")).write(dir.path(), "m");
+        let placeholders = [
             ("{dir}", dir.path().display().to_string()),
             ("{client}", format!("https://{}", free_address())),
             ("{collector}", free_address()),
@@ -275,33 +290,34 @@ impl MemberSetup {
             ("{metrics}", format!("http://{}", free_address())),
             ("{peer}", format!("https://{}", free_address())),
         ];
-        Self { dir, names }
+        Self { dir, placeholders }
     }
 
     fn fill(&self, text: &str) -> String {
         let fill = |text: String, (name, value): &(&str, String)| text.replace(name, value);
-        self.names.iter().fold(text.to_owned(), fill)
+        self.placeholders.iter().fold(text.to_owned(), fill)
     }
 
     /// Starts a server with these settings.
-    fn start(&self, way: Way, rows: &[&Row]) -> Process {
+    fn start(&self, source: ConfigSource, rows: &[&FlagCase]) -> Process {
         let mut command = Command::new(&Server::under_test().path);
         command.current_dir(self.dir.path());
         // No setting may make the member ask a real name server.
         command.env("ETCDD_DNS_SERVER", "none");
-        match way {
-            Way::Flags => {
-                let flag = |row: &&Row| format!("--{}={}", row.flag, self.fill(row.value));
+        match source {
+            ConfigSource::Flags => {
+                let flag = |row: &&FlagCase| format!("--{}={}", row.flag, self.fill(row.value));
                 command.args(rows.iter().map(flag));
             }
-            Way::Variables => {
-                let name = |row: &Row| row.flag.replace('-', "_").to_uppercase();
-                let variable = |row: &&Row| (format!("ETCD_{}", name(row)), self.fill(row.value));
+            ConfigSource::Environment => {
+                let name = |row: &FlagCase| row.flag.replace('-', "_").to_uppercase();
+                let variable =
+                    |row: &&FlagCase| (format!("ETCD_{}", name(row)), self.fill(row.value));
                 command.envs(rows.iter().map(variable));
             }
-            Way::File => {
+            ConfigSource::File => {
                 let path = self.dir.path().join("etcd.yml");
-                fs::write(&path, self.fill(&file(rows))).expect("it can be written");
+                fs::write(&path, self.fill(&config_file(rows))).expect("it can be written");
                 command.arg("--config-file").arg(path);
                 // Other flags do not count then, not even wrong ones.
                 command.arg("--heartbeat-interval=0");
@@ -312,18 +328,18 @@ impl MemberSetup {
 }
 
 /// A configuration file with Windows line ends and a byte-order mark.
-fn file(rows: &[&Row]) -> String {
+fn config_file(rows: &[&FlagCase]) -> String {
     let mut text = "\u{feff}".to_owned();
     let keys: BTreeMap<Vec<&str>, &str> =
-        rows.iter().map(|row| (row.key.split('.').collect(), row.written)).collect();
-    let mut former: &[&str] = &[];
-    for (path, written) in &keys {
-        let shared = path.iter().zip(former).take_while(|(one, other)| one == other).count();
+        rows.iter().map(|row| (row.key.split('.').collect(), row.file_value)).collect();
+    let mut previous: &[&str] = &[];
+    for (path, file_value) in &keys {
+        let shared = path.iter().zip(previous).take_while(|(one, other)| one == other).count();
         for (depth, key) in path.iter().enumerate().skip(shared) {
-            let value = if depth + 1 == path.len() { written } else { "" };
+            let value = if depth + 1 == path.len() { file_value } else { "" };
             text.push_str(&format!("{}{key}: {value} # a comment\r\n", "  ".repeat(depth)));
         }
-        former = path;
+        previous = path;
     }
     text
 }
@@ -331,78 +347,84 @@ fn file(rows: &[&Row]) -> String {
 /// What `--help` tells about a flag: the line with its name and default, and its meaning.
 fn help_of<'a>(help: &'a str, flag: &str) -> (&'a str, &'a str) {
     let mut lines = help.lines();
-    let beginning = format!("  --{flag} '");
-    let line = lines.find(|line| line.starts_with(&beginning));
+    let prefix = format!("  --{flag} '");
+    let line = lines.find(|line| line.starts_with(&prefix));
     (line.unwrap_or_else(|| panic!("--{flag} is not in the help")), lines.next().unwrap_or(""))
 }
 
 pub(crate) fn help() -> String {
     let mut command = Command::new(&Server::under_test().path);
     let mut process = Process::spawn(command.arg("--help"), None);
-    process.wait(PATIENCE).expect("the server prints its help");
+    process.wait(WAIT_MAX).expect("the server prints its help");
     process.lines().join("\n")
 }
 
 #[test]
-fn every_flag_of_etcd_works_or_gets_a_warning() {
+fn every_etcd_flag_works_or_gets_a_warning() {
     let help = help();
-    for flag in OTHERS {
+    for flag in UNLISTED_FLAGS {
         help_of(&help, flag);
     }
-    for way in [Way::Flags, Way::Variables, Way::File] {
-        let excluded = if way == Way::File { COMMON_NAME } else { HOST_NAME };
-        let rows = ROWS.iter().filter(|row| row.flag != excluded);
+    for source in [ConfigSource::Flags, ConfigSource::Environment, ConfigSource::File] {
+        let excluded = if source == ConfigSource::File { CN_FLAG } else { HOSTNAME_FLAG };
+        let rows = FLAGS.iter().filter(|row| row.flag != excluded);
         let rows = rows.filter(|row| DISCOVERY.iter().all(|(flag, _)| *flag != row.flag));
-        let rows: Vec<&Row> = rows.filter(|row| way != Way::File || !row.key.is_empty()).collect();
-        check_member(way, &rows, &help);
+        let rows: Vec<&FlagCase> =
+            rows.filter(|row| source != ConfigSource::File || !row.key.is_empty()).collect();
+        check_member(source, &rows, &help);
     }
-    println!("{} flags work in each way", ROWS.len());
+    println!("{} flags work in each way", FLAGS.len());
 }
 
 #[test]
-fn discovery_excludes_a_list_of_members() {
-    let place = MemberSetup::new();
-    for way in [Way::Flags, Way::Variables, Way::File] {
+fn discovery_flags_conflict_with_initial_cluster() {
+    let setup = MemberSetup::new();
+    for source in [ConfigSource::Flags, ConfigSource::Environment, ConfigSource::File] {
         for (flag, error) in DISCOVERY {
-            let rows = ROWS.iter().filter(|row| [flag, "initial-cluster"].contains(&row.flag));
-            let process = place.start(way, &rows.collect::<Vec<_>>());
-            process.wait_for_line(error, PATIENCE).unwrap_or_else(|why| panic!("{way:?}: {why}"));
+            let rows = FLAGS.iter().filter(|row| [flag, "initial-cluster"].contains(&row.flag));
+            let process = setup.start(source, &rows.collect::<Vec<_>>());
+            process
+                .wait_for_line(error, WAIT_MAX)
+                .unwrap_or_else(|why| panic!("{source:?}: {why}"));
         }
     }
 }
 
 /// Starts a member with these settings, and checks what it logs about them.
-fn check_member(way: Way, rows: &[&Row], help: &str) {
-    let place = MemberSetup::new();
-    let process = place.start(way, rows);
+fn check_member(source: ConfigSource, rows: &[&FlagCase], help: &str) {
+    let setup = MemberSetup::new();
+    let process = setup.start(source, rows);
     let ready = Server::under_test().ready_line();
-    process.wait_for_line(ready, PATIENCE).unwrap_or_else(|why| panic!("{way:?}: {why}"));
+    process.wait_for_line(ready, WAIT_MAX).unwrap_or_else(|why| panic!("{source:?}: {why}"));
     let lines = process.lines();
     let line_with = |text: &str| lines.iter().find(|line| line.contains(text));
-    let shown = line_with("starting an etcd server").expect("the member logs its settings");
+    let logged = line_with("starting an etcd server").expect("the member logs its settings");
     for row in rows {
-        assert!(shown.contains(&place.fill(row.shown)), "{way:?}, {}: {shown}", row.flag);
+        assert!(logged.contains(&setup.fill(row.logged)), "{source:?}, {}: {logged}", row.flag);
         if let Some(why) = help_of(help, row.flag).1.trim().strip_prefix("no effect: ") {
-            let setting = match way {
-                Way::File => format!("\"{} in --config-file\"", row.flag),
-                Way::Flags => format!("\"--{}\"", row.flag),
-                Way::Variables => {
+            let setting = match source {
+                ConfigSource::File => format!("\"{} in --config-file\"", row.flag),
+                ConfigSource::Flags => format!("\"--{}\"", row.flag),
+                ConfigSource::Environment => {
                     format!("\"ETCD_{}\"", row.flag.replace('-', "_").to_uppercase())
                 }
             };
             let warning = format!("\"setting\":{setting},\"reason\":\"{why}\"");
-            assert!(line_with(&warning).is_some(), "{way:?}: no line has {warning}");
+            assert!(line_with(&warning).is_some(), "{source:?}: no line has {warning}");
         }
     }
-    let mut idle = lines.iter().filter(|line| line.contains("this setting has no effect"));
-    assert!(idle.any(|line| line.contains("StopGRPCServiceOnDefrag=true")), "{way:?}: {lines:?}");
-    assert!(line_with("Skipping defragmentation").is_some(), "{way:?}: no space can be freed");
-    check_log_file(&place.dir.path().join("etcd.log"), ready);
+    let mut ignored = lines.iter().filter(|line| line.contains("this setting has no effect"));
+    assert!(
+        ignored.any(|line| line.contains("StopGRPCServiceOnDefrag=true")),
+        "{source:?}: {lines:?}"
+    );
+    assert!(line_with("Skipping defragmentation").is_some(), "{source:?}: no space can be freed");
+    check_log_file(&setup.dir.path().join("etcd.log"), ready);
 }
 
 /// Waits for a line in a log file. The member writes it to other outputs first.
 fn check_log_file(path: &Path, line: &str) {
-    eventually(PATIENCE, line, || {
+    eventually(WAIT_MAX, line, || {
         let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
         if text.contains(line) { Ok(()) } else { Err(text) }
     });

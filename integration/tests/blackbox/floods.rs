@@ -8,14 +8,14 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use integration::{Cluster, Member, PATIENCE, Server};
+use integration::{Cluster, Member, Server, WAIT_MAX};
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, WatchCreateRequest, WatchRequest};
 
 use crate::debug::metric;
-use crate::frames::{Frames, endless_headers, prefixed};
+use crate::frames::{RawHttp2Client, endless_headers, length_prefixed};
 use crate::gateway;
 use crate::websockets::{Socket, handshake};
 
@@ -25,14 +25,14 @@ const MIB: usize = 1 << 20;
 const SLACK: usize = 48 * MIB;
 
 /// A member and its memory before the flood.
-struct Flooded {
+struct FloodedMember {
     cluster: Cluster,
     before: usize,
 }
 
-impl Flooded {
+impl FloodedMember {
     fn new(flags: &[&str]) -> Self {
-        Self::of(Cluster::start_with(1, flags))
+        Self::from_cluster(Cluster::start_with(1, flags))
     }
 
     /// A member that accepts connections with and without TLS on one port.
@@ -42,16 +42,16 @@ impl Flooded {
         let secured = member.client_url.replacen("http", "https", 1);
         member.add_flag(format!("--listen-client-urls={},{secured}", member.client_url));
         cluster.start_all();
-        Self::of(cluster)
+        Self::from_cluster(cluster)
     }
 
-    fn of(mut cluster: Cluster) -> Self {
+    fn from_cluster(mut cluster: Cluster) -> Self {
         // The first requests need memory that is used again for later ones.
         let mut client = cluster.client();
         for number in 0..100 {
             client.put(&format!("key-{number}"), "value").expect("the member serves");
         }
-        let before = memory(&mut cluster.members[0], "VmRSS:");
+        let before = memory_bytes(&mut cluster.members[0], "VmRSS:");
         Self { cluster, before }
     }
 
@@ -69,7 +69,7 @@ impl Flooded {
 
 /// Checks that a member's memory has not exceeded `before` by more than `bytes_max` and [`SLACK`].
 fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) {
-    let (grown, cap) = (memory(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
+    let (grown, cap) = (memory_bytes(member, "VmHWM:").saturating_sub(before), bytes_max + SLACK);
     println!("{what}: {} + {} MiB, at most + {} MiB", before / MIB, grown / MIB, cap / MIB);
     assert!(grown <= cap, "{what}: the memory has grown by {} MiB", grown / MIB);
 }
@@ -78,39 +78,39 @@ fn check_peak(member: &mut Member, what: &str, before: usize, bytes_max: usize) 
 fn reset_peak(member: &mut Member) -> usize {
     let path = format!("/proc/{}/clear_refs", member.process().pid());
     fs::write(path, "5").expect("the member is a child");
-    memory(member, "VmRSS:")
+    memory_bytes(member, "VmRSS:")
 }
 
 /// A row of the process's status: its memory now (`VmRSS`) or its largest so far (`VmHWM`).
-fn memory(member: &mut Member, row: &str) -> usize {
+fn memory_bytes(member: &mut Member, field: &str) -> usize {
     let status = format!("/proc/{}/status", member.process().pid());
     let status = fs::read_to_string(status).expect("the member runs");
-    let kib = status.lines().find_map(|line| line.strip_prefix(row)?.split_whitespace().next());
+    let kib = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next());
     kib.and_then(|kib| kib.parse::<usize>().ok()).expect("the row has a number") << 10
 }
 
 #[test]
-fn streams_that_are_opened_without_end() {
+fn endlessly_opened_streams_use_bounded_memory() {
     const STREAMS: u32 = 60_000;
     const STREAMS_MAX: usize = 1_000;
     /// More than a stream takes whose call waits for its message.
     const STREAM_BYTES: usize = 16 << 10;
-    let mut flooded = Flooded::new(&[&format!("--max-concurrent-streams={STREAMS_MAX}")]);
-    let mut client = Frames::connect(flooded.url());
+    let mut flooded = FloodedMember::new(&[&format!("--max-concurrent-streams={STREAMS_MAX}")]);
+    let mut client = RawHttp2Client::connect(flooded.url());
     client.open("/etcdserverpb.KV/Put", STREAMS);
-    client.settle();
+    client.ping();
     flooded.check("streams without messages", STREAMS_MAX * STREAM_BYTES);
 }
 
 #[test]
-fn messages_that_are_never_completed() {
-    let mut message = prefixed(&vec![0; 3 * MIB / 2]);
+fn incomplete_grpc_messages_use_bounded_memory() {
+    let mut message = length_prefixed(&vec![0; 3 * MIB / 2]);
     message.pop();
     leave_unfinished("/etcdserverpb.KV/Put", &message);
 }
 
 #[test]
-fn json_that_is_never_completed() {
+fn incomplete_json_requests_use_bounded_memory() {
     let text = ["{\"value\":\"", &"A".repeat(3 * MIB)].concat();
     leave_unfinished("/v3/kv/put", text.as_bytes());
 }
@@ -121,8 +121,8 @@ fn leave_unfinished(path: &str, request: &[u8]) {
     /// The unfinished messages of a connection. While a buffer grows, it needs its memory twice.
     const UNFINISHED_BYTES_MAX: usize = 2 * 32 * MIB;
     const STREAM_WINDOW_BYTES: usize = 256 << 10;
-    let mut flooded = Flooded::new(&[]);
-    let mut client = Frames::connect(flooded.url());
+    let mut flooded = FloodedMember::new(&[]);
+    let mut client = RawHttp2Client::connect(flooded.url());
     let first = client.open(path, STREAMS);
     let mut left: Vec<(u32, &[u8])> =
         (0..STREAMS).map(|number| (first + 2 * number, request)).collect();
@@ -135,31 +135,31 @@ fn leave_unfinished(path: &str, request: &[u8]) {
             (*rest, sent) = (&rest[bytes..], sent + bytes);
         }
         idle = if sent == 0 { idle + 1 } else { 0 };
-        client.settle();
+        client.ping();
     }
     let windows = STREAMS as usize * STREAM_WINDOW_BYTES;
     flooded.check("unfinished messages", UNFINISHED_BYTES_MAX + windows);
 }
 
 #[test]
-fn answers_that_are_never_read() {
+fn unread_grpc_responses_use_bounded_memory() {
     let range = RangeRequest { key: "large".into(), ..RangeRequest::default() };
     let read = RequestOp { request: Some(Request::RequestRange(range)) };
     let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
     // The unsent answers of a connection, and those that are made at the same time. Each of these
     // is copied once.
-    never_read("/etcdserverpb.KV/Txn", &prefixed(&txn.encode_to_vec()), (32 + 2 * 32) * MIB);
+    never_read("/etcdserverpb.KV/Txn", &length_prefixed(&txn.encode_to_vec()), (32 + 2 * 32) * MIB);
 }
 
 #[test]
-fn answers_in_json_that_are_never_read() {
+fn unread_json_responses_use_bounded_memory() {
     let txn = br#"{"success":[{"request_range":{"key":"bGFyZ2U="}}]}"#;
     // The text is longer than the message by a third, and is made from another copy.
     never_read("/v3/kv/txn", txn, (43 + (3 + 1) * 32) * MIB);
 }
 
 #[test]
-fn long_ranges_are_read_while_they_are_sent() {
+fn large_ranges_are_streamed_from_disk_in_bounded_memory() {
     const KEYS: usize = 400;
     /// The engine's cache, the beginning of the answer, and three pieces.
     const RANGE_BYTES_MAX: usize = (64 + 32 + 3 * 5) * MIB;
@@ -168,60 +168,60 @@ fn long_ranges_are_read_while_they_are_sent() {
     let mut writer = cluster.client();
     for number in 0..KEYS {
         let put = || writer.put(&format!("long/{number:03}"), &value(number));
-        integration::eventually(PATIENCE, "a put", put);
+        integration::eventually(WAIT_MAX, "a put", put);
     }
     cluster.terminate(0);
     cluster.start_all();
-    let mut flooded = Flooded::of(cluster);
+    let mut flooded = FloodedMember::from_cluster(cluster);
     // The start has read the log, so the peak of the memory is reset.
     reset_peak(&mut flooded.cluster.members[0]);
 
     let get = ["get", "--prefix", "long/", "--print-value-only", "--command-timeout=5m"];
-    let answer = flooded.cluster.etcdctl("3.5.1").run(&get);
-    assert!(answer.lines().eq((0..KEYS).map(value)), "{} lines", answer.lines().count());
+    let response = flooded.cluster.etcdctl("3.5.1").run(&get);
+    assert!(response.lines().eq((0..KEYS).map(value)), "{} lines", response.lines().count());
     // On a busy machine, the allocator returns freed memory late.
     flooded.check("a long range", 2 * RANGE_BYTES_MAX);
 
     let (key, range_end) = ("long/".into(), "long0".into());
     let range = RangeRequest { key, range_end, ..RangeRequest::default() };
-    let mut unread = Frames::connect(flooded.url());
-    unread.call("/etcdserverpb.KV/Range", &prefixed(&range.encode_to_vec()), 1);
-    unread.await_answer();
+    let mut unread = RawHttp2Client::connect(flooded.url());
+    unread.call("/etcdserverpb.KV/Range", &length_prefixed(&range.encode_to_vec()), 1);
+    unread.wait_for_response();
     let limited = flooded.cluster.etcdctl("3.5.1").run(&[&get[..], &["--limit=40"]].concat());
     assert!(limited.lines().eq((0..40).map(value)));
     drop(unread);
-    let ended = flooded.cluster.members[0].wait_for_log(&["failed to send range"]);
-    assert!(ended.contains("context canceled"), "{ended}");
+    let line = flooded.cluster.members[0].wait_for_log(&["failed to send range"]);
+    assert!(line.contains("context canceled"), "{line}");
     let canceled = "grpc_server_handled_total{grpc_code=\"Canceled\",grpc_method=\"Range\",\
                     grpc_service=\"etcdserverpb.KV\",grpc_type=\"unary\"}";
-    integration::eventually(PATIENCE, "the count of the canceled range", || {
+    integration::eventually(WAIT_MAX, "the count of the canceled range", || {
         let count = metric(&flooded.cluster, canceled);
         if count == 1.0 { Ok(()) } else { Err(count) }
     });
 
     // The gateway collects the pieces.
     let json = r#"{"key":"bG9uZy8=","range_end":"bG9uZzA=","limit":40}"#;
-    let answer = gateway::call(flooded.url(), "kv/range", json);
-    assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(40));
-    assert!(answer["more"] == true && answer["count"] == "400");
+    let response = gateway::call(flooded.url(), "kv/range", json);
+    assert_eq!(response["kvs"].as_array().map(Vec::len), Some(40));
+    assert!(response["more"] == true && response["count"] == "400");
     assert_eq!(metric(&flooded.cluster, canceled), 1.0);
 
     // The view of a range that is not read does not keep the member from stopping.
-    let mut unread = Frames::connect(flooded.url());
-    unread.call("/etcdserverpb.KV/Range", &prefixed(&range.encode_to_vec()), 1);
-    unread.await_answer();
+    let mut unread = RawHttp2Client::connect(flooded.url());
+    unread.call("/etcdserverpb.KV/Range", &length_prefixed(&range.encode_to_vec()), 1);
+    unread.wait_for_response();
     assert!(flooded.cluster.terminate(0).success());
 }
 
 /// Reads the key `large` in many calls, without accepting the answers.
 fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
     const CALLS: u32 = 400;
-    let mut flooded = Flooded::new(&[]);
+    let mut flooded = FloodedMember::new(&[]);
     let value = "x".repeat(MIB);
     flooded.cluster.client().put("large", &value).expect("the member serves");
-    let mut client = Frames::connect(flooded.url());
+    let mut client = RawHttp2Client::connect(flooded.url());
     client.call(path, request, CALLS);
-    client.settle();
+    client.ping();
     // When these are answered, the member has also had the time to answer the others.
     let mut other = flooded.cluster.client();
     for _ in 0..CALLS {
@@ -231,60 +231,60 @@ fn never_read(path: &str, request: &[u8], unsent_bytes_max: usize) {
 }
 
 #[test]
-fn changes_that_are_never_read() {
+fn unread_watch_events_use_bounded_memory() {
     const STREAMS: u32 = 10;
     const WRITES: usize = 200;
     /// The queue of each stream with the change that is being sent, and the ring of recent changes.
     /// On a busy machine, the allocator returns freed memory late, so it can be twice as much. All
     /// changes together are 2,000 MiB.
-    const CHANGES_BYTES_MAX: usize = 2 * (STREAMS as usize * (4 + 1) + 16) * MIB;
-    let mut flooded = Flooded::new(&["--unsafe-no-fsync"]);
+    const EVENT_BYTES_MAX: usize = 2 * (STREAMS as usize * (4 + 1) + 16) * MIB;
+    let mut flooded = FloodedMember::new(&["--unsafe-no-fsync"]);
     let value = "x".repeat(MIB);
     let mut writer = flooded.cluster.client();
     let mut write = || {
         for _ in 0..WRITES {
             // On a busy machine, a put can time out while the engine writes its files.
-            integration::eventually(PATIENCE, "a put", || writer.put("watched", &value));
+            integration::eventually(WAIT_MAX, "a put", || writer.put("watched", &value));
         }
     };
     // The writes alone also need memory, up to a limit that they have reached after some hundred.
     write();
     write();
-    flooded.before = memory(&mut flooded.cluster.members[0], "VmHWM:");
+    flooded.before = memory_bytes(&mut flooded.cluster.members[0], "VmHWM:");
     let create = WatchCreateRequest { key: "watched".into(), ..WatchCreateRequest::default() };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let create = prefixed(&create.encode_to_vec());
-    let mut client = Frames::connect(flooded.url());
+    let create = length_prefixed(&create.encode_to_vec());
+    let mut client = RawHttp2Client::connect(flooded.url());
     // Two of the streams are websockets.
     let mut sockets = [(); 2].map(|()| Socket::open(flooded.url(), "watch", ""));
     for socket in &mut sockets {
-        socket.ask(r#"{"create_request":{"key":"d2F0Y2hlZA=="}}"#);
+        socket.round_trip(r#"{"create_request":{"key":"d2F0Y2hlZA=="}}"#);
     }
     let first = client.open("/etcdserverpb.Watch/Watch", STREAMS - 2);
     for number in 0..STREAMS - 2 {
         client.send(first + 2 * number, &create);
     }
-    client.settle();
+    client.ping();
     write();
-    flooded.check("unread changes", CHANGES_BYTES_MAX);
+    flooded.check("unread changes", EVENT_BYTES_MAX);
 }
 
 #[test]
-fn snapshots_that_are_never_read() {
+fn unread_snapshot_downloads_use_bounded_memory() {
     const SENDING: &str = "sending database snapshot to client";
-    let mut flooded = Flooded::new(&[]);
+    let mut flooded = FloodedMember::new(&[]);
     let mut writer = flooded.cluster.client();
     for _ in 0..8 {
         writer.put("large", &"x".repeat(MIB)).expect("the member serves");
     }
-    flooded.before = memory(&mut flooded.cluster.members[0], "VmHWM:");
-    let stall = |flooded: &mut Flooded, downloads: usize| {
-        let mut client = Frames::connect(flooded.url());
-        client.call("/etcdserverpb.Maintenance/Snapshot", &prefixed(&[]), 100);
-        integration::eventually(PATIENCE, "downloads", || {
+    flooded.before = memory_bytes(&mut flooded.cluster.members[0], "VmHWM:");
+    let stall = |flooded: &mut FloodedMember, downloads: usize| {
+        let mut client = RawHttp2Client::connect(flooded.url());
+        client.call("/etcdserverpb.Maintenance/Snapshot", &length_prefixed(&[]), 100);
+        integration::eventually(WAIT_MAX, "downloads", || {
             let lines = flooded.cluster.members[0].process().lines();
-            let begun = lines.iter().filter(|line| line.contains(SENDING)).count();
-            if begun >= downloads { Ok(()) } else { Err(begun) }
+            let started = lines.iter().filter(|line| line.contains(SENDING)).count();
+            if started >= downloads { Ok(()) } else { Err(started) }
         });
         client
     };
@@ -298,10 +298,10 @@ fn snapshots_that_are_never_read() {
 }
 
 #[test]
-fn websockets_that_only_write() {
-    let mut flooded = Flooded::new(&[]);
+fn websockets_that_never_read_use_bounded_memory() {
+    let mut flooded = FloodedMember::new(&[]);
     // The first bytes of frames: pings, renewals, and the parts of a message without an end.
-    let _sockets = [(0x89, 0x89), (0x81, 0x81), (0x01, 0x00)].map(|(first, further)| {
+    let _sockets = [(0x89, 0x89), (0x81, 0x81), (0x01, 0x00)].map(|(first, following)| {
         let text = format!("{:125}", r#"{"ID":1}"#);
         let frame = |kind: u8| [&[kind, 0x80 | 125, 0, 0, 0, 0], text.as_bytes()].concat();
         let mut socket = Socket::open(flooded.url(), "lease/keepalive", "");
@@ -309,7 +309,7 @@ fn websockets_that_only_write() {
         stream.write_all(&frame(first)).expect("it is sent");
         stream.set_write_timeout(Some(Duration::from_millis(200))).expect("it is not zero");
         // Writes until the member stops reading or closes the connection.
-        let frames = frame(further).repeat(1_000);
+        let frames = frame(following).repeat(1_000);
         let written = (0..1_000).take_while(|_| stream.write_all(&frames).is_ok()).count();
         println!("{} MiB written", written * frames.len() / MIB);
         socket
@@ -321,18 +321,18 @@ fn websockets_that_only_write() {
 const CONNECTIONS: usize = 50;
 
 /// The most bytes that a member reads of a head or a handshake.
-const HEAD_BYTES_MAX: usize = MIB;
+const HEADER_BYTES_MAX: usize = MIB;
 
 /// Writes to many connections until the member closes them.
-fn write_endlessly(url: &str, begin: &[u8], more: &[u8]) -> Vec<TcpStream> {
+fn write_endlessly(url: &str, prefix: &[u8], more: &[u8]) -> Vec<TcpStream> {
     /// More than the kernel's buffers hold for a connection.
     const BYTES_MAX: usize = 32 * MIB;
     let (_, address) = url.split_once("://").expect("the URL has a scheme");
     let connect = || TcpStream::connect(address).expect("the member listens");
     let mut streams: Vec<TcpStream> = (0..CONNECTIONS).map(|_| connect()).collect();
     for stream in &mut streams {
-        stream.set_write_timeout(Some(PATIENCE)).expect("the timeout is not zero");
-        stream.write_all(begin).expect("the member accepts the connection");
+        stream.set_write_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
+        stream.write_all(prefix).expect("the member accepts the connection");
         let mut written = 0;
         while stream.write_all(more).is_ok() {
             written += more.len();
@@ -343,19 +343,19 @@ fn write_endlessly(url: &str, begin: &[u8], more: &[u8]) -> Vec<TcpStream> {
 }
 
 #[test]
-fn heads_and_handshakes_that_never_end() {
-    let mut flooded = Flooded::with_both_schemes();
+fn endless_headers_and_tls_handshakes_use_bounded_memory() {
+    let mut flooded = FloodedMember::with_both_schemes();
     let url = flooded.url().to_owned();
     let header = format!("a: {}\r\n", "b".repeat(1_000)).into_bytes();
-    let begin = b"GET /health HTTP/1.1\r\nHost: x\r\n";
-    let in_text = write_endlessly(&url, begin, &header);
-    let (begin, more) = endless_headers();
-    let in_frames = write_endlessly(&url, &begin, &more);
+    let prefix = b"GET /health HTTP/1.1\r\nHost: x\r\n";
+    let in_text = write_endlessly(&url, prefix, &header);
+    let (prefix, more) = endless_headers();
+    let in_frames = write_endlessly(&url, &prefix, &more);
     // A TLS record with the first message of a handshake, which claims to have 16 MiB.
     let record = [&[22, 3, 1, 0x40, 0][..], &[0; 0x4000]].concat();
-    let mut begin = record.clone();
-    begin[5..9].copy_from_slice(&[1, 0xff, 0xff, 0xff]);
-    let in_handshakes = write_endlessly(&url, &begin, &record);
+    let mut prefix = record.clone();
+    prefix[5..9].copy_from_slice(&[1, 0xff, 0xff, 0xff]);
+    let in_handshakes = write_endlessly(&url, &prefix, &record);
     // These clients send one byte and then nothing more.
     let (_, address) = url.split_once("://").expect("the URL has a scheme");
     let silent = [b"G", b"P", &[22]].map(|byte| {
@@ -363,26 +363,26 @@ fn heads_and_handshakes_that_never_end() {
         stream.write_all(byte).expect("the member accepts the connection");
         stream
     });
-    flooded.check("endless heads", 3 * CONNECTIONS * HEAD_BYTES_MAX);
+    flooded.check("endless heads", 3 * CONNECTIONS * HEADER_BYTES_MAX);
     drop((in_text, in_frames, in_handshakes, silent));
 }
 
 #[test]
-fn more_connections_than_descriptors() {
+fn a_connection_flood_does_not_exhaust_file_descriptors() {
     connect_endlessly("");
 }
 
 #[test]
-fn more_websockets_than_descriptors() {
+fn a_websocket_flood_does_not_exhaust_file_descriptors() {
     connect_endlessly(&handshake("watch", ""));
 }
 
 fn connect_endlessly(request: &str) {
     const DESCRIPTORS: usize = 700;
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
-    cluster.members[0].run_by(&["prlimit", &format!("--nofile={DESCRIPTORS}")]);
+    cluster.members[0].set_launcher(&["prlimit", &format!("--nofile={DESCRIPTORS}")]);
     cluster.start_all();
-    let mut flooded = Flooded::of(cluster);
+    let mut flooded = FloodedMember::from_cluster(cluster);
     let mut earlier = flooded.cluster.client();
     earlier.put("before", "flood").expect("the member serves");
     let (_, address) = flooded.url().split_once("://").expect("the URL has a scheme");

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use integration::PATIENCE;
+use integration::WAIT_MAX;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const HEAD_BYTES: usize = 9;
+const FRAME_HEADER_BYTES: usize = 9;
 
 /// The longest frame that every server accepts.
 const FRAME_BYTES_MAX: usize = 16 << 10;
@@ -33,36 +33,42 @@ const END_HEADERS: u8 = 0x04;
 
 /// A connection, which obeys the server's flow control and never lets the server send more than the
 /// first 64 KiB.
-pub(crate) struct Frames {
+pub(crate) struct RawHttp2Client {
     stream: TcpStream,
     /// The server's settings, by their numbers.
     pub(crate) settings: BTreeMap<u16, u32>,
     /// The bytes that the server accepts in the whole connection.
-    window: i64,
+    connection_window: i64,
     /// The same for each stream that has sent or may send data.
-    windows: BTreeMap<u32, i64>,
-    next: u32,
+    stream_windows: BTreeMap<u32, i64>,
+    next_stream_id: u32,
 }
 
-impl Frames {
+impl RawHttp2Client {
     pub(crate) fn connect(url: &str) -> Self {
         let (_, address) = url.split_once("://").expect("the URL has a scheme");
         let stream = TcpStream::connect(address).expect("the member listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
-        stream.set_write_timeout(Some(PATIENCE)).expect("the timeout is not zero");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
+        stream.set_write_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
         let (settings, windows) = (BTreeMap::new(), BTreeMap::new());
-        let mut client = Self { stream, settings, window: WINDOW_BYTES, windows, next: 1 };
+        let mut client = Self {
+            stream,
+            settings,
+            connection_window: WINDOW_BYTES,
+            stream_windows: windows,
+            next_stream_id: 1,
+        };
         client.write(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat());
-        client.settle();
+        client.ping();
         client
     }
 
     /// Opens streams for calls without sending their messages. Returns the first one. The others
     /// have the next odd numbers.
     pub(crate) fn open(&mut self, path: &str, streams: u32) -> u32 {
-        let (first, headers) = (self.next, headers(path));
-        self.next += 2 * streams;
-        let streams = (first..self.next).step_by(2);
+        let (first, headers) = (self.next_stream_id, headers(path));
+        self.next_stream_id += 2 * streams;
+        let streams = (first..self.next_stream_id).step_by(2);
         let frames = streams.flat_map(|stream| frame(HEADERS, END_HEADERS, stream, &headers));
         self.write(&frames.collect::<Vec<u8>>());
         first
@@ -73,9 +79,9 @@ impl Frames {
         let headers = headers(path);
         let mut frames = Vec::new();
         for _ in 0..calls {
-            frames.extend(frame(HEADERS, END_HEADERS, self.next, &headers));
-            frames.extend(frame(DATA, END_STREAM, self.next, body));
-            self.next += 2;
+            frames.extend(frame(HEADERS, END_HEADERS, self.next_stream_id, &headers));
+            frames.extend(frame(DATA, END_STREAM, self.next_stream_id, body));
+            self.next_stream_id += 2;
         }
         self.write(&frames);
     }
@@ -84,10 +90,11 @@ impl Frames {
     /// many were sent.
     pub(crate) fn send(&mut self, stream: u32, bytes: &[u8]) -> usize {
         let initial = self.settings.get(&INITIAL_WINDOW).map_or(WINDOW_BYTES, |&size| size.into());
-        let window = self.windows.entry(stream).or_insert(initial);
-        let allowed = usize::try_from(self.window.min(*window)).unwrap_or(0).min(bytes.len());
+        let window = self.stream_windows.entry(stream).or_insert(initial);
+        let allowed =
+            usize::try_from(self.connection_window.min(*window)).unwrap_or(0).min(bytes.len());
         let sent = i64::try_from(allowed).expect("a window has 31 bits");
-        (self.window, *window) = (self.window - sent, *window - sent);
+        (self.connection_window, *window) = (self.connection_window - sent, *window - sent);
         let chunks = bytes[..allowed].chunks(FRAME_BYTES_MAX);
         let frames = chunks.flat_map(|chunk| frame(DATA, 0, stream, chunk));
         self.write(&frames.collect::<Vec<u8>>());
@@ -95,21 +102,21 @@ impl Frames {
     }
 
     /// Waits until the server has read everything that was sent.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn ping(&mut self) {
         self.write(&frame(PING, 0, 0, &[1; 8]));
         while self.read() != Some(PING) {}
     }
 
     /// Waits until the server begins an answer.
-    pub(crate) fn await_answer(&mut self) {
+    pub(crate) fn wait_for_response(&mut self) {
         while self.read() != Some(HEADERS) {}
     }
 
     /// Reads a frame. Returns its kind, or `None` for the server's own ping.
     fn read(&mut self) -> Option<u8> {
-        let mut head = [0; HEAD_BYTES];
-        self.stream.read_exact(&mut head).expect("the connection is open");
-        let [a, b, c, kind, flags, stream @ ..] = head;
+        let mut header = [0; FRAME_HEADER_BYTES];
+        self.stream.read_exact(&mut header).expect("the connection is open");
+        let [a, b, c, kind, flags, stream @ ..] = header;
         let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
         self.stream.read_exact(&mut payload).expect("the connection is open");
         match kind {
@@ -119,17 +126,17 @@ impl Frames {
                 let settings = payload.chunks(6).map(|setting| {
                     let (name, value) = setting.split_at(2);
                     let name = name.try_into().expect("it has two bytes");
-                    (u16::from_be_bytes(name), number(value))
+                    (u16::from_be_bytes(name), read_u32(value))
                 });
                 self.settings = settings.collect();
                 self.write(&frame(SETTINGS, ACK, 0, &[]));
             }
             WINDOW_UPDATE => {
-                let added = i64::from(number(&payload));
+                let added = i64::from(read_u32(&payload));
                 match u32::from_be_bytes(stream) {
-                    0 => self.window += added,
+                    0 => self.connection_window += added,
                     stream => {
-                        if let Some(window) = self.windows.get_mut(&stream) {
+                        if let Some(window) = self.stream_windows.get_mut(&stream) {
                             *window += added;
                         }
                     }
@@ -145,7 +152,7 @@ impl Frames {
     }
 }
 
-fn number(bytes: &[u8]) -> u32 {
+fn read_u32(bytes: &[u8]) -> u32 {
     u32::from_be_bytes(bytes.try_into().expect("the number has four bytes"))
 }
 
@@ -155,7 +162,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A gRPC message: whether it is compressed, its length, and its bytes.
-pub(crate) fn prefixed(message: &[u8]) -> Vec<u8> {
+pub(crate) fn length_prefixed(message: &[u8]) -> Vec<u8> {
     let length = u32::try_from(message.len()).expect("it is short").to_be_bytes();
     [&[0][..], &length, message].concat()
 }
@@ -163,10 +170,10 @@ pub(crate) fn prefixed(message: &[u8]) -> Vec<u8> {
 /// The beginning of a connection whose first request has endless headers, and the frame with which
 /// they go on.
 pub(crate) fn endless_headers() -> (Vec<u8>, Vec<u8>) {
-    let begin = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(HEADERS, 0, 1, &headers("/"))];
+    let prefix = [PREFACE, &frame(SETTINGS, 0, 0, &[]), &frame(HEADERS, 0, 1, &headers("/"))];
     // A header with the name `a`, which is not added to the table.
     let header = [&[0x00, 1, b'a', 100][..], &[b'b'; 100]].concat();
-    (begin.concat(), frame(CONTINUATION, 0, 1, &header.repeat(100)))
+    (prefix.concat(), frame(CONTINUATION, 0, 1, &header.repeat(100)))
 }
 
 /// The headers of a gRPC call, or of a call to the JSON gateway, encoded with HPACK (RFC 7541).

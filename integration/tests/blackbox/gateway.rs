@@ -4,20 +4,20 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use integration::{Client, Cluster, Consistency, PATIENCE, free_address};
+use integration::{Client, Cluster, Consistency, WAIT_MAX, free_address};
 use serde_json::Value;
 use tempfile::TempDir;
 
 /// Sends a request over a new connection, and returns the whole answer.
 pub(crate) fn exchange(mut connection: impl Read + Write, request: &str) -> String {
     connection.write_all(request.as_bytes()).expect("the request is sent");
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).expect("the answer arrives");
-    answer
+    let mut response = String::new();
+    connection.read_to_string(&mut response).expect("the answer arrives");
+    response
 }
 
 /// A request to the JSON gateway for the key `a`, with an additional header.
-fn range(host: &str, header: &str) -> String {
+fn range_request(host: &str, header: &str) -> String {
     format!(
         "POST /v3/kv/range HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{header}\
          Content-Length: 14\r\n\r\n{{\"key\":\"YQ==\"}}"
@@ -27,24 +27,24 @@ fn range(host: &str, header: &str) -> String {
 pub(crate) fn connect(url: &str) -> TcpStream {
     let address = url.strip_prefix("http://").expect("the URL has no TLS");
     let stream = TcpStream::connect(address).expect("the member listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is positive");
+    stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
     stream
 }
 
 /// Makes a call of the gateway. Returns its answers, or its error.
-pub(crate) fn answers(url: &str, path: &str, text: &str) -> Vec<Value> {
+pub(crate) fn collect_responses(url: &str, path: &str, text: &str) -> Vec<Value> {
     // With HTTP/1.0, the body of the answer has no chunks.
     let head = format!("POST /v3/{path} HTTP/1.0\r\nHost: a\r\nContent-Length: {}", text.len());
-    let answer = exchange(connect(url), &format!("{head}\r\n\r\n{text}"));
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a body follows the head");
+    let response = exchange(connect(url), &format!("{head}\r\n\r\n{text}"));
+    let (_, body) = response.split_once("\r\n\r\n").expect("a body follows the head");
     body.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }
 
 /// The same for a call that has one answer and must succeed.
 pub(crate) fn call(url: &str, path: &str, text: &str) -> Value {
-    let answer = answers(url, path, text).remove(0);
-    assert!(answer["code"].is_null(), "{path}: {answer}");
-    answer
+    let response = collect_responses(url, path, text).remove(0);
+    assert!(response["code"].is_null(), "{path}: {response}");
+    response
 }
 
 /// Enables authentication, and returns a token of the user root.
@@ -59,25 +59,25 @@ pub(crate) fn log_in(url: &str) -> String {
 const FOUND: &str = ",\"value\":\"MQ==\"}],\"count\":\"1\"}";
 
 #[test]
-fn http_clients_can_have_addresses_of_their_own() {
-    let folder = TempDir::with_prefix("etcdd-gateway-").expect("a temporary folder");
-    let socket = folder.path().join("socket");
+fn http_clients_can_have_separate_listen_urls() {
+    let directory = TempDir::with_prefix("etcdd-gateway-").expect("a temporary folder");
+    let socket = directory.path().join("socket");
     let http_url = format!("http://{}", free_address());
     let urls = format!("--listen-client-http-urls={http_url},unix://{}", socket.display());
     let cluster = Cluster::start_with(1, &[&urls]);
     cluster.client().put("a", "1").expect("gRPC calls are answered at the client URL");
-    let answer = exchange(connect(&http_url), &range("localhost", ""));
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains(FOUND), "{answer}");
+    let response = exchange(connect(&http_url), &range_request("localhost", ""));
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains(FOUND), "{response}");
     let stream = UnixStream::connect(&socket).expect("the member listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is positive");
-    let answer = exchange(stream, &range("localhost", ""));
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains(FOUND), "{answer}");
+    stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is positive");
+    let response = exchange(stream, &range_request("localhost", ""));
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains(FOUND), "{response}");
 
     let url = &cluster.members[0].client_url;
-    let answer = exchange(connect(url), &range("localhost", ""));
-    assert!(answer.starts_with("HTTP/1.1 404 Not Found\r\n"), "{answer}");
+    let response = exchange(connect(url), &range_request("localhost", ""));
+    assert!(response.starts_with("HTTP/1.1 404 Not Found\r\n"), "{response}");
     let refused = Client::new(vec![http_url]).get("a", Consistency::Serializable);
-    assert!(refused.is_err_and(|failure| failure.says("unknown service etcdserverpb.KV")));
+    assert!(refused.is_err_and(|failure| failure.has_message("unknown service etcdserverpb.KV")));
 }
 
 #[test]
@@ -85,38 +85,43 @@ fn hosts_and_origins_can_be_restricted() {
     let flags = ["--host-whitelist=a.example,b.example", "--cors=http://c.example:80"];
     let cluster = Cluster::start_with(1, &flags);
     cluster.client().put("a", "1").expect("gRPC calls are not restricted");
-    let ask = |host: &str, origin: &str| {
+    let send = |host: &str, origin: &str| {
         let origin = format!("Origin: {origin}\r\n");
-        exchange(connect(&cluster.members[0].client_url), &range(host, &origin)).to_lowercase()
+        exchange(connect(&cluster.members[0].client_url), &range_request(host, &origin))
+            .to_lowercase()
     };
     let allowed = "access-control-allow-origin: http://c.example:80\r\n";
-    let answer = ask("b.example:2379", "http://c.example:80");
-    assert!(answer.starts_with("http/1.1 200 ok\r\n") && answer.contains(allowed), "{answer}");
-    let answer = ask("a.example", "http://d.example:80");
-    assert!(answer.starts_with("http/1.1 200 ok\r\n"), "{answer}");
-    assert!(!answer.contains("access-control"), "{answer}");
-    let answer = ask("localhost:2379", "http://c.example:80");
-    assert!(answer.starts_with("http/1.1 421 misdirected request\r\n"), "{answer}");
-    assert!(answer.contains("etcd --host-whitelist \"localhost\""), "{answer}");
+    let response = send("b.example:2379", "http://c.example:80");
+    assert!(
+        response.starts_with("http/1.1 200 ok\r\n") && response.contains(allowed),
+        "{response}"
+    );
+    let response = send("a.example", "http://d.example:80");
+    assert!(response.starts_with("http/1.1 200 ok\r\n"), "{response}");
+    assert!(!response.contains("access-control"), "{response}");
+    let response = send("localhost:2379", "http://c.example:80");
+    assert!(response.starts_with("http/1.1 421 misdirected request\r\n"), "{response}");
+    assert!(response.contains("etcd --host-whitelist \"localhost\""), "{response}");
 }
 
 #[test]
 fn the_gateway_can_be_turned_off() {
     let cluster = Cluster::start_with(1, &["--enable-grpc-gateway=false"]);
-    let answer = exchange(connect(&cluster.members[0].client_url), &range("localhost", ""));
-    assert!(answer.starts_with("HTTP/1.1 404 Not Found\r\n"), "{answer}");
-    assert!(answer.ends_with("404 page not found\n"), "{answer}");
+    let response =
+        exchange(connect(&cluster.members[0].client_url), &range_request("localhost", ""));
+    assert!(response.starts_with("HTTP/1.1 404 Not Found\r\n"), "{response}");
+    assert!(response.ends_with("404 page not found\n"), "{response}");
 }
 
 #[test]
-fn a_connection_outlives_refused_requests() {
+fn a_connection_stays_usable_after_a_rejected_request() {
     let cluster = Cluster::start(1);
     // Such a body does not arrive in one read.
     let rest =
         format!("HTTP/1.1\r\nHost: a\r\nContent-Length: 200000\r\n\r\n{}", " ".repeat(200_000));
     for refused in ["POST /v3/x", "PUT /v3/kv/put", "POST /v3", "POST /x", "POST /version"] {
-        let requests = format!("{refused} {rest}{}", range("a", ""));
-        let answers = exchange(connect(&cluster.members[0].client_url), &requests);
-        assert!(answers.contains("200 OK"), "{refused}: {answers}");
+        let requests = format!("{refused} {rest}{}", range_request("a", ""));
+        let responses = exchange(connect(&cluster.members[0].client_url), &requests);
+        assert!(responses.contains("200 OK"), "{refused}: {responses}");
     }
 }

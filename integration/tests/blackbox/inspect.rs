@@ -15,7 +15,7 @@ pub(crate) const POD: &str =
 
 /// A cluster and our `etcdctl` for it.
 fn start(server: &Server, members: usize, flags: &[&str]) -> (Cluster, Etcdctl) {
-    let cluster = Cluster::start_of(server, members, flags);
+    let cluster = Cluster::start_server(server, members, flags);
     let ctl = cluster.own_etcdctl();
     (cluster, ctl)
 }
@@ -40,8 +40,8 @@ fn rows(ctl: &Etcdctl, arguments: &[&str]) -> Vec<Value> {
 }
 
 #[track_caller]
-fn fails(ctl: &Etcdctl, arguments: &[&str], text: &str) {
-    let error = ctl.attempt(arguments).expect_err("the command fails");
+fn check_fails(ctl: &Etcdctl, arguments: &[&str], text: &str) {
+    let error = ctl.try_run(arguments).expect_err("the command fails");
     assert!(error.contains(text), "{arguments:?}: {error}");
 }
 
@@ -56,22 +56,22 @@ fn run(ctl: &Etcdctl, line: &str) -> [String; 2] {
 /// Waits until the member has a time for its current revision, and returns that time.
 pub(crate) fn recorded_time(ctl: &Etcdctl) -> String {
     let start = format!("Using revision {} for ", ctl.json(&["get", "k"])["header"]["revision"]);
-    integration::eventually(integration::PATIENCE, "a sample", || {
-        let said = String::from_utf8_lossy(&ctl.output(&["get", "k", "--time=0s"], "").stderr)
+    integration::eventually(integration::WAIT_MAX, "a sample", || {
+        let stderr = String::from_utf8_lossy(&ctl.output(&["get", "k", "--time=0s"], "").stderr)
             .into_owned();
-        said.trim().strip_prefix(&start).map(str::to_owned).ok_or(said)
+        stderr.trim().strip_prefix(&start).map(str::to_owned).ok_or(stderr)
     })
 }
 
 /// With `--order`, etcd refuses to sort a stream.
 #[test]
-fn a_stream_is_sorted_by_a_field_without_an_order() {
+fn a_streamed_get_accepts_sort_by_without_order() {
     for (_cluster, ctl) in [etcdd(), etcd(&[])] {
         ctl.run(&["put", "b", "1"]);
         ctl.run(&["put", "a", "2"]);
         let get = ["get", "", "--prefix", "--stream", "--sort-by=CREATE", "--order=ASCEND"];
         assert_eq!(ctl.run(&get[..5]), "b\n1\na\n2\n");
-        fails(&ctl, &get, "does not support custom sort orders");
+        check_fails(&ctl, &get, "does not support custom sort orders");
     }
 }
 
@@ -128,7 +128,7 @@ fn large_prefixes_are_estimated_by_etcdd_and_only_counted_by_etcd() {
     assert!(estimate["bytes"].as_u64().unwrap().abs_diff(bytes) < bytes / 6, "{estimate} {bytes}");
     assert!(ours.run(&["tree", "b/", "--depth=0"]).starts_with("b/  [3072 keys, ~"));
     assert_eq!(genuine.run(&["tree", "b/", "--depth=0"]), "b/  [3072 keys, ?]\n");
-    fails(&genuine, &["top"], "top needs etcdd");
+    check_fails(&genuine, &["top"], "top needs etcdd");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn no_format_prints_control_characters() {
     fill(&ctl, keys.map(|key| (key, object.to_string())));
     let watchers = keys.map(|key| ctl.spawn(&["watch", key, "--rev=1"]));
     for watcher in &watchers {
-        watcher.wait_for_line("PUT", integration::PATIENCE).unwrap();
+        watcher.wait_for_line("PUT", integration::WAIT_MAX).unwrap();
     }
     let check = |output: String| {
         assert!(!output.contains(['\x1b', '\u{9b}', '\x7f', '\u{202e}', '\r']), "{output:?}");
@@ -150,7 +150,7 @@ fn no_format_prints_control_characters() {
         for format in ["-w=simple", "-w=json", "-w=fields", "-w=table"] {
             check(ctl.run(&[command, &[format]].concat()));
         }
-        fails(&ctl, &[command, &["-w=protobuf"]].concat(), "protobuf not supported");
+        check_fails(&ctl, &[command, &["-w=protobuf"]].concat(), "protobuf not supported");
     }
     check(ctl.run(&["export"]));
     assert_eq!(rows(&ctl, &["tree"])[2]["name"], keys[1]);
@@ -159,7 +159,7 @@ fn no_format_prints_control_characters() {
 }
 
 #[test]
-fn bad_arguments_are_named() {
+fn errors_name_the_bad_argument() {
     let (_cluster, ctl) = etcdd();
     for (arguments, text) in [
         (&["du", "a", "b"][..], "du expects at most one argument"),
@@ -172,7 +172,7 @@ fn bad_arguments_are_named() {
         (&["export", "--rev=-1"], "--rev must be at least 0"),
         (&["import"], "import expects one argument"),
     ] {
-        let error = ctl.attempt(arguments).unwrap_err();
+        let error = ctl.try_run(arguments).unwrap_err();
         assert!(error.contains("status: 128") && error.contains(text), "{error}");
     }
 }

@@ -15,16 +15,16 @@ use std::process::Command;
 
 use integration::postgres::Postgres;
 use integration::{
-    Cluster, Consistency, Etcdctl, Member, PATIENCE, Server, eventually, repeat_if_spoiled,
+    Cluster, Consistency, Etcdctl, Member, Server, WAIT_MAX, eventually, retry_if_flaky,
 };
 use rustix::process::Signal;
 
 /// Members expire after ten election timeouts, and some tests wait for that.
-const QUICK: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
+const SHORT_TIMEOUTS: [&str; 2] = ["--heartbeat-interval=50", "--election-timeout=500"];
 
 #[test]
 fn keys_watches_leases_locks_and_users_are_shared_by_all_members() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let database = Postgres::start();
         // No member has created the tables or the cluster, and all try at once.
         let mut cluster = Cluster::start_journaled(&database.url(), 3, &["--bcrypt-cost=4"]);
@@ -36,7 +36,7 @@ fn keys_watches_leases_locks_and_users_are_shared_by_all_members() {
         for (value, writer, reader) in [("one", &first, &second), ("two", &leader, &first)] {
             writer.run(&["put", "key", value]);
             assert_eq!(reader.run(&["get", "key"]), format!("key\n{value}\n"));
-            watch.wait_for_line(value, PATIENCE).expect("the event arrives");
+            watch.wait_for_line(value, WAIT_MAX).expect("the event arrives");
         }
         check_leases(&first, &second);
         check_lock(&first, &second);
@@ -47,7 +47,7 @@ fn keys_watches_leases_locks_and_users_are_shared_by_all_members() {
         second.run(&["auth", "enable"]);
         leader.run(&["--user=root:root", "put", "key", "three"]);
         assert_eq!(first.run(&["--user=root:root", "get", "key"]), "key\nthree\n");
-        second.wait_for_refusal(&["--user=guest:guest", "get", "key"], "permission denied");
+        second.wait_for_rejection(&["--user=guest:guest", "get", "key"], "permission denied");
     });
 }
 
@@ -62,23 +62,23 @@ fn check_leases(first: &Etcdctl, second: &Etcdctl) {
     assert!(first.run(&["lease", "timetolive", "--keys", &long]).contains("[leased]"));
     second.run(&["lease", "revoke", &long]);
     assert_eq!(first.run(&["get", "leased"]), "");
-    eventually(PATIENCE, "the expiry of a lease", || {
-        let listed = second.attempt(&["lease", "list"])?;
+    eventually(WAIT_MAX, "the expiry of a lease", || {
+        let listed = second.try_run(&["lease", "list"])?;
         if listed.contains(&short) { Err(listed) } else { Ok(()) }
     });
 }
 
 fn check_lock(first: &Etcdctl, second: &Etcdctl) {
     let holder = first.spawn(&["lock", "--ttl=600", "mutex"]);
-    holder.wait_for_line("mutex/", PATIENCE).expect("the lock is free");
+    holder.wait_for_line("mutex/", WAIT_MAX).expect("the lock is free");
     let waiter = second.spawn(&["lock", "--ttl=600", "mutex"]);
-    eventually(PATIENCE, "a waiting key", || {
-        let keys = first.attempt(&["get", "mutex/", "--prefix", "--keys-only"])?;
+    eventually(WAIT_MAX, "a waiting key", || {
+        let keys = first.try_run(&["get", "mutex/", "--prefix", "--keys-only"])?;
         if keys.matches("mutex/").count() == 2 { Ok(()) } else { Err(keys) }
     });
     assert!(!waiter.lines().concat().contains("mutex/"), "two clients hold the lock");
     holder.signal(Signal::INT);
-    waiter.wait_for_line("mutex/", PATIENCE).expect("the lock is handed on");
+    waiter.wait_for_line("mutex/", WAIT_MAX).expect("the lock is handed on");
 }
 
 /// etcd's own `etcdctl`, with one member as its endpoint.
@@ -90,27 +90,27 @@ fn etcdctl_at(cluster: &Cluster, position: usize) -> Etcdctl {
 #[track_caller]
 fn put(member: &Member, key: &str) {
     let mut client = member.client();
-    eventually(PATIENCE, "a put", || client.put(key, "value"));
+    eventually(WAIT_MAX, "a put", || client.put(key, "value"));
 }
 
 /// Whether a linearizable read finds a key. Afterwards the member has applied all earlier writes.
 #[track_caller]
-fn has(member: &Member, key: &str) -> bool {
+fn has_key(member: &Member, key: &str) -> bool {
     let mut client = member.client();
-    eventually(PATIENCE, "a read", || client.get(key, Consistency::Linearizable)).is_some()
+    eventually(WAIT_MAX, "a read", || client.get(key, Consistency::Linearizable)).is_some()
 }
 
 /// The sum of the member's series that begin with this text; 0 if there is none.
 #[track_caller]
-fn metric(member: &Member, beginning: &str) -> f64 {
-    let (_, page) = eventually(PATIENCE, "the metrics", || member.client().page("metrics"));
-    let series = page.lines().filter(|line| line.starts_with(beginning));
+fn metric(member: &Member, prefix: &str) -> f64 {
+    let (_, page) = eventually(WAIT_MAX, "the metrics", || member.client().http_get("metrics"));
+    let series = page.lines().filter(|line| line.starts_with(prefix));
     series.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok()).sum()
 }
 
 /// The command that creates a cluster with this name from a snapshot.
 fn restore_command(file: &Path, database: &Postgres, name: &str) -> Command {
-    let mut command = Command::new(Server::under_test().beside("etcdutl"));
+    let mut command = Command::new(Server::under_test().sibling("etcdutl"));
     command.args(["snapshot", "restore"]).arg(file);
     command.args(["--journal", &database.url(), "--journal-cluster", name]);
     command

@@ -1,19 +1,19 @@
 //! Members that were down, paused or are new catch up: from the leader's log if it still has the
 //! entries, and else by a snapshot.
 
-use integration::{Cluster, Consistency, Joining, Load, Server, repeat_if_spoiled};
+use integration::{Cluster, Consistency, JoinMode, Load, Server, retry_if_flaky};
 
 /// The log message of a member that has applied a snapshot from the leader.
-const RECEIVED: &str = "\"applied snapshot\"";
+const SNAPSHOT_APPLIED: &str = "\"applied snapshot\"";
 
 #[test]
-fn members_catch_up_by_log() {
+fn members_catch_up_from_the_log() {
     let mut cluster = Cluster::start(3);
-    let away = (cluster.leader() + 1) % 3;
+    let stopped = (cluster.leader() + 1) % 3;
     let load = Load::start("load", cluster.endpoints(), 4);
-    cluster.members[away].kill();
+    cluster.members[stopped].kill();
     load.wait_for_more(500);
-    cluster.members[away].start();
+    cluster.members[stopped].start();
     load.wait_for_more(50);
 
     let paused = (cluster.leader() + 1) % 3;
@@ -25,7 +25,8 @@ fn members_catch_up_by_log() {
     let ledger = load.finish();
     cluster.check_only_writes(&ledger);
     for member in &mut cluster.members {
-        let has_received = member.process().lines().iter().any(|line| line.contains(RECEIVED));
+        let has_received =
+            member.process().lines().iter().any(|line| line.contains(SNAPSHOT_APPLIED));
         assert!(!has_received, "{} needed a snapshot", member.name);
     }
     println!("by log: killed and started, paused and resumed; {} writes", ledger.len());
@@ -33,48 +34,48 @@ fn members_catch_up_by_log() {
 
 #[test]
 fn members_catch_up_by_snapshot() {
-    repeat_if_spoiled(catch_up_by_snapshot);
+    retry_if_flaky(catch_up_by_snapshot);
 }
 
 fn catch_up_by_snapshot() {
     // The member must miss more entries than the log keeps behind a snapshot. etcd before 3.6 has
     // no flag for that number.
-    let (flags, far): (&[&str], u64) = if Server::under_test().version < (3, 6, 0) {
+    let (flags, missed_writes): (&[&str], u64) = if Server::under_test().version < (3, 6, 0) {
         (&["--snapshot-count=100"], 5_500)
     } else {
         (&["--snapshot-count=100", "--snapshot-catchup-entries=50"], 1_000)
     };
     let mut cluster = Cluster::start_with(3, flags);
-    let away = (cluster.leader() + 1) % 3;
+    let stopped = (cluster.leader() + 1) % 3;
     let load = Load::start("load", cluster.endpoints(), 32);
     load.wait_for_more(100);
 
     // The member does not only miss puts, but also a delete, a lease and a compaction.
-    cluster.members[away].kill();
+    cluster.members[stopped].kill();
     let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
     let lease =
         etcdctl.json(&["lease", "grant", "1000"])["ID"].as_i64().expect("a lease has an id");
     etcdctl.run(&["put", "other/leased", "here", &format!("--lease={lease:x}")]);
     etcdctl.run(&["put", "other/deleted", "gone"]);
     etcdctl.run(&["del", "other/deleted"]);
-    load.wait_for_more(far);
+    load.wait_for_more(missed_writes);
     let revision = etcdctl.json(&["get", "other/leased"])["header"]["revision"].to_string();
     etcdctl.run(&["compaction", &revision]);
     load.wait_for_more(100);
-    cluster.members[away].start();
-    cluster.members[away].wait_for_log(&[RECEIVED]);
+    cluster.members[stopped].start();
+    cluster.members[stopped].wait_for_log(&[SNAPSHOT_APPLIED]);
     load.wait_for_more(50);
 
     // A paused member may need no snapshot, because many of the messages that it missed are still
     // in its sockets. The end of this test checks that it has caught up.
     let paused = (cluster.leader() + 1) % 3;
     cluster.members[paused].pause();
-    load.wait_for_more(far);
+    load.wait_for_more(missed_writes);
     cluster.members[paused].resume();
 
     // A new member always needs a snapshot here, because the log has been trimmed.
-    let learner = cluster.grow(Joining::AsLearner);
-    cluster.members[learner].wait_for_log(&[RECEIVED]);
+    let learner = cluster.add_and_start(JoinMode::AsLearner);
+    cluster.members[learner].wait_for_log(&[SNAPSHOT_APPLIED]);
     cluster.promote(learner);
     load.wait_for_more(50);
 
@@ -86,11 +87,15 @@ fn catch_up_by_snapshot() {
         let leased = client.get("other/leased", Consistency::Serializable);
         assert!(matches!(leased, Ok(Some(_))), "{}: {leased:?}", member.name);
         let own = cluster.etcdctl("3.5.1").to(std::slice::from_ref(&member.client_url));
-        let answer = own.run(&["lease", "timetolive", &format!("{lease:x}"), "--keys"]);
-        assert!(answer.ends_with("attached keys([other/leased])\n"), "{}: {answer}", member.name);
+        let response = own.run(&["lease", "timetolive", &format!("{lease:x}"), "--keys"]);
+        assert!(
+            response.ends_with("attached keys([other/leased])\n"),
+            "{}: {response}",
+            member.name
+        );
     }
     // A member that has applied a snapshot can be restarted.
-    cluster.members[away].restart();
+    cluster.members[stopped].restart();
     cluster.check_same_data();
     println!("by snapshot: killed and started, paused and resumed, new; {} writes", ledger.len());
 }

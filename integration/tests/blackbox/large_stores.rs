@@ -10,7 +10,7 @@ use std::{fs, thread};
 
 use harness::until;
 use integration::{
-    Cluster, Member, PATIENCE, Release, Server, eventually, free_address, repeat_if_spoiled,
+    Cluster, Member, Release, Server, WAIT_MAX, eventually, free_address, retry_if_flaky,
 };
 
 use crate::doctor::Report;
@@ -23,14 +23,14 @@ pub(crate) fn put_megabytes(member: &Member, keys: Range<usize>) -> i64 {
     let mut rng = fastrand::Rng::with_seed(1);
     let value: String = iter::repeat_with(|| rng.alphanumeric()).take(1_000_000).collect();
     let mut client = member.client();
-    let put = |key: usize| eventually(PATIENCE, "a put", || client.put(&key.to_string(), &value));
+    let put = |key: usize| eventually(WAIT_MAX, "a put", || client.put(&key.to_string(), &value));
     keys.map(put).fold(0, i64::max)
 }
 
 /// Writes until the member has synced its engine twice, so that it has had reason to trim its log.
 pub(crate) fn write_past_a_trim(member: &mut Member) {
     let (saved, mut client) = (member.snapshots_saved(), member.client());
-    eventually(PATIENCE, "two syncs of the engine", || {
+    eventually(WAIT_MAX, "two syncs of the engine", || {
         client.put("small", "").map_err(|failure| failure.to_string())?;
         (member.snapshots_saved() >= saved + 2).then_some(()).ok_or("too few".to_owned())
     });
@@ -51,27 +51,27 @@ pub(crate) fn count_lines(member: &mut Member, text: &str) -> usize {
 
 #[test]
 fn a_follower_and_a_former_leader_that_miss_80_mb_catch_up_from_the_log() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &["--snapshot-count=5"]);
         put_megabytes(&cluster.members[0], 0..30);
         for after_leader in [1, 0] {
-            let away = (cluster.leader() + after_leader) % 3;
+            let stopped = (cluster.leader() + after_leader) % 3;
             let leader = cluster.leader();
             write_past_a_trim(&mut cluster.members[leader]);
-            cluster.terminate(away);
+            cluster.terminate(stopped);
             let leader = cluster.leader();
             put_megabytes(&cluster.members[leader], 0..80);
             write_past_a_trim(&mut cluster.members[leader]);
-            cluster.members[away].start();
+            cluster.members[stopped].start();
             cluster.wait_for_same_hashes();
-            assert_eq!(cluster.members[away].snapshots_applied(), 0);
+            assert_eq!(cluster.members[stopped].snapshots_applied(), 0);
         }
     });
 }
 
 #[test]
-fn the_files_of_a_snapshot_arrive_although_no_connection_carries_all_of_them() {
-    repeat_if_spoiled(|| {
+fn a_file_snapshot_resumes_across_broken_connections() {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &SHORT_LOG);
         let leader = leave_behind(&mut cluster, 2, 30);
         let (member, hidden) = (&mut cluster.members[2], free_address());
@@ -89,7 +89,7 @@ fn the_files_of_a_snapshot_arrive_although_no_connection_carries_all_of_them() {
 
 #[test]
 fn a_rate_limited_snapshot_resumes_over_quic() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let flags = [SHORT_LOG, ["--peer-transport=quic", "--snapshot-rate-limit=500kB"]].concat();
         let mut cluster = Cluster::start_with(3, &flags);
         let leader = leave_behind(&mut cluster, 2, 10);
@@ -113,7 +113,7 @@ pub(crate) const SLOW_SNAPSHOTS: [&str; 3] =
     [SHORT_LOG[0], SHORT_LOG[1], "--snapshot-rate-limit=10kB"];
 
 /// Lets the third member begin to receive a snapshot. Returns the leader's position.
-pub(crate) fn begin_slow_snapshot(cluster: &mut Cluster) -> usize {
+pub(crate) fn start_slow_snapshot(cluster: &mut Cluster) -> usize {
     let leader = leave_behind(cluster, 2, 4);
     cluster.members[2].spawn();
     cluster.members[2].wait_for_log(&["receiving database snapshot"]);
@@ -123,9 +123,9 @@ pub(crate) fn begin_slow_snapshot(cluster: &mut Cluster) -> usize {
 #[test]
 fn a_snapshot_has_no_rate_limit_once_the_quorum_needs_it() {
     // A busy disk can stall the writes too early, which lifts the limit.
-    let (mut cluster, leader) = eventually(PATIENCE, "a snapshot that stays limited", || {
+    let (mut cluster, leader) = eventually(WAIT_MAX, "a snapshot that stays limited", || {
         let mut cluster = Cluster::start_with(3, &SLOW_SNAPSHOTS);
-        let leader = begin_slow_snapshot(&mut cluster);
+        let leader = start_slow_snapshot(&mut cluster);
         write_past_a_trim(&mut cluster.members[leader]);
         let is_limited = cluster.members[2].snapshots_applied() == 0;
         is_limited.then_some((cluster, leader)).ok_or("it arrived while the quorum was complete")
@@ -171,8 +171,12 @@ fn with_hidden_damage(megabytes: usize) -> (Cluster, i64) {
     let revision = put_megabytes(&cluster.members[0], 0..megabytes);
     cluster.wait_for_same_hashes();
     // No merge is due afterwards, and the caches are empty.
-    cluster.own_etcdctl().patient().run(&["compaction", "--physical", &revision.to_string()]);
-    cluster.own_etcdctl().patient().run(&["defrag"]);
+    cluster.own_etcdctl().with_long_timeout().run(&[
+        "compaction",
+        "--physical",
+        &revision.to_string(),
+    ]);
+    cluster.own_etcdctl().with_long_timeout().run(&["defrag"]);
     cluster.members[2].restart();
     damage_files(&cluster.members[2], overwrite_value);
     let revision = put_megabytes(&cluster.members[0], megabytes..megabytes + 1);
@@ -180,23 +184,23 @@ fn with_hidden_damage(megabytes: usize) -> (Cluster, i64) {
 }
 
 #[test]
-fn damage_is_found_after_a_compaction_without_a_hash() {
+fn damage_is_detected_after_a_compaction_that_computes_no_hash() {
     let (mut cluster, revision) = with_hidden_damage(18);
-    cluster.own_etcdctl().patient().run(&["compaction", &revision.to_string()]);
+    cluster.own_etcdctl().with_long_timeout().run(&["compaction", &revision.to_string()]);
     let damaged = &mut cluster.members[2];
     assert!(!damaged.wait_for_log(&["finished scheduled compaction"]).contains(r#""hash""#));
     damaged.wait_for_log(&["its checksum is wrong"]);
-    assert!(!damaged.wait_for_end().success());
+    assert!(!damaged.wait_for_exit().success());
     cluster.members[0].wait_for_log(&["finished scrubbing the store"]);
 }
 
 #[test]
 fn doctor_reports_a_member_whose_hash_finds_damage() {
     let (mut cluster, _) = with_hidden_damage(3);
-    let report = Report::of(&cluster.own_etcdctl(), &[]).expect("two members respond");
+    let report = Report::run(&cluster.own_etcdctl(), &[]).expect("two members respond");
     report.check_mentions("member-down", "m2");
     cluster.members[2].wait_for_log(&["its checksum is wrong"]);
-    assert!(!cluster.members[2].wait_for_end().success());
+    assert!(!cluster.members[2].wait_for_exit().success());
 }
 
 #[test]
@@ -248,11 +252,11 @@ fn forward_and_break(from: &str, to: String, bytes: u64) {
 }
 
 #[test]
-fn a_large_store_is_hashed_at_a_compaction_only_if_some_voter_checks_that() {
+fn a_compaction_hashes_a_large_store_only_if_a_voter_enables_the_hash_check() {
     let mut cluster = Cluster::start(2);
     let is_hashed = |cluster: &mut Cluster, keys: Range<usize>| {
         let revision = put_megabytes(&cluster.members[0], keys).to_string();
-        cluster.own_etcdctl().patient().run(&["compaction", &revision]);
+        cluster.own_etcdctl().with_long_timeout().run(&["compaction", &revision]);
         let revision = format!(r#""compact-revision":{revision},"#);
         let line = cluster.members[0].wait_for_log(&["finished scheduled compaction", &revision]);
         line.contains(r#""hash""#)

@@ -1,38 +1,38 @@
 //! Members that start in an unusual order, or without the data that they once had.
 
-use integration::{Cluster, Consistency, Joining, Member, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Consistency, JoinMode, Member, Server, Tools, WAIT_MAX, eventually};
 
 use crate::migration::put;
 
 const REPAIRED: &str = "repaired local member";
 
 #[track_caller]
-fn check_has(member: &Member, key: &str) {
+fn check_has_key(member: &Member, key: &str) {
     let read =
-        eventually(PATIENCE, "a read", || member.client().get(key, Consistency::Linearizable));
+        eventually(WAIT_MAX, "a read", || member.client().get(key, Consistency::Linearizable));
     assert!(read.is_some(), "{} lacks {key}", member.name);
 }
 
 #[test]
-fn etcd_and_etcdd_found_an_open_cluster_in_any_order() {
+fn etcd_and_etcdd_bootstrap_an_open_cluster_in_any_order() {
     let etcd = Server::at(Tools::installed().etcd("3.6"));
     // The members that run etcd, and those that start first.
-    for (of_etcd, first) in
+    for (etcd_members, first) in
         [(&[2][..], &[0, 1][..]), (&[2], &[0, 2]), (&[1, 2], &[1, 2]), (&[1, 2], &[])]
     {
         let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
-        of_etcd.iter().for_each(|position| cluster.members[*position].replace_program(&etcd));
-        cluster.start_these(first);
+        etcd_members.iter().for_each(|position| cluster.members[*position].replace_binary(&etcd));
+        cluster.start_members(first);
         first.iter().for_each(|position| put(&cluster.members[*position], "early"));
         cluster.start_all();
         for member in &cluster.members {
             put(member, "early");
             put(member, &member.name);
         }
-        check_has(&cluster.members[2], "m0");
+        check_has_key(&cluster.members[2], "m0");
         let etcdctl = cluster.own_etcdctl();
-        eventually(PATIENCE, "an open cluster", || {
-            let status = etcdctl.attempt(&["migrate", "status"])?;
+        eventually(WAIT_MAX, "an open cluster", || {
+            let status = etcdctl.try_run(&["migrate", "status"])?;
             if status.contains("open for etcd 3.6") { Ok(()) } else { Err(status) }
         });
         cluster.wait_for_same_hashes();
@@ -40,11 +40,11 @@ fn etcd_and_etcdd_found_an_open_cluster_in_any_order() {
 }
 
 #[test]
-fn a_cluster_that_is_founded_with_etcd_gets_its_version_while_etcdd_leads() {
+fn a_cluster_bootstrapped_with_etcd_gets_the_etcd_version_while_etcdd_leads() {
     for (release, version) in [("3.4.23", "3.4"), ("3.6", "3.6")] {
         let mut cluster = Cluster::prepare(Server::under_test(), 2, &[]);
         let etcd = &mut cluster.members[1];
-        etcd.replace_program(&Server::at(Tools::installed().etcd(release)));
+        etcd.replace_binary(&Server::at(Tools::installed().etcd(release)));
         etcd.add_flag("--election-timeout=50000".into());
         etcd.add_flag("--initial-election-tick-advance=false".into());
         etcd.spawn();
@@ -57,26 +57,26 @@ fn a_cluster_that_is_founded_with_etcd_gets_its_version_while_etcdd_leads() {
 }
 
 #[test]
-fn a_converted_member_follows_a_majority_that_has_closed_the_cluster() {
+fn a_converted_member_follows_a_majority_that_has_become_etcdd_only() {
     let mut cluster = Cluster::start_genuine("3.6", 3, &[]);
     put(&cluster.members[0], "by etcd");
     cluster.members[2].restart_as(Server::under_test());
     put(&cluster.members[2], "beside etcd");
     for position in [2, 1, 0] {
         cluster.terminate(position);
-        cluster.members[position].replace_program(Server::under_test());
+        cluster.members[position].replace_binary(Server::under_test());
     }
-    cluster.start_these(&[0, 1]);
+    cluster.start_members(&[0, 1]);
     put(&cluster.members[0], "closed");
     cluster.members[2].start();
     for key in ["by etcd", "beside etcd", "closed"] {
-        check_has(&cluster.members[2], key);
+        check_has_key(&cluster.members[2], key);
     }
     cluster.check_same_data();
 }
 
 #[test]
-fn an_emptied_founder_elects_no_member_that_lacks_writes() {
+fn a_wiped_bootstrap_member_elects_no_member_that_lacks_writes() {
     let mut cluster = Cluster::start(3);
     cluster.members.iter().for_each(|member| put(member, "by all"));
     cluster.terminate(2);
@@ -86,26 +86,26 @@ fn an_emptied_founder_elects_no_member_that_lacks_writes() {
     cluster.members[1].spawn();
     let waiting = cluster.members[1].wait_for_log(&["not serving clients yet"]);
     assert!(waiting.contains(&cluster.members[2].peer_url), "{waiting}");
-    let (status, page) = cluster.members[1].client().page("readyz").expect("it answers");
+    let (status, page) = cluster.members[1].client().http_get("readyz").expect("it answers");
     assert!(status == 503 && page.contains("waiting for a leader"), "{status}: {page}");
 
     cluster.members[2].spawn();
     cluster.members[1].wait_for_log(&["fatal", "has already been bootstrapped"]);
-    assert!(!cluster.members[1].wait_for_end().success());
+    assert!(!cluster.members[1].wait_for_exit().success());
     cluster.members[0].start();
-    check_has(&cluster.members[2], "acknowledged");
+    check_has_key(&cluster.members[2], "acknowledged");
     cluster.members[1].add_flag("--auto-repair".to_owned());
     cluster.members[1].start();
-    check_has(&cluster.members[1], "acknowledged");
+    check_has_key(&cluster.members[1], "acknowledged");
 }
 
 #[test]
-fn a_member_keeps_its_data_if_the_others_have_founded_the_cluster_again() {
+fn a_member_keeps_its_data_if_the_others_have_bootstrapped_the_cluster_again() {
     let mut cluster = Cluster::start_with(3, &["--auto-repair"]);
     (0..20).for_each(|number| put(&cluster.members[0], &format!("kept {number}")));
     cluster.members.iter_mut().for_each(|member| _ = member.terminate());
     cluster.members[1..].iter_mut().for_each(Member::wipe);
-    cluster.start_these(&[1, 2]);
+    cluster.start_members(&[1, 2]);
     // The new history overtakes the terms of the old one.
     for round in 0..8 {
         cluster.make_leader(1 + round % 2);
@@ -115,16 +115,16 @@ fn a_member_keeps_its_data_if_the_others_have_founded_the_cluster_again() {
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[0].add_flag("--force-new-cluster".to_owned());
     cluster.members[0].start();
-    check_has(&cluster.members[0], "kept 19");
+    check_has_key(&cluster.members[0], "kept 19");
 }
 
 #[test]
-fn an_emptied_member_is_repaired_with_the_flags_of_its_first_start() {
+fn a_wiped_member_is_repaired_with_the_flags_of_its_first_start() {
     for state in ["new", "existing"] {
         let mut cluster = Cluster::start_with(3, &["--auto-repair"]);
-        let first = format!("--initial-cluster={}", cluster.listing());
+        let first = format!("--initial-cluster={}", cluster.initial_cluster());
         put(&cluster.members[0], "kept");
-        cluster.grow(Joining::AsLearner);
+        cluster.add_and_start(JoinMode::AsLearner);
         let member = &mut cluster.members[0];
         member.terminate();
         member.wipe();
@@ -134,6 +134,6 @@ fn an_emptied_member_is_repaired_with_the_flags_of_its_first_start() {
         member.add_flag(format!("--initial-cluster-state={state}"));
         member.start();
         member.wait_for_log(&[REPAIRED]);
-        check_has(member, "kept");
+        check_has_key(member, "kept");
     }
 }

@@ -8,27 +8,28 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use integration::{Cluster, Joining, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, JoinMode, Server, Tools, WAIT_MAX, eventually};
 use serde_json::{Value, json};
 
-use crate::gateway::{answers, call, connect, exchange, log_in};
+use crate::gateway::{call, collect_responses, connect, exchange, log_in};
 use crate::paths::{request, rows};
-use crate::websockets::{Socket, WATCH, with_both};
+use crate::websockets::{Socket, WATCH, with_etcd_and_etcdd};
 
 /// Fails when a test or a constant that the list names is removed or changed.
 #[test]
 fn every_entry_has_a_test_or_a_reason() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let (mut names, mut wrong) = (BTreeSet::new(), Vec::new());
-    let exists = |place: &str| {
-        let (file, text) = place.split_once(' ').unwrap_or((place, ""));
-        let folder = if file.starts_with("crates/") { tests.join("../..") } else { tests.clone() };
-        fs::read_to_string(folder.join(file)).is_ok_and(|content| content.contains(text))
+    let exists = |location: &str| {
+        let (file, text) = location.split_once(' ').unwrap_or((location, ""));
+        let directory =
+            if file.starts_with("crates/") { tests.join("../..") } else { tests.clone() };
+        fs::read_to_string(directory.join(file)).is_ok_and(|content| content.contains(text))
     };
     for line in rows(include_str!("limits.txt")) {
         let columns: Vec<&str> = line.split(" | ").collect();
         let is_valid = match columns[1..] {
-            ["member", place] | ["inside", place, _] => exists(place),
+            ["member", location] | ["inside", location, _] => exists(location),
             ["differs" | "none", _] => true,
             _ => false,
         };
@@ -46,41 +47,47 @@ fn number(value: &Value) -> u64 {
 }
 
 #[test]
-fn a_single_member_has_etcds_forms() {
-    with_both(&["--watch-progress-notify-interval=1ms", "--bcrypt-cost=4"], |cluster, url| {
-        progress(url);
-        kept_hashes(url);
-        cluster.client().put("large", &"x".repeat(100_000)).expect("it is written");
-        snapshot(url);
-        files(&cluster.members[0].data_dir);
+fn ids_headers_tokens_and_files_have_the_same_form_as_in_etcd() {
+    with_etcd_and_etcdd(
+        &["--watch-progress-notify-interval=1ms", "--bcrypt-cost=4"],
+        |cluster, url| {
+            progress(url);
+            kept_hashes(url);
+            cluster.client().put("large", &"x".repeat(100_000)).expect("it is written");
+            snapshot(url);
+            files(&cluster.members[0].data_dir);
 
-        let lease = call(url, "lease/grant", r#"{"TTL":600}"#);
-        let (header, id) = (&lease["header"], number(&lease["ID"]));
-        assert_eq!(id >> 48, number(&header["member_id"]) & 0x7fff, "the prefix of an id");
-        assert_eq!(header["raft_term"], "2", "the first term");
-        assert_eq!(header.as_object().map(|fields| fields.len()), Some(4), "a whole header");
-        let left = call(url, "lease/timetolive", &json!({ "ID": id }).to_string());
-        assert!(number(&left["TTL"]) < 600 && left["grantedTTL"] == "600", "rounded down: {left}");
-        let own = json!({ "targetID": header["member_id"] }).to_string();
-        assert_eq!(call(url, "maintenance/transfer-leadership", &own), json!({}), "no header");
+            let lease = call(url, "lease/grant", r#"{"TTL":600}"#);
+            let (header, id) = (&lease["header"], number(&lease["ID"]));
+            assert_eq!(id >> 48, number(&header["member_id"]) & 0x7fff, "the prefix of an id");
+            assert_eq!(header["raft_term"], "2", "the first term");
+            assert_eq!(header.as_object().map(|fields| fields.len()), Some(4), "a whole header");
+            let left = call(url, "lease/timetolive", &json!({ "ID": id }).to_string());
+            assert!(
+                number(&left["TTL"]) < 600 && left["grantedTTL"] == "600",
+                "rounded down: {left}"
+            );
+            let own = json!({ "targetID": header["member_id"] }).to_string();
+            assert_eq!(call(url, "maintenance/transfer-leadership", &own), json!({}), "no header");
 
-        call(url, "auth/role/add", r#"{"name":"root"}"#);
-        let everything = json!([{ "permType": "READWRITE", "range_end": "AA==" }]);
-        assert_eq!(call(url, "auth/role/get", r#"{"role":"root"}"#)["perm"], everything);
-        let token = log_in(url);
-        let (letters, index) = token.split_once('.').expect("a token has two parts");
-        assert!(letters.len() == 16 && letters.bytes().all(|byte| byte.is_ascii_alphabetic()));
-        assert!(index.parse::<u64>().is_ok(), "{token}");
-    });
+            call(url, "auth/role/add", r#"{"name":"root"}"#);
+            let everything = json!([{ "permType": "READWRITE", "range_end": "AA==" }]);
+            assert_eq!(call(url, "auth/role/get", r#"{"role":"root"}"#)["perm"], everything);
+            let token = log_in(url);
+            let (letters, index) = token.split_once('.').expect("a token has two parts");
+            assert!(letters.len() == 16 && letters.bytes().all(|byte| byte.is_ascii_alphabetic()));
+            assert!(index.parse::<u64>().is_ok(), "{token}");
+        },
+    );
 }
 
 /// Only watchers that ask for it get regular progress responses.
 fn progress(url: &str) {
     let mut watch = Socket::open(url, "watch", "");
-    watch.ask(WATCH);
-    watch.ask(r#"{"create_request":{"key":"YQ==","progress_notify":true}}"#);
+    watch.round_trip(WATCH);
+    watch.round_trip(r#"{"create_request":{"key":"YQ==","progress_notify":true}}"#);
     for _ in 0..2 {
-        let progress = watch.answer()["result"].take();
+        let progress = watch.receive()["result"].take();
         assert!(progress["watch_id"] == "1" && progress["header"]["revision"] == "1", "{progress}");
     }
 }
@@ -88,7 +95,8 @@ fn progress(url: &str) {
 /// The hashes of the last ten compactions are kept.
 fn kept_hashes(url: &str) {
     let hash = |revision: u64| {
-        answers(url, "maintenance/hashkv", &json!({ "revision": revision }).to_string()).remove(0)
+        collect_responses(url, "maintenance/hashkv", &json!({ "revision": revision }).to_string())
+            .remove(0)
     };
     for revision in 2..=12 {
         call(url, "kv/put", r#"{"key":"YQ=="}"#);
@@ -101,11 +109,11 @@ fn kept_hashes(url: &str) {
 
 /// A snapshot arrives in pieces of 32 KiB, followed by its SHA-256.
 fn snapshot(url: &str) {
-    let version = eventually(PATIENCE, "a storage version", || {
+    let version = eventually(WAIT_MAX, "a storage version", || {
         let status = call(url, "maintenance/status", "{}");
         if status["storageVersion"] == "3.7.0" { Ok("3.7.0") } else { Err(status) }
     });
-    let messages = answers(url, "maintenance/snapshot", "{}");
+    let messages = collect_responses(url, "maintenance/snapshot", "{}");
     let sizes = messages.iter().map(|message| {
         let message = &message["result"];
         assert!(message["header"].is_null());
@@ -141,7 +149,7 @@ fn the_same_flags_give_the_same_ids_as_in_etcd() {
     let member = &mut cluster.members[0];
     let [theirs, ours] =
         [&Server::at(Tools::installed().etcd_3_7()), Server::under_test()].map(|server| {
-            member.replace_program(server);
+            member.replace_binary(server);
             member.start();
             let header = call(&member.client_url, "maintenance/status", "{}")["header"].take();
             let ids = [number(&header["member_id"]), number(&header["cluster_id"])];
@@ -160,31 +168,32 @@ fn requests_cost_as_much_of_the_quota_as_in_etcd() {
     let url = &cluster.members[0].client_url;
     let free = 20_000 - number(&call(url, "maintenance/status", "{}")["dbSizeInUse"]);
     // The larger branch counts, although it does not run.
-    let costing = |cost: u64| {
+    let txn_with_cost = |cost: u64| {
         let value = STANDARD.encode(vec![0; cost as usize - 256 - 1]);
         let nested = json!({ "success": [{ "request_put": { "key": "YQ==", "value": value } }] });
         let txn = json!({ "failure": [{ "request_txn": nested }] });
-        answers(url, "kv/txn", &txn.to_string()).remove(0)
+        collect_responses(url, "kv/txn", &txn.to_string()).remove(0)
     };
-    assert_eq!(costing(free - 1)["succeeded"], true);
-    assert_eq!(costing(free)["message"], "etcdserver: mvcc: database space exceeded");
+    assert_eq!(txn_with_cost(free - 1)["succeeded"], true);
+    assert_eq!(txn_with_cost(free)["message"], "etcdserver: mvcc: database space exceeded");
 }
 
 #[test]
 fn a_learner_serves_few_calls_and_streams_end_without_a_leader() {
     let mut cluster = Cluster::start(1);
-    let second = cluster.grow(Joining::AsLearner);
+    let second = cluster.add_and_start(JoinMode::AsLearner);
     let url = &cluster.members[second].client_url.clone();
     call(url, "maintenance/status", "{}");
     call(url, "kv/range", r#"{"key":"YQ==","serializable":true}"#);
-    assert!(answers(url, "maintenance/snapshot", "{}")[0]["result"]["blob"].is_string());
+    assert!(collect_responses(url, "maintenance/snapshot", "{}")[0]["result"]["blob"].is_string());
     for path in ["kv/range", "kv/put", "cluster/member/list"] {
-        let refusal = answers(url, path, r#"{"key":"YQ=="}"#).remove(0);
+        let refusal = collect_responses(url, path, r#"{"key":"YQ=="}"#).remove(0);
         assert_eq!(refusal["message"], "etcdserver: rpc not supported for learner");
     }
     cluster.promote(second);
-    let members = eventually(PATIENCE, "the promotion", || {
-        let list = answers(url, "cluster/member/list", r#"{"linearizable":true}"#).remove(0);
+    let members = eventually(WAIT_MAX, "the promotion", || {
+        let list =
+            collect_responses(url, "cluster/member/list", r#"{"linearizable":true}"#).remove(0);
         list["members"].as_array().cloned().ok_or(list)
     });
     assert!(members.iter().map(|member| number(&member["ID"])).is_sorted(), "in order of ids");
@@ -197,6 +206,6 @@ fn a_learner_serves_few_calls_and_streams_end_without_a_leader() {
     watching.write_all(watch.as_bytes()).expect("it is sent");
     watching.peek(&mut [0]).expect("the watch begins");
     cluster.members[1 - leader].kill();
-    let answer = exchange(watching, "");
-    assert!(answer.contains("etcdserver: no leader"), "{answer}");
+    let response = exchange(watching, "");
+    assert!(response.contains("etcdserver: no leader"), "{response}");
 }

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::thread;
 
-use integration::{Cluster, Consistency, Etcdctl, PATIENCE, Process, Server, Tools};
+use integration::{Cluster, Consistency, Etcdctl, Process, Server, Tools, WAIT_MAX};
 
 use crate::accounts;
 
 /// How often each program acquires the lock.
-const TURNS: usize = 15;
+const ACQUISITIONS: usize = 15;
 
 /// Creates the user that the programs use.
 const ACCOUNTS: [&str; 9] = [
@@ -27,54 +27,54 @@ const ACCOUNTS: [&str; 9] = [
 ];
 
 #[test]
-fn programs_take_turns() {
+fn lock_holders_never_overlap_across_a_leader_change() {
     let mut cluster = accounts::start(Server::under_test());
     let ctl = cluster.etcdctl("3.5.1");
     for command in ACCOUNTS {
         ctl.run(&command.split(' ').collect::<Vec<_>>());
     }
     let tools = Tools::installed();
-    let programs = [
+    let clients = [
         ("go", Command::new(tools.client("client-go"))),
         ("rust", Command::new(tools.client("client-rust"))),
         ("java", tools.java_client()),
     ];
     let start = |(name, mut command): (&str, Command)| {
         command.env("ENDPOINTS", cluster.endpoints().join(","));
-        command.args(["turns", "shared/lock", name, &TURNS.to_string()]);
+        command.args(["turns", "shared/lock", name, &ACQUISITIONS.to_string()]);
         Process::spawn(&mut command, None)
     };
-    let programs: Vec<Process> = programs.into_iter().map(start).collect();
+    let clients: Vec<Process> = clients.into_iter().map(start).collect();
     let commands = ["3.5.1", "3.7"].map(|version| {
         let ctl = cluster.etcdctl(version);
-        thread::spawn(move || take_turns(&ctl, version))
+        thread::spawn(move || lock_repeatedly(&ctl, version))
     });
-    let await_turns = |turn: usize| {
-        for program in &programs {
-            let line = program.wait_for_line(&format!("turn {turn}"), PATIENCE);
+    let wait_for_round = |round: usize| {
+        for client in &clients {
+            let line = client.wait_for_line(&format!("turn {round}"), WAIT_MAX);
             line.expect("each program gets the lock");
         }
     };
-    await_turns(0);
+    wait_for_round(0);
     cluster.kill_leader();
-    await_turns(TURNS / 2);
+    wait_for_round(ACQUISITIONS / 2);
     cluster.start_all();
-    for mut program in programs {
-        let status = program.wait(PATIENCE).expect("the program ends after its last turn");
-        assert!(status.success(), "{status}:\n{}", program.tail(20));
+    for mut client in clients {
+        let status = client.wait(WAIT_MAX).expect("the program ends after its last turn");
+        assert!(status.success(), "{status}:\n{}", client.tail(20));
     }
     for command in commands {
         command.join().expect("etcdctl gets the lock");
     }
     ctl.run(&["auth", "disable", "--user=root:root"]);
-    check_turns(&cluster);
+    check_mutual_exclusion(&cluster);
     cluster.check_same_data();
 }
 
 /// Acquires the lock several times by `etcdctl`, and writes two keys while it holds the lock.
-fn take_turns(ctl: &Etcdctl, worker: &str) {
+fn lock_repeatedly(ctl: &Etcdctl, worker: &str) {
     let flags = format!("--endpoints={} --user=alice:alice", ctl.endpoints.join(","));
-    let mut turns = 0;
+    let mut acquired = 0;
     for attempt in 0.. {
         let put = |event: &str| {
             format!("{} {flags} put turns/{worker}/{attempt}/{event} x", ctl.path.display())
@@ -82,34 +82,36 @@ fn take_turns(ctl: &Etcdctl, worker: &str) {
         let script = format!("{} && {}", put("begin"), put("end"));
         let lock = ["--user=alice:alice", "lock", "shared/lock", "--", "sh", "-c", &script];
         // An attempt may fail while the leader changes.
-        turns += usize::from(ctl.attempt(&lock).is_ok());
-        if turns == TURNS {
+        acquired += usize::from(ctl.try_run(&lock).is_ok());
+        if acquired == ACQUISITIONS {
             return;
         }
     }
 }
 
 /// Checks by the revisions of the written keys that the turns do not overlap.
-fn check_turns(cluster: &Cluster) {
+fn check_mutual_exclusion(cluster: &Cluster) {
     let (_, records) = cluster
         .client()
         .prefix("turns/", Consistency::Linearizable)
         .expect("the cluster has a leader");
-    let mut turns: BTreeMap<&str, (i64, Option<i64>)> = BTreeMap::new();
+    let mut sections: BTreeMap<&str, (i64, Option<i64>)> = BTreeMap::new();
     for record in &records {
-        let (turn, event) = record.key.rsplit_once('/').expect("the key has several parts");
+        let (section, event) = record.key.rsplit_once('/').expect("the key has several parts");
         match event {
-            "begin" => turns.entry(turn).or_default().0 = record.create_revision,
-            _ => turns.entry(turn).or_default().1 = Some(record.mod_revision),
+            "begin" => sections.entry(section).or_default().0 = record.create_revision,
+            _ => sections.entry(section).or_default().1 = Some(record.mod_revision),
         }
     }
     // A turn without an end was interrupted when the leader changed.
-    let mut turns: Vec<(i64, i64, &str)> =
-        turns.into_iter().filter_map(|(turn, (begin, end))| Some((begin, end?, turn))).collect();
-    turns.sort_unstable();
-    for pair in turns.windows(2) {
-        assert!(pair[0].1 < pair[1].0, "{} and {} overlap: {turns:?}", pair[0].2, pair[1].2);
+    let mut sections: Vec<(i64, i64, &str)> = sections
+        .into_iter()
+        .filter_map(|(section, (begin, end))| Some((begin, end?, section)))
+        .collect();
+    sections.sort_unstable();
+    for pair in sections.windows(2) {
+        assert!(pair[0].1 < pair[1].0, "{} and {} overlap: {sections:?}", pair[0].2, pair[1].2);
     }
-    assert!(turns.len() >= 4 * TURNS, "{} turns", turns.len());
-    println!("{} turns that do not overlap, leader killed and restarted", turns.len());
+    assert!(sections.len() >= 4 * ACQUISITIONS, "{} turns", sections.len());
+    println!("{} turns that do not overlap, leader killed and restarted", sections.len());
 }

@@ -11,33 +11,34 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::{env, thread};
 
-use integration::{Server, Tools, repeat_if_spoiled};
+use integration::{Server, Tools, retry_if_flaky};
 use serde_json::{Map, Value};
 
-use self::life::Life;
+use self::life::LifecycleRun;
 
 /// A log line, with the names of members instead of their ids and URLs.
-type Line = Map<String, Value>;
+type LogLine = Map<String, Value>;
 
 /// The parts of etcd's messages for which etcdd has no line, and the fields that it lacks.
 const ABSENT: &str = include_str!("log_lines/absent.txt");
 
 /// Fields whose name contains one of these words differ between runs or programs. Only the types
 /// of their values are compared.
-const MEASURED: [&str; 11] = [
+const VARYING_WORDS: [&str; 11] = [
     "bytes", "caller", "dir", "index", "path", "percent", "request", "response", "size", "term",
     "took",
 ];
 
 /// The same for fields with exactly these names.
-const VARYING: [&str; 4] = ["local-server-version", "msg", "storage-version", "ts"];
+const VARYING_FIELDS: [&str; 4] = ["local-server-version", "msg", "storage-version", "ts"];
 
 #[test]
-fn a_cluster_logs_the_lines_of_etcd_through_its_whole_life() {
+fn a_cluster_logs_the_same_lines_as_etcd_throughout_its_lifecycle() {
     let (ours, etcd) = (Server::under_test(), Server::at(Tools::installed().etcd_3_7()));
     let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
-    let own_etcdutl = if ours.is_etcdd() { ours.beside("etcdutl") } else { etcdutl.clone() };
-    let run = |server: &Server, etcdutl: &Path| repeat_if_spoiled(|| Life::run(server, etcdutl));
+    let own_etcdutl = if ours.is_etcdd() { ours.sibling("etcdutl") } else { etcdutl.clone() };
+    let run =
+        |server: &Server, etcdutl: &Path| retry_if_flaky(|| LifecycleRun::run(server, etcdutl));
     let (ours, theirs) = thread::scope(|scope| {
         let theirs = scope.spawn(|| run(&etcd, &etcdutl));
         (run(ours, &own_etcdutl), theirs.join().expect("etcd logs all awaited lines"))
@@ -47,8 +48,8 @@ fn a_cluster_logs_the_lines_of_etcd_through_its_whole_life() {
     let mut differences: BTreeSet<String> =
         pairs.flat_map(|(ours, theirs)| differences(ours, theirs)).collect();
     if env::var_os("ETCDD_ALL_LINES").is_some() {
-        let logged: BTreeSet<String> = ours.all().iter().map(pattern).collect();
-        let missing = theirs.all().iter().map(pattern).collect::<Vec<_>>();
+        let logged: BTreeSet<String> = ours.all_lines().iter().map(pattern).collect();
+        let missing = theirs.all_lines().iter().map(pattern).collect::<Vec<_>>();
         let missing = missing.into_iter().filter(|message| !logged.contains(message));
         differences.extend(missing.filter(|message| !is_absent(message)));
     }
@@ -56,11 +57,13 @@ fn a_cluster_logs_the_lines_of_etcd_through_its_whole_life() {
 }
 
 /// The fields of etcd's line that ours lacks, or has with another value.
-fn differences(ours: &Line, theirs: &Line) -> Vec<String> {
+fn differences(ours: &LogLine, theirs: &LogLine) -> Vec<String> {
     let message = pattern(theirs);
     let is_equal = |name: &str, value: &Value| {
-        let varies = VARYING.contains(&name)
-            || MEASURED.iter().any(|word| name.split('-').any(|part| part == *word))
+        let varies = VARYING_FIELDS.contains(&name)
+            || VARYING_WORDS
+                .iter()
+                .any(|word| name.split('-').any(|word_in_name| word_in_name == *word))
             || has_own_value(&message, name);
         ours.get(name).is_some_and(|own| {
             if varies { own.is_string() == value.is_string() } else { own == value }
@@ -76,7 +79,7 @@ fn differences(ours: &Line, theirs: &Line) -> Vec<String> {
 }
 
 /// The message without its numbers and the names of members.
-fn pattern(line: &Line) -> String {
+fn pattern(line: &LogLine) -> String {
     line["msg"].as_str().expect("a message is text").replace(|c: char| c.is_ascii_digit(), "")
 }
 
@@ -86,7 +89,7 @@ fn rows(kind: &str) -> impl Iterator<Item = &'static str> {
 }
 
 fn is_absent(message: &str) -> bool {
-    rows("line").any(|part| message.contains(part))
+    rows("line").any(|fragment| message.contains(fragment))
 }
 
 fn lacks_field(message: &str, name: &str) -> bool {
@@ -98,6 +101,6 @@ fn has_own_value(message: &str, name: &str) -> bool {
 }
 
 fn names_field(row: &str, message: &str, name: &str) -> bool {
-    let (whole, names) = row.split_once(": ").expect("fields follow the message");
-    whole == message && names.split(' ').any(|listed| listed == name)
+    let (listed_message, names) = row.split_once(": ").expect("fields follow the message");
+    listed_message == message && names.split(' ').any(|listed| listed == name)
 }

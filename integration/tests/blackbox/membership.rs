@@ -1,26 +1,26 @@
 //! Adds, promotes, replaces and removes members while clients write.
 
-use integration::{Cluster, Consistency, Joining, Load, PATIENCE, eventually, repeat_if_spoiled};
+use integration::{Cluster, Consistency, JoinMode, Load, WAIT_MAX, eventually, retry_if_flaky};
 
 #[test]
 fn a_cluster_grows_from_one_to_three_and_back() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start(1);
         let load = Load::start("load", cluster.endpoints(), 4);
         load.wait_for_more(50);
 
-        let voter = cluster.grow(Joining::AsVoter);
-        load.redirect(cluster.endpoints());
+        let voter = cluster.add_and_start(JoinMode::AsVoter);
+        load.set_endpoints(cluster.endpoints());
         load.wait_for_more(50);
         check_learners(&mut cluster, &[]);
 
-        let learner = cluster.grow(Joining::AsLearner);
-        load.redirect(cluster.endpoints());
+        let learner = cluster.add_and_start(JoinMode::AsLearner);
+        load.set_endpoints(cluster.endpoints());
         load.wait_for_more(50);
         check_learners(&mut cluster, &[learner]);
         let refused = cluster.members[learner].client().get("any", Consistency::Linearizable);
         let failure = refused.expect_err("a learner serves no linearizable reads");
-        assert!(failure.says("etcdserver: rpc not supported for learner"), "{failure}");
+        assert!(failure.has_message("etcdserver: rpc not supported for learner"), "{failure}");
         cluster.promote(learner);
         check_learners(&mut cluster, &[]);
         load.wait_for_more(50);
@@ -41,12 +41,12 @@ fn a_cluster_grows_from_one_to_three_and_back() {
         let follower = left.into_iter().find(|&position| position != leader).expect("two are left");
         let status = cluster.remove(follower);
         assert!(status.success(), "a removed member exits with {status}");
-        load.redirect(cluster.running_endpoints());
+        load.set_endpoints(cluster.running_endpoints());
         load.wait_for_more(50);
 
         let ledger = load.finish();
         let mut client = cluster.members[leader].client();
-        ledger.check_alone("load/", &mut client, Consistency::Linearizable);
+        ledger.check_exclusive("load/", &mut client, Consistency::Linearizable);
         let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
         assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 1);
         // The last member is a complete cluster, also after a restart.
@@ -61,7 +61,7 @@ fn a_cluster_grows_from_one_to_three_and_back() {
 
 #[test]
 fn a_dead_member_is_replaced() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start(3);
         let load = Load::start("load", cluster.endpoints(), 4);
         load.wait_for_more(50);
@@ -81,18 +81,18 @@ fn a_dead_member_is_replaced() {
 
         // A removed member cannot return. The others reject its connections, and it exits.
         cluster.members[dead].spawn();
-        let status = cluster.members[dead].wait_for_end();
+        let status = cluster.members[dead].wait_for_exit();
         load.wait_for_more(50);
 
-        let new = cluster.grow(Joining::AsLearner);
+        let new = cluster.add_and_start(JoinMode::AsLearner);
         cluster.promote(new);
-        load.redirect(cluster.running_endpoints());
+        load.set_endpoints(cluster.running_endpoints());
         load.wait_for_more(50);
         let ledger = load.finish();
         cluster.check_same_data();
         for position in cluster.running() {
             let mut client = cluster.members[position].client();
-            ledger.check_alone("load/", &mut client, Consistency::Serializable);
+            ledger.check_exclusive("load/", &mut client, Consistency::Serializable);
         }
         println!(
             "a dead member was removed, rejected ({status}) and replaced; {} writes",
@@ -103,13 +103,13 @@ fn a_dead_member_is_replaced() {
 
 #[test]
 fn changes_that_would_harm_are_refused() {
-    repeat_if_spoiled(try_harmful_changes);
+    retry_if_flaky(try_harmful_changes);
 }
 
 fn try_harmful_changes() {
     let mut cluster = Cluster::start(3);
     let etcdctl = cluster.etcdctl("3.5.1");
-    let refused = |arguments: &[&str], reason: &str| etcdctl.wait_for_refusal(arguments, reason);
+    let refused = |arguments: &[&str], reason: &str| etcdctl.wait_for_rejection(arguments, reason);
     let taken = format!("--peer-urls={}", cluster.members[0].peer_url);
     refused(&["member", "add", "again", &taken], "etcdserver: Peer URLs already exists");
     refused(&["member", "remove", "1234"], "etcdserver: member not found");
@@ -117,8 +117,8 @@ fn try_harmful_changes() {
     refused(&["member", "promote", &voter], "etcdserver: can only promote a learner member");
 
     // A learner that was never started cannot be promoted. A cluster can have only one learner.
-    let added = eventually(PATIENCE, "member add", || {
-        etcdctl.attempt(&["member", "add", "absent", "--learner", "--peer-urls=http://127.0.0.1:1"])
+    let added = eventually(WAIT_MAX, "member add", || {
+        etcdctl.try_run(&["member", "add", "absent", "--learner", "--peer-urls=http://127.0.0.1:1"])
     });
     let id = added.split_whitespace().nth(1).expect("Member <id> added");
     refused(
@@ -141,7 +141,7 @@ fn try_harmful_changes() {
     let running = cluster.running();
     let one = format!("{:x}", cluster.member_id(running[0]));
     let live = etcdctl.to(&cluster.running_endpoints());
-    let error = live.attempt(&["member", "remove", &one]).expect_err("a refusal");
+    let error = live.try_run(&["member", "remove", &one]).expect_err("a refusal");
     assert!(
         error.contains("etcdserver: unhealthy cluster")
             || error.contains("re-configuration failed"),
@@ -154,7 +154,7 @@ fn try_harmful_changes() {
 
 /// Checks which of the running members report that they are learners.
 fn check_learners(cluster: &mut Cluster, expected: &[usize]) {
-    let statuses = eventually(PATIENCE, "statuses", || cluster.statuses());
+    let statuses = eventually(WAIT_MAX, "statuses", || cluster.statuses());
     let learners: Vec<usize> = statuses
         .iter()
         .filter(|(_, status)| status.is_learner)
@@ -164,12 +164,12 @@ fn check_learners(cluster: &mut Cluster, expected: &[usize]) {
 }
 
 #[test]
-fn only_a_learner_that_runs_is_promoted_automatically() {
+fn only_a_running_learner_is_promoted_automatically() {
     let mut cluster = Cluster::start_with(1, &["--auto-promote-learners", "--max-learners=2"]);
-    cluster.add(Joining::AsLearner);
-    let running = cluster.grow(Joining::AsLearner);
+    cluster.add(JoinMode::AsLearner);
+    let running = cluster.add_and_start(JoinMode::AsLearner);
     let mut client = cluster.members[running].client();
-    eventually(PATIENCE, "the promotion", || match client.status() {
+    eventually(WAIT_MAX, "the promotion", || match client.status() {
         Ok(status) if !status.is_learner => Ok(()),
         other => Err(format!("{other:?}")),
     });

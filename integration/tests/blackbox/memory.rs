@@ -5,14 +5,14 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::ops::Range;
 
-use integration::{Client, Cluster, Consistency, Failure, Member, PATIENCE, eventually};
+use integration::{Client, Cluster, Consistency, Member, RequestError, WAIT_MAX, eventually};
 use prost::Message;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 
 use crate::debug::metric;
-use crate::frames::{Frames, endless_headers, prefixed};
+use crate::frames::{RawHttp2Client, endless_headers, length_prefixed};
 use crate::gateway::{call, connect};
 use crate::websockets::Socket;
 
@@ -30,19 +30,23 @@ fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
     let (url, mut quiet) = (cluster.members[0].client_url.clone(), cluster.client());
     let large = "v".repeat(MIB);
     for number in 0..16 {
-        eventually(PATIENCE, "a large put", || quiet.put(&format!("large/{number}"), &large));
+        eventually(WAIT_MAX, "a large put", || quiet.put(&format!("large/{number}"), &large));
     }
 
     let mut greedy = vec![unread_writes(&url)];
     for round in 0..CONNECTIONS {
-        greedy.extend([unread_transactions(&url), unread_sorted_ranges(&url), unfinished(&url)]);
+        greedy.extend([
+            unread_transactions(&url),
+            unread_sorted_ranges(&url),
+            unfinished_puts(&url),
+        ]);
         quiet.put("quiet", &round.to_string()).expect("small requests have a reserve");
         let record = quiet.get("quiet", Consistency::Linearizable).expect("and so have answers");
         assert!(record.is_some());
     }
     cluster.members[0].wait_for_log(&["closed a stalled connection"]);
     // The greedy clients are still connected, unless the member has closed their connections.
-    eventually(PATIENCE, "room for a large put", || quiet.put("large/0", &large));
+    eventually(WAIT_MAX, "room for a large put", || quiet.put("large/0", &large));
 
     let peak_mib = peak_bytes(&mut cluster.members[0]) / MIB;
     println!("at most {peak_mib} MiB were resident");
@@ -50,7 +54,7 @@ fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
     drop(greedy);
     for purpose in ["request", "answer", "sorting", "transaction"] {
         let name = format!("etcdd_memory_granted_bytes{{purpose=\"{purpose}\"}}");
-        eventually(PATIENCE, &name, || {
+        eventually(WAIT_MAX, &name, || {
             let bytes = metric(&cluster, &name);
             if bytes < 1.0 { Ok(()) } else { Err(bytes) }
         });
@@ -60,21 +64,21 @@ fn a_member_stays_within_its_limit_and_serves_a_quiet_client() {
 #[test]
 fn connections_with_unfinished_headers_are_closed_when_memory_is_tight() {
     let text = format!("GET /health HTTP/1.1\r\na: {}", "b".repeat(380 << 10));
-    let (begin, more) = endless_headers();
-    for head in [text.into_bytes(), [begin, more].concat()] {
+    let (prefix, more) = endless_headers();
+    for headers in [text.into_bytes(), [prefix, more].concat()] {
         let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB"]);
         let url = cluster.members[0].client_url.clone();
         let mut greedy: Vec<TcpStream> = (0..100).map(|_| connect(&url)).collect();
         // The member may close a connection before all of its head is written.
-        greedy.retain_mut(|stream| stream.write_all(&head).is_ok());
+        greedy.retain_mut(|stream| stream.write_all(&headers).is_ok());
         cluster.members[0].wait_for_log(&["closed a stalled connection"]);
         let mut quiet = cluster.client();
-        eventually(PATIENCE, "a put", || quiet.put("quiet", "value"));
+        eventually(WAIT_MAX, "a put", || quiet.put("quiet", "value"));
     }
 }
 
 #[test]
-fn messages_of_websockets_and_v2_watches_have_grants() {
+fn websocket_messages_and_v2_watches_count_toward_the_memory_budget() {
     let cluster = Cluster::start_with(1, &["--enable-v2"]);
     let url = &cluster.members[0].client_url;
     let mut socket = Socket::open(url, "watch", "");
@@ -86,7 +90,7 @@ fn messages_of_websockets_and_v2_watches_have_grants() {
     let await_grants = |expected: bool| {
         for purpose in ["gateway", "watcher"] {
             let name = format!("etcdd_memory_granted_bytes{{purpose=\"{purpose}\"}}");
-            eventually(PATIENCE, &name, || {
+            eventually(WAIT_MAX, &name, || {
                 let bytes = metric(&cluster, &name);
                 if (bytes > 0.0) == expected { Ok(()) } else { Err(bytes) }
             });
@@ -101,21 +105,26 @@ fn messages_of_websockets_and_v2_watches_have_grants() {
 fn large_ranges_are_served_as_json_and_sorted_within_the_smallest_limit() {
     let mut cluster = Cluster::start_with(1, &["--memory-limit=256MiB", "--unsafe-no-fsync"]);
     let url = cluster.members[0].client_url.clone();
-    let mut client = Client::with_timeout(cluster.endpoints(), PATIENCE);
+    let mut client = Client::with_timeout(cluster.endpoints(), WAIT_MAX);
     put_keys(&mut client, 0..20_000).expect("there is room");
     for order in ["", r#","sort_target":"MOD","sort_order":"DESCEND""#] {
         let range = format!(r#"{{"key":"aw==","range_end":"bA=="{order}}}"#);
-        let over_websocket = Socket::open(&url, "kv/range", "").ask(range.as_str());
-        for answer in [call(&url, "kv/range", &range), over_websocket] {
-            assert_eq!(answer["kvs"].as_array().map(Vec::len), Some(20_000), "{}", answer["code"]);
-            assert_eq!(answer["count"], "20000");
+        let over_websocket = Socket::open(&url, "kv/range", "").round_trip(range.as_str());
+        for response in [call(&url, "kv/range", &range), over_websocket] {
+            assert_eq!(
+                response["kvs"].as_array().map(Vec::len),
+                Some(20_000),
+                "{}",
+                response["code"]
+            );
+            assert_eq!(response["count"], "20000");
         }
     }
     assert!(peak_bytes(&mut cluster.members[0]) < 256 * MIB);
 }
 
 /// Writes the keys with these numbers below `k`, with values of 800 bytes.
-pub(crate) fn put_keys(client: &mut Client, numbers: Range<usize>) -> Result<(), Failure> {
+pub(crate) fn put_keys(client: &mut Client, numbers: Range<usize>) -> Result<(), RequestError> {
     const BATCH: usize = 125;
     let put = |number| {
         let (key, value) = (format!("k{number:06}").into(), vec![b'v'; 800].into());
@@ -129,28 +138,28 @@ pub(crate) fn put_keys(client: &mut Client, numbers: Range<usize>) -> Result<(),
     })
 }
 
-fn unread_transactions(url: &str) -> Frames {
+fn unread_transactions(url: &str) -> RawHttp2Client {
     let range = RangeRequest { key: "large/0".into(), ..RangeRequest::default() };
     let read = RequestOp { request: Some(Request::RequestRange(range)) };
     let txn = TxnRequest { success: vec![read], ..TxnRequest::default() };
-    let mut client = Frames::connect(url);
-    client.call("/etcdserverpb.KV/Txn", &prefixed(&txn.encode_to_vec()), 64);
+    let mut client = RawHttp2Client::connect(url);
+    client.call("/etcdserverpb.KV/Txn", &length_prefixed(&txn.encode_to_vec()), 64);
     client
 }
 
 /// Transactions that write, and whose answers are larger than the limit together.
-fn unread_writes(url: &str) -> Frames {
+fn unread_writes(url: &str) -> RawHttp2Client {
     let put = PutRequest { key: "written".into(), ..PutRequest::default() };
     let range = RangeRequest { key: "large/0".into(), ..RangeRequest::default() };
     let success = [Request::RequestPut(put), Request::RequestRange(range)];
     let success = success.map(|request| RequestOp { request: Some(request) }).to_vec();
     let txn = TxnRequest { success, ..TxnRequest::default() };
-    let mut client = Frames::connect(url);
-    client.call("/etcdserverpb.KV/Txn", &prefixed(&txn.encode_to_vec()), 600);
+    let mut client = RawHttp2Client::connect(url);
+    client.call("/etcdserverpb.KV/Txn", &length_prefixed(&txn.encode_to_vec()), 600);
     client
 }
 
-fn unread_sorted_ranges(url: &str) -> Frames {
+fn unread_sorted_ranges(url: &str) -> RawHttp2Client {
     let range = RangeRequest {
         key: "large/".into(),
         range_end: "large0".into(),
@@ -158,16 +167,16 @@ fn unread_sorted_ranges(url: &str) -> Frames {
         sort_target: SortTarget::Mod.into(),
         ..RangeRequest::default()
     };
-    let mut client = Frames::connect(url);
-    client.call("/etcdserverpb.KV/Range", &prefixed(&range.encode_to_vec()), 4);
+    let mut client = RawHttp2Client::connect(url);
+    client.call("/etcdserverpb.KV/Range", &length_prefixed(&range.encode_to_vec()), 4);
     client
 }
 
 /// Begins large puts, and sends as much of each as flow control allows at first.
-fn unfinished(url: &str) -> Frames {
+fn unfinished_puts(url: &str) -> RawHttp2Client {
     const STREAMS: u32 = 64;
-    let message = prefixed(&vec![0; MIB]);
-    let mut client = Frames::connect(url);
+    let message = length_prefixed(&vec![0; MIB]);
+    let mut client = RawHttp2Client::connect(url);
     let first = client.open("/etcdserverpb.KV/Put", STREAMS);
     for number in 0..STREAMS {
         client.send(first + 2 * number, &message);

@@ -7,7 +7,7 @@ mod row;
 use std::process::Command;
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Release, Server, Tools, eventually,
+    Cluster, Consistency, Etcdctl, JoinMode, Member, Release, Server, Tools, WAIT_MAX, eventually,
 };
 use ureq::Agent;
 
@@ -30,19 +30,19 @@ fn an_outdated_etcd_with_authentication_needs_a_flag() {
     etcdctl.flags.push("--user=root:root".to_owned());
     etcdctl.run(&["put", "kept", "by etcd"]);
     check_problem(&etcdctl, "3.5.30");
-    check_refused_move(&mut cluster.members[1], &etcd, FLAG);
+    check_conversion_is_rejected(&mut cluster.members[1], &etcd, FLAG);
 
     cluster.members[1].add_flag(FLAG.to_owned());
     cluster.members[1].restart_as(Server::under_test());
-    let read = eventually(PATIENCE, "a read", || etcdctl.attempt(&["get", "kept"]));
+    let read = eventually(WAIT_MAX, "a read", || etcdctl.try_run(&["get", "kept"]));
     assert_eq!(read, "kept\nby etcd\n");
 }
 
 #[test]
-fn keys_of_the_v2_api_move_with_the_members() {
+fn v2_keys_survive_the_migration() {
     let (mut cluster, _) = start_etcd("3.5.1", 2, &["--enable-v2"]);
     let member = &mut cluster.members[1];
-    eventually(PATIENCE, "a put of the v2 API", || match put_v2(member, "a") {
+    eventually(WAIT_MAX, "a put of the v2 API", || match put_v2(member, "a") {
         (200 | 201, _) => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -52,10 +52,10 @@ fn keys_of_the_v2_api_move_with_the_members() {
     assert!(String::from_utf8_lossy(&output.stdout).contains("has v2 keys"), "{output:?}");
     cluster.members.iter_mut().for_each(|member| member.restart_as(Server::under_test()));
     let etcdctl = cluster.own_etcdctl();
-    eventually(PATIENCE, FINISH, || etcdctl.attempt(&["migrate", "finish"]));
+    eventually(WAIT_MAX, FINISH, || etcdctl.try_run(&["migrate", "finish"]));
     // After this write, the member has applied the entry that closes the cluster.
     put(&cluster.members[1], "closed");
-    let (status, text) = cluster.members[1].client().page("v2/keys/a").expect("etcdd answers");
+    let (status, text) = cluster.members[1].client().http_get("v2/keys/a").expect("etcdd answers");
     assert!(status == 200 && text.contains(r#""value":"1""#), "{status}: {text}");
 }
 
@@ -67,8 +67,8 @@ fn an_open_cluster_refuses_what_etcd_cannot_apply() {
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
     let (status, text) = put_v2(&cluster.members[1], "a");
     assert!(status >= 400 && text.contains(FINISH), "{status}: {text}");
-    etcdctl.wait_for_refusal(&["downgrade", "enable", "3.4"], FINISH);
-    let error = etcdctl.attempt(&["migrate", "finish"]).expect_err("a member runs etcd");
+    etcdctl.wait_for_rejection(&["downgrade", "enable", "3.4"], FINISH);
+    let error = etcdctl.try_run(&["migrate", "finish"]).expect_err("a member runs etcd");
     assert!(error.contains("cannot finish: ") && error.contains("runs etcd"), "{error}");
     // This write needs both members, so etcd has survived all entries.
     put(&cluster.members[0], "after the refusals");
@@ -81,7 +81,7 @@ fn release_0_1_1_is_kept_out_of_an_open_cluster() {
     let (mut cluster, _) = start_etcd("3.6", 3, &[]);
     cluster.members[1].restart_as(Server::under_test());
     cluster.terminate(2);
-    cluster.members[2].replace_program(&former);
+    cluster.members[2].replace_binary(&former);
     cluster.members[2].spawn();
     cluster.members[1].wait_for_log(&[r#""level":"error""#, "peer runs another program"]);
     put(&cluster.members[1], "without release 0.1.1");
@@ -90,25 +90,25 @@ fn release_0_1_1_is_kept_out_of_an_open_cluster() {
 }
 
 #[test]
-fn etcd_joins_a_cluster_that_etcdd_has_founded_only_after_reopen() {
+fn etcd_joins_a_cluster_bootstrapped_by_etcdd_only_after_migrate_reopen() {
     let etcd = Server::at(Tools::installed().etcd("3.7"));
     let mut cluster = Cluster::start(1);
     put(&cluster.members[0], "before etcd");
     cluster.terminate(0);
-    let mut etcdutl = Command::new(Server::under_test().beside("etcdutl"));
+    let mut etcdutl = Command::new(Server::under_test().sibling("etcdutl"));
     etcdutl.args(["convert", "--to", "etcd", "--data-dir"]).arg(&cluster.members[0].data_dir);
-    let refusal = harness::output(&mut etcdutl, "", PATIENCE);
+    let refusal = harness::output(&mut etcdutl, "", WAIT_MAX);
     let error = String::from_utf8_lossy(&refusal.stderr);
     assert!(!refusal.status.success() && error.contains("migrate reopen"), "{error}");
     cluster.start_all();
 
     let etcdctl = cluster.own_etcdctl();
-    let early = cluster.add(Joining::AsLearner);
+    let early = cluster.add(JoinMode::AsLearner);
     let member = &mut cluster.members[early];
-    member.replace_program(&etcd);
+    member.replace_binary(&etcd);
     member.spawn();
     member.wait_for_log(&["failed to publish local member"]);
-    let error = etcdctl.attempt(&["migrate", "reopen"]).expect_err("the learner does not answer");
+    let error = etcdctl.try_run(&["migrate", "reopen"]).expect_err("the learner does not answer");
     assert!(error.contains("cannot reopen: "), "{error}");
     member.kill();
     let listed = etcdctl.run(&["member", "list"]);
@@ -116,11 +116,11 @@ fn etcd_joins_a_cluster_that_etcdd_has_founded_only_after_reopen() {
     assert!(row.contains("unstarted"), "etcd has joined a closed cluster: {row}");
     etcdctl.remove_member(row.split(',').next().expect("a row begins with the id"));
 
-    let answer = eventually(PATIENCE, "reopen", || etcdctl.attempt(&["migrate", "reopen"]));
-    assert!(answer.contains("the cluster is open for etcd 3.7"), "{answer}");
-    let late = cluster.add(Joining::AsLearner);
+    let output = eventually(WAIT_MAX, "reopen", || etcdctl.try_run(&["migrate", "reopen"]));
+    assert!(output.contains("the cluster is open for etcd 3.7"), "{output}");
+    let late = cluster.add(JoinMode::AsLearner);
     cluster.wait_until_listed(late);
-    cluster.members[late].replace_program(&etcd);
+    cluster.members[late].replace_binary(&etcd);
     cluster.members[late].start();
     cluster.promote(late);
     cluster.wait_for_same_hashes();
@@ -145,23 +145,23 @@ pub(crate) fn check_problem(etcdctl: &Etcdctl, text: &str) {
 
 /// Checks that etcdd ends with this text on the directory of a member, and that etcd still serves
 /// on it.
-fn check_refused_move(member: &mut Member, etcd: &Server, text: &str) {
+fn check_conversion_is_rejected(member: &mut Member, etcd: &Server, text: &str) {
     member.terminate();
-    member.replace_program(Server::under_test());
+    member.replace_binary(Server::under_test());
     member.fail_to_start(&[r#""level":"fatal""#, text]);
-    member.replace_program(etcd);
+    member.replace_binary(etcd);
     member.start();
 }
 
 pub(crate) fn put(member: &Member, key: &str) {
     let mut client = member.client();
-    eventually(PATIENCE, "a put", || client.put(key, ""));
+    eventually(WAIT_MAX, "a put", || client.put(key, ""));
 }
 
 /// Sets a key of the v2 API. Returns the status and the body of the answer.
 pub(crate) fn put_v2(member: &Member, key: &str) -> (u16, String) {
     let config = Agent::config_builder().http_status_as_error(false).proxy(None);
-    let agent = config.timeout_global(Some(PATIENCE)).build().new_agent();
+    let agent = config.timeout_global(Some(WAIT_MAX)).build().new_agent();
     let sent =
         agent.put(format!("{}/v2/keys/{key}", member.client_url)).send_form([("value", "1")]);
     let mut response = sent.expect("the member answers");

@@ -8,7 +8,7 @@ use std::thread;
 
 use harness::installed;
 use integration::{
-    Cluster, Joining, Load, PATIENCE, Process, Relay, Server, Tools, eventually, free_address,
+    Cluster, JoinMode, Load, Process, Relay, Server, Tools, WAIT_MAX, eventually, free_address,
     succeed,
 };
 
@@ -23,17 +23,18 @@ enum Proxy {
 }
 
 /// Lets a member listen at another address, behind a proxy at its peer URL.
-fn hide(cluster: &mut Cluster, position: usize, proxy: Proxy) -> Process {
+fn put_behind_proxy(cluster: &mut Cluster, position: usize, proxy: Proxy) -> Process {
     let (inner, file) = (free_address(), cluster.path().join(format!("proxy-{position}")));
     let member = &mut cluster.members[position];
     member.add_flag(format!("--listen-peer-urls=http://{inner}"));
     let (outer, path) = (member.peer_url.trim_start_matches("http://"), file.display());
-    let (program, flags, settings) = match proxy {
+    let (binary, flags, settings) = match proxy {
         Proxy::Nginx => {
-            let folders = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-            let folders = folders.map(|name| format!("{name}_temp_path {path}.{name};")).concat();
+            let temp_paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+            let temp_paths =
+                temp_paths.map(|name| format!("{name}_temp_path {path}.{name};")).concat();
             let settings = format!(
-                "daemon off; master_process off; pid {path}.pid; events {{}} http {{ {folders} \
+                "daemon off; master_process off; pid {path}.pid; events {{}} http {{ {temp_paths} \
                  access_log off; server {{ listen {outer}; location / {{ \
                  proxy_pass http://{inner}; \
                  proxy_http_version 1.1; proxy_buffering off; }} }} }}"
@@ -46,32 +47,32 @@ fn hide(cluster: &mut Cluster, position: usize, proxy: Proxy) -> Process {
         }
     };
     fs::write(&file, settings).expect("the folder is writable");
-    let mut command = Command::new(installed(&format!("proxies/bin/{program}")));
+    let mut command = Command::new(installed(&format!("proxies/bin/{binary}")));
     Process::spawn(command.args(flags).arg(&file), None)
 }
 
 #[test]
 fn a_cluster_behind_nginx_moves_to_etcdd() {
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 3, &[]);
-    let _proxies = [0, 1, 2].map(|position| hide(&mut cluster, position, Proxy::Nginx));
+    let _proxies = [0, 1, 2].map(|position| put_behind_proxy(&mut cluster, position, Proxy::Nginx));
     cluster.start_etcd();
     let etcdctl = cluster.own_etcdctl();
     for position in 0..3 {
-        eventually(PATIENCE, "a safe state", || etcdctl.attempt(&["migrate", "status"]));
+        eventually(WAIT_MAX, "a safe state", || etcdctl.try_run(&["migrate", "status"]));
         cluster.members[position].restart_as(Server::under_test());
         put(&cluster.members[position], "key");
     }
-    eventually(PATIENCE, "the end of the migration", || etcdctl.attempt(&["migrate", "finish"]));
+    eventually(WAIT_MAX, "the end of the migration", || etcdctl.try_run(&["migrate", "finish"]));
     cluster.members[2].wait_for_log(&["using HTTP/1.1"]);
     cluster.wait_for_same_hashes();
 }
 
 #[test]
-fn lanes_calls_snapshots_and_joining_pass_proxies() {
+fn raft_messages_peer_rpcs_snapshots_and_joins_pass_through_proxies() {
     for proxy in [Proxy::Nginx, Proxy::Haproxy] {
         let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
         let mut cluster = Cluster::prepare(Server::under_test(), 2, &flags);
-        let _proxies = [0, 1].map(|position| hide(&mut cluster, position, proxy));
+        let _proxies = [0, 1].map(|position| put_behind_proxy(&mut cluster, position, proxy));
         cluster.start_all();
         let load = Load::start("load", cluster.endpoints(), 2);
         load.wait_for_more(100);
@@ -81,8 +82,8 @@ fn lanes_calls_snapshots_and_joining_pass_proxies() {
         }
         // A restart trims the log.
         cluster.members.iter_mut().for_each(integration::Member::restart);
-        let joiner = cluster.add(Joining::AsLearner);
-        let _proxy = hide(&mut cluster, joiner, proxy);
+        let joiner = cluster.add(JoinMode::AsLearner);
+        let _proxy = put_behind_proxy(&mut cluster, joiner, proxy);
         cluster.members[joiner].start();
         cluster.promote(joiner);
         cluster.kill_leader();
@@ -95,11 +96,11 @@ fn lanes_calls_snapshots_and_joining_pass_proxies() {
 }
 
 #[test]
-fn connections_stay_until_the_updated_peer_urls_answer() {
-    for beside_etcd in [false, true] {
+fn peer_connections_stay_open_until_the_updated_peer_urls_respond() {
+    for with_etcd in [false, true] {
         let mut cluster =
-            if beside_etcd { Cluster::start_genuine("3.6", 3, &[]) } else { Cluster::start(3) };
-        for member in cluster.members.iter_mut().skip(1).filter(|_| beside_etcd) {
+            if with_etcd { Cluster::start_genuine("3.6", 3, &[]) } else { Cluster::start(3) };
+        for member in cluster.members.iter_mut().skip(1).filter(|_| with_etcd) {
             member.restart_as(Server::under_test());
         }
         let etcdctl = cluster.own_etcdctl();
@@ -132,18 +133,18 @@ fn local_member() -> (Cluster, u16) {
 }
 
 #[test]
-fn a_port_alone_is_on_this_machine_and_flags_may_precede_start() {
+fn a_bare_port_means_localhost_and_flags_may_precede_the_start_subcommand() {
     let (cluster, port) = local_member();
     let endpoints = [format!(":{port}")];
     cluster.own_etcdctl().to(&endpoints).run(&["put", "a", "1"]);
     let proxy = Relay::proxy(Server::under_test(), &endpoints, &[]);
-    eventually(PATIENCE, "a put through the proxy", || proxy.client().put("a", "2"));
+    eventually(WAIT_MAX, "a put through the proxy", || proxy.client().put("a", "2"));
     for command in ["gateway", "grpc-proxy"] {
         let (address, mut relay) = (free_address(), Command::new(&Server::under_test().path));
         relay.args([command, "--endpoints", &endpoints[0], "start", "--listen-addr", &address]);
         let _relay = Process::spawn(&mut relay, None);
         let mut client = integration::Client::new(vec![format!("http://{address}")]);
-        eventually(PATIENCE, command, || client.put("a", "3"));
+        eventually(WAIT_MAX, command, || client.put("a", "3"));
     }
 }
 
@@ -157,8 +158,8 @@ fn etcdctl_obeys_https_proxy_and_no_proxy() {
         while client.read_line(&mut head)? > 2 {}
         client.get_mut().write_all(b"HTTP/1.1 200 OK\r\n\r\n")?;
         let member = TcpStream::connect(("127.0.0.1", port))?;
-        let (mut answers, mut back) = (member.try_clone()?, client.get_ref().try_clone()?);
-        thread::spawn(move || io::copy(&mut answers, &mut back));
+        let (mut responses, mut back) = (member.try_clone()?, client.get_ref().try_clone()?);
+        thread::spawn(move || io::copy(&mut responses, &mut back));
         // The client may reset the connection when it has its answer.
         drop(io::copy(&mut client, &mut &member));
         Ok(head)
@@ -177,7 +178,7 @@ fn etcdctl_obeys_https_proxy_and_no_proxy() {
 
 #[test]
 fn the_v2_api_accepts_unescaped_characters_as_etcd_does() {
-    let answers = |cluster: Cluster| {
+    let responses = |cluster: Cluster| {
         let mut socket =
             TcpStream::connect(cluster.members[0].client_url.trim_start_matches("http://"))
                 .expect("the member listens");
@@ -197,9 +198,9 @@ fn the_v2_api_accepts_unescaped_characters_as_etcd_does() {
             .filter_map(|rest| rest.split_once(r#","modifiedIndex"#));
         values.map(|(value, _)| value.to_owned()).collect::<Vec<_>>()
     };
-    let ours = answers(Cluster::start_with(1, &["--enable-v2"]));
+    let ours = responses(Cluster::start_with(1, &["--enable-v2"]));
     assert_eq!(
         (ours.len(), ours),
-        (3, answers(Cluster::start_genuine("3.4.23", 1, &["--enable-v2"])))
+        (3, responses(Cluster::start_genuine("3.4.23", 1, &["--enable-v2"])))
     );
 }

@@ -1,27 +1,27 @@
 //! Peer links on which only one side can connect.
 
-use integration::{Cluster, Etcdctl, PATIENCE, Server, eventually};
+use integration::{Cluster, Etcdctl, Server, WAIT_MAX, eventually};
 
 use crate::migration::{check_problem, put};
-use crate::remedies::check_has;
+use crate::remedies::check_has_key;
 use crate::secured::Certificates;
 
 fn check_all_serve(cluster: &Cluster, step: &str) {
     for writer in &cluster.members {
         let key = format!("{step} through {}", writer.name);
         put(writer, &key);
-        cluster.members.iter().for_each(|reader| check_has(reader, &key));
+        cluster.members.iter().for_each(|reader| check_has_key(reader, &key));
     }
 }
 
 fn update_peer_url(cluster: &mut Cluster, position: usize, url: &str) {
     let (id, flag) = (format!("{:x}", cluster.member_id(position)), format!("--peer-urls={url}"));
     let etcdctl = cluster.own_etcdctl();
-    eventually(PATIENCE, "the update", || etcdctl.attempt(&["member", "update", &id, &flag]));
+    eventually(WAIT_MAX, "the update", || etcdctl.try_run(&["member", "update", &id, &flag]));
 }
 
 /// Restarts the first member on another port than its registered one. Returns the registered URL.
-fn hide_first_member(cluster: &mut Cluster) -> String {
+fn make_first_member_undialable(cluster: &mut Cluster) -> String {
     let member = &mut cluster.members[0];
     member.terminate();
     let (scheme, _) = member.peer_url.split_once(':').expect("it is a URL");
@@ -32,7 +32,7 @@ fn hide_first_member(cluster: &mut Cluster) -> String {
 }
 
 fn wait_for_finding(etcdctl: &Etcdctl, is_expected: bool) {
-    eventually(PATIENCE, "the doctor's report", || {
+    eventually(WAIT_MAX, "the doctor's report", || {
         let report = String::from_utf8_lossy(&etcdctl.output(&["doctor"], "").stdout).into_owned();
         if report.contains("one-way peer link") == is_expected { Ok(()) } else { Err(report) }
     });
@@ -40,7 +40,7 @@ fn wait_for_finding(etcdctl: &Etcdctl, is_expected: bool) {
 
 fn check_one_way_member(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start_with(3, flags);
-    let registered = hide_first_member(&mut cluster);
+    let registered = make_first_member_undialable(&mut cluster);
     for leader in [1, 0] {
         cluster.make_leader(leader);
         check_all_serve(&cluster, &format!("led by {leader}"));
@@ -72,7 +72,7 @@ fn peer_tls_is_enabled_member_by_member() {
         let member = &mut cluster.members[position];
         member.terminate();
         member.peer_url = url;
-        let flags = certificates.of_member(&member.name).into_iter();
+        let flags = certificates.member_flags(&member.name).into_iter();
         flags.filter(|flag| flag.starts_with("--peer-")).for_each(|flag| member.add_flag(flag));
         member.start();
         check_all_serve(&cluster, &format!("step {position}"));
@@ -80,22 +80,22 @@ fn peer_tls_is_enabled_member_by_member() {
 }
 
 #[test]
-fn a_one_way_link_of_etcd_is_reported_and_works_with_etcdd() {
+fn a_one_way_link_between_etcd_members_is_reported_and_works_with_etcdd() {
     let mut cluster = Cluster::start_genuine("3.7", 3, &[]);
-    hide_first_member(&mut cluster);
+    make_first_member_undialable(&mut cluster);
     // etcd's metrics show only the peers that it has not reached since its start.
     cluster.members[1].restart();
-    eventually(PATIENCE, "failed probes", || {
-        cluster.own_etcdctl().attempt(&["migrate", "check"]).map_or(Ok(()), Err)
+    eventually(WAIT_MAX, "failed probes", || {
+        cluster.own_etcdctl().try_run(&["migrate", "check"]).map_or(Ok(()), Err)
     });
     check_problem(&cluster.own_etcdctl(), "cannot dial");
     cluster.members[1].restart_as(Server::under_test());
     cluster.terminate(2);
     put(&cluster.members[1], "with etcd");
-    check_has(&cluster.members[0], "with etcd");
+    check_has_key(&cluster.members[0], "with etcd");
     cluster.members[2].start();
     cluster.members[0].restart_as(Server::under_test());
     cluster.terminate(2);
     put(&cluster.members[1], "in an open cluster");
-    check_has(&cluster.members[0], "in an open cluster");
+    check_has_key(&cluster.members[0], "in an open cluster");
 }

@@ -5,7 +5,7 @@ use integration::{Cluster, Server, free_address};
 use crate::gateway::{connect, exchange};
 
 #[test]
-fn every_path_answers_as_listed() {
+fn every_http_endpoint_responds_as_listed() {
     check(include_str!("paths.txt"), &["--discovery-password=sesame"]);
 }
 
@@ -30,7 +30,7 @@ fn check(list: &str, flags: &[&str]) {
     let metrics_url = format!("http://{}", free_address());
     let metrics_flag = format!("--listen-metrics-urls={metrics_url}");
     let cluster = Cluster::start_with(1, &[flags, &[&metrics_flag]].concat());
-    let plain = |text: &str| text.to_lowercase().replace(' ', "");
+    let normalize = |text: &str| text.to_lowercase().replace(' ', "");
     let mut wrong = Vec::new();
     for line in rows(list) {
         let (request, expected) = line.split_once(" => ").expect("a line has an arrow");
@@ -43,13 +43,13 @@ fn check(list: &str, flags: &[&str]) {
         };
         let body = words.get(3).unwrap_or(&"").replace("<address>", &free_address());
         let body = body.replace("<72>", &"A".repeat(72)).replace("<1400>", &"A".repeat(1_400));
-        let answer = send(url, words[1], words[2], &body);
+        let response = send(url, words[1], words[2], &body);
         let holds = |text: &str| match text.strip_prefix('!') {
-            Some(absent) => !plain(&answer).contains(absent),
-            None => plain(&answer).contains(text),
+            Some(absent) => !normalize(&response).contains(absent),
+            None => normalize(&response).contains(text),
         };
-        if !plain(&format!("HTTP/1.1 {expected}")).split('|').all(holds) {
-            wrong.push(format!("{line}\n{answer:.900}"));
+        if !normalize(&format!("HTTP/1.1 {expected}")).split('|').all(holds) {
+            wrong.push(format!("{line}\n{response:.900}"));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));

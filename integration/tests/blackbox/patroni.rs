@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use integration::{Client, Cluster, PATIENCE, Process, Tools, eventually, free_address};
+use integration::{Client, Cluster, Process, Tools, WAIT_MAX, eventually, free_address};
 use serde_json::{Value, json};
 
 /// The timeout for the first start of a machine, which loads Python and creates or copies a
 /// database. On a busy machine, that takes many times as long as the start of a member.
-const START_TIMEOUT: Duration = PATIENCE.saturating_mul(3);
+const START_TIMEOUT: Duration = WAIT_MAX.saturating_mul(3);
 
 /// The timeout for a failover. Patroni accepts no lease below 20 s.
-const FAILOVER_TIMEOUT: Duration = PATIENCE.saturating_mul(2);
+const FAILOVER_TIMEOUT: Duration = WAIT_MAX.saturating_mul(2);
 
 /// The password of all users of the databases.
 const PASSWORD: &str = "secret";
@@ -27,61 +27,61 @@ const KILL_POSTGRES: &str = "copy (select) to program 'kill -9 $(head -n 1 postm
 #[test]
 fn patroni_replaces_a_crashed_database() {
     // Patroni gives up its key, and starts the database again as a replica.
-    fail_over(Api::V3, |node| drop(node.run(KILL_POSTGRES)));
+    fail_over(EtcdApi::V3, |node| drop(node.run_sql(KILL_POSTGRES)));
 }
 
 /// This takes more than 20 s, because the key of the lost machine must expire.
 #[test]
 fn patroni_replaces_a_lost_machine() {
-    fail_over(Api::V3, Node::crash);
+    fail_over(EtcdApi::V3, PatroniNode::crash);
 }
 
 #[test]
 fn patroni_replaces_a_crashed_database_over_the_v2_api() {
-    fail_over(Api::V2, |node| drop(node.run(KILL_POSTGRES)));
+    fail_over(EtcdApi::V2, |node| drop(node.run_sql(KILL_POSTGRES)));
 }
 
 /// The API of etcd that Patroni uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Api {
+enum EtcdApi {
     V2,
     V3,
 }
 
 /// Lets the primary crash while a member of the cluster is down.
-fn fail_over(store: Api, crash: impl FnOnce(&mut Node)) {
-    let flags: &[&str] = if store == Api::V2 { &["--enable-v2"] } else { &[] };
+fn fail_over(store: EtcdApi, crash: impl FnOnce(&mut PatroniNode)) {
+    let flags: &[&str] = if store == EtcdApi::V2 { &["--enable-v2"] } else { &[] };
     let mut cluster = Cluster::start_with(3, flags);
     let hosts = Vec::from_iter(cluster.endpoints().iter().map(|url| url.replace("http://", "")));
     let mut nodes = ["first", "second"]
-        .map(|name| Node::new(name, cluster.path(), store, json!({ "hosts": hosts })));
+        .map(|name| PatroniNode::new(name, cluster.path(), store, json!({ "hosts": hosts })));
     nodes[0].start();
-    eventually(START_TIMEOUT, "a primary", || nodes[0].is("primary"));
+    eventually(START_TIMEOUT, "a primary", || nodes[0].check_role("primary"));
     nodes[1].start();
-    eventually(START_TIMEOUT, "a replica", || nodes[1].is("replica"));
-    nodes[0].run("create table entries (name text)").expect("the primary accepts writes");
-    nodes[0].run("insert into entries values ('before')").expect("the primary accepts writes");
-    eventually(PATIENCE, "replication", || nodes[1].has_entries("before"));
+    eventually(START_TIMEOUT, "a replica", || nodes[1].check_role("replica"));
+    nodes[0].run_sql("create table entries (name text)").expect("the primary accepts writes");
+    nodes[0].run_sql("insert into entries values ('before')").expect("the primary accepts writes");
+    eventually(WAIT_MAX, "replication", || nodes[1].check_entries("before"));
 
     cluster.kill_leader();
     crash(&mut nodes[0]);
-    eventually(FAILOVER_TIMEOUT, "another primary", || nodes[1].is("primary"));
+    eventually(FAILOVER_TIMEOUT, "another primary", || nodes[1].check_role("primary"));
     // Patroni reports its new role shortly before PostgreSQL accepts writes.
-    eventually(PATIENCE, "a write", || nodes[1].run("insert into entries values ('after')"));
+    eventually(WAIT_MAX, "a write", || nodes[1].run_sql("insert into entries values ('after')"));
 
     cluster.start_all();
     if nodes[0].process.is_none() {
         nodes[0].start();
     }
-    eventually(FAILOVER_TIMEOUT, "the old primary as a replica", || nodes[0].is("replica"));
-    eventually(PATIENCE, "replication", || nodes[0].has_entries("after before"));
-    eventually(PATIENCE, "the new primary", || nodes[1].is("primary"));
+    eventually(FAILOVER_TIMEOUT, "the old primary as a replica", || nodes[0].check_role("replica"));
+    eventually(WAIT_MAX, "replication", || nodes[0].check_entries("after before"));
+    eventually(WAIT_MAX, "the new primary", || nodes[1].check_role("primary"));
     cluster.check_same_data();
     println!("PostgreSQL fails over with Patroni while the leader of three members is down");
 }
 
 /// A machine with Patroni and PostgreSQL.
-struct Node {
+struct PatroniNode {
     name: &'static str,
     /// The address of Patroni's API.
     api: String,
@@ -91,21 +91,21 @@ struct Node {
     log: PathBuf,
     /// How Patroni connects to the cluster.
     connection: Value,
-    store: Api,
+    store: EtcdApi,
     process: Option<Process>,
 }
 
-impl Node {
+impl PatroniNode {
     /// A machine that has not been started.
-    fn new(name: &'static str, folder: &Path, store: Api, connection: Value) -> Self {
-        let dir = folder.join(name);
+    fn new(name: &'static str, parent_dir: &Path, store: EtcdApi, connection: Value) -> Self {
+        let dir = parent_dir.join(name);
         fs::create_dir(&dir).expect("the folder of the cluster is writable");
         Self {
             name,
             api: free_address(),
             database: free_address(),
             dir,
-            log: folder.join(format!("{name}.log")),
+            log: parent_dir.join(format!("{name}.log")),
             connection,
             store,
             process: None,
@@ -133,7 +133,7 @@ impl Node {
     }
 
     fn settings(&self) -> Value {
-        let section = if self.store == Api::V2 { "etcd" } else { "etcd3" };
+        let section = if self.store == EtcdApi::V2 { "etcd" } else { "etcd3" };
         json!({
             "scope": "pair",
             "name": self.name,
@@ -181,14 +181,14 @@ impl Node {
     fn crash(&mut self) {
         if let Some(mut process) = self.process.take() {
             process.kill();
-            process.wait(PATIENCE).expect("the process was killed");
+            process.wait(WAIT_MAX).expect("the process was killed");
         }
     }
 
     /// Whether Patroni reports that its server has this role: `primary` or `replica`.
-    fn is(&self, role: &str) -> Result<(), String> {
+    fn check_role(&self, role: &str) -> Result<(), String> {
         let client = Client::new(vec![format!("http://{}", self.api)]);
-        match client.page(role) {
+        match client.http_get(role) {
             Ok((200, _)) => Ok(()),
             Ok((code, text)) => Err(format!("{}: {code} {text}", self.name)),
             Err(failure) => Err(format!("{}: {failure}", self.name)),
@@ -196,7 +196,7 @@ impl Node {
     }
 
     /// Runs an SQL command. Returns its output.
-    fn run(&self, sql: &str) -> Result<String, String> {
+    fn run_sql(&self, sql: &str) -> Result<String, String> {
         let url = format!("postgresql://postgres:{PASSWORD}@{}/postgres", self.database);
         let mut command = Command::new(Tools::installed().postgresql().join("psql"));
         command.args(["--no-psqlrc", "--tuples-only", "--no-align", "--command", sql, &url]);
@@ -206,13 +206,13 @@ impl Node {
     }
 
     /// Whether the server has exactly these entries.
-    fn has_entries(&self, expected: &str) -> Result<(), String> {
-        let found = self.run("select string_agg(name, ' ' order by name) from entries")?;
+    fn check_entries(&self, expected: &str) -> Result<(), String> {
+        let found = self.run_sql("select string_agg(name, ' ' order by name) from entries")?;
         if found == expected { Ok(()) } else { Err(format!("{}: {found:?}", self.name)) }
     }
 }
 
-impl Drop for Node {
+impl Drop for PatroniNode {
     fn drop(&mut self) {
         self.crash();
     }

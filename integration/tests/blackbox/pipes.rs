@@ -3,10 +3,10 @@
 use std::process::Command;
 
 use harness::output;
-use integration::{Cluster, PATIENCE, Server, succeed};
+use integration::{Cluster, Server, WAIT_MAX, succeed};
 
 use crate::migration::put;
-use crate::secured::{Certificates, prepare_of};
+use crate::secured::{Certificates, prepare_with_server};
 
 /// A script that runs its arguments, with a pipe for each file in a flag.
 const WITH_PIPES: &str = r#"
@@ -22,14 +22,17 @@ const WITH_PIPES: &str = r#"
 #[test]
 fn members_and_etcdctl_read_their_certificates_from_pipes() {
     let (certificates, server) = (Certificates::new(), Server::under_test());
-    let mut cluster = prepare_of(server, &certificates, 2, &[]);
-    cluster.members.iter_mut().for_each(|member| member.run_by(&["bash", "-c", WITH_PIPES, "-"]));
+    let mut cluster = prepare_with_server(server, &certificates, 2, &[]);
+    cluster
+        .members
+        .iter_mut()
+        .for_each(|member| member.set_launcher(&["bash", "-c", WITH_PIPES, "-"]));
     cluster.start_all();
     for words in ["put key value", "endpoint status --cluster"] {
         let mut command = Command::new("bash");
-        command.args(["-c", WITH_PIPES, "-"]).arg(server.beside("etcdctl"));
+        command.args(["-c", WITH_PIPES, "-"]).arg(server.sibling("etcdctl"));
         command.args(["--endpoints", &cluster.endpoints()[0]]);
-        succeed(command.args(certificates.of_client("client")).args(words.split(' ')));
+        succeed(command.args(certificates.client_flags("client")).args(words.split(' ')));
     }
 }
 
@@ -38,10 +41,10 @@ fn a_closed_output_pipe_gives_the_status_of_sigpipe() {
     let cluster = Cluster::start(1);
     put(&cluster.members[0], "key");
     let watch = format!("watch key --rev=1 --endpoints={}", cluster.endpoints()[0]);
-    for (program, words) in [("etcdctl", &*watch), ("etcdutl", "version"), ("etcdd", "--version")] {
+    for (binary, words) in [("etcdctl", &*watch), ("etcdutl", "version"), ("etcdd", "--version")] {
         let mut command = Command::new("bash");
         command.args(["-c", r#"exec > >(:); wait $!; "$@"; exit"#, "-"]);
-        command.arg(Server::under_test().beside(program)).args(words.split(' '));
-        assert_eq!(output(&mut command, "", PATIENCE).status.code(), Some(141), "{program}");
+        command.arg(Server::under_test().sibling(binary)).args(words.split(' '));
+        assert_eq!(output(&mut command, "", WAIT_MAX).status.code(), Some(141), "{binary}");
     }
 }

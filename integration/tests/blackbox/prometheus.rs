@@ -6,16 +6,17 @@ use std::fs::{self, File};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use integration::{Client, Cluster, PATIENCE, Process, Tools, eventually, free_address};
+use integration::{Client, Cluster, Process, Tools, WAIT_MAX, eventually, free_address};
 use serde_json::{Value, json};
 
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/alerts.yml");
 
 /// The alerts for lost members. Whether the others are raised depends on the speed of the machine.
-const LOST_MEMBERS: [&str; 3] = ["etcdMembersDown", "etcdInsufficientMembers", "etcdNoLeader"];
+const LOST_MEMBER_ALERTS: [&str; 3] =
+    ["etcdMembersDown", "etcdInsufficientMembers", "etcdNoLeader"];
 
 /// The series that the panels of etcd's Grafana dashboard read.
-const DASHBOARD: [&str; 17] = [
+const DASHBOARD_SERIES: [&str; 17] = [
     "etcd_disk_backend_commit_duration_seconds_bucket",
     "etcd_disk_wal_fsync_duration_seconds_bucket",
     "etcd_mvcc_db_total_size_in_bytes",
@@ -37,7 +38,7 @@ const DASHBOARD: [&str; 17] = [
 
 /// The timeout for values of all alerts. etcd measures the round trips between members every 30 s,
 /// and a rate needs two measurements.
-const VALUES_TIMEOUT: Duration = PATIENCE.saturating_mul(3);
+const VALUES_TIMEOUT: Duration = WAIT_MAX.saturating_mul(3);
 
 #[test]
 fn alerts_have_values_and_report_lost_members() {
@@ -50,7 +51,7 @@ fn alerts_have_values_and_report_lost_members() {
     let mut clients: Vec<Client> = cluster.members.iter().map(|member| member.client()).collect();
     // With few bytes, members would put off the syncs of their engines for minutes.
     let value = "v".repeat(16 << 10);
-    for rule in eventually(PATIENCE, "evaluated rules", || prometheus.rules()) {
+    for rule in eventually(WAIT_MAX, "evaluated rules", || prometheus.rules()) {
         for comparison in rule.query.split(" and ") {
             let values = eventually(VALUES_TIMEOUT, comparison, || {
                 for client in &mut clients {
@@ -61,25 +62,26 @@ fn alerts_have_values_and_report_lost_members() {
             println!("{}: {values:?} in {comparison}", rule.alert);
         }
     }
-    for series in DASHBOARD {
-        eventually(PATIENCE, series, || {
+    for series in DASHBOARD_SERIES {
+        eventually(WAIT_MAX, series, || {
             prometheus.compare(&format!("{series} >= 0"), clients.len())
         });
     }
 
     let expect = |expected: &[&str]| {
-        eventually(PATIENCE, "the alerts for lost members", || {
+        eventually(WAIT_MAX, "the alerts for lost members", || {
             let rules = prometheus.rules()?;
-            let holds = |alert: &&str| rules.iter().any(|rule| rule.alert == *alert && rule.holds);
-            let found: Vec<&str> = LOST_MEMBERS.into_iter().filter(holds).collect();
+            let holds =
+                |alert: &&str| rules.iter().any(|rule| rule.alert == *alert && rule.is_active);
+            let found: Vec<&str> = LOST_MEMBER_ALERTS.into_iter().filter(holds).collect();
             if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
         });
     };
     expect(&[]);
     cluster.kill_leader();
-    expect(&LOST_MEMBERS[..1]);
+    expect(&LOST_MEMBER_ALERTS[..1]);
     cluster.kill_leader();
-    expect(&LOST_MEMBERS);
+    expect(&LOST_MEMBER_ALERTS);
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn the_packaged_alerts_report_old_and_missing_backups() {
 
 /// Checks a member's metrics with the tool that comes with Prometheus.
 fn check_format(cluster: &Cluster, client: &Client) {
-    let (code, text) = client.page("metrics").expect("the member answers");
+    let (code, text) = client.http_get("metrics").expect("the member answers");
     assert_eq!(code, 200, "{text}");
     let path = cluster.path().join("metrics.txt");
     fs::write(&path, &text).expect("the folder of the cluster is writable");
@@ -111,12 +113,12 @@ struct Prometheus {
 }
 
 /// A rule that raises an alert if its expression holds for some minutes.
-struct Rule {
+struct AlertRule {
     alert: String,
     /// The expression in one line, as Prometheus prints it.
     query: String,
     /// Whether the expression holds for at least one member or cluster.
-    holds: bool,
+    is_active: bool,
 }
 
 impl Prometheus {
@@ -139,29 +141,29 @@ impl Prometheus {
             .arg(format!("--storage.tsdb.path={}", cluster.path().join("prometheus").display()))
             .arg(format!("--web.listen-address={address}"));
         let process = Process::spawn(&mut command, Some(&cluster.path().join("prometheus.log")));
-        if let Err(reason) = process.wait_for_line("ready to receive web requests", PATIENCE) {
+        if let Err(reason) = process.wait_for_line("ready to receive web requests", WAIT_MAX) {
             panic!("Prometheus: {reason}");
         }
         Self { client: Client::new(vec![format!("http://{address}")]), _process: process }
     }
 
     /// Sends a request to the API. Returns the data of the answer.
-    fn ask(&self, path: &str) -> Result<Value, String> {
-        let (_, text) = self.client.page(path).map_err(|failure| failure.to_string())?;
-        let mut answer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-        if answer["status"] == "success" { Ok(answer["data"].take()) } else { Err(text) }
+    fn call_api(&self, path: &str) -> Result<Value, String> {
+        let (_, text) = self.client.http_get(path).map_err(|failure| failure.to_string())?;
+        let mut response: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+        if response["status"] == "success" { Ok(response["data"].take()) } else { Err(text) }
     }
 
     /// All rules, after Prometheus has evaluated them.
-    fn rules(&self) -> Result<Vec<Rule>, String> {
-        let data = self.ask("api/v1/rules")?;
+    fn rules(&self) -> Result<Vec<AlertRule>, String> {
+        let data = self.call_api("api/v1/rules")?;
         let rules = data["groups"][0]["rules"].as_array().ok_or("no rules")?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let read = |rule: &Value| match rule["health"].as_str() {
-            Some("ok") => Ok(Rule {
+            Some("ok") => Ok(AlertRule {
                 alert: text(&rule["name"]),
                 query: text(&rule["query"]),
-                holds: rule["state"] != "inactive",
+                is_active: rule["state"] != "inactive",
             }),
             _ => Err(format!("not evaluated: {rule}")),
         };
@@ -181,7 +183,7 @@ impl Prometheus {
         let (left, right) = sides.max_by_key(|(left, _)| left.len()).ok_or("no comparison")?;
         let query = format!("({left}) - ({right})");
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
-        let data = self.ask(&format!("api/v1/query?query={encoded}"))?;
+        let data = self.call_api(&format!("api/v1/query?query={encoded}"))?;
         let mut found = Vec::new();
         let mut instances = BTreeSet::new();
         for series in data["result"].as_array().into_iter().flatten() {

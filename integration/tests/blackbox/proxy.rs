@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 
 use futures_util::stream;
-use harness::{own_host, soon};
+use harness::{loopback_ip, soon};
 use integration::{
-    Client, Cluster, Consistency, Etcdctl, PATIENCE, Process, Relay, Server, Tools, eventually,
+    Client, Cluster, Consistency, Etcdctl, Process, Relay, Server, Tools, WAIT_MAX, eventually,
     free_address,
 };
 use proto::etcdserverpb::kv_client::KvClient;
@@ -26,7 +26,7 @@ const HEALTHY: &str = r#"{"health":"true","reason":""}"#;
 /// A member of etcdd, and then one of etcd.
 fn clusters() -> impl Iterator<Item = Cluster> {
     let servers = [Server::under_test().clone(), Server::at(Tools::installed().etcd_3_7())];
-    servers.into_iter().map(|server| Cluster::start_of(&server, 1, &["--bcrypt-cost=4"]))
+    servers.into_iter().map(|server| Cluster::start_server(&server, 1, &["--bcrypt-cost=4"]))
 }
 
 fn start(cluster: &Cluster, flags: &[&str]) -> (Relay, Etcdctl) {
@@ -39,12 +39,12 @@ fn start(cluster: &Cluster, flags: &[&str]) -> (Relay, Etcdctl) {
 #[track_caller]
 pub(crate) fn assert_refused(command: &mut Command, reason: &str) {
     let mut process = Process::spawn(command, None);
-    process.wait_for_line(reason, PATIENCE).expect("the program prints the reason");
-    assert_eq!(process.wait(PATIENCE).expect("it exits").code(), Some(1), "{reason}");
+    process.wait_for_line(reason, WAIT_MAX).expect("the program prints the reason");
+    assert_eq!(process.wait(WAIT_MAX).expect("it exits").code(), Some(1), "{reason}");
 }
 
 fn wait_for_metric(client: &Client, path: &str, line: &str) {
-    eventually(PATIENCE, line, || match client.page(path) {
+    eventually(WAIT_MAX, line, || match client.http_get(path) {
         Ok((200, text)) if text.lines().any(|found| found == line) => Ok(()),
         other => Err(format!("{other:?}")),
     });
@@ -55,14 +55,14 @@ fn value(client: &mut Client, key: &str, consistency: Consistency) -> String {
 }
 
 /// A stream of watchers, and its connection.
-struct Watchers {
+struct WatchStream {
     runtime: Runtime,
     channel: Channel,
     requests: UnboundedSender<WatchRequest>,
     responses: Streaming<WatchResponse>,
 }
 
-impl Watchers {
+impl WatchStream {
     /// Creates watchers of the keys below `w/`.
     fn create(url: &str, count: usize) -> Self {
         let runtime = Runtime::new().expect("a runtime can be created");
@@ -115,10 +115,10 @@ impl Watchers {
 }
 
 #[test]
-fn a_thousand_watchers_share_one_and_learn_the_progress() {
+fn a_thousand_watchers_are_coalesced_into_one_and_get_progress_notifications() {
     for cluster in clusters() {
         let (proxy, _) = start(&cluster, &[]);
-        let mut watchers = Watchers::create(&proxy.url, 1_000);
+        let mut watchers = WatchStream::create(&proxy.url, 1_000);
         let mut direct = cluster.client();
         direct.put("w/a", "1").expect("it is written");
         let mut ids: Vec<i64> = Vec::new();
@@ -158,29 +158,29 @@ fn keys_leases_and_locks_are_in_the_namespace() {
         assert_eq!(client.get("leased", Consistency::Linearizable), Ok(None));
 
         let holder = etcdctl.spawn(&["lock", "door", "--ttl=600"]);
-        holder.wait_for_line("door/", PATIENCE).expect("it gets the lock");
+        holder.wait_for_line("door/", WAIT_MAX).expect("it gets the lock");
         assert!(cluster.etcdctl("3.7").run(&["get", "--prefix", "n/door/"]).contains("n/door/"));
     }
 }
 
 #[test]
-fn the_cluster_checks_each_caller_also_for_cached_answers() {
+fn permissions_are_checked_even_for_cached_responses() {
     for cluster in clusters() {
         let (proxy, etcdctl) = start(&cluster, &[]);
         etcdctl.run(&["put", "secret", "1"]);
         etcdctl.run(&["user", "add", "root:r"]);
         etcdctl.run(&["user", "add", "guest:g"]);
         etcdctl.run(&["auth", "enable"]);
-        let get = |user: &str| etcdctl.attempt(&[user, "get", "--consistency=s", "secret"]);
+        let get = |user: &str| etcdctl.try_run(&[user, "get", "--consistency=s", "secret"]);
         assert!(get("--user=root:r").expect("root may read").contains("secret"));
         assert!(get("--user=guest:g").expect_err("it has no role").contains("permission denied"));
         let anonymous = proxy.client().get("secret", Consistency::Serializable);
-        assert!(anonymous.expect_err("it has no token").says("user name is empty"));
+        assert!(anonymous.expect_err("it has no token").has_message("user name is empty"));
     }
 }
 
 #[test]
-fn only_the_ordering_keeps_the_cache_from_going_back() {
+fn only_serializable_ordering_keeps_cached_reads_from_going_back_in_time() {
     let cluster = Cluster::start(1);
     for (flags, expected) in
         [(&[][..], "old"), (&["--experimental-serializable-ordering"][..], "new")]
@@ -202,11 +202,11 @@ fn the_proxies_of_etcdd_and_etcd_share_a_leasing_prefix() {
     let proxies = [Server::under_test(), &etcd]
         .map(|server| Relay::proxy(server, &cluster.endpoints(), &flags));
     let mut clients =
-        proxies.each_ref().map(|proxy| Client::with_timeout(vec![proxy.url.clone()], PATIENCE));
+        proxies.each_ref().map(|proxy| Client::with_timeout(vec![proxy.url.clone()], WAIT_MAX));
     let mut direct = cluster.client();
     for (key, owner, writer) in [("a", 0, 1), ("b", 1, 0)] {
         direct.put(key, "old").expect("it is written");
-        eventually(PATIENCE, "a leasing key", || {
+        eventually(WAIT_MAX, "a leasing key", || {
             assert_eq!(value(&mut clients[owner], key, Consistency::Linearizable), "old");
             let found = direct.get(&format!("owners/{key}"), Consistency::Linearizable);
             found.expect("it is answered").ok_or("the key has no owner")
@@ -217,41 +217,41 @@ fn the_proxies_of_etcdd_and_etcd_share_a_leasing_prefix() {
 }
 
 #[test]
-fn pages_and_calls_tell_whether_the_cluster_is_reachable() {
+fn http_endpoints_and_calls_report_whether_the_cluster_is_reachable() {
     let mut cluster = Cluster::start(1);
     let metrics_url = format!("http://{}", free_address());
     let (proxy, _) = start(&cluster, &["--metrics-addr", &metrics_url]);
-    let mut client = Client::with_timeout(vec![proxy.url.clone()], PATIENCE);
-    for pages in [&client, &Client::new(vec![metrics_url])] {
-        wait_for_metric(pages, "health", HEALTHY);
-        wait_for_metric(pages, "proxy/health", HEALTHY);
-        wait_for_metric(pages, "metrics", "etcd_server_has_leader 1");
-        wait_for_metric(pages, "proxy/metrics", "etcd_grpc_proxy_cache_hits_total 0");
-        assert_eq!(pages.page("debug/pprof/").expect("it is answered").0, 404);
+    let mut client = Client::with_timeout(vec![proxy.url.clone()], WAIT_MAX);
+    for http in [&client, &Client::new(vec![metrics_url])] {
+        wait_for_metric(http, "health", HEALTHY);
+        wait_for_metric(http, "proxy/health", HEALTHY);
+        wait_for_metric(http, "metrics", "etcd_server_has_leader 1");
+        wait_for_metric(http, "proxy/metrics", "etcd_grpc_proxy_cache_hits_total 0");
+        assert_eq!(http.http_get("debug/pprof/").expect("it is answered").0, 404);
     }
     let too_long = client.put("a", &"x".repeat(1_600_000)).expect_err("it exceeds the limit");
-    assert!(too_long.says("larger than max"), "{too_long}");
+    assert!(too_long.has_message("larger than max"), "{too_long}");
 
     cluster.members[0].kill();
     for (path, code) in [("health", 503), ("proxy/health", 503), ("metrics", 500)] {
-        assert_eq!(client.page(path).expect("it is answered").0, code, "{path}");
+        assert_eq!(client.http_get(path).expect("it is answered").0, code, "{path}");
     }
     let failure = client.get("a", Consistency::Linearizable).expect_err("no member runs");
-    assert!(failure.says("the cluster is unreachable"), "{failure}");
+    assert!(failure.has_message("the cluster is unreachable"), "{failure}");
     cluster.members[0].start();
-    eventually(PATIENCE, "a put", || client.put("a", "1"));
+    eventually(WAIT_MAX, "a put", || client.put("a", "1"));
 }
 
 #[test]
-fn the_cache_the_list_and_existing_watchers_need_no_leader() {
+fn cached_reads_the_member_list_and_existing_watchers_need_no_leader() {
     let mut cluster = Cluster::start(2);
     let flags = ["--resolver-prefix=proxies", "--resolver-ttl=600"];
     let proxy = Relay::proxy(Server::under_test(), &cluster.endpoints()[..1], &flags);
     let (mut client, mut direct) = (proxy.client(), cluster.members[0].client());
     let other = r#"{"Addr":"other:1","Metadata":"{\"name\":\"other\"}"}"#;
-    eventually(PATIENCE, "a put", || direct.put("proxies/other:1", other));
-    let mut watchers = Watchers::create(&proxy.url, 1);
-    eventually(PATIENCE, "a read", || client.get("proxies/other:1", Consistency::Linearizable));
+    eventually(WAIT_MAX, "a put", || direct.put("proxies/other:1", other));
+    let mut watchers = WatchStream::create(&proxy.url, 1);
+    eventually(WAIT_MAX, "a read", || client.get("proxies/other:1", Consistency::Linearizable));
 
     cluster.members[1].kill();
     wait_for_metric(&direct, "metrics", "etcd_server_has_leader 0");
@@ -261,7 +261,7 @@ fn the_cache_the_list_and_existing_watchers_need_no_leader() {
     assert!(etcdctl.run(&["member", "list"]).contains("other:1"));
 
     cluster.members[1].start();
-    eventually(PATIENCE, "a put", || direct.put("w/a", "1"));
+    eventually(WAIT_MAX, "a put", || direct.put("w/a", "1"));
     assert_eq!(watchers.receive().events.len(), 1);
 }
 
@@ -279,13 +279,13 @@ fn proxies_list_each_other_until_they_stop() {
     assert!(is_listed(&first) && is_listed(&second));
 
     second.process.terminate();
-    assert_eq!(second.process.wait(PATIENCE).expect("it stops").code(), Some(0));
-    let has_given_up = second.process.wait_for_line("failed to deregister", PATIENCE).is_ok();
+    assert_eq!(second.process.wait(WAIT_MAX).expect("it stops").code(), Some(0));
+    let has_given_up = second.process.wait_for_line("failed to deregister", WAIT_MAX).is_ok();
     assert!(is_listed(&first) && (has_given_up || !is_listed(&second)));
 }
 
 #[test]
-fn the_proxy_follows_the_urls_of_the_members() {
+fn the_proxy_syncs_its_endpoints_with_the_member_list() {
     let cluster = Cluster::start(1);
     let mut gateway = Relay::gateway(Server::under_test(), &cluster.endpoints(), &[]);
     let (endpoints, flags) = ([gateway.url.clone()], ["--endpoints-auto-sync-interval=50ms"]);
@@ -306,19 +306,19 @@ fn clients_reach_a_proxy_with_its_own_certificate() {
 }
 
 #[test]
-fn the_certificate_of_the_proxy_never_names_a_user() {
+fn the_proxy_certificate_never_authenticates_a_user() {
     let mut cluster = Cluster::prepare_secured(Server::under_test(), 1, &["--bcrypt-cost=4"]);
-    let (authority, folder) = (Authority::new("ca"), cluster.path().to_owned());
-    let ca = folder.join("ca.pem");
-    fs::write(&ca, authority.certificate()).expect("it can be written");
-    let host = own_host();
+    let (ca_issuer, directory) = (Authority::new("ca"), cluster.path().to_owned());
+    let ca = directory.join("ca.pem");
+    fs::write(&ca, ca_issuer.certificate()).expect("it can be written");
+    let host = loopback_ip();
     let member = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("member") };
-    authority.certify(member).write(&folder, "member");
-    for flag in harness::member_tls_flags(&folder, "member") {
+    ca_issuer.certify(member).write(&directory, "member");
+    for flag in harness::member_tls_flags(&directory, "member") {
         cluster.members[0].add_flag(flag);
     }
     cluster.members[0].start();
-    let nameless = authority.certify(Subject::here("")).write(&folder, "proxy");
+    let nameless = ca_issuer.certify(Subject::here("")).write(&directory, "proxy");
     let flags = [("cacert", ca), ("cert", nameless.certificate), ("key", nameless.key)]
         .map(|(name, file)| format!("--{name}={}", file.display()));
     let (proxy, etcdctl) = start(&cluster, &flags.each_ref().map(String::as_str));
@@ -327,11 +327,14 @@ fn the_certificate_of_the_proxy_never_names_a_user() {
     etcdctl.run(&["auth", "enable"]);
 
     // The proxy reads the renewed files for its next connection.
-    authority.certify(Subject::here("root")).write(&folder, "proxy");
+    ca_issuer.certify(Subject::here("root")).write(&directory, "proxy");
     cluster.members[0].restart();
-    eventually(PATIENCE, "a refusal", || match proxy.client().put("a", "2") {
+    eventually(WAIT_MAX, "a refusal", || match proxy.client().put("a", "2") {
         Ok(_) => panic!("a client without a token is root"),
-        Err(failure) if failure.says("permission denied") || failure.says("user name is empty") => {
+        Err(failure)
+            if failure.has_message("permission denied")
+                || failure.has_message("user name is empty") =>
+        {
             Ok(())
         }
         Err(failure) => Err(failure),
@@ -342,11 +345,11 @@ fn the_certificate_of_the_proxy_never_names_a_user() {
 
 #[test]
 fn bad_flags_are_refused() {
-    let folder = tempfile::tempdir().expect("a folder can be created");
-    let pair = Authority::new("ca").certify(Subject::here("root")).write(folder.path(), "root");
+    let directory = tempfile::tempdir().expect("a folder can be created");
+    let pair = Authority::new("ca").certify(Subject::here("root")).write(directory.path(), "root");
     let cert = format!("--cert={}", pair.certificate.display());
     let key = format!("--key={}", pair.key.display());
-    let data = folder.path().join("data");
+    let data = directory.path().join("data");
     let cases: [(&[&str], &str); 8] = [
         (&[cert.as_str(), key.as_str()], "cert has non empty Common Name (root)"),
         (&["--resolver-prefix=a"], "invalid resolver-ttl 0"),

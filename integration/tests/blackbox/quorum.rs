@@ -2,48 +2,48 @@
 
 use std::thread;
 
-use integration::{Client, Cluster, Consistency, Failure, Load, PATIENCE, eventually};
+use integration::{Client, Cluster, Consistency, Load, RequestError, WAIT_MAX, eventually};
 
 #[test]
-fn one_member_tolerates_none() {
-    try_size(1);
+fn one_member_tolerates_no_failure() {
+    check_fault_tolerance(1);
 }
 
 #[test]
-fn two_members_tolerate_none() {
-    try_size(2);
+fn two_members_tolerate_no_failure() {
+    check_fault_tolerance(2);
 }
 
 #[test]
-fn three_members_tolerate_one() {
-    try_size(3);
+fn three_members_tolerate_one_failure() {
+    check_fault_tolerance(3);
 }
 
 #[test]
-fn four_members_tolerate_one() {
-    try_size(4);
+fn four_members_tolerate_one_failure() {
+    check_fault_tolerance(4);
 }
 
 #[test]
-fn five_members_tolerate_two() {
-    try_size(5);
+fn five_members_tolerate_two_failures() {
+    check_fault_tolerance(5);
 }
 
 #[test]
-fn six_members_tolerate_two() {
-    try_size(6);
+fn six_members_tolerate_two_failures() {
+    check_fault_tolerance(6);
 }
 
 #[test]
-fn seven_members_tolerate_three() {
-    try_size(7);
+fn seven_members_tolerate_three_failures() {
+    check_fault_tolerance(7);
 }
 
 /// Status codes of gRPC.
 const DEADLINE_EXCEEDED: i64 = 4;
 const UNAVAILABLE: i64 = 14;
 
-fn try_size(members: usize) {
+fn check_fault_tolerance(members: usize) {
     let mut cluster = Cluster::start(members);
     let load = Load::start("load", cluster.endpoints(), 4);
     load.wait_for_more(50);
@@ -54,17 +54,17 @@ fn try_size(members: usize) {
     }
     cluster.leader();
     load.wait_for_more(50);
-    every_member_writes(&mut cluster);
+    check_writes_succeed(&mut cluster);
 
     // After one more kill, the remaining members are no majority.
     cluster.kill_leader();
-    let left = cluster.running();
-    writes_stop_and_reads_go_on(&cluster, &left);
+    let survivors = cluster.running();
+    check_only_serializable_reads_succeed(&cluster, &survivors);
 
     cluster.start_all();
     cluster.leader();
     load.wait_for_more(50);
-    every_member_writes(&mut cluster);
+    check_writes_succeed(&mut cluster);
     let ledger = load.finish();
     cluster.check_same_data();
     for member in &cluster.members {
@@ -75,13 +75,13 @@ fn try_size(members: usize) {
          succeeded, and {} members answered serializable reads; after the restart, each member has \
          the {} acknowledged writes",
         tolerated + 1,
-        left.len(),
+        survivors.len(),
         ledger.len()
     );
 }
 
 /// Checks that writes to every running member succeed at the first attempt.
-fn every_member_writes(cluster: &mut Cluster) {
+fn check_writes_succeed(cluster: &mut Cluster) {
     cluster.within_one_term(|cluster, _| {
         for position in cluster.running() {
             let member = &cluster.members[position];
@@ -94,18 +94,18 @@ fn every_member_writes(cluster: &mut Cluster) {
     });
 }
 
-fn writes_stop_and_reads_go_on(cluster: &Cluster, left: &[usize]) {
+fn check_only_serializable_reads_succeed(cluster: &Cluster, survivors: &[usize]) {
     // The requests run in parallel, because each of them waits for the timeout of its member.
     thread::scope(|scope| {
-        for &position in left {
+        for &position in survivors {
             let member = &cluster.members[position];
             scope.spawn(|| {
                 let mut client = member.client();
                 match client.put("refused", "without a majority") {
-                    Err(Failure::Refused { code: UNAVAILABLE, message })
+                    Err(RequestError::Rejected { code: UNAVAILABLE, message })
                         if message.starts_with("etcdserver: request timed out") => {}
                     // As in etcd, this is the error if the member knows no leader.
-                    Err(Failure::Refused { code: DEADLINE_EXCEEDED, message })
+                    Err(RequestError::Rejected { code: DEADLINE_EXCEEDED, message })
                         if message == "context deadline exceeded" => {}
                     other => panic!("{}: a write without a majority: {other:?}", member.name),
                 }
@@ -118,18 +118,18 @@ fn writes_stop_and_reads_go_on(cluster: &Cluster, left: &[usize]) {
                 let mut client = member.client();
                 let read = client.get("steady/0", Consistency::Serializable);
                 assert!(matches!(read, Ok(Some(_))), "{}: {read:?}", member.name);
-                no_leader_is_told(&mut client);
+                wait_until_leaderless(&mut client);
             });
         }
     });
 }
 
-fn no_leader_is_told(client: &mut Client) {
-    eventually(PATIENCE, "health without a leader", || match client.page("health") {
+fn wait_until_leaderless(client: &mut Client) {
+    eventually(WAIT_MAX, "health without a leader", || match client.http_get("health") {
         Ok((503, text)) if text.contains("\"health\":\"false\"") => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    eventually(PATIENCE, "a status without a leader", || match client.status() {
+    eventually(WAIT_MAX, "a status without a leader", || match client.status() {
         Ok(status) if status.leader == 0 && status.errors == ["etcdserver: no leader"] => Ok(()),
         other => Err(format!("{other:?}")),
     });

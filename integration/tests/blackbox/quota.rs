@@ -1,7 +1,7 @@
 //! A member whose database has reached its quota accepts writes again after a compaction, a
 //! defragmentation and `alarm disarm`, as etcd's documentation describes.
 
-use integration::{Cluster, Failure, PATIENCE, eventually};
+use integration::{Cluster, RequestError, WAIT_MAX, eventually};
 
 const QUOTA: &str = "--quota-backend-bytes=16000000";
 /// The number of keys. They are overwritten in turn, so nearly all stored data is history.
@@ -13,7 +13,7 @@ const WRITES_MAX: usize = 200;
 #[test]
 fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
     let mut cluster = Cluster::start_with(1, &[QUOTA]);
-    let etcdctl = cluster.etcdctl("3.5.1").patient();
+    let etcdctl = cluster.etcdctl("3.5.1").with_long_timeout();
     let value = "x".repeat(130_000);
     for round in 0..4 {
         let mut client = cluster.client();
@@ -21,7 +21,7 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
             (0..WRITES_MAX).map(|write| client.put(&format!("key-{}", write % KEYS), &value));
         // A write that times out proves nothing, so the next one follows.
         let full = written.filter_map(Result::err).find(|failure| !has_timed_out(failure));
-        let Some(Failure::Refused { message, .. }) = full else {
+        let Some(RequestError::Rejected { message, .. }) = full else {
             panic!("round {round}: no write above the quota was rejected: {full:?}");
         };
         assert_eq!(message, "etcdserver: mvcc: database space exceeded", "round {round}");
@@ -36,13 +36,13 @@ fn compacting_and_defragmenting_let_a_full_member_accept_writes_each_time() {
 }
 
 #[test]
-fn the_size_of_the_database_has_fallen_when_defrag_answers() {
+fn the_database_size_has_dropped_when_defrag_returns() {
     let cluster = Cluster::start(1);
-    let (etcdctl, mut client) = (cluster.etcdctl("3.5.1").patient(), cluster.client());
+    let (etcdctl, mut client) = (cluster.etcdctl("3.5.1").with_long_timeout(), cluster.client());
     let value: String = (0..500_000).map(|_| fastrand::alphanumeric()).collect();
     for number in 0..100 {
         let written =
-            eventually(PATIENCE, "a put", || match client.put(&format!("key-{number}"), &value) {
+            eventually(WAIT_MAX, "a put", || match client.put(&format!("key-{number}"), &value) {
                 Err(failure) if has_timed_out(&failure) => Err(failure),
                 written => Ok(written),
             });
@@ -59,6 +59,6 @@ fn the_size_of_the_database_has_fallen_when_defrag_answers() {
     assert!(status[0]["Status"]["dbSize"].as_u64().is_some_and(|size| size < 500_000), "{status}");
 }
 
-fn has_timed_out(failure: &Failure) -> bool {
-    matches!(failure, Failure::Lost(_)) || failure.says("request timed out")
+fn has_timed_out(failure: &RequestError) -> bool {
+    matches!(failure, RequestError::NoResponse(_)) || failure.has_message("request timed out")
 }

@@ -1,6 +1,6 @@
 //! `--force-new-cluster` after all members were killed.
 
-use integration::{Cluster, Consistency, Joining, Load};
+use integration::{Cluster, Consistency, JoinMode, Load};
 
 #[test]
 fn the_last_member_forces_a_new_cluster_that_can_grow() {
@@ -22,9 +22,9 @@ fn the_last_member_forces_a_new_cluster_that_can_grow() {
     // After the second line, the recovery is durable.
     member.remove_flags("--force-new-cluster");
     member.start();
-    let new = cluster.grow(Joining::AsVoter);
+    let new = cluster.add_and_start(JoinMode::AsVoter);
     let member = &cluster.members[new];
-    ledger.check_alone("load/", &mut member.client(), Consistency::Linearizable);
+    ledger.check_exclusive("load/", &mut member.client(), Consistency::Linearizable);
     let etcdctl = cluster.etcdctl("3.5.1").to(&cluster.running_endpoints());
     assert_eq!(etcdctl.run(&["member", "list"]).lines().count(), 2);
     cluster.check_same_data();

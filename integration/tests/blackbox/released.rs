@@ -11,18 +11,18 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::{env, fs};
 
-use integration::{PATIENCE, eventually};
+use integration::{WAIT_MAX, eventually};
 
-fn record_path(name: &str) -> PathBuf {
+fn baseline_path(name: &str) -> PathBuf {
     PathBuf::from(format!("{}/tests/blackbox/released/{name}.txt", env!("CARGO_MANIFEST_DIR")))
 }
 
-fn read_record(name: &str) -> String {
-    fs::read_to_string(record_path(name)).expect("the record exists")
+fn read_baseline(name: &str) -> String {
+    fs::read_to_string(baseline_path(name)).expect("the record exists")
 }
 
-fn write_record(name: &str, text: &str) {
-    fs::write(record_path(name), text).expect("the record can be written");
+fn write_baseline(name: &str, text: &str) {
+    fs::write(baseline_path(name), text).expect("the record can be written");
 }
 
 /// Whether the programs under test are a release that replaces the records.
@@ -34,13 +34,13 @@ fn is_recording() -> bool {
 #[track_caller]
 fn check_lines(name: &str, observe: impl Fn() -> BTreeSet<String>) {
     if is_recording() {
-        write_record(name, &observe().into_iter().map(|line| line + "\n").collect::<String>());
+        write_baseline(name, &observe().into_iter().map(|line| line + "\n").collect::<String>());
     }
-    let record = read_record(name);
-    assert!(!record.is_empty(), "nothing is recorded in {name}");
-    eventually(PATIENCE, "all lines of the last release", || {
+    let baseline = read_baseline(name);
+    assert!(!baseline.is_empty(), "nothing is recorded in {name}");
+    eventually(WAIT_MAX, "all lines of the last release", || {
         let present = observe();
-        let lost = Vec::from_iter(record.lines().filter(|line| !present.contains(*line)));
+        let lost = Vec::from_iter(baseline.lines().filter(|line| !present.contains(*line)));
         lost.is_empty().then_some(()).ok_or(format!("changed or missing:\n{}", lost.join("\n")))
     });
 }

@@ -6,20 +6,20 @@ use std::process::Output;
 use harness::output;
 use integration::postgres::Postgres;
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Member, PATIENCE, Server, Tools, eventually,
+    Cluster, Consistency, Etcdctl, JoinMode, Member, Server, Tools, WAIT_MAX, eventually,
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use serde_json::Value;
 
 use crate::disk_full::Disk;
-use crate::doctor::{commands_in, paste, shell};
+use crate::doctor::{commands_in, run_in_shell, shell};
 use crate::migration::{check_problem, put};
-use crate::secured::{Certificates, prepare_of};
+use crate::secured::{Certificates, prepare_with_server};
 
 /// Pastes the first command of the line with this text, as soon as `migrate` prints such a line.
 #[track_caller]
-fn follow(etcdctl: &Etcdctl, action: &str, text: &str) -> String {
-    paste(&eventually(PATIENCE, text, || {
+fn follow_advice(etcdctl: &Etcdctl, action: &str, text: &str) -> String {
+    run_in_shell(&eventually(WAIT_MAX, text, || {
         let Output { stdout, stderr, .. } = etcdctl.output(&["migrate", action], "");
         let report = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
         let line = report.lines().find(|line| line.contains(text));
@@ -29,26 +29,26 @@ fn follow(etcdctl: &Etcdctl, action: &str, text: &str) -> String {
 
 /// Runs a line that must fail. Returns its error.
 #[track_caller]
-fn refusal(line: &str) -> String {
-    let output = output(&mut shell(line), "", PATIENCE);
+fn run_expecting_error(line: &str) -> String {
+    let output = output(&mut shell(line), "", WAIT_MAX);
     assert!(!output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 #[track_caller]
-pub(crate) fn check_has(member: &Member, key: &str) {
-    let read = eventually(PATIENCE, key, || member.client().get(key, Consistency::Linearizable));
+pub(crate) fn check_has_key(member: &Member, key: &str) {
+    let read = eventually(WAIT_MAX, key, || member.client().get(key, Consistency::Linearizable));
     assert!(read.is_some(), "{} lacks {key}", member.name);
 }
 
 #[test]
-fn the_next_steps_move_a_cluster_with_tls_whose_member_was_down() {
+fn the_suggested_steps_migrate_a_tls_cluster_with_a_member_down() {
     let (certificates, etcd) = (Certificates::new(), Server::at(Tools::installed().etcd("3.6")));
-    let mut cluster = prepare_of(&etcd, &certificates, 3, &[]);
+    let mut cluster = prepare_with_server(&etcd, &certificates, 3, &[]);
     cluster.start_etcd();
-    let etcdctl = Etcdctl { flags: certificates.of_client("client"), ..cluster.own_etcdctl() };
+    let etcdctl = Etcdctl { flags: certificates.client_flags("client"), ..cluster.own_etcdctl() };
     etcdctl.run(&["put", "kept", ""]);
-    assert!(follow(&etcdctl, "status", "migrate check").ends_with("ready to migrate\n"));
+    assert!(follow_advice(&etcdctl, "status", "migrate check").ends_with("ready to migrate\n"));
     cluster.terminate(2);
     check_problem(&etcdctl, "start it");
     let next = || {
@@ -57,7 +57,7 @@ fn the_next_steps_move_a_cluster_with_tls_whose_member_was_down() {
         status["next"].as_str().unwrap_or_default().to_owned()
     };
     let mut steps = 0;
-    eventually(PATIENCE, "the last step", || {
+    eventually(WAIT_MAX, "the last step", || {
         let next = next();
         let is_one_down = cluster.running().len() < 3;
         let named =
@@ -74,37 +74,37 @@ fn the_next_steps_move_a_cluster_with_tls_whose_member_was_down() {
         Err(next)
     });
     assert_eq!(steps, 4);
-    assert_eq!(follow(&etcdctl, "status", "migrate finish"), "the cluster is closed\n");
+    assert_eq!(follow_advice(&etcdctl, "status", "migrate finish"), "the cluster is closed\n");
     assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
 }
 
 #[test]
-fn a_downgrade_and_a_learner_are_mended_before_a_move() {
+fn a_pending_downgrade_and_a_learner_are_resolved_before_a_migration() {
     let mut cluster = Cluster::start_genuine("3.6", 1, &[]);
     let etcdctl = cluster.own_etcdctl();
-    eventually(PATIENCE, "a downgrade", || etcdctl.attempt(&["downgrade", "enable", "3.5"]));
-    follow(&etcdctl, "check", "downgrade cancel");
-    eventually(PATIENCE, "a check", || etcdctl.attempt(&["migrate", "check"]));
-    let learner = cluster.add(Joining::AsLearner);
-    cluster.members[learner].replace_program(Server::under_test());
+    eventually(WAIT_MAX, "a downgrade", || etcdctl.try_run(&["downgrade", "enable", "3.5"]));
+    follow_advice(&etcdctl, "check", "downgrade cancel");
+    eventually(WAIT_MAX, "a check", || etcdctl.try_run(&["migrate", "check"]));
+    let learner = cluster.add(JoinMode::AsLearner);
+    cluster.members[learner].replace_binary(Server::under_test());
     cluster.members[learner].start();
-    follow(&etcdctl, "status", "member promote");
+    follow_advice(&etcdctl, "status", "member promote");
     put(&cluster.members[learner], "it serves");
 }
 
 #[test]
-fn authentication_of_etcd_3_4_is_disabled_with_the_operator_s_login() {
+fn authentication_on_etcd_3_4_is_disabled_with_the_current_credentials() {
     let cluster = Cluster::start_genuine("3.4.23", 1, &["--bcrypt-cost=4"]);
     let mut etcdctl = cluster.own_etcdctl();
     etcdctl.run(&["user", "add", "root:root"]);
     etcdctl.run(&["auth", "enable"]);
     etcdctl.flags.push("--user=root:root".to_owned());
-    follow(&etcdctl, "check", "auth disable");
+    follow_advice(&etcdctl, "check", "auth disable");
     assert!(cluster.own_etcdctl().run(&["migrate", "check"]).ends_with("ready to migrate\n"));
 }
 
 #[test]
-fn the_check_foresees_that_a_small_volume_is_too_full() {
+fn migrate_check_predicts_whether_the_disk_has_enough_space() {
     harness::require_root();
     let disk = Disk::of_size("600m");
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 1, &[]);
@@ -112,57 +112,57 @@ fn the_check_foresees_that_a_small_volume_is_too_full() {
     cluster.start_etcd();
     let (etcdctl, flag) = (cluster.own_etcdctl(), format!("--data-dir={}", disk.path().display()));
     let filler = fs::File::create(disk.path().join("filler")).expect("there is room");
-    let room = statvfs(disk.path()).expect("it is mounted");
-    let mut filled = room.f_bavail * room.f_frsize - 73_000_000;
+    let stats = statvfs(disk.path()).expect("it is mounted");
+    let mut filled = stats.f_bavail * stats.f_frsize - 73_000_000;
     fallocate(&filler, FallocateFlags::empty(), 0, filled).expect("there is room");
     put(&cluster.members[0], "kept");
-    assert!(etcdctl.attempt(&["migrate", "check", &flag]).is_err());
+    assert!(etcdctl.try_run(&["migrate", "check", &flag]).is_err());
     // As soon as the check passes, the space must be enough.
-    while etcdctl.attempt(&["migrate", "check", &flag]).is_err() {
+    while etcdctl.try_run(&["migrate", "check", &flag]).is_err() {
         filled -= 10_000_000;
         filler.set_len(filled).expect("it can shrink");
     }
     cluster.members[0].restart_as(Server::under_test());
     put(&cluster.members[0], "afterwards");
-    check_has(&cluster.members[0], "kept");
+    check_has_key(&cluster.members[0], "kept");
 }
 
 #[test]
 fn a_member_with_a_damaged_or_missing_log_or_an_empty_directory_is_replaced() {
-    type Harm = fn(&mut Member);
-    let harms: [(Harm, &str); 3] = [
+    type Damage = fn(&mut Member);
+    let cases: [(Damage, &str); 3] = [
         (damage_log, "replace this member"),
-        (|member| fs::remove_dir_all(log_of(member)).expect("it exists"), "add it again"),
+        (|member| fs::remove_dir_all(wal_dir(member)).expect("it exists"), "add it again"),
         (Member::wipe, "add it again"),
     ];
     let mut cluster = Cluster::start_with(3, &["--strict-reconfig-check=false"]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     cluster.members[2].add_flag("--initial-cluster-state=existing".to_owned());
-    for (harm, remedy) in harms {
+    for (damage, remedy) in cases {
         let (id, member) = (cluster.member_id(2), &mut cluster.members[2]);
         (0..20).for_each(|_| put(member, remedy));
         member.terminate();
-        harm(member);
+        damage(member);
         member.fail_to_start(&["fatal", remedy]);
         etcdctl.remove_member(&format!("{id:x}"));
         let urls = format!("--peer-urls={}", member.peer_url);
-        eventually(PATIENCE, "an addition", || etcdctl.attempt(&["member", "add", "m2", &urls]));
+        eventually(WAIT_MAX, "an addition", || etcdctl.try_run(&["member", "add", "m2", &urls]));
         if member.data_dir.exists() {
             member.wipe();
         }
         member.start();
-        check_has(member, remedy);
+        check_has_key(member, remedy);
     }
     cluster.check_same_data();
 }
 
-fn log_of(member: &Member) -> std::path::PathBuf {
+fn wal_dir(member: &Member) -> std::path::PathBuf {
     member.data_dir.join("member/wal")
 }
 
 /// Changes a byte of an early entry.
 fn damage_log(member: &mut Member) {
-    let files = fs::read_dir(log_of(member)).expect("there is a log").flatten();
+    let files = fs::read_dir(wal_dir(member)).expect("there is a log").flatten();
     let file = files.map(|file| file.path()).find(|path| path.extension() == Some("wal".as_ref()));
     let file = file.expect("the log has a segment");
     let mut bytes = fs::read(&file).expect("it is readable");
@@ -172,7 +172,7 @@ fn damage_log(member: &mut Member) {
 }
 
 #[test]
-fn the_way_back_to_etcd_follows_from_its_refusals() {
+fn error_messages_guide_the_conversion_back_to_etcd() {
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd_3_7()), 1, &[]);
     let (etcd, root) = (cluster.members[0].server().clone(), cluster.path().join("it's my data"));
     cluster.members[0].data_dir.clone_from(&root);
@@ -181,26 +181,26 @@ fn the_way_back_to_etcd_follows_from_its_refusals() {
     put(member, "kept");
     member.restart_as(Server::under_test());
     let line: Value = serde_json::from_str(&member.wait_for_log(&["remove-with"])).expect("JSON");
-    paste(line["remove-with"].as_str().expect("it is a command"));
+    run_in_shell(line["remove-with"].as_str().expect("it is a command"));
     assert!(!root.join("member/etcd-former").exists());
-    eventually(PATIENCE, "a quota", || etcdctl.attempt(&["quota", "set", "a", "--keys=1"]));
+    eventually(WAIT_MAX, "a quota", || etcdctl.try_run(&["quota", "set", "a", "--keys=1"]));
 
     let convert = format!("etcdutl convert --to etcd --data-dir \"{}\"", root.display());
     member.terminate();
-    let error = refusal(&format!("{convert} --output-dir \"{}.new\"", root.display()));
+    let error = run_expecting_error(&format!("{convert} --output-dir \"{}.new\"", root.display()));
     assert!(error.contains("etcdctl quota delete"), "{error}");
     member.start();
     etcdctl.run(&["quota", "delete", "a"]);
     member.terminate();
-    let error = refusal(&convert);
+    let error = run_expecting_error(&convert);
     member.start();
-    paste(commands_in(&error).next().unwrap_or_else(|| panic!("{error}")));
+    run_in_shell(commands_in(&error).next().unwrap_or_else(|| panic!("{error}")));
     put(member, "reopened");
     member.terminate();
-    paste(&convert);
-    member.replace_program(&etcd);
+    run_in_shell(&convert);
+    member.replace_binary(&etcd);
     member.start();
-    check_has(member, "kept");
+    check_has_key(member, "kept");
 }
 
 #[test]
@@ -214,11 +214,11 @@ fn a_journal_member_loads_its_state_into_redb_after_its_directory_is_removed() {
     member.fail_to_start(&["remove it to use --backend=redb"]);
     member.wipe();
     member.start();
-    check_has(member, "kept");
+    check_has_key(member, "kept");
     member.terminate();
     fs::remove_dir_all(member.data_dir.join("member/witness")).expect("it exists");
     member.fail_to_start(&["the witness", "remove the data directory"]);
     member.wipe();
     member.start();
-    check_has(member, "kept");
+    check_has_key(member, "kept");
 }

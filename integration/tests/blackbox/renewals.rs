@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use integration::{Cluster, PATIENCE, Server, eventually};
+use integration::{Cluster, Server, WAIT_MAX, eventually};
 
 use crate::doctor::members::set_faults;
 
@@ -14,35 +14,37 @@ fn grant(cluster: &Cluster) -> String {
     format!("{:x}", granted["ID"].as_i64().expect("a lease has an id"))
 }
 
-fn left_s(cluster: &Cluster, position: usize, lease: &str) -> i64 {
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[position..=position]).patient();
+fn remaining_ttl_s(cluster: &Cluster, position: usize, lease: &str) -> i64 {
+    let etcdctl =
+        cluster.own_etcdctl().to(&cluster.endpoints()[position..=position]).with_long_timeout();
     etcdctl.json(&["lease", "timetolive", lease])["ttl"].as_i64().expect("a lease has a TTL")
 }
 
 #[test]
-fn a_lease_shows_at_most_its_ttl_after_a_change_of_leader() {
+fn the_remaining_ttl_never_exceeds_the_granted_ttl_after_a_leader_change() {
     let mut cluster = Cluster::start(2);
     let (lease, next) = (grant(&cluster), 1 - cluster.leader());
     cluster.make_leader(next);
-    assert!((1..=TTL_S).contains(&left_s(&cluster, next, &lease)));
+    assert!((1..=TTL_S).contains(&remaining_ttl_s(&cluster, next, &lease)));
 }
 
 #[test]
-fn a_leader_that_was_frozen_renews_no_lease_alone() {
+fn a_deposed_leader_that_was_frozen_renews_no_lease() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     let cut = cluster.path().join("cut");
     set_faults(&mut cluster, 0, &[&format!("FAULT_CUT_BY={}", cut.display())]);
     cluster.start_all();
     cluster.make_leader(0);
     let lease = grant(&cluster);
-    let [former, other] = [0, 1].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]));
-    let renew = || former.attempt(&["lease", "keep-alive", "--once", &lease]);
-    eventually(PATIENCE, "a renewal", renew);
+    let [old_leader, other] =
+        [0, 1].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]));
+    let renew = || old_leader.try_run(&["lease", "keep-alive", "--once", &lease]);
+    eventually(WAIT_MAX, "a renewal", renew);
     cluster.members[0].pause();
     // Without its peers' messages, the former leader cannot learn of the new one.
     fs::write(&cut, "").expect("the folder is writable");
-    eventually(PATIENCE, "a put at another leader", || other.attempt(&["put", "a", ""]));
-    other.patient().run(&["lease", "revoke", &lease]);
+    eventually(WAIT_MAX, "a put at another leader", || other.try_run(&["put", "a", ""]));
+    other.with_long_timeout().run(&["lease", "revoke", &lease]);
     cluster.members[0].resume();
     let renewal = renew();
     assert!(renewal.is_err(), "{renewal:?}");

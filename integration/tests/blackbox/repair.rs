@@ -6,20 +6,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use integration::{
-    Cluster, Consistency, Etcdctl, Joining, Load, Member, PATIENCE, Release, Server, eventually,
-    repeat_if_spoiled, succeed,
+    Cluster, Consistency, Etcdctl, JoinMode, Load, Member, Release, Server, WAIT_MAX, eventually,
+    retry_if_flaky, succeed,
 };
 
-pub(crate) const CHECK: &str = "--corrupt-check-time=300ms";
+pub(crate) const HASH_CHECK_FLAG: &str = "--corrupt-check-time=300ms";
 const REPAIRED: &str = "repaired local member";
 
 /// The log lines at the beginning of each step of a repair.
-const STEPS: [&str; 4] =
+const REPAIR_STEPS: [&str; 4] =
     ["starting a repair", "fetching a copy", "verified the copy", "replacing the data"];
 
 /// Prepares three members from snapshots of one history, in which `key` has the values 0, 1 and 2.
 /// Each member gets the snapshot with its value, so they also differ in their revisions.
-pub(crate) fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
+pub(crate) fn restore_from_snapshots(values: [usize; 3], flags: &[&str]) -> Cluster {
     let cluster = Cluster::prepare(Server::under_test(), 3, flags);
     let file = |value| format!("{}/{value}.db", cluster.path().display());
     // The snapshots of etcd have no timeline, which would keep these members apart.
@@ -28,9 +28,13 @@ pub(crate) fn restored(values: [usize; 3], flags: &[&str]) -> Cluster {
         etcdctl(&origin, 0).run(&["put", "key", &value.to_string()]);
         etcdctl(&origin, 0).run(&["snapshot", "save", &file(value)]);
     }
-    let etcdutl = Server::under_test().beside("etcdutl");
+    let etcdutl = Server::under_test().sibling("etcdutl");
     for (member, value) in cluster.members.iter().zip(values) {
-        succeed(&mut member.restore_command(&etcdutl, file(value).as_ref(), &cluster.listing()));
+        succeed(&mut member.restore_command(
+            &etcdutl,
+            file(value).as_ref(),
+            &cluster.initial_cluster(),
+        ));
     }
     cluster
 }
@@ -42,12 +46,12 @@ fn etcdctl(cluster: &Cluster, position: usize) -> Etcdctl {
 /// Asks the second member for the repair of the first one.
 fn repair(cluster: &mut Cluster) -> Result<String, String> {
     let id = format!("{:x}", cluster.member_id(0));
-    etcdctl(cluster, 1).attempt(&["member", "repair", &id])
+    etcdctl(cluster, 1).try_run(&["member", "repair", &id])
 }
 
 /// Repeats a repair until it fails for this reason, because an election can be another reason.
-fn refused(cluster: &mut Cluster, reason: &str) {
-    eventually(PATIENCE, reason, || {
+fn wait_for_repair_failure(cluster: &mut Cluster, reason: &str) {
+    eventually(WAIT_MAX, reason, || {
         let why = repair(cluster).expect_err("there is no majority");
         if why.contains("no majority") && why.contains(reason) { Ok(()) } else { Err(why) }
     });
@@ -55,13 +59,13 @@ fn refused(cluster: &mut Cluster, reason: &str) {
 
 fn value(member: &Member) -> String {
     let found =
-        eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Serializable));
+        eventually(WAIT_MAX, "a read", || member.client().get("key", Consistency::Serializable));
     found.expect("the key exists").value
 }
 
 fn wait_for_alarms(cluster: &Cluster, expected: &str) {
-    eventually(PATIENCE, "the alarms", || {
-        let listed = etcdctl(cluster, 1).attempt(&["alarm", "list"])?;
+    eventually(WAIT_MAX, "the alarms", || {
+        let listed = etcdctl(cluster, 1).try_run(&["alarm", "list"])?;
         if listed.trim() == expected { Ok(()) } else { Err(listed) }
     });
 }
@@ -71,25 +75,25 @@ fn check_intact(cluster: &mut Cluster, load: Load) {
     load.wait_for_more(50);
     let ledger = load.finish();
     cluster.check_same_data();
-    ledger.check_alone("load/", &mut cluster.members[0].client(), Consistency::Serializable);
+    ledger.check_exclusive("load/", &mut cluster.members[0].client(), Consistency::Serializable);
     wait_for_alarms(cluster, "");
 }
 
 /// Starts the cluster. Its leader is the first member, and checks only after all members run.
-fn start_checked(cluster: &mut Cluster) {
-    cluster.members[0].add_flag(CHECK.to_owned());
-    cluster.start_these(&[1, 2]);
+fn start_with_hash_check(cluster: &mut Cluster) {
+    cluster.members[0].add_flag(HASH_CHECK_FLAG.to_owned());
+    cluster.start_members(&[1, 2]);
     cluster.members[0].start();
     let id = format!("{:x}", cluster.member_id(0));
     let all = etcdctl(cluster, 0).to(&cluster.endpoints());
-    eventually(PATIENCE, "move-leader", || all.attempt(&["move-leader", &id]));
+    eventually(WAIT_MAX, "move-leader", || all.try_run(&["move-leader", &id]));
 }
 
 #[test]
-fn a_leader_that_differs_is_named_by_the_first_check_and_repaired_under_load() {
-    let mut cluster = restored([1, 0, 0], &[]);
+fn a_diverged_leader_is_identified_by_the_first_check_and_repaired_under_load() {
+    let mut cluster = restore_from_snapshots([1, 0, 0], &[]);
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 2);
-    start_checked(&mut cluster);
+    start_with_hash_check(&mut cluster);
     let id = cluster.member_id(0);
     wait_for_alarms(&cluster, &format!("memberID:{id} alarm:CORRUPT"));
     let lines = cluster.members[0].process().lines();
@@ -97,50 +101,50 @@ fn a_leader_that_differs_is_named_by_the_first_check_and_repaired_under_load() {
     assert!(!before.any(|line| line.contains("\"number-of-peers-checked\":2")));
     let watch = cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]);
     let watch = watch.spawn(&["watch", "key", "--rev=3"]);
-    watch.wait_for_line("PUT", PATIENCE).expect("the member has the wrong revision");
+    watch.wait_for_line("PUT", WAIT_MAX).expect("the member has the wrong revision");
 
-    let answer = eventually(PATIENCE, "the repair", || repair(&mut cluster));
-    assert!(answer.contains(&format!("{id:x} repaired in cluster")), "{answer}");
+    let output = eventually(WAIT_MAX, "the repair", || repair(&mut cluster));
+    assert!(output.contains(&format!("{id:x} repaired in cluster")), "{output}");
     assert_eq!((cluster.member_id(0), value(&cluster.members[0])), (id, "0".to_owned()));
     check_intact(&mut cluster, load);
-    watch.wait_for_line("has been compacted", PATIENCE).expect("the client must list again");
+    watch.wait_for_line("has been compacted", WAIT_MAX).expect("the client must list again");
 }
 
 #[test]
 fn an_alarm_without_a_member_is_replaced_once_there_is_a_majority() {
-    let mut cluster = restored([1, 0, 0], &[CHECK]);
-    cluster.start_these(&[0, 1]);
+    let mut cluster = restore_from_snapshots([1, 0, 0], &[HASH_CHECK_FLAG]);
+    cluster.start_members(&[0, 1]);
     wait_for_alarms(&cluster, "alarm:CORRUPT");
     cluster.members[2].start();
     let id = cluster.member_id(0);
     wait_for_alarms(&cluster, &format!("memberID:{id} alarm:CORRUPT"));
-    eventually(PATIENCE, "the repair", || repair(&mut cluster));
-    eventually(PATIENCE, "a put", || cluster.client().put("other", "1"));
+    eventually(WAIT_MAX, "the repair", || repair(&mut cluster));
+    eventually(WAIT_MAX, "a put", || cluster.client().put("other", "1"));
 }
 
 #[test]
 fn a_member_of_the_majority_passes_the_initial_check() {
-    let mut cluster = restored([1, 0, 0], &[]);
+    let mut cluster = restore_from_snapshots([1, 0, 0], &[]);
     cluster.start_all();
-    eventually(PATIENCE, "a put", || cluster.client().put("other", "1"));
+    eventually(WAIT_MAX, "a put", || cluster.client().put("other", "1"));
     for member in &cluster.members {
-        eventually(PATIENCE, "a read", || member.client().get("other", Consistency::Linearizable));
+        eventually(WAIT_MAX, "a read", || member.client().get("other", Consistency::Linearizable));
     }
     let member = &mut cluster.members[1];
     member.terminate();
     member.add_flag("--feature-gates=InitialCorruptCheck=true".to_owned());
     // On a busy machine, the check can skip a peer.
-    eventually(PATIENCE, "a start that compares all hashes", || {
+    eventually(WAIT_MAX, "a start that compares all hashes", || {
         member.kill();
         member.spawn();
-        member.process().wait_for_line("the majority has this member's hash", PATIENCE / 4)
+        member.process().wait_for_line("the majority has this member's hash", WAIT_MAX / 4)
     });
     member.wait_until_ready();
 }
 
 #[test]
-fn a_history_of_a_lower_term_is_refused_for_good() {
-    let mut cluster = restored([0, 0, 0], &["--auto-repair"]);
+fn a_history_with_a_lower_term_is_rejected_permanently() {
+    let mut cluster = restore_from_snapshots([0, 0, 0], &["--auto-repair"]);
     let engine = cluster.members[0].data_dir.join("member/lsm");
     // Alone, the first member commits entries of a new term at each start.
     let member = &mut cluster.members[0];
@@ -153,7 +157,7 @@ fn a_history_of_a_lower_term_is_refused_for_good() {
     // Without a timeline, only the terms show the other history.
     fs::remove_file(member.data_dir.join("member/timeline.json")).expect("it exists");
     fs::remove_dir_all(&engine).expect("it exists");
-    cluster.start_these(&[1, 2]);
+    cluster.start_members(&[1, 2]);
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 4);
     load.wait_for_more(100);
     load.finish();
@@ -167,28 +171,30 @@ fn a_history_of_a_lower_term_is_refused_for_good() {
 
 #[test]
 fn a_learner_is_not_promoted_while_hashes_differ() {
-    let mut cluster = restored([1, 0, 0], &["--auto-promote-learners"]);
+    let mut cluster = restore_from_snapshots([1, 0, 0], &["--auto-promote-learners"]);
     cluster.start_all();
-    let learner = cluster.grow(Joining::AsLearner);
+    let learner = cluster.add_and_start(JoinMode::AsLearner);
     let named = format!("memberID:{} alarm:CORRUPT", cluster.member_id(0));
-    eventually(PATIENCE, "the alarm", || {
-        let listed = etcdctl(&cluster, 1).attempt(&["alarm", "list"])?;
+    eventually(WAIT_MAX, "the alarm", || {
+        let listed = etcdctl(&cluster, 1).try_run(&["alarm", "list"])?;
         // The alarm names no member if a voter has answered too late.
         let is_raised = listed.lines().any(|line| line == named || line == "alarm:CORRUPT");
         if is_raised { Ok(()) } else { Err(listed) }
     });
     let mut client = cluster.members[learner].client();
-    assert!(eventually(PATIENCE, "the status", || client.status()).is_learner);
+    assert!(eventually(WAIT_MAX, "the status", || client.status()).is_learner);
 }
 
 #[test]
 fn writes_continue_during_a_repair_without_an_alarm() {
-    let mut cluster =
-        restored([0, 2, 2], &["--snapshot-count=5", "--snapshot-catchup-entries=500"]);
+    let mut cluster = restore_from_snapshots(
+        [0, 2, 2],
+        &["--snapshot-count=5", "--snapshot-catchup-entries=500"],
+    );
     cluster.start_all();
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 8);
     load.wait_for_more(50);
-    eventually(PATIENCE, "the repair", || repair(&mut cluster));
+    eventually(WAIT_MAX, "the repair", || repair(&mut cluster));
     assert!(!cluster.members[0].data_dir.join("member/repair/copy").exists());
     cluster.members[0].restart();
     assert_eq!(value(&cluster.members[0]), "2");
@@ -197,33 +203,35 @@ fn writes_continue_during_a_repair_without_an_alarm() {
 
 #[test]
 fn nothing_changes_without_a_majority() {
-    let mut cluster = restored([1, 0, 2], &["--auto-repair"]);
+    let mut cluster = restore_from_snapshots([1, 0, 2], &["--auto-repair"]);
     // One follower is behind the leader and one is ahead, so the alarm names no member.
-    start_checked(&mut cluster);
+    start_with_hash_check(&mut cluster);
     wait_for_alarms(&cluster, "alarm:CORRUPT");
-    refused(&mut cluster, "revision 4");
+    wait_for_repair_failure(&mut cluster, "revision 4");
     cluster.members[2].kill();
-    refused(&mut cluster, "cannot be reached");
+    wait_for_repair_failure(&mut cluster, "cannot be reached");
     assert_eq!(value(&cluster.members[0]), "1");
     wait_for_alarms(&cluster, "alarm:CORRUPT");
 }
 
 #[test]
-fn a_named_member_repairs_itself_although_it_is_killed_at_each_step() {
-    let mut cluster = restored([0, 1, 1], &[]);
+fn a_corrupt_member_repairs_itself_despite_a_kill_at_each_step() {
+    let mut cluster = restore_from_snapshots([0, 1, 1], &[]);
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 2);
-    start_checked(&mut cluster);
+    start_with_hash_check(&mut cluster);
     let id = cluster.member_id(0);
     wait_for_alarms(&cluster, &format!("memberID:{id} alarm:CORRUPT"));
     let member = &mut cluster.members[0];
     member.terminate();
     member.add_flag("--auto-repair".to_owned());
-    for step in STEPS {
+    for step in REPAIR_STEPS {
         cluster.members[0].spawn();
         // On a busy machine, an earlier repair can finish before the signal arrives.
-        eventually(PATIENCE, step, || {
-            let has_begun = cluster.members[0].process().wait_for_line(step, PATIENCE / 40).is_ok();
-            let is_over = has_begun || etcdctl(&cluster, 1).attempt(&["alarm", "list"])?.is_empty();
+        eventually(WAIT_MAX, step, || {
+            let has_started =
+                cluster.members[0].process().wait_for_line(step, WAIT_MAX / 40).is_ok();
+            let is_over =
+                has_started || etcdctl(&cluster, 1).try_run(&["alarm", "list"])?.is_empty();
             if is_over { Ok(()) } else { Err("no such line".to_owned()) }
         });
         cluster.members[0].kill();
@@ -252,12 +260,12 @@ fn damage(member: &mut Member, change: fn(&mut Vec<u8>)) {
 }
 
 #[test]
-fn damaged_files_are_replaced_while_running_and_at_a_start() {
+fn damaged_files_are_replaced_at_runtime_and_at_startup() {
     let mut cluster = Cluster::start_with(3, &["--auto-repair"]);
     // These values need more than one chunk.
     for number in 0..30 {
         let value: String = (0..50_000).map(|_| fastrand::alphanumeric()).collect();
-        eventually(PATIENCE, "a put", || cluster.client().put(&format!("large/{number}"), &value));
+        eventually(WAIT_MAX, "a put", || cluster.client().put(&format!("large/{number}"), &value));
     }
     let (id, reader) = (cluster.member_id(0), etcdctl(&cluster, 0));
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 1);
@@ -268,9 +276,9 @@ fn damaged_files_are_replaced_while_running_and_at_a_start() {
     });
     member.start();
     // This read meets the damage. It fails, unless the repair is faster than its timeout.
-    drop(reader.spawn(&["endpoint", "hashkv", "--command-timeout=1s"]).wait(PATIENCE));
+    drop(reader.spawn(&["endpoint", "hashkv", "--command-timeout=1s"]).wait(WAIT_MAX));
     member.wait_for_log(&[REPAIRED]);
-    eventually(PATIENCE, "a hash", || reader.attempt(&["endpoint", "hashkv"]));
+    eventually(WAIT_MAX, "a hash", || reader.try_run(&["endpoint", "hashkv"]));
 
     damage(member, |bytes| bytes.truncate(100));
     member.start();
@@ -283,7 +291,7 @@ fn damaged_files_are_replaced_while_running_and_at_a_start() {
 
 #[test]
 fn a_lost_engine_is_replaced_once_there_is_a_majority_despite_kills() {
-    replace_a_lost_engine("--peer-transport=grpc", &STEPS[1..]);
+    replace_a_lost_engine("--peer-transport=grpc", &REPAIR_STEPS[1..]);
 }
 
 /// This test has no kills, because QUIC peers would need five seconds to notice each.
@@ -318,43 +326,44 @@ fn replace_a_lost_engine(transport: &str, kills: &[&str]) {
 }
 
 #[test]
-fn older_members_are_named_as_the_reason() {
-    let former = Server::of_release(Release::V0_1_0);
+fn a_repair_blocked_by_older_members_reports_that_reason() {
+    let old_release = Server::of_release(Release::V0_1_0);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
-    cluster.members[2].replace_program(&former);
+    cluster.members[2].replace_binary(&old_release);
     cluster.start_all();
-    refused(&mut cluster, "without repairs, upgrade it");
+    wait_for_repair_failure(&mut cluster, "without repairs, upgrade it");
     let id = format!("{:x}", cluster.member_id(2));
-    for (asked, reason) in [(0, "without repairs, upgrade it"), (2, "an older version of etcdd")] {
-        let why = etcdctl(&cluster, asked).attempt(&["member", "repair", &id]).unwrap_err();
+    for (endpoint, reason) in [(0, "without repairs, upgrade it"), (2, "an older version of etcdd")]
+    {
+        let why = etcdctl(&cluster, endpoint).try_run(&["member", "repair", &id]).unwrap_err();
         assert!(why.contains(reason), "{why}");
     }
 }
 
 #[test]
 fn voters_of_release_0_1_1_send_a_copy() {
-    let former = Server::of_release(Release::V0_1_1);
+    let old_release = Server::of_release(Release::V0_1_1);
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
-    cluster.members[1..].iter_mut().for_each(|member| member.replace_program(&former));
+    cluster.members[1..].iter_mut().for_each(|member| member.replace_binary(&old_release));
     cluster.start_all();
     let load = Load::start("load", cluster.endpoints()[1..].to_vec(), 2);
     load.wait_for_more(50);
-    eventually(PATIENCE, "the repair", || repair(&mut cluster));
+    eventually(WAIT_MAX, "the repair", || repair(&mut cluster));
     check_intact(&mut cluster, load);
 }
 
 #[test]
-fn only_root_repairs() {
-    repeat_if_spoiled(|| {
+fn only_root_may_request_a_repair() {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &["--bcrypt-cost=4"]);
         let (id, etcdctl) = (format!("{:x}", cluster.member_id(0)), etcdctl(&cluster, 0));
-        eventually(PATIENCE, "a user", || etcdctl.attempt(&["user", "add", "root:root"]));
+        eventually(WAIT_MAX, "a user", || etcdctl.try_run(&["user", "add", "root:root"]));
         etcdctl.run(&["user", "add", "ann:ann"]);
         etcdctl.run(&["auth", "enable"]);
-        let repair = |user, id| etcdctl.attempt(&["--user", user, "member", "repair", id]);
+        let repair = |user, id| etcdctl.try_run(&["--user", user, "member", "repair", id]);
         assert!(repair("ann:ann", &id).unwrap_err().contains("permission denied"));
         assert!(repair("root:root", "1").unwrap_err().contains("member not found"));
-        eventually(PATIENCE, "the repair", || repair("root:root", &id));
+        eventually(WAIT_MAX, "the repair", || repair("root:root", &id));
 
         cluster.members[0].terminate();
         cluster.members[0].start();

@@ -3,26 +3,27 @@
 use std::time::Duration;
 
 use integration::{
-    Client, Cluster, Consistency, Etcdctl, Joining, Load, PATIENCE, Server, Tools, eventually,
+    Client, Cluster, Consistency, Etcdctl, JoinMode, Load, Server, Tools, WAIT_MAX, eventually,
 };
 use serde_json::{Value, json};
 use ureq::Agent;
 
-const SERVES: &str = "--learner-serves";
+const LEARNER_SERVES: &str = "--learner-serves";
 
 /// Without this flag, members can be added only after some seconds.
-const AT_ONCE: &str = "--strict-reconfig-check=false";
+const NO_RECONFIG_CHECK: &str = "--strict-reconfig-check=false";
 
 #[test]
-fn a_replica_answers_all_calls_and_an_ordinary_learner_does_not() {
-    let flags = [AT_ONCE, "--max-learners=2", "--enable-v2", "--bcrypt-cost=4"];
+fn a_replica_serves_all_calls_and_an_ordinary_learner_does_not() {
+    let flags = [NO_RECONFIG_CHECK, "--max-learners=2", "--enable-v2", "--bcrypt-cost=4"];
     let mut cluster = Cluster::start_with(1, &flags);
-    let (replica, learner) = (add_replica(&mut cluster), cluster.grow(Joining::AsLearner));
+    let (replica, learner) =
+        (add_replica(&mut cluster), cluster.add_and_start(JoinMode::AsLearner));
     let endpoints = cluster.endpoints();
     let at = |position: usize| cluster.etcdctl("3.5.1").to(&endpoints[position..=position]);
     let (voter, ctl) = (at(0), at(replica));
-    at(learner).wait_for_refusal(&["get", "k"], "rpc not supported for learner");
-    let readiness = |position: usize| cluster.members[position].client().page("readyz");
+    at(learner).wait_for_rejection(&["get", "k"], "rpc not supported for learner");
+    let readiness = |position: usize| cluster.members[position].client().http_get("readyz");
     assert_eq!(readiness(learner).expect("it answers").0, 503);
     assert_eq!(readiness(replica), Ok((200, "ok\n".to_owned())));
     assert_eq!(ctl.json(&["endpoint", "status"])[0]["Status"]["isLearner"], true);
@@ -31,7 +32,7 @@ fn a_replica_answers_all_calls_and_an_ordinary_learner_does_not() {
 
     let watch = ctl.spawn(&["watch", "k", "--rev=1"]);
     voter.run(&["put", "k", "from-the-voter"]);
-    watch.wait_for_line("from-the-voter", PATIENCE).expect("the event arrives");
+    watch.wait_for_line("from-the-voter", WAIT_MAX).expect("the event arrives");
     check_leases(&ctl, &voter);
     assert_eq!(ctl.run(&["lock", "--ttl=600", "mutex", "echo", "held"]), "held\n");
     check_http(&endpoints[replica]);
@@ -39,20 +40,20 @@ fn a_replica_answers_all_calls_and_an_ordinary_learner_does_not() {
     ctl.run(&["user", "add", "root:secret"]);
     ctl.run(&["auth", "enable"]);
     ctl.run(&["--user=root:secret", "put", "k", "as-root"]);
-    assert!(ctl.attempt(&["get", "k"]).is_err(), "a caller without a login has read a key");
+    assert!(ctl.try_run(&["get", "k"]).is_err(), "a caller without a login has read a key");
 }
 
 #[test]
-fn a_replica_is_not_promoted_and_members_with_other_limits_of_learners_agree() {
+fn a_replica_is_not_promoted_and_members_agree_despite_different_max_learners() {
     let mut cluster =
-        Cluster::prepare(Server::under_test(), 2, &[AT_ONCE, "--auto-promote-learners"]);
+        Cluster::prepare(Server::under_test(), 2, &[NO_RECONFIG_CHECK, "--auto-promote-learners"]);
     cluster.members[0].add_flag("--max-learners=2".to_owned());
     cluster.start_all();
     cluster.make_leader(0);
     let (replica, etcdctl) = (add_replica(&mut cluster), cluster.own_etcdctl());
     let url = format!("--peer-urls=http://{}", integration::free_address());
     let add = ["member", "add", "second", "--learner", &url];
-    eventually(PATIENCE, "a learner", || etcdctl.to(&cluster.endpoints()[..1]).attempt(&add));
+    eventually(WAIT_MAX, "a learner", || etcdctl.to(&cluster.endpoints()[..1]).try_run(&add));
     for position in [0, 1, replica] {
         let listed = etcdctl.to(&cluster.endpoints()[position..=position]).run(&["member", "list"]);
         assert_eq!(listed.matches(", true").count(), 2, "{listed}");
@@ -71,7 +72,8 @@ fn reads_at_a_replica_are_linearizable_with_raftrs() {
 
 fn read_with_and_without_a_quorum(consensus: &str) {
     // The leader stays in office for a while after it has lost its quorum.
-    let mut cluster = Cluster::start_with(3, &[AT_ONCE, consensus, "--election-timeout=5000"]);
+    let mut cluster =
+        Cluster::start_with(3, &[NO_RECONFIG_CHECK, consensus, "--election-timeout=5000"]);
     let replica = add_replica(&mut cluster);
     let leader = cluster.leader();
     check_reads(&cluster, leader, replica);
@@ -88,8 +90,8 @@ fn read_with_and_without_a_quorum(consensus: &str) {
 }
 
 #[test]
-fn writes_through_a_replica_outlive_the_leader() {
-    let mut cluster = Cluster::start_with(3, &[AT_ONCE]);
+fn writes_through_a_replica_survive_a_leader_failure() {
+    let mut cluster = Cluster::start_with(3, &[NO_RECONFIG_CHECK]);
     let replica = add_replica(&mut cluster);
     let load = Load::start("load", vec![cluster.members[replica].client_url.clone()], 4);
     load.wait_for_more(50);
@@ -98,14 +100,18 @@ fn writes_through_a_replica_outlive_the_leader() {
     load.wait_for_more(50);
     let ledger = load.finish();
     // No write has been applied twice.
-    ledger.check_alone("load/", &mut cluster.members[replica].client(), Consistency::Linearizable);
+    ledger.check_exclusive(
+        "load/",
+        &mut cluster.members[replica].client(),
+        Consistency::Linearizable,
+    );
     cluster.wait_for_same_hashes();
 }
 
 #[test]
 fn a_replica_serves_for_a_leader_that_runs_etcd() {
     let etcd = Server::at(Tools::installed().etcd("3.7"));
-    let mut cluster = Cluster::prepare(&etcd, 1, &[AT_ONCE]);
+    let mut cluster = Cluster::prepare(&etcd, 1, &[NO_RECONFIG_CHECK]);
     cluster.start_etcd();
     let replica = add_replica(&mut cluster);
     check_reads(&cluster, 0, replica);
@@ -115,10 +121,10 @@ fn a_replica_serves_for_a_leader_that_runs_etcd() {
 
 /// Adds a learner of the server under test with the flag, and starts it. Returns its position.
 pub(crate) fn add_replica(cluster: &mut Cluster) -> usize {
-    let position = cluster.add(Joining::AsLearner);
+    let position = cluster.add(JoinMode::AsLearner);
     let member = &mut cluster.members[position];
-    member.replace_program(Server::under_test());
-    member.add_flag(SERVES.to_owned());
+    member.replace_binary(Server::under_test());
+    member.add_flag(LEARNER_SERVES.to_owned());
     member.start();
     position
 }
@@ -127,8 +133,8 @@ pub(crate) fn add_replica(cluster: &mut Cluster) -> usize {
 fn check_reads(cluster: &Cluster, voter: usize, replica: usize) {
     let [mut writer, mut reader] = [voter, replica].map(|at| cluster.members[at].client());
     for round in 0..50 {
-        let revision = eventually(PATIENCE, "a put", || writer.put("k", &round.to_string()));
-        let read = eventually(PATIENCE, "a read", || reader.get("k", Consistency::Linearizable));
+        let revision = eventually(WAIT_MAX, "a put", || writer.put("k", &round.to_string()));
+        let read = eventually(WAIT_MAX, "a read", || reader.get("k", Consistency::Linearizable));
         assert!(read.as_ref().is_some_and(|read| read.mod_revision >= revision), "{read:?}");
     }
 }
@@ -149,13 +155,13 @@ fn check_leases(replica: &Etcdctl, voter: &Etcdctl) {
 fn check_http(url: &str) {
     let agent = Agent::config_builder().proxy(None).build().new_agent();
     let post = |path: &str, body: Value| {
-        let answer = agent.post(format!("{url}/v3/{path}")).send(body.to_string());
-        answer.expect(path).body_mut().read_to_string().expect("the body is complete")
+        let response = agent.post(format!("{url}/v3/{path}")).send(body.to_string());
+        response.expect(path).body_mut().read_to_string().expect("the body is complete")
     };
     post("kv/put", json!({ "key": "anNvbg==", "value": "aGVyZQ==" }));
     assert!(post("kv/range", json!({ "key": "anNvbg==" })).contains("aGVyZQ=="));
     let put = agent.put(format!("{url}/v2/keys/old")).send_form([("value", "stored")]);
     put.expect("the v2 API accepts a write");
-    let mut answer = agent.get(format!("{url}/v2/keys/old?quorum=true")).call().expect("a read");
-    assert!(answer.body_mut().read_to_string().expect("the body is complete").contains("stored"));
+    let mut response = agent.get(format!("{url}/v2/keys/old?quorum=true")).call().expect("a read");
+    assert!(response.body_mut().read_to_string().expect("the body is complete").contains("stored"));
 }

@@ -8,9 +8,9 @@ mod site;
 
 use std::{fs, thread};
 
-use self::site::{Keys, Site};
+use self::site::{CheckResult, RunbookCluster};
 
-/// A command for [`Site::run`], and the members that serve afterwards.
+/// A command for [`RunbookCluster::run`], and the members that serve afterwards.
 #[derive(Clone, Copy)]
 struct Step {
     command: &'static str,
@@ -24,25 +24,25 @@ const fn step(command: &'static str, serving: &'static str) -> Step {
 }
 
 impl Step {
-    const fn or_if_back(self, before: &'static str, after: &'static str) -> Self {
+    const fn if_dead_return(self, before: &'static str, after: &'static str) -> Self {
         Self { after_return: Some([before, after]), ..self }
     }
 }
 
 const REPLACE: &[Step] = &[
     step("lose c", "ab"),
-    step("remove c", "ab").or_if_back("abc", "ab"),
-    step("add c", "abc").or_if_back("ab", "abc"),
+    step("remove c", "ab").if_dead_return("abc", "ab"),
+    step("add c", "abc").if_dead_return("ab", "abc"),
 ];
 
 const FORCE: &[Step] = &[
     step("lose bc", ""),
-    step("stop a", "").or_if_back("abc", "bc"),
-    step("force a", "a").or_if_back("bc", "a"),
-    step("stop a", "").or_if_back("a", ""),
-    step("start a", "a").or_if_back("bc", "a"),
-    step("add b", "ab").or_if_back("a", "ab"),
-    step("add c", "abc").or_if_back("ab", "abc"),
+    step("stop a", "").if_dead_return("abc", "bc"),
+    step("force a", "a").if_dead_return("bc", "a"),
+    step("stop a", "").if_dead_return("a", ""),
+    step("start a", "a").if_dead_return("bc", "a"),
+    step("add b", "ab").if_dead_return("a", "ab"),
+    step("add c", "abc").if_dead_return("ab", "abc"),
 ];
 
 /// Pacemaker never starts the survivor without the flag.
@@ -50,12 +50,12 @@ const FORCE_WITHOUT_RESTART: &[Step] = &[
     step("lose bc", ""),
     step("stop a", ""),
     step("force a", "a"),
-    step("add b", "ab").or_if_back("a", "ab"),
+    step("add b", "ab").if_dead_return("a", "ab"),
     step("add c", "abc"),
 ];
 
 /// The dead members return without their disks, and with the flags of their first start.
-const FORCE_NEXT_TO_EMPTIED: &[Step] = &[
+const FORCE_WITH_WIPED_MEMBERS: &[Step] = &[
     step("lose bc", ""),
     step("stop a", ""),
     step("reinstall bc", "bc"),
@@ -81,15 +81,15 @@ const FORCE_AFTER_EMPTY_BOOT: &[Step] = &[
 const RESTORE_ALL: &[Step] = &[
     step("snapshot a", "abc"),
     step("lose abc", ""),
-    step("restore a", "").or_if_back("abc", "bc"),
-    step("restore b", "ab").or_if_back("bc", "ab"),
-    step("restore c", "abc").or_if_back("ab", "abc"),
+    step("restore a", "").if_dead_return("abc", "bc"),
+    step("restore b", "ab").if_dead_return("bc", "ab"),
+    step("restore c", "abc").if_dead_return("ab", "abc"),
 ];
 
 const RESTORE_ONE: &[Step] = &[
     step("snapshot a", "abc"),
     step("lose c", "ab"),
-    step("restore-alone c", "abc").or_if_back("abc", "abc"),
+    step("restore-alone c", "abc").if_dead_return("abc", "abc"),
     step("stop a", "c"),
     step("start a", "abc"),
     step("stop ab", "c"),
@@ -106,9 +106,9 @@ const PUT_BACK: &[Step] = &[
     step("fill a", "abc"),
     step("lose bc", ""),
     step("stop a", ""),
-    step("force a", "a").or_if_back("bc", "a"),
-    step("stop a", "").or_if_back("a", ""),
-    step("copy-back abc", "").or_if_back("bc", ""),
+    step("force a", "a").if_dead_return("bc", "a"),
+    step("stop a", "").if_dead_return("a", ""),
+    step("copy-back abc", "").if_dead_return("bc", ""),
     step("start abc", "abc"),
 ];
 
@@ -175,7 +175,7 @@ runbooks! {
     a_member_is_replaced: REPLACE,
     a_new_cluster_is_forced: FORCE,
     a_new_cluster_is_forced_again_without_a_normal_start: FORCE_WITHOUT_RESTART,
-    a_force_ends_the_cluster_of_emptied_members: FORCE_NEXT_TO_EMPTIED,
+    a_forced_start_stops_the_cluster_of_wiped_members: FORCE_WITH_WIPED_MEMBERS,
     all_members_are_restored: RESTORE_ALL,
     one_member_is_restored_by_mistake: RESTORE_ONE,
     the_old_directories_are_put_back: PUT_BACK,
@@ -183,7 +183,7 @@ runbooks! {
 }
 
 #[test]
-fn a_force_ends_the_empty_cluster_in_which_the_member_has_run() {
+fn a_forced_start_stops_the_empty_cluster_that_the_member_had_joined() {
     on_both(|site, _| play(site, FORCE_AFTER_EMPTY_BOOT, None));
 }
 
@@ -210,20 +210,25 @@ fn compare(steps: &[Step]) {
 }
 
 /// Runs a script on etcd and on etcdd at the same time, and compares what it has read.
-fn on_both(script: impl Fn(&mut Site, usize) -> Vec<Keys> + Sync) {
-    let [of_etcd, of_etcdd] = thread::scope(|scope| {
+fn on_both(script: impl Fn(&mut RunbookCluster, usize) -> Vec<CheckResult> + Sync) {
+    let [etcd_keys, etcdd_keys] = thread::scope(|scope| {
         let script = &script;
-        let sites = [Site::of_etcd, Site::of_etcdd].into_iter().enumerate();
+        let sites =
+            [RunbookCluster::start_etcd, RunbookCluster::start_etcdd].into_iter().enumerate();
         let runs = sites.map(|(server, start)| scope.spawn(move || script(&mut start(), server)));
         let runs: [_; 2] = Vec::from_iter(runs).try_into().expect("there are two servers");
         runs.map(|run| run.join().expect("the members serve as expected"))
     });
-    assert_eq!(of_etcd.len(), of_etcdd.len());
-    of_etcd.iter().zip(&of_etcdd).for_each(|(etcd, etcdd)| assert_eq!(etcdd, etcd));
+    assert_eq!(etcd_keys.len(), etcdd_keys.len());
+    etcd_keys.iter().zip(&etcdd_keys).for_each(|(etcd, etcdd)| assert_eq!(etcdd, etcd));
 }
 
 /// Returns the keys of the serving members after each step.
-fn play(site: &mut Site, steps: &[Step], return_before: Option<usize>) -> Vec<Keys> {
+fn play(
+    site: &mut RunbookCluster,
+    steps: &[Step],
+    return_before: Option<usize>,
+) -> Vec<CheckResult> {
     let mut keys = Vec::new();
     for (at, &Step { command, serving, after_return }) in steps.iter().enumerate() {
         let Some([before, after]) = after_return.filter(|_| return_before == Some(at)) else {

@@ -7,14 +7,14 @@ use std::process::Command;
 use integration::{Cluster, Member, Release, Server, succeed};
 
 use crate::migration::put;
-use crate::stale_logs::{copy, log_of};
+use crate::stale_logs::{copy, wal_directory};
 
 /// Damages a member whose engine has 10 keys, and whose log has 10 more. Salvages and restores its
 /// data, and returns the report and the number of keys.
 fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
     let mut cluster = Cluster::start(1);
     let [old_engine, before] = ["engine", "before"].map(|name| cluster.path().join(name));
-    let (directory, etcdutl) = (cluster.path().to_owned(), Server::under_test().beside("etcdutl"));
+    let (directory, etcdutl) = (cluster.path().to_owned(), Server::under_test().sibling("etcdutl"));
     let member = &mut cluster.members[0];
     let engine = member.data_dir.join("member/lsm");
     (0..10).for_each(|number| put(member, &format!("key-{number:02}")));
@@ -39,7 +39,7 @@ fn salvage_after(damage: impl Fn(&Member)) -> (String, u64) {
     succeed(&mut member.restore_command(
         &etcdutl,
         &directory.join("salvaged.db"),
-        &member.listing(),
+        &member.initial_cluster_entry(),
     ));
     member.start();
     let keys = cluster.own_etcdctl().json(&["get", "--prefix", "key-"])["count"].as_u64();
@@ -57,24 +57,24 @@ fn flip_bit(directory: &Path, text: &str) {
 }
 
 #[test]
-fn without_the_log_the_engine_is_saved() {
+fn salvage_recovers_the_engine_if_the_log_is_missing() {
     let (report, keys) =
-        salvage_after(|member| fs::remove_dir_all(log_of(member)).expect("it exists"));
+        salvage_after(|member| fs::remove_dir_all(wal_directory(member)).expect("it exists"));
     assert!(report.contains("Revision: 11 ") && report.contains("Missing: at least"), "{report}");
     assert_eq!(keys, 10);
 }
 
 #[test]
-fn the_log_counts_up_to_its_damage() {
+fn salvage_replays_a_damaged_log_up_to_the_damage() {
     for (damaged, expected) in [("key-03", 10), ("key-15", 15)] {
-        let (report, keys) = salvage_after(|member| flip_bit(&log_of(member), damaged));
+        let (report, keys) = salvage_after(|member| flip_bit(&wal_directory(member), damaged));
         assert!(report.contains("member/wal/") && report.contains("is damaged"), "{report}");
         assert_eq!(keys, expected, "{report}");
     }
 }
 
 #[test]
-fn a_whole_log_replaces_a_missing_or_damaged_engine() {
+fn a_complete_log_replaces_a_missing_or_damaged_engine() {
     let engine = |member: &Member| member.data_dir.join("member/lsm");
     let missing = salvage_after(|member| fs::remove_dir_all(engine(member)).expect("it exists"));
     let damaged = salvage_after(|member| flip_bit(&engine(member), "key-0"));
@@ -91,9 +91,9 @@ fn the_log_of_another_cluster_is_not_applied() {
         cluster.terminate(0);
         cluster
     });
-    copy(&log_of(&other.members[0]), &log_of(&own.members[0]));
+    copy(&wal_directory(&other.members[0]), &wal_directory(&own.members[0]));
     for action in ["salvage", "save"] {
-        let mut command = Command::new(Server::under_test().beside("etcdutl"));
+        let mut command = Command::new(Server::under_test().sibling("etcdutl"));
         command.args(["snapshot", action, "mixed.db", "--data-dir"]).arg(&own.members[0].data_dir);
         let output = command.current_dir(own.path()).output().expect("it starts");
         assert!(String::from_utf8_lossy(&output.stderr).contains("another cluster"), "{output:?}");
@@ -102,8 +102,8 @@ fn the_log_of_another_cluster_is_not_applied() {
 }
 
 /// A killed single member whose engine has the key `recent` only in its redo file.
-fn killed_with_redo_file(founder: &Server) -> Cluster {
-    let mut cluster = Cluster::start_of(founder, 1, &[]);
+fn killed_with_redo_file(bootstrap_server: &Server) -> Cluster {
+    let mut cluster = Cluster::start_server(bootstrap_server, 1, &[]);
     let member = &mut cluster.members[0];
     member.restart_as(Server::under_test());
     let redo = member.data_dir.join("member/lsm/tree-1/redo");
@@ -124,10 +124,10 @@ fn killed_with_redo_file(founder: &Server) -> Cluster {
 fn a_single_member_that_loses_its_log_keeps_its_incremental_syncs() {
     let cluster = killed_with_redo_file(Server::under_test());
     let (member, file) = (&cluster.members[0], cluster.path().join("salvaged.db"));
-    fs::remove_dir_all(log_of(member)).expect("it exists");
-    let mut salvage = Command::new(Server::under_test().beside("etcdutl"));
+    fs::remove_dir_all(wal_directory(member)).expect("it exists");
+    let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
     succeed(salvage.args(["snapshot", "salvage", "--data-dir"]).args([&member.data_dir, &file]));
-    let mut get = Command::new(Server::under_test().beside("etcdctl"));
+    let mut get = Command::new(Server::under_test().sibling("etcdctl"));
     assert!(succeed(get.args(["get", "recent", "--snapshot"]).arg(file)).contains("recent"));
 }
 
@@ -136,7 +136,7 @@ fn release_0_1_3_ignores_the_redo_file_and_loses_nothing() {
     let older = Server::of_release(Release::V0_1_3);
     let mut cluster = killed_with_redo_file(&older);
     let ctl = cluster.own_etcdctl();
-    cluster.members[0].replace_program(&older);
+    cluster.members[0].replace_binary(&older);
     cluster.members[0].start();
     assert_eq!(ctl.run(&["del", "recent"]), "1\n");
     let hash = ctl.run(&["endpoint", "hashkv"]);

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use harness::{client_tls_flags, member_tls_flags, own_host};
+use harness::{client_tls_flags, loopback_ip, member_tls_flags};
 use integration::{
-    Client, Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, free_address, repeat_if_spoiled,
+    Client, Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually, free_address, retry_if_flaky,
 };
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
@@ -20,16 +20,16 @@ const PEER_REJECTED: &str = "rejected connection on peer endpoint";
 
 /// A folder with an authority and the certificates that it has signed.
 pub(crate) struct Certificates {
-    authority: Authority,
+    ca: Authority,
     files: TempDir,
 }
 
 impl Certificates {
     pub(crate) fn new() -> Self {
         let files = TempDir::with_prefix("etcdd-certificates-").expect("a temporary folder");
-        let made = Self { authority: Authority::new("an authority"), files };
-        made.trust(&made.authority);
-        made.certify(&made.authority, "client", Subject::here("client"));
+        let made = Self { ca: Authority::new("an authority"), files };
+        made.trust(&made.ca);
+        made.issue(&made.ca, "client", Subject::here("client"));
         made
     }
 
@@ -38,31 +38,32 @@ impl Certificates {
     }
 
     /// Makes this authority the only one that members and clients trust.
-    fn trust(&self, authority: &Authority) {
-        fs::write(self.path("ca.pem"), authority.certificate()).expect("the file can be written");
+    fn trust(&self, ca: &Authority) {
+        fs::write(self.path("ca.pem"), ca.certificate()).expect("the file can be written");
     }
 
     /// Creates the certificate in the files of a member, with this common name.
-    fn certify_member(&self, authority: &Authority, member: &str, common_name: &str) {
-        let subject = Subject { hosts: &["127.0.0.1", &own_host()], ..Subject::here(common_name) };
-        self.certify(authority, member, subject);
+    fn issue_for_member(&self, ca: &Authority, member: &str, common_name: &str) {
+        let subject =
+            Subject { hosts: &["127.0.0.1", &loopback_ip()], ..Subject::here(common_name) };
+        self.issue(ca, member, subject);
     }
 
     /// Creates a certificate. Returns its serial number.
-    fn certify(&self, authority: &Authority, name: &str, subject: Subject<'_>) -> u64 {
-        let certified = authority.certify(subject);
+    fn issue(&self, ca: &Authority, name: &str, subject: Subject<'_>) -> u64 {
+        let certified = ca.certify(subject);
         certified.write(self.files.path(), name);
         certified.serial
     }
 
     /// Certifies a member, and returns its flags for clients and for peers.
-    pub(crate) fn of_member(&self, name: &str) -> Vec<String> {
-        self.certify_member(&self.authority, name, name);
+    pub(crate) fn member_flags(&self, name: &str) -> Vec<String> {
+        self.issue_for_member(&self.ca, name, name);
         member_tls_flags(self.files.path(), name)
     }
 
     /// The flags of an `etcdctl` that uses this certificate.
-    pub(crate) fn of_client(&self, name: &str) -> Vec<String> {
+    pub(crate) fn client_flags(&self, name: &str) -> Vec<String> {
         client_tls_flags(self.files.path(), name)
     }
 }
@@ -70,10 +71,10 @@ impl Certificates {
 /// Prepares a cluster in which each member has a certificate for its address, with additional
 /// flags.
 fn prepare(certificates: &Certificates, members: usize, flags: &[&str]) -> Cluster {
-    prepare_of(Server::under_test(), certificates, members, flags)
+    prepare_with_server(Server::under_test(), certificates, members, flags)
 }
 
-pub(crate) fn prepare_of(
+pub(crate) fn prepare_with_server(
     server: &Server,
     certificates: &Certificates,
     members: usize,
@@ -81,7 +82,7 @@ pub(crate) fn prepare_of(
 ) -> Cluster {
     let mut cluster = Cluster::prepare_secured(server, members, flags);
     for member in &mut cluster.members {
-        for flag in certificates.of_member(&member.name) {
+        for flag in certificates.member_flags(&member.name) {
             member.add_flag(flag);
         }
     }
@@ -91,13 +92,18 @@ pub(crate) fn prepare_of(
 /// Runs a command with these flags.
 fn attempt(ctl: &Etcdctl, flags: &[String], arguments: &[&str]) -> Result<String, String> {
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
-    ctl.attempt(&[&flags[..], arguments].concat())
+    ctl.try_run(&[&flags[..], arguments].concat())
 }
 
 /// Repeats a command that must fail until its error contains `why`, and returns the error. A
 /// rejected client retries until its timeout, which can end before the first handshake.
-pub(crate) fn refusal(ctl: &Etcdctl, flags: &[String], arguments: &[&str], why: &str) -> String {
-    eventually(PATIENCE, why, || {
+pub(crate) fn wait_for_tls_error(
+    ctl: &Etcdctl,
+    flags: &[String],
+    arguments: &[&str],
+    why: &str,
+) -> String {
+    eventually(WAIT_MAX, why, || {
         let arguments = [&["--command-timeout=1s"], arguments].concat();
         let error = attempt(ctl, flags, &arguments).expect_err("the handshake fails");
         if error.contains(why) { Ok(error) } else { Err(error) }
@@ -106,13 +112,13 @@ pub(crate) fn refusal(ctl: &Etcdctl, flags: &[String], arguments: &[&str], why: 
 
 #[test]
 fn a_production_cluster_serves_clients_with_certificates() {
-    repeat_if_spoiled(|| serve_clients_with_certificates(&[]));
+    retry_if_flaky(|| serve_clients_with_certificates(&[]));
     println!("three members, https for clients and peers; etcdctl 3.4.23, 3.5.1 and ours");
 }
 
 #[test]
 fn a_production_cluster_over_quic_serves_clients_with_certificates() {
-    repeat_if_spoiled(|| serve_clients_with_certificates(&["--peer-transport=quic"]));
+    retry_if_flaky(|| serve_clients_with_certificates(&["--peer-transport=quic"]));
     println!("three members, https for clients and QUIC for peers");
 }
 
@@ -120,7 +126,7 @@ fn serve_clients_with_certificates(flags: &[&str]) {
     let certificates = &Certificates::new();
     let mut cluster = prepare(certificates, 3, flags);
     cluster.start_all();
-    let client = certificates.of_client("client");
+    let client = certificates.client_flags("client");
     let clients: Vec<Etcdctl> =
         vec![cluster.etcdctl("3.4.23"), cluster.etcdctl("3.5.1"), cluster.own_etcdctl()];
     for (round, ctl) in clients.iter().enumerate() {
@@ -142,7 +148,7 @@ fn serve_clients_with_certificates(flags: &[&str]) {
     // serializable read returns it when the member has caught up.
     let found = attempt(&returned, &client, &["get", "greeting"]);
     assert_eq!(found.as_deref(), Ok("greeting\nmeanwhile\n"));
-    eventually(PATIENCE, "the restarted member to catch up", || {
+    eventually(WAIT_MAX, "the restarted member to catch up", || {
         match attempt(&returned, &client, &["get", "greeting", "--consistency=s"])?.as_str() {
             "greeting\nmeanwhile\n" => Ok(()),
             other => Err(other.to_owned()),
@@ -154,22 +160,22 @@ fn serve_clients_with_certificates(flags: &[&str]) {
 fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
     let certificates = Certificates::new();
     let list = certificates.path("revoked.crl");
-    fs::write(&list, certificates.authority.revoke(&[])).expect("the file can be written");
+    fs::write(&list, certificates.ca.revoke(&[])).expect("the file can be written");
     let flag = format!("--client-crl-file={}", list.display());
     let mut cluster = prepare(&certificates, 1, &[&flag]);
     cluster.start_all();
     let ctl = cluster.etcdctl("3.5.1");
-    let valid = certificates.of_client("client");
+    let valid = certificates.client_flags("client");
     attempt(&ctl, &valid, &["put", "k", "v"]).expect("the certificate is valid");
 
     let expired = Subject { is_expired: true, ..Subject::here("client") };
-    certificates.certify(&certificates.authority, "expired", expired);
-    let stranger = Authority::new("another authority");
-    certificates.certify(&stranger, "stranger", Subject::here("client"));
+    certificates.issue(&certificates.ca, "expired", expired);
+    let other_ca = Authority::new("another authority");
+    certificates.issue(&other_ca, "stranger", Subject::here("client"));
     let member = &mut cluster.members[0];
     let mut refuse = |flags: &[String], why: &str| {
         // On a slow machine, the command can time out before its handshake.
-        let line = eventually(PATIENCE, "the logged reason", || {
+        let line = eventually(WAIT_MAX, "the logged reason", || {
             let refused = attempt(&ctl, flags, &["--command-timeout=1s", "get", "k"]);
             refused.expect_err("the certificate is invalid");
             member.process().wait_for_line(why, Duration::ZERO)
@@ -178,17 +184,18 @@ fn a_client_with_an_invalid_certificate_is_rejected_and_logged() {
         assert!(line.contains("\"remote-addr\":\"127.0.0.1:"), "{line}");
     };
     refuse(&valid[..1], "tls: client didn't provide a certificate");
-    refuse(&certificates.of_client("expired"), "certificate has expired or is not yet valid");
-    refuse(&certificates.of_client("stranger"), "x509: certificate signed by unknown authority");
+    refuse(&certificates.client_flags("expired"), "certificate has expired or is not yet valid");
+    refuse(&certificates.client_flags("stranger"), "x509: certificate signed by unknown authority");
 
-    let lost = certificates.certify(&certificates.authority, "lost", Subject::here("client"));
-    attempt(&ctl, &certificates.of_client("lost"), &["get", "k"]).expect("it is not revoked yet");
-    fs::write(&list, certificates.authority.revoke(&[lost])).expect("the file can be written");
+    let lost = certificates.issue(&certificates.ca, "lost", Subject::here("client"));
+    attempt(&ctl, &certificates.client_flags("lost"), &["get", "k"])
+        .expect("it is not revoked yet");
+    fs::write(&list, certificates.ca.revoke(&[lost])).expect("the file can be written");
     let why = format!("transport: certificate serial {lost:04x} revoked");
-    refuse(&certificates.of_client("lost"), &why);
-    let (own, lost) = (cluster.own_etcdctl(), certificates.of_client("lost"));
+    refuse(&certificates.client_flags("lost"), &why);
+    let (own, lost) = (cluster.own_etcdctl(), certificates.client_flags("lost"));
     for command in [&["put", "k", "v"][..], &["lease", "grant", "5"]] {
-        let error = refusal(&own, &lost, command, "error reading server preface");
+        let error = wait_for_tls_error(&own, &lost, command, "error reading server preface");
         assert!(error.contains("context deadline exceeded"), "{error}");
     }
     attempt(&ctl, &valid, &["get", "k"]).expect("this certificate is not revoked");
@@ -208,21 +215,21 @@ fn connections_with_other_protocols_delay_no_client() {
     let silent: Vec<TcpStream> =
         (0..200).map(|_| TcpStream::connect(&address).expect("the member listens")).collect();
     let ctl = cluster.etcdctl("3.5.1");
-    let valid = certificates.of_client("client");
+    let valid = certificates.client_flags("client");
     attempt(&ctl, &valid, &["put", "k", "v"]).expect("silent connections delay no other client");
 
     let mut plain = TcpStream::connect(&address).expect("the member listens");
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n").expect("the member accepts it");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // The member closes the connection. It may send a TLS alert first.
-    drop(plain.read_to_end(&mut answer));
-    assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
+    drop(plain.read_to_end(&mut response));
+    assert!(!response.starts_with(b"HTTP"), "{response:?}");
     let why = "tls: first record does not look like a TLS handshake";
     cluster.members[0].wait_for_log(&[CLIENT_REJECTED, why]);
 
     let elsewhere = Subject { hosts: &["elsewhere.example"], ..Subject::here("m0") };
-    certificates.certify(&certificates.authority, "m0", elsewhere);
-    refusal(&ctl, &valid, &["get", "k"], "x509: ");
+    certificates.issue(&certificates.ca, "m0", elsewhere);
+    wait_for_tls_error(&ctl, &valid, &["get", "k"], "x509: ");
     // The silent connections are still open. They do not delay the exit of the member either.
     assert_eq!(cluster.members[0].terminate().code(), Some(0));
     drop(silent);
@@ -238,13 +245,13 @@ fn connections_with_other_protocols_delay_no_client() {
 }
 
 /// Only peers with one of these common names are accepted.
-const ALLOWED: &str = "--peer-cert-allowed-cn=m0,m1,m2";
+const ALLOWED_PEERS_FLAG: &str = "--peer-cert-allowed-cn=m0,m1,m2";
 
 #[test]
 fn a_peer_with_a_wrong_name_is_rejected() {
     let certificates = Certificates::new();
-    let cluster = prepare(&certificates, 3, &[ALLOWED]);
-    let line = keep_outside(&certificates, cluster);
+    let cluster = prepare(&certificates, 3, &[ALLOWED_PEERS_FLAG]);
+    let line = check_peer_is_rejected(&certificates, cluster);
     assert!(line.contains("\"ip-addresses\":[\"127.0.0.1\""), "{line}");
     println!("a peer with a wrong name is rejected until it has a valid certificate");
 }
@@ -252,50 +259,50 @@ fn a_peer_with_a_wrong_name_is_rejected() {
 #[test]
 fn a_peer_with_a_wrong_name_is_rejected_over_quic() {
     let certificates = Certificates::new();
-    let cluster = prepare(&certificates, 3, &[ALLOWED, "--peer-transport=quic"]);
-    keep_outside(&certificates, cluster);
+    let cluster = prepare(&certificates, 3, &[ALLOWED_PEERS_FLAG, "--peer-transport=quic"]);
+    check_peer_is_rejected(&certificates, cluster);
     println!("over QUIC, a peer with a wrong name is rejected too");
 }
 
 /// Starts the third member with a certificate that has a wrong name, checks that the others reject
 /// it, and then gives it a valid certificate. Returns the log line of the first member.
-fn keep_outside(certificates: &Certificates, mut cluster: Cluster) -> String {
+fn check_peer_is_rejected(certificates: &Certificates, mut cluster: Cluster) -> String {
     // The trusted authority has signed this certificate, but its name is not allowed.
-    certificates.certify_member(&certificates.authority, "m2", "intruder");
+    certificates.issue_for_member(&certificates.ca, "m2", "intruder");
     cluster.members[2].spawn();
-    cluster.start_these(&[0, 1]);
-    let told = [PEER_REJECTED, "client certificate authentication failed"];
-    let line = cluster.members[0].wait_for_log(&told);
+    cluster.start_members(&[0, 1]);
+    let expected = [PEER_REJECTED, "client certificate authentication failed"];
+    let line = cluster.members[0].wait_for_log(&expected);
     assert!(line.contains("CN=intruder"), "the name of the certificate is not logged: {line}");
     // The rejected member logs the reason too, also for connections that it has opened.
-    let told = ["connection with remote peer", "remote error: tls: bad certificate"];
-    cluster.members[2].wait_for_log(&told);
+    let expected = ["connection with remote peer", "remote error: tls: bad certificate"];
+    cluster.members[2].wait_for_log(&expected);
 
     // With a valid certificate, the member joins without a restart of any member.
-    certificates.certify_member(&certificates.authority, "m2", "m2");
+    certificates.issue_for_member(&certificates.ca, "m2", "m2");
     cluster.members[2].wait_until_ready();
     let ctl = cluster.etcdctl("3.5.1").to(&[cluster.members[2].client_url.clone()]);
-    attempt(&ctl, &certificates.of_client("client"), &["put", "k", "v"])
+    attempt(&ctl, &certificates.client_flags("client"), &["put", "k", "v"])
         .expect("the member serves clients");
     line
 }
 
 #[test]
-fn certificates_and_their_authority_are_replaced_without_a_restart() {
+fn certificates_and_the_ca_rotate_without_a_restart() {
     let certificates = Certificates::new();
     let mut cluster = prepare(&certificates, 1, &[]);
     cluster.start_all();
     let ctl = cluster.etcdctl("3.4.23");
-    let client = certificates.of_client("client");
+    let client = certificates.client_flags("client");
     attempt(&ctl, &client, &["put", "k", "v"]).expect("the certificate is valid");
-    certificates.certify(&certificates.authority, "former", Subject::here("client"));
+    certificates.issue(&certificates.ca, "former", Subject::here("client"));
 
     let next = Authority::new("the next authority");
-    certificates.certify_member(&next, "m0", "m0");
-    certificates.certify(&next, "client", Subject::here("client"));
+    certificates.issue_for_member(&next, "m0", "m0");
+    certificates.issue(&next, "client", Subject::here("client"));
     certificates.trust(&next);
     assert_eq!(attempt(&ctl, &client, &["get", "k"]).as_deref(), Ok("k\nv\n"));
-    let former = certificates.of_client("former");
+    let former = certificates.client_flags("former");
     let refused = attempt(&ctl, &former, &["--command-timeout=1s", "get", "k"]);
     refused.expect_err("the old authority is not trusted any more");
     println!("certificate, key and authority are replaced while the member runs");
@@ -304,7 +311,7 @@ fn certificates_and_their_authority_are_replaced_without_a_restart() {
 /// Starts a member with the flags that kubeadm passes to etcd 3.6 and later, and sends the probes
 /// of kubeadm's manifest.
 #[test]
-fn a_static_pod_of_kubeadm_is_started_and_probed() {
+fn a_member_accepts_kubeadms_flags_and_passes_its_probes() {
     let certificates = Certificates::new();
     let metrics = free_address();
     let flags = [
@@ -317,7 +324,7 @@ fn a_static_pod_of_kubeadm_is_started_and_probed() {
     cluster.start_all();
     let prober = Client::new(vec![format!("http://{metrics}")]);
     for probe in ["livez", "readyz", "health?exclude=NOSPACE&serializable=true"] {
-        eventually(PATIENCE, probe, || match prober.page(probe) {
+        eventually(WAIT_MAX, probe, || match prober.http_get(probe) {
             Ok((200, _)) => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -326,7 +333,7 @@ fn a_static_pod_of_kubeadm_is_started_and_probed() {
 }
 
 #[test]
-fn a_member_makes_certificates_for_itself() {
+fn auto_tls_generates_self_signed_certificates() {
     let server = Server::under_test();
     let mut cluster = Cluster::prepare_secured(server, 1, &["--auto-tls", "--peer-auto-tls"]);
     cluster.start_all();
@@ -347,7 +354,7 @@ fn the_gateway_works_over_tls_with_every_protocol() {
     // The list of hosts does not apply with TLS.
     let mut cluster = prepare(&certificates, 1, &["--host-whitelist=other", "--bcrypt-cost=4"]);
     cluster.start_all();
-    let all_answer = |expected: &str| {
+    let check_all_protocols = |expected: &str| {
         let mut node = Command::new(harness::installed("bin/node"));
         node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/gateway.js"));
         node.arg(&cluster.members[0].client_url).arg(certificates.files.path());
@@ -355,20 +362,20 @@ fn the_gateway_works_over_tls_with_every_protocol() {
         let printed = String::from_utf8_lossy(&output.stdout);
         assert_eq!(printed.matches(expected).count(), 3, "{output:?}");
     };
-    all_answer(r#""ID":"7""#);
-    let (ctl, client) = (cluster.etcdctl("3.5.1"), certificates.of_client("client"));
+    check_all_protocols(r#""ID":"7""#);
+    let (ctl, client) = (cluster.etcdctl("3.5.1"), certificates.client_flags("client"));
     attempt(&ctl, &client, &["user", "add", "root:r"]).expect("the user is new");
     attempt(&ctl, &client, &["auth", "enable"]).expect("the user root exists");
-    all_answer("CommonName of client sending a request against gateway");
+    check_all_protocols("CommonName of client sending a request against gateway");
 }
 
 #[test]
-fn top_names_etcdd_if_the_server_is_etcd_with_tls() {
+fn top_reports_that_it_needs_etcdd_if_the_server_is_etcd_with_tls() {
     let certificates = Certificates::new();
     let etcd = Server::at(Tools::installed().etcd_3_7());
-    let mut cluster = prepare_of(&etcd, &certificates, 1, &[]);
+    let mut cluster = prepare_with_server(&etcd, &certificates, 1, &[]);
     cluster.start_all();
-    let told = attempt(&cluster.own_etcdctl(), &certificates.of_client("client"), &["top"]);
-    let told = told.expect_err("etcd has no such call");
-    assert!(told.contains("status: 4") && told.contains("top needs etcdd"), "{told}");
+    let result = attempt(&cluster.own_etcdctl(), &certificates.client_flags("client"), &["top"]);
+    let result = result.expect_err("etcd has no such call");
+    assert!(result.contains("status: 4") && result.contains("top needs etcdd"), "{result}");
 }

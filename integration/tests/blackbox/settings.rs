@@ -1,6 +1,6 @@
 //! The defaults of etcd's flags, and unusual values with which a member starts or does not start.
 
-use integration::{Cluster, PATIENCE, Server, free_address};
+use integration::{Cluster, Server, WAIT_MAX, free_address};
 
 use crate::flags::help;
 use crate::paths::rows;
@@ -14,7 +14,7 @@ fn every_flag_has_etcds_default() {
 }
 
 #[test]
-fn unusual_values_have_etcds_results() {
+fn unusual_flag_values_are_accepted_or_rejected_as_in_etcd() {
     let mut wrong = Vec::new();
     for line in rows(include_str!("settings.txt")) {
         let (flags, expected) = line.split_once(" => ").expect("a line has an arrow");
@@ -26,9 +26,9 @@ fn unusual_values_have_etcds_results() {
         }
         member.spawn();
         let process = member.process();
-        let result = match process.wait_for_line(Server::under_test().ready_line(), PATIENCE) {
+        let result = match process.wait_for_line(Server::under_test().ready_line(), WAIT_MAX) {
             Ok(_) => "starts".to_owned(),
-            Err(_) => process.wait(PATIENCE).expect("it starts or ends").to_string(),
+            Err(_) => process.wait(WAIT_MAX).expect("it starts or ends").to_string(),
         };
         let printed = process.lines().join("\n").replace("\\\"", "\"");
         let mut expected = expected.split(" | ");

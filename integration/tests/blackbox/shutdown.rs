@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::thread;
 
-use integration::{Client, Cluster, Consistency, Load, PATIENCE, Server, eventually};
+use integration::{Client, Cluster, Consistency, Load, Server, WAIT_MAX, eventually};
 use prost::Message;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb::LockRequest;
@@ -18,11 +18,11 @@ fn a_member_exits_cleanly_on_a_signal() {
         client.put("kept", "over the end").expect("put");
         // An open watch must not delay the exit of the member.
         let watch = cluster.etcdctl("3.5.1").spawn(&["watch", "kept", "--rev=1"]);
-        watch.wait_for_line("over the end", PATIENCE).expect("an event");
+        watch.wait_for_line("over the end", WAIT_MAX).expect("an event");
         let member = &mut cluster.members[0];
         member.process().signal(signal);
-        let status = member.wait_for_end();
-        assert!(ended_by(status, signal), "{status}");
+        let status = member.wait_for_exit();
+        assert!(is_expected_exit(status, signal), "{status}");
         cluster.start_all();
         let kept = cluster.client().get("kept", Consistency::Linearizable);
         assert!(matches!(kept, Ok(Some(_))), "{kept:?}");
@@ -36,10 +36,10 @@ fn a_lock_call_can_finish_while_its_member_stops() {
     cluster.make_leader(0);
     let mut holder = cluster.members[0].client();
     holder.put("lock/holder", "").expect("put");
-    let mut waiter = Client::with_timeout(cluster.endpoints()[1..2].to_vec(), PATIENCE);
+    let mut waiter = Client::with_timeout(cluster.endpoints()[1..2].to_vec(), WAIT_MAX);
     let lock = LockRequest { name: "lock".into(), lease: 0 }.encode_to_vec();
     let waiting = thread::spawn(move || waiter.send("/v3lockpb.Lock/Lock", &lock));
-    eventually(PATIENCE, "the waiter's key", || {
+    eventually(WAIT_MAX, "the waiter's key", || {
         match holder.prefix("lock/", Consistency::Linearizable) {
             Ok((_, keys)) if keys.len() == 2 => Ok(()),
             other => Err(format!("{other:?}")),
@@ -53,18 +53,18 @@ fn a_lock_call_can_finish_while_its_member_stops() {
 }
 
 #[test]
-fn a_leader_hands_over_before_it_ends() {
+fn a_leader_transfers_leadership_before_it_exits() {
     let mut cluster = Cluster::start(3);
     let load = Load::start("load", cluster.endpoints(), 4);
     for _ in 0..3 {
         load.wait_for_more(100);
         // A leader gives up a transfer after an election timeout, so a slow round is repeated.
-        eventually(PATIENCE, "a successor before the leader exits", || {
+        eventually(WAIT_MAX, "a successor before the leader exits", || {
             cluster.start_all();
             let leader = cluster.leader();
             let id = cluster.member_id(leader);
             let status = cluster.terminate(leader);
-            assert!(ended_by(status, Signal::TERM), "{status}");
+            assert!(is_expected_exit(status, Signal::TERM), "{status}");
             for (position, status) in cluster.statuses()? {
                 if [0, id].contains(&status.leader) {
                     return Err(format!("no successor is known: {status:?}"));
@@ -86,17 +86,17 @@ fn a_leader_hands_over_before_it_ends() {
 }
 
 #[test]
-fn a_whole_cluster_ends_and_comes_back() {
+fn a_full_cluster_restart_loses_no_writes() {
     let mut cluster = Cluster::start(3);
     let load = Load::start("load", cluster.endpoints(), 4);
     load.wait_for_more(200);
-    let ended = thread::scope(|scope| {
+    let statuses = thread::scope(|scope| {
         let members = cluster.members.iter_mut();
-        let ending: Vec<_> = members.map(|member| scope.spawn(|| member.terminate())).collect();
-        ending.into_iter().map(|end| end.join().expect("an end")).collect::<Vec<_>>()
+        let threads: Vec<_> = members.map(|member| scope.spawn(|| member.terminate())).collect();
+        threads.into_iter().map(|handle| handle.join().expect("an end")).collect::<Vec<_>>()
     });
-    for status in ended {
-        assert!(ended_by(status, Signal::TERM), "{status}");
+    for status in statuses {
+        assert!(is_expected_exit(status, Signal::TERM), "{status}");
     }
     cluster.start_all();
     load.wait_for_more(50);
@@ -106,7 +106,7 @@ fn a_whole_cluster_ends_and_comes_back() {
 }
 
 #[test]
-fn members_are_restarted_one_by_one_under_load() {
+fn a_rolling_restart_under_load_loses_no_writes() {
     let mut cluster = Cluster::start(3);
     let load = Load::start("load", cluster.endpoints(), 4);
     for position in 0..3 {
@@ -114,8 +114,8 @@ fn members_are_restarted_one_by_one_under_load() {
         cluster.terminate(position);
         load.wait_for_more(20);
         cluster.members[position].start();
-        eventually(PATIENCE, "its health", || {
-            match cluster.members[position].client().page("health") {
+        eventually(WAIT_MAX, "its health", || {
+            match cluster.members[position].client().http_get("health") {
                 Ok((200, _)) => Ok(()),
                 other => Err(format!("{other:?}")),
             }
@@ -128,7 +128,7 @@ fn members_are_restarted_one_by_one_under_load() {
 
 /// Whether a member has the expected exit status after a signal. etcdd exits with 0. etcd is ended
 /// by the signal, which a shell reports as 143 or 130.
-fn ended_by(status: ExitStatus, signal: Signal) -> bool {
+fn is_expected_exit(status: ExitStatus, signal: Signal) -> bool {
     if Server::under_test().is_etcdd() {
         status.success()
     } else {

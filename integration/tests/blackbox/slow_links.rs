@@ -4,7 +4,7 @@
 use std::process::{self, Command};
 
 use harness::READY_LINE;
-use integration::{Cluster, MemberNetwork, PATIENCE, Server, succeed};
+use integration::{Cluster, MemberNetwork, Server, WAIT_MAX, succeed};
 
 use crate::large_stores::{SHORT_LOG, count_lines, leave_behind};
 
@@ -66,13 +66,14 @@ fn ip(arguments: &str) {
 fn a_member_receives_24_mb_in_one_snapshot_or_from_the_log() {
     let router = Router::new();
     for (flags, snapshots) in [(&SHORT_LOG[..], 1), (&SHORT_LOG[..1], 0)] {
-        let mut cluster = Cluster::prepare_at(&router.members, Server::under_test(), 3, flags);
+        let mut cluster =
+            Cluster::prepare_in_networks(&router.members, Server::under_test(), 3, flags);
         cluster.start_all();
         leave_behind(&mut cluster, 2, 24);
         let member = &mut cluster.members[2];
         member.spawn();
         // The link alone needs 40 seconds.
-        member.process().wait_for_line(READY_LINE, 3 * PATIENCE).expect("the member catches up");
+        member.process().wait_for_line(READY_LINE, 3 * WAIT_MAX).expect("the member catches up");
         cluster.wait_for_same_hashes();
         assert_eq!(count_lines(&mut cluster.members[2], "receiving database snapshot"), snapshots);
     }

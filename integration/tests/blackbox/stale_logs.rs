@@ -4,14 +4,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::{Cluster, Joining, Member, PATIENCE, Server, eventually, succeed};
+use integration::{Cluster, JoinMode, Member, Server, WAIT_MAX, eventually, succeed};
 
 use crate::migration::put;
-use crate::remedies::check_has;
+use crate::remedies::check_has_key;
 
 const SALVAGE: &str = "etcdutl snapshot salvage";
 
-pub(crate) fn log_of(member: &Member) -> PathBuf {
+pub(crate) fn wal_directory(member: &Member) -> PathBuf {
     member.data_dir.join("member/wal")
 }
 
@@ -36,7 +36,7 @@ fn cluster_with_old_logs() -> Cluster {
         put(&cluster.members[0], key);
         let status = cluster.own_etcdctl().json(&["endpoint", "status"]);
         let index = status[0]["Status"]["raftIndex"].as_u64().expect("it is a number");
-        eventually(PATIENCE, "the marks", || {
+        eventually(WAIT_MAX, "the marks", || {
             put(&cluster.members[0], key);
             let lowest = cluster.members.iter().map(high_water_mark).min();
             if lowest >= Some(index) { Ok(()) } else { Err(format!("{lowest:?} of {index}")) }
@@ -44,7 +44,7 @@ fn cluster_with_old_logs() -> Cluster {
     };
     write_until_marked(&cluster, "old");
     for member in &cluster.members {
-        copy(&log_of(member), &member.data_dir.with_extension("old"));
+        copy(&wal_directory(member), &member.data_dir.with_extension("old"));
     }
     write_until_marked(&cluster, "new");
     cluster.members.iter_mut().for_each(Member::kill);
@@ -52,8 +52,8 @@ fn cluster_with_old_logs() -> Cluster {
 }
 
 fn roll_back_log(member: &Member) {
-    copy(&log_of(member), &member.data_dir.with_extension("new"));
-    copy(&member.data_dir.with_extension("old"), &log_of(member));
+    copy(&wal_directory(member), &member.data_dir.with_extension("new"));
+    copy(&member.data_dir.with_extension("old"), &wal_directory(member));
 }
 
 #[test]
@@ -64,18 +64,18 @@ fn a_stale_log_is_refused_until_it_is_replaced_or_repaired() {
         member.fail_to_start(&["this member had synced index", SALVAGE]);
     }
     for member in &cluster.members[..2] {
-        copy(&member.data_dir.with_extension("new"), &log_of(member));
+        copy(&member.data_dir.with_extension("new"), &wal_directory(member));
     }
     // A member of an earlier release has no mark.
     fs::remove_file(cluster.members[0].data_dir.join("member/high-water-mark")).expect("it exists");
-    cluster.start_these(&[0, 1]);
+    cluster.start_members(&[0, 1]);
     cluster.members[2].add_flag("--auto-repair".to_owned());
     cluster.members[2].start();
-    cluster.members.iter().for_each(|member| check_has(member, "new"));
+    cluster.members.iter().for_each(|member| check_has_key(member, "new"));
 }
 
 #[test]
-fn an_interrupted_repair_does_not_stop_a_member_whose_log_is_back() {
+fn an_interrupted_repair_does_not_stop_a_member_whose_log_is_restored() {
     let mut cluster = cluster_with_old_logs();
     let member = &mut cluster.members[0];
     roll_back_log(member);
@@ -83,9 +83,9 @@ fn an_interrupted_repair_does_not_stop_a_member_whose_log_is_back() {
     member.spawn();
     member.wait_for_log(&["starting a repair"]);
     member.kill();
-    copy(&member.data_dir.with_extension("new"), &log_of(member));
-    cluster.start_these(&[0, 1]);
-    check_has(&cluster.members[0], "new");
+    copy(&member.data_dir.with_extension("new"), &wal_directory(member));
+    cluster.start_members(&[0, 1]);
+    check_has_key(&cluster.members[0], "new");
 }
 
 #[test]
@@ -97,11 +97,11 @@ fn forcing_a_new_cluster_accepts_a_stale_log_and_resets_the_mark() {
     member.start();
     member.remove_flags("--force-new-cluster");
     member.restart();
-    check_has(member, "old");
+    check_has_key(member, "old");
 }
 
 #[test]
-fn a_log_that_is_lost_right_after_the_first_start_is_missed() {
+fn a_log_that_is_lost_right_after_the_first_start_is_detected() {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
     let wal_dir = cluster.path().join("wal");
     let member = &mut cluster.members[0];
@@ -121,11 +121,11 @@ fn copy_over(from: &Path, to: &Path) {
 fn fill(member: &Member, megabytes: usize) {
     let (mut client, value) = (member.client(), "x".repeat(500_000));
     (0..2 * megabytes)
-        .for_each(|_| _ = eventually(PATIENCE, "a put", || client.put("filler", &value)));
+        .for_each(|_| _ = eventually(WAIT_MAX, "a put", || client.put("filler", &value)));
 }
 
 #[test]
-fn a_complete_copy_starts_over_an_earlier_state() {
+fn a_member_starts_from_a_data_dir_copied_over_an_older_one() {
     let mut cluster =
         Cluster::start_with(1, &["--snapshot-count=5", "--snapshot-catchup-entries=5"]);
     let member = &mut cluster.members[0];
@@ -136,11 +136,11 @@ fn a_complete_copy_starts_over_an_earlier_state() {
     member.resume();
     fill(member, 12);
     let first_segment =
-        fs::read_dir(log_of(member)).expect("it exists").flatten().map(|it| it.path());
+        fs::read_dir(wal_directory(member)).expect("it exists").flatten().map(|it| it.path());
     let mut first_segment =
         first_segment.filter(|it| it.to_string_lossy().contains("0000000000000001-"));
     let stale = first_segment.next();
-    eventually(PATIENCE, "a trim", || {
+    eventually(WAIT_MAX, "a trim", || {
         put(member, "last");
         stale.as_ref().is_none_or(|it| !it.exists()).then_some(()).ok_or("the segment exists")
     });
@@ -148,11 +148,11 @@ fn a_complete_copy_starts_over_an_earlier_state() {
     copy_over(&member.data_dir, &second);
     member.data_dir = second;
     member.start();
-    check_has(member, "last");
+    check_has_key(member, "last");
 }
 
 #[test]
-fn a_complete_copy_starts_over_a_later_state_but_its_log_alone_does_not() {
+fn a_whole_data_dir_can_be_copied_over_a_newer_one_but_its_log_alone_cannot() {
     // Few writes leave a redo file, and many leave segments.
     for megabytes in [0, 10] {
         let mut cluster = Cluster::start(1);
@@ -164,13 +164,13 @@ fn a_complete_copy_starts_over_a_later_state_but_its_log_alone_does_not() {
         member.start();
         fill(member, megabytes);
         let redo = member.data_dir.join("member/lsm/tree-1/redo");
-        eventually(PATIENCE, "a redo record", || {
+        eventually(WAIT_MAX, "a redo record", || {
             put(member, "new");
             let is_written = megabytes > 0 || redo.metadata().is_ok_and(|it| it.len() > 0);
             is_written.then_some(()).ok_or("it is empty")
         });
         member.kill();
-        copy_over(&old.join("member/wal"), &log_of(member));
+        copy_over(&old.join("member/wal"), &wal_directory(member));
         member.fail_to_start(&[SALVAGE]);
         copy_over(&old, &member.data_dir);
         member.start();
@@ -182,7 +182,7 @@ fn a_complete_copy_starts_over_a_later_state_but_its_log_alone_does_not() {
 }
 
 #[test]
-fn the_copy_of_a_killed_member_keeps_its_writes_over_that_of_a_clean_stop() {
+fn copying_a_killed_data_dir_over_a_cleanly_stopped_one_loses_no_writes() {
     let mut cluster = Cluster::start(1);
     let member = &mut cluster.members[0];
     let [stopped, killed] = ["stopped", "killed"].map(|it| member.data_dir.with_extension(it));
@@ -198,13 +198,13 @@ fn the_copy_of_a_killed_member_keeps_its_writes_over_that_of_a_clean_stop() {
     assert_eq!(fs::read(stopped.join("member/stopped")).expect("it exists"), b"");
     member.data_dir = stopped;
     member.start();
-    check_has(member, "last");
+    check_has_key(member, "last");
 }
 
 #[test]
-fn a_restore_and_its_undoing_work_as_copies_over_the_other_history() {
+fn a_restore_can_be_applied_and_undone_by_copying_over_the_data_dir() {
     let mut cluster = Cluster::start(1);
-    let (etcdctl, listing) = (cluster.own_etcdctl(), cluster.listing());
+    let (etcdctl, listing) = (cluster.own_etcdctl(), cluster.initial_cluster());
     let [file, old, restored] = ["snapshot", "old", "restored"].map(|it| cluster.path().join(it));
     let keys = || etcdctl.run(&["get", "", "--prefix", "--keys-only"]).replace("\n\n", " ");
     let member = &mut cluster.members[0];
@@ -214,7 +214,7 @@ fn a_restore_and_its_undoing_work_as_copies_over_the_other_history() {
     member.terminate();
     copy_over(&member.data_dir, &old);
     let mut restore =
-        member.restore_command(&Server::under_test().beside("etcdutl"), &file, &listing);
+        member.restore_command(&Server::under_test().sibling("etcdutl"), &file, &listing);
     succeed(restore.arg("--data-dir").arg(&restored));
     copy_over(&restored, &member.data_dir);
     member.start();
@@ -227,7 +227,7 @@ fn a_restore_and_its_undoing_work_as_copies_over_the_other_history() {
 }
 
 #[test]
-fn a_former_sole_voter_that_was_rolled_back_stops_and_stays_out() {
+fn a_rolled_back_former_sole_voter_stops_and_refuses_to_restart() {
     roll_back_sole_voter(false);
 }
 
@@ -240,26 +240,26 @@ fn a_rolled_back_sole_voter_with_a_learner_stops_too() {
 fn roll_back_sole_voter(has_learner: bool) {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false", "--auto-repair"]);
     let old = cluster.path().join("old");
-    let learner = has_learner.then(|| cluster.grow(Joining::AsLearner));
+    let learner = has_learner.then(|| cluster.add_and_start(JoinMode::AsLearner));
     cluster.terminate(0);
     copy(&cluster.members[0].data_dir, &old);
     cluster.members[0].start();
     match learner {
         Some(learner) => cluster.promote(learner),
-        None => _ = cluster.grow(Joining::AsVoter),
+        None => _ = cluster.add_and_start(JoinMode::AsVoter),
     }
-    cluster.grow(Joining::AsVoter);
+    cluster.add_and_start(JoinMode::AsVoter);
     (0..10).for_each(|_| put(&cluster.members[0], "of the cluster"));
     cluster.members.iter_mut().for_each(Member::kill);
 
     copy(&old, &cluster.members[0].data_dir);
     cluster.members[0].start();
     put(&cluster.members[0], "of the copy");
-    cluster.start_these(&[1, 2]);
-    check_has(&cluster.members[1], "of the cluster");
+    cluster.start_members(&[1, 2]);
+    check_has_key(&cluster.members[1], "of the cluster");
     let first = &mut cluster.members[0];
     first.wait_for_log(&["has run as the only voter"]);
-    assert!(!first.wait_for_end().success());
+    assert!(!first.wait_for_exit().success());
 
     cluster.members[1..].iter_mut().for_each(Member::kill);
     let first = &mut cluster.members[0];
@@ -268,21 +268,21 @@ fn roll_back_sole_voter(has_learner: bool) {
     first.start();
     first.remove_flags("--force-new-cluster");
     first.restart();
-    check_has(first, "of the copy");
+    check_has_key(first, "of the copy");
 }
 
 #[test]
-fn an_emptied_sole_founder_is_not_repaired_once_it_has_stored_a_role() {
+fn a_wiped_sole_bootstrap_member_is_not_repaired_once_it_has_stored_a_role() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false", "--auto-repair"]);
-    cluster.grow(Joining::AsVoter);
-    cluster.grow(Joining::AsVoter);
+    cluster.add_and_start(JoinMode::AsVoter);
+    cluster.add_and_start(JoinMode::AsVoter);
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[0].wipe();
     cluster.members[0].start();
     cluster.own_etcdctl().to(&cluster.endpoints()[..1]).run(&["role", "add", "kept"]);
-    cluster.start_these(&[1, 2]);
+    cluster.start_members(&[1, 2]);
     cluster.members[0].wait_for_log(&["has run as the only voter"]);
-    assert!(!cluster.members[0].wait_for_end().success());
+    assert!(!cluster.members[0].wait_for_exit().success());
 }
 
 #[test]

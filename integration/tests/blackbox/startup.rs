@@ -4,25 +4,25 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Consistency, PATIENCE, Process, Server, eventually};
+use integration::{Cluster, Consistency, Process, Server, WAIT_MAX, eventually};
 
 /// Runs the server with only these flags, in an empty folder, until it exits. Returns its exit code
 /// and its output.
 fn run(flags: &[&str]) -> (Option<i32>, String) {
-    run_with(&[], flags)
+    run_with_env(&[], flags)
 }
 
-fn run_with(variables: &[(&str, &str)], flags: &[&str]) -> (Option<i32>, String) {
+fn run_with_env(environment: &[(&str, &str)], flags: &[&str]) -> (Option<i32>, String) {
     let dir = tempfile::tempdir().expect("a temporary folder");
     let mut command = Command::new(&Server::under_test().path);
-    command.envs(variables.iter().copied()).args(flags).current_dir(dir.path());
+    command.envs(environment.iter().copied()).args(flags).current_dir(dir.path());
     let mut process = Process::spawn(&mut command, None);
-    let status = process.wait(PATIENCE).unwrap_or_else(|reason| panic!("{flags:?}: {reason}"));
+    let status = process.wait(WAIT_MAX).unwrap_or_else(|reason| panic!("{flags:?}: {reason}"));
     (status.code(), process.lines().join("\n"))
 }
 
 #[test]
-fn a_member_and_the_tools_name_their_release_and_commit() {
+fn a_member_and_the_tools_report_their_release_and_commit() {
     let mut cluster = Cluster::start(1);
     let (_, version) = run(&["--version"]);
     let release = version.lines().find_map(|line| line.strip_prefix("Git SHA: etcdd-"));
@@ -35,7 +35,7 @@ fn a_member_and_the_tools_name_their_release_and_commit() {
 
     cluster.members[0].wait_for_log(&[&format!(r#""git-sha":"etcdd-{release}""#)]);
     let (_, metrics) =
-        eventually(PATIENCE, "metrics", || cluster.members[0].client().page("metrics"));
+        eventually(WAIT_MAX, "metrics", || cluster.members[0].client().http_get("metrics"));
     let series = format!("etcdd_build_info{{commit=\"{commit}\",release=\"{number}\"}} 1\n");
     assert!(metrics.contains(&series), "{metrics}");
 
@@ -65,10 +65,10 @@ fn help_and_version_are_printed() {
     assert_eq!(code, Some(0), "{text}");
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 4, "{text}");
-    for (line, beginning) in
+    for (line, prefix) in
         lines.iter().zip(["etcd Version: ", "Git SHA: ", "Go Version: ", "Go OS/Arch: "])
     {
-        assert!(line.starts_with(beginning), "{line}");
+        assert!(line.starts_with(prefix), "{line}");
     }
     for flag in ["-h", "--help"] {
         let (code, text) = run(&[flag]);
@@ -100,7 +100,7 @@ type BadFlags = (&'static [&'static str], i32, &'static str);
 
 const CLIENT: &str = "--listen-client-urls=http://127.0.0.1:0";
 const PEER: &str = "--listen-peer-urls=http://127.0.0.1:0";
-const OTHER: &str = "--initial-cluster=b=http://127.0.0.1:1";
+const OTHER_CLUSTER: &str = "--initial-cluster=b=http://127.0.0.1:1";
 const ADVERTISE: &str = "--advertise-client-urls=http://127.0.0.1:1";
 
 fn bad_flags() -> Vec<BadFlags> {
@@ -113,8 +113,8 @@ fn bad_flags() -> Vec<BadFlags> {
         (&["stray"], 1, "is not a valid flag"),
         (&[CLIENT], 1, required),
         (&[CLIENT], 1, "advertise client URLs are not set"),
-        (&["--name=default", OTHER, CLIENT, ADVERTISE, PEER], 1, "use default name"),
-        (&[OTHER, CLIENT, ADVERTISE, PEER], 1, "'data-dir' was empty; using default"),
+        (&["--name=default", OTHER_CLUSTER, CLIENT, ADVERTISE, PEER], 1, "use default name"),
+        (&[OTHER_CLUSTER, CLIENT, ADVERTISE, PEER], 1, "'data-dir' was empty; using default"),
         (&["--heartbeat-interval=0"], 1, "--heartbeat-interval must be >0 (set to 0ms)"),
         (&["--election-timeout=0"], 1, "--election-timeout must be >0 (set to 0ms)"),
         (
@@ -134,7 +134,7 @@ fn bad_flags() -> Vec<BadFlags> {
             "error parsing CompactionRetention: time: invalid duration \"often\"",
         ),
         (
-            &["--name=a", OTHER, CLIENT, ADVERTISE, PEER],
+            &["--name=a", OTHER_CLUSTER, CLIENT, ADVERTISE, PEER],
             1,
             "couldn't find local name \"a\" in the initial cluster configuration",
         ),
@@ -176,8 +176,8 @@ fn bad_flags() -> Vec<BadFlags> {
 
 /// A variable replaces its flag. It is an error if both are set.
 #[test]
-fn variables_stand_for_flags() {
-    let start = |flags: &[&str]| run_with(&[("ETCD_ELECTION_TIMEOUT", "60000")], flags);
+fn environment_variables_can_replace_flags() {
+    let start = |flags: &[&str]| run_with_env(&[("ETCD_ELECTION_TIMEOUT", "60000")], flags);
     let (code, text) = start(&[]);
     assert!(code == Some(1) && text.contains("--election-timeout[60000ms] is too long"), "{text}");
     let (code, text) = start(&["--election-timeout=1000"]);
@@ -189,7 +189,7 @@ fn variables_stand_for_flags() {
 }
 
 #[test]
-fn a_data_dir_has_one_server() {
+fn a_second_server_cannot_use_a_locked_data_dir() {
     let mut cluster = Cluster::start(1);
     cluster.client().put("first", "here").expect("put");
 
@@ -198,17 +198,21 @@ fn a_data_dir_has_one_server() {
     let mut second = Cluster::prepare(Server::under_test(), 1, &[]);
     second.members[0].data_dir = cluster.members[0].data_dir.clone();
     second.members[0].spawn();
-    eventually(PATIENCE, "the second server to exit or to log that it waits", || {
-        let ended = second.members[0].process().has_ended();
+    eventually(WAIT_MAX, "the second server to exit or to log that it waits", || {
+        let has_exited = second.members[0].process().has_exited();
         let text = second.members[0].process().lines().join("\n");
         assert!(
             !text.contains("ready to serve client requests"),
             "two servers use one folder:\n{text}"
         );
-        if ended || text.contains("flocked") || text.contains("lock") { Ok(()) } else { Err(text) }
+        if has_exited || text.contains("flocked") || text.contains("lock") {
+            Ok(())
+        } else {
+            Err(text)
+        }
     });
-    if second.members[0].process().has_ended() {
-        assert!(!second.members[0].wait_for_end().success());
+    if second.members[0].process().has_exited() {
+        assert!(!second.members[0].wait_for_exit().success());
     }
     cluster.client().put("second", "here").expect("the first server still works");
     second.members[0].kill();

@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use integration::{Cluster, PATIENCE, Relay, Server, eventually, free_address};
+use integration::{Cluster, Relay, Server, WAIT_MAX, eventually, free_address};
 
 use crate::proxy::assert_refused;
 
 #[test]
-fn the_gateway_avoids_a_member_until_it_answers_again() {
+fn the_gateway_avoids_a_member_until_it_is_reachable_again() {
     // The members belong to different clusters, so that each answers without the other.
     let (mut first, mut second) = (Cluster::start(1), Cluster::start(1));
     let ids = [first.member_id(0), second.member_id(0)];
@@ -15,7 +15,7 @@ fn the_gateway_avoids_a_member_until_it_answers_again() {
     let mut gateway = Relay::gateway(Server::under_test(), &endpoints, &["--retry-delay=50ms"]);
     let reached = || gateway.client().status().map(|status| status.member_id);
     let reach = |id: u64| {
-        eventually(PATIENCE, "a connection to the member", || match reached() {
+        eventually(WAIT_MAX, "a connection to the member", || match reached() {
             Ok(found) if found == id => Ok(()),
             other => Err(format!("{other:?}")),
         });
@@ -30,7 +30,7 @@ fn the_gateway_avoids_a_member_until_it_answers_again() {
     reach(ids[0]);
 
     gateway.process.terminate();
-    assert_eq!(gateway.process.wait(PATIENCE).expect("it stops").code(), Some(0));
+    assert_eq!(gateway.process.wait(WAIT_MAX).expect("it stops").code(), Some(0));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_help_lists_both_commands() {
 }
 
 #[test]
-fn the_name_of_a_command_can_be_the_value_of_a_flag() {
+fn a_subcommand_name_can_be_a_flag_value() {
     for name in ["gateway", "grpc-proxy"] {
         let mut command = Command::new(&Server::under_test().path);
         let output = integration::succeed(command.args(["--name", name, "--version"]));

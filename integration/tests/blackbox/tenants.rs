@@ -4,8 +4,8 @@ use std::path::Path;
 use std::process::Command;
 
 use integration::{
-    Cluster, Etcdctl, Failure, Joining, Load, PATIENCE, Release, Server, Tools, User, eventually,
-    succeed,
+    Cluster, Etcdctl, JoinMode, Load, Release, RequestError, Server, Tools, User, WAIT_MAX,
+    eventually, succeed,
 };
 use serde_json::{Value, json};
 
@@ -23,18 +23,18 @@ fn run(ctl: &Etcdctl, line: &str) -> String {
 
 /// Sets a limit, as soon as a new cluster has raised its level.
 #[track_caller]
-fn set(ctl: &Etcdctl, line: &str) -> String {
-    eventually(PATIENCE, line, || ctl.attempt(&words(line)))
+fn run_with_retries(ctl: &Etcdctl, line: &str) -> String {
+    eventually(WAIT_MAX, line, || ctl.try_run(&words(line)))
 }
 
 #[track_caller]
-fn fails(ctl: &Etcdctl, line: &str, text: &str) {
-    let error = ctl.attempt(&words(line)).expect_err(line);
+fn check_fails(ctl: &Etcdctl, line: &str, text: &str) {
+    let error = ctl.try_run(&words(line)).expect_err(line);
     assert!(error.contains(text), "{line}: {error}");
 }
 
-fn rows(ctl: &Etcdctl, line: &str) -> Vec<Value> {
-    let output = set(ctl, &format!("{line} -w=json"));
+fn json_rows(ctl: &Etcdctl, line: &str) -> Vec<Value> {
+    let output = run_with_retries(ctl, &format!("{line} -w=json"));
     output.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
 }
 
@@ -44,10 +44,12 @@ fn check_is_full(cluster: &Cluster, position: usize) {
     let member = &cluster.members[position];
     let ctl = cluster.own_etcdctl().to(std::slice::from_ref(&member.client_url));
     let expected = json!({"prefix": "a/", "bytes": 8, "keys": 2, "keys_max": 2});
-    assert_eq!(rows(&ctl, "quota list"), [expected], "{}", member.name);
-    let (code, message) = eventually(PATIENCE, "a refusal", || {
+    assert_eq!(json_rows(&ctl, "quota list"), [expected], "{}", member.name);
+    let (code, message) = eventually(WAIT_MAX, "a refusal", || {
         match member.client().put("a/more", "v").expect_err("the prefix is full") {
-            Failure::Refused { code, message } if message.contains("quota") => Ok((code, message)),
+            RequestError::Rejected { code, message } if message.contains("quota") => {
+                Ok((code, message))
+            }
             other => Err(other),
         }
     });
@@ -59,7 +61,7 @@ fn restore(cluster: &mut Cluster, etcdutl: &Path, file: &Path) {
     let member = &mut cluster.members[0];
     member.kill();
     member.wipe();
-    succeed(&mut member.restore_command(etcdutl, file, &member.listing()));
+    succeed(&mut member.restore_command(etcdutl, file, &member.initial_cluster_entry()));
     member.start();
 }
 
@@ -67,45 +69,49 @@ fn restore(cluster: &mut Cluster, etcdutl: &Path, file: &Path) {
 fn a_full_prefix_refuses_growth_on_all_members_and_after_a_crash() {
     let mut cluster = Cluster::start(3);
     let ctl = cluster.own_etcdctl();
-    set(&ctl, "put a/1 v");
-    assert_eq!(set(&ctl, "quota set a/ --keys=2"), "\"a/\": bytes 4 B of unlimited, keys 1 of 2\n");
-    set(&ctl, "put a/2 v");
+    run_with_retries(&ctl, "put a/1 v");
+    assert_eq!(
+        run_with_retries(&ctl, "quota set a/ --keys=2"),
+        "\"a/\": bytes 4 B of unlimited, keys 1 of 2\n"
+    );
+    run_with_retries(&ctl, "put a/2 v");
     (0..3).for_each(|position| check_is_full(&cluster, position));
-    set(&ctl, "put b/1 v");
-    assert_eq!(set(&ctl, "alarm list"), "");
-    let error = ctl.attempt_with_input(&["txn"], "\nput b/2 v\nput a/3 v\n\n\n");
+    run_with_retries(&ctl, "put b/1 v");
+    assert_eq!(run_with_retries(&ctl, "alarm list"), "");
+    let error = ctl.try_run_with_input(&["txn"], "\nput b/2 v\nput a/3 v\n\n\n");
     assert!(error.as_ref().is_err_and(|error| error.contains("quota")), "{error:?}");
-    assert_eq!(set(&ctl, "get b/2"), "");
+    assert_eq!(run_with_retries(&ctl, "get b/2"), "");
 
-    let (_, page) = cluster.members[0].client().page("metrics").expect("the member runs");
+    let (_, metrics) = cluster.members[0].client().http_get("metrics").expect("the member runs");
     let is_usage = |line: &str| line.contains("prefix=\"a/\"") && line.ends_with(" 8");
-    assert!(page.lines().any(is_usage), "{page}");
+    assert!(metrics.lines().any(is_usage), "{metrics}");
 
     cluster.members.iter_mut().for_each(integration::Member::kill);
     cluster.start_all();
     (0..3).for_each(|position| check_is_full(&cluster, position));
-    set(&ctl, "del a/1");
-    set(&ctl, "put a/3 v");
+    run_with_retries(&ctl, "del a/1");
+    run_with_retries(&ctl, "put a/3 v");
     assert_eq!(run(&ctl, "quota delete a/"), "Quota of prefix \"a/\" deleted\n");
-    set(&ctl, "put a/4 v");
+    run_with_retries(&ctl, "put a/4 v");
     cluster.check_same_data();
 }
 
 #[test]
-fn a_quota_of_bytes_allows_shrinking_and_makes_du_exact() {
+fn a_byte_quota_allows_shrinking_and_makes_du_exact() {
     let cluster = Cluster::start(1);
     let ctl = cluster.own_etcdctl();
     // A member estimates the size of more than 1,000 keys.
     let line = |at: usize| json!({"key": format!("a/b/{at}"), "value": "v".repeat(at % 7)});
     let lines: String = (0..3_000).map(|at| line(at).to_string() + "\n").collect();
     ctl.run_with_input(&["import", "-"], &lines);
-    let quota = rows(&ctl, "quota set a/ --bytes=1KiB").remove(0);
+    let quota = json_rows(&ctl, "quota set a/ --bytes=1KiB").remove(0);
     assert_eq!((&quota["bytes_max"], &quota["keys"]), (&json!(1024), &json!(3_000)));
     for flags in ["", "--depth=0", "--exact"] {
-        let total = rows(&ctl, &format!("du a/ {flags}")).pop().expect("the last row is the sum");
+        let total =
+            json_rows(&ctl, &format!("du a/ {flags}")).pop().expect("the last row is the sum");
         assert_eq!((&total["bytes"], &total["estimated"]), (&quota["bytes"], &json!(false)));
     }
-    fails(&ctl, "put a/b/2 longer", "a/");
+    check_fails(&ctl, "put a/b/2 longer", "a/");
     run(&ctl, "put a/b/2 v");
     assert!(run(&ctl, "quota list -w=table").contains("BYTES MAX"));
     assert!(run(&ctl, "quota list -w=fields").contains("\"bytes_max\" : 1024\n"));
@@ -119,10 +125,10 @@ fn setting_one_limit_warns_that_it_removes_the_other() {
     let cluster = Cluster::start(1);
     let ctl = cluster.own_etcdctl();
     let warnings = |line| String::from_utf8(ctl.output(&words(line), "").stderr).expect(line);
-    set(&ctl, "quota set a/ --bytes=1KiB");
+    run_with_retries(&ctl, "quota set a/ --bytes=1KiB");
     assert_eq!(warnings("quota set a/ --bytes=2KiB"), "");
     assert!(warnings("quota set a/ --keys=5").contains("removed the earlier limit --bytes=2048;"));
-    set(&ctl, "limit set ann --watchers=3");
+    run_with_retries(&ctl, "limit set ann --watchers=3");
     let warning = warnings("limit set ann --requests-per-second=9");
     assert!(warning.contains("removed the earlier limit --watchers=3;"), "{warning}");
 }
@@ -133,13 +139,13 @@ fn a_member_that_joins_by_a_snapshot_has_the_quotas() {
     let mut cluster = Cluster::start_with(1, &flags);
     let ctl = cluster.own_etcdctl();
     for line in ["quota set a/ --keys=2", "put a/1 v", "put a/2 v"] {
-        set(&ctl, line);
+        run_with_retries(&ctl, line);
     }
     let load = Load::start("load", cluster.endpoints(), 32);
     load.wait_for_more(1_000);
     load.finish();
     cluster.members[0].wait_for_log(&["saved snapshot"]);
-    let joined = cluster.grow(Joining::AsLearner);
+    let joined = cluster.add_and_start(JoinMode::AsLearner);
     cluster.members[joined].wait_for_log(&["\"applied snapshot\""]);
     cluster.promote(joined);
     check_is_full(&cluster, joined);
@@ -155,7 +161,7 @@ fn backups_keep_limits_and_etcd_restores_them() {
     run(&ctl, "put a/1 v");
     run(&ctl, "user add ann:ann");
     assert_eq!(save(), "first");
-    set(&ctl, "quota set a/ --keys=2");
+    run_with_retries(&ctl, "quota set a/ --keys=2");
     let limit = run(&ctl, "limit set ann --watchers=3");
     assert_eq!(limit, "\"ann\": requests per second unlimited, watchers 3\n");
     assert_eq!(save(), "limits_changed");
@@ -163,7 +169,7 @@ fn backups_keep_limits_and_etcd_restores_them() {
     assert_eq!(save(), "changes");
     ctl.run(&["backup", "restore", &target, &file.display().to_string()]);
 
-    let etcdutl = Server::under_test().beside("etcdutl");
+    let etcdutl = Server::under_test().sibling("etcdutl");
     restore(&mut cluster, &etcdutl, &file);
     check_is_full(&cluster, 0);
     assert_eq!(run(&ctl, "limit list"), limit);
@@ -176,7 +182,7 @@ fn backups_keep_limits_and_etcd_restores_them() {
     assert!(error.contains("etcdctl quota delete"), "{error}");
 
     let tools = Tools::installed();
-    let mut etcd = Cluster::start_of(&Server::at(tools.etcd_3_7()), 1, &[]);
+    let mut etcd = Cluster::start_server(&Server::at(tools.etcd_3_7()), 1, &[]);
     restore(&mut etcd, &tools.etcdctl("3.7").with_file_name("etcdutl"), &file);
     let ctl = etcd.own_etcdctl();
     assert_eq!(run(&ctl, "get a/ --prefix"), "a/1\nv\na/2\nv\n");
@@ -184,7 +190,7 @@ fn backups_keep_limits_and_etcd_restores_them() {
 }
 
 #[test]
-fn a_user_is_limited_in_requests_and_watchers() {
+fn per_user_request_rate_and_watcher_limits_are_enforced() {
     let cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
     let ctl = cluster.own_etcdctl();
     let setup = "user add root:root; user add ann:ann; role add all; user grant-role ann all; \
@@ -194,24 +200,24 @@ fn a_user_is_limited_in_requests_and_watchers() {
     }
     let [root, ann] = ["root", "ann"]
         .map(|name| Etcdctl { flags: vec![format!("--user={name}:{name}")], ..ctl.clone() });
-    fails(&ann, "limit list", "permission denied");
-    set(&root, "limit set ann --watchers=1");
+    check_fails(&ann, "limit list", "permission denied");
+    run_with_retries(&root, "limit set ann --watchers=1");
     let watch = words("watch k --rev=1");
     let first = ann.spawn(&watch);
-    first.wait_for_line("PUT", PATIENCE).expect("the first watcher is created");
-    let refused = ann.spawn(&watch).wait_for_line_with(&["watch was canceled", "ann"], PATIENCE);
+    first.wait_for_line("PUT", WAIT_MAX).expect("the first watcher is created");
+    let refused = ann.spawn(&watch).wait_for_line_with(&["watch was canceled", "ann"], WAIT_MAX);
     refused.expect("the second one is refused");
-    root.spawn(&watch).wait_for_line("PUT", PATIENCE).expect("other users have no limit");
+    root.spawn(&watch).wait_for_line("PUT", WAIT_MAX).expect("other users have no limit");
     drop(first);
 
     run(&root, "limit set ann --requests-per-second=1");
     let [mut limited, mut other] =
         ["ann", "root"].map(|name| cluster.client().with_user(Some(User(name))));
-    let refusal = eventually(PATIENCE, "a refusal", || match limited.put("k", "v") {
-        Err(failure @ Failure::Refused { code: EXHAUSTED, .. }) => Ok(failure),
+    let refusal = eventually(WAIT_MAX, "a refusal", || match limited.put("k", "v") {
+        Err(failure @ RequestError::Rejected { code: EXHAUSTED, .. }) => Ok(failure),
         other => Err(format!("{other:?}")),
     });
-    assert!(refusal.says("ann"), "{refusal}");
+    assert!(refusal.has_message("ann"), "{refusal}");
     run(&root, "limit delete ann");
     for _ in 0..10 {
         for client in [&mut limited, &mut other] {
@@ -221,8 +227,8 @@ fn a_user_is_limited_in_requests_and_watchers() {
 }
 
 #[test]
-fn mistakes_and_servers_without_limits_have_clear_errors() {
-    let etcd = Cluster::start_of(&Server::at(Tools::installed().etcd_3_7()), 1, &[]);
+fn invalid_arguments_and_unsupported_servers_give_clear_errors() {
+    let etcd = Cluster::start_server(&Server::at(Tools::installed().etcd_3_7()), 1, &[]);
     let ctl = etcd.own_etcdctl();
     for (line, text) in [
         ("quota list", "not supported"),
@@ -236,21 +242,23 @@ fn mistakes_and_servers_without_limits_have_clear_errors() {
         ("limit set ann", "needs --requests-per-second or --watchers"),
         ("limit set ann --requests-per-second=0", "must be at least 1"),
     ] {
-        fails(&ctl, line, text);
+        check_fails(&ctl, line, text);
     }
 }
 
 /// Release 0.1.2 makes and answers these calls as actions of `Downgrade`.
 #[test]
 fn limits_and_migrations_work_with_the_client_and_the_server_of_the_last_release() {
-    let former = Server::of_release(Release::V0_1_2);
-    for (server, client) in [(&former, Server::under_test()), (Server::under_test(), &former)] {
-        let cluster = Cluster::start_of(server, 1, &[]);
+    let old_release = Server::of_release(Release::V0_1_2);
+    for (server, client) in
+        [(&old_release, Server::under_test()), (Server::under_test(), &old_release)]
+    {
+        let cluster = Cluster::start_server(server, 1, &[]);
         let run = |line: &str, expected: &str| {
-            let mut etcdctl = Command::new(client.beside("etcdctl"));
+            let mut etcdctl = Command::new(client.sibling("etcdctl"));
             etcdctl.arg("--endpoints").args(cluster.endpoints()).args(words(line));
-            let text = eventually(PATIENCE, line, || {
-                let output = harness::output(&mut etcdctl, "", PATIENCE);
+            let text = eventually(WAIT_MAX, line, || {
+                let output = harness::output(&mut etcdctl, "", WAIT_MAX);
                 if output.status.success() { Ok(output.stdout) } else { Err(format!("{output:?}")) }
             });
             let text = String::from_utf8_lossy(&text);

@@ -5,30 +5,30 @@ use std::process::Command;
 
 use harness::until;
 use integration::{
-    Cluster, Etcdctl, Joining, Member, PATIENCE, Release, Server, eventually, succeed,
+    Cluster, Etcdctl, JoinMode, Member, Release, Server, WAIT_MAX, eventually, succeed,
 };
 
 use crate::doctor::Report;
 use crate::migration::put;
-use crate::remedies::check_has;
+use crate::remedies::check_has_key;
 use crate::stale_logs::copy;
 
 pub(crate) const FORCE: &str = "--force-new-cluster";
 pub(crate) const CONFLICT: &str = "a peer is on another timeline";
 pub(crate) const FENCED: &str = "this member is fenced";
-const RECORD: &str = "member/timeline.json";
+const TIMELINE_FILE: &str = "member/timeline.json";
 
 /// Waits until all members have recorded their timeline.
 pub(crate) fn wait_for_timeline(cluster: &mut Cluster) {
     for member in &mut cluster.members {
         member.wait_for_log(&["updated command level"]);
-        wait_for_record(member);
+        wait_for_timeline_file(member);
     }
 }
 
 /// A restore writes a record without a timeline.
-fn wait_for_record(member: &Member) {
-    let read = || fs::read_to_string(member.data_dir.join(RECORD));
+fn wait_for_timeline_file(member: &Member) {
+    let read = || fs::read_to_string(member.data_dir.join(TIMELINE_FILE));
     until("the timeline is recorded", || read().is_ok_and(|it| !it.contains(r#""timeline":"""#)));
 }
 
@@ -41,61 +41,66 @@ fn start(flags: &[&str]) -> Cluster {
     cluster
 }
 
-pub(crate) fn force(member: &mut Member) {
+pub(crate) fn force_new_cluster(member: &mut Member) {
     member.kill();
     member.add_flag(FORCE.into());
     member.start();
 }
 
 /// The last message of a member that is fenced.
-fn last_words(member: &mut Member) -> String {
+fn wait_until_fenced(member: &mut Member) -> String {
     let line = member.wait_for_log(&[FENCED]);
-    assert!(!member.wait_for_end().success());
+    assert!(!member.wait_for_exit().success());
     line
 }
 
 #[test]
-fn a_force_ends_a_majority_which_says_what_it_has_written() {
+fn a_forced_start_fences_the_old_majority_which_reports_its_lost_writes() {
     let mut cluster = start(&[]);
     cluster.members[1..].iter_mut().for_each(Member::kill);
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     cluster.terminate(0);
-    cluster.start_these(&[1, 2]);
+    cluster.start_members(&[1, 2]);
     (0..3).for_each(|_| put(&cluster.members[2], "original"));
     cluster.check_same_data();
     // One member learns of the force while it runs, and the other at its start.
     cluster.members[2].kill();
     cluster.members[0].start();
-    assert!(last_words(&mut cluster.members[1]).contains("has 3 writes that the successor lacks"));
+    assert!(
+        wait_until_fenced(&mut cluster.members[1])
+            .contains("has 3 writes that the successor lacks")
+    );
     for _ in ["measured", "stored"] {
         cluster.members[2].fail_to_start(&[FENCED, " 3 writes that", "snapshot save", "unfence"]);
     }
 }
 
 #[test]
-fn a_forced_learner_ends_only_a_cluster_that_was_down() {
+fn a_forced_learner_fences_the_voters_only_if_they_were_down() {
     for is_down in [false, true] {
         let mut cluster = start(&["--strict-reconfig-check=false"]);
-        let learner = cluster.grow(Joining::AsLearner);
-        wait_for_record(&cluster.members[learner]);
+        let learner = cluster.add_and_start(JoinMode::AsLearner);
+        wait_for_timeline_file(&cluster.members[learner]);
         for voter in &cluster.members[..learner] {
-            let record = || fs::read_to_string(voter.data_dir.join(RECORD)).expect("it exists");
+            let record =
+                || fs::read_to_string(voter.data_dir.join(TIMELINE_FILE)).expect("it exists");
             let has_learner =
                 |it: String| it.contains(r#""learners":[""#) && it.contains(r#""unstarted":[]"#);
             until("the learner is recorded", || has_learner(record()));
         }
         if is_down {
             cluster.members[..learner].iter_mut().for_each(Member::kill);
-            force(&mut cluster.members[learner]);
+            force_new_cluster(&mut cluster.members[learner]);
             cluster.members[0].fail_to_start(&[FENCED, "was forced from"]);
         } else {
-            force(&mut cluster.members[learner]);
+            force_new_cluster(&mut cluster.members[learner]);
             until("the learner knows that the cluster has survived", || {
-                let record = fs::read_to_string(cluster.members[learner].data_dir.join(RECORD));
+                let record =
+                    fs::read_to_string(cluster.members[learner].data_dir.join(TIMELINE_FILE));
                 record.expect("it exists").contains(r#""coexisting":[""#)
             });
             cluster.members[..learner].iter_mut().for_each(Member::kill);
-            cluster.start_these(&[0, 1]);
+            cluster.start_members(&[0, 1]);
             put(&cluster.members[0], "original");
         }
     }
@@ -110,23 +115,23 @@ fn restore_last_alone(cluster: &mut Cluster) {
     member.kill();
     member.wipe();
     succeed(&mut member.restore_command(
-        &Server::under_test().beside("etcdutl"),
+        &Server::under_test().sibling("etcdutl"),
         &file,
-        &member.listing(),
+        &member.initial_cluster_entry(),
     ));
     member.start();
     member.wait_for_log(&[CONFLICT]);
 }
 
 #[test]
-fn both_sides_report_a_restore_next_to_a_quorum_and_doctor_advises_nothing_else() {
+fn doctor_reports_a_restore_alongside_a_quorum_on_both_sides_without_member_advice() {
     let mut cluster = start(&[]);
     restore_last_alone(&mut cluster);
     put(&cluster.members[2], "restored");
     (0..3).for_each(|_| put(&cluster.members[0], "original"));
     for side in [0, 2] {
         let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[side..=side]);
-        eventually(PATIENCE, "the newest revisions", || {
+        eventually(WAIT_MAX, "the newest revisions", || {
             let text =
                 String::from_utf8(etcdctl.output(&["doctor"], "").stdout).expect("it is text");
             assert!(!text.contains("split-brain") || !text.contains("etcdctl member "), "{text}");
@@ -159,7 +164,7 @@ fn a_member_that_has_missed_a_harmless_restore_is_not_fenced_even_if_it_returns_
     wait_for_timeline(&mut cluster);
     cluster.members[3].kill();
     restore_last_alone(&mut cluster);
-    let record = cluster.members[4].data_dir.join(RECORD);
+    let record = cluster.members[4].data_dir.join(TIMELINE_FILE);
     until("it is recorded", || {
         fs::read_to_string(&record).is_ok_and(|it| it.contains(r#""coexisting":[""#))
     });
@@ -172,17 +177,17 @@ fn a_member_that_has_missed_a_harmless_restore_is_not_fenced_even_if_it_returns_
         assert!(!lines.iter().any(|line| line.contains(FENCED)), "{lines:?}");
         lines.iter().filter(|line| line.contains("not serving clients yet")).count() > 1
     });
-    cluster.start_these(&[0, 1]);
+    cluster.start_members(&[0, 1]);
     put(&cluster.members[3], "original");
 }
 
 #[test]
-fn former_members_stay_out_across_restarts_until_they_are_unfenced() {
+fn former_members_stay_fenced_across_restarts_until_they_are_unfenced() {
     let mut cluster = start(&[]);
     cluster.members[2].kill();
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     cluster.members[1].wait_for_log(&[FENCED]);
-    assert!(!cluster.members[1].wait_for_end().success());
+    assert!(!cluster.members[1].wait_for_exit().success());
     cluster.members[2].fail_to_start(&[FENCED]);
 
     cluster.members[0].kill();
@@ -191,14 +196,14 @@ fn former_members_stay_out_across_restarts_until_they_are_unfenced() {
         member.fail_to_start(&[FENCED]);
         member.remove_flags(FORCE);
         member.fail_to_start(&[FENCED, "etcdutl unfence"]);
-        let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
+        let mut unfence = Command::new(Server::under_test().sibling("etcdutl"));
         succeed(unfence.args(["unfence", "--data-dir"]).arg(&member.data_dir));
         succeed(&mut unfence);
         let mistyped = unfence.arg("--data-dir").arg(member.data_dir.join("typo")).output();
         assert!(!mistyped.expect("it runs").status.success());
     }
-    cluster.start_these(&[1, 2]);
-    check_has(&cluster.members[1], "shared");
+    cluster.start_members(&[1, 2]);
+    check_has_key(&cluster.members[1], "shared");
 }
 
 #[test]
@@ -216,20 +221,20 @@ fn a_snapshot_without_a_timeline_does_not_merge_with_an_old_member() {
 
 /// Restores two members. The third one returns with its old data, logs a line, and is restored too.
 fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &str) {
-    let (file, listing) = (cluster.path().join("snapshot"), cluster.listing());
+    let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
     cluster.members.iter_mut().for_each(Member::kill);
     let restore = |member: &mut Member| {
         member.wipe();
         succeed(&mut member.restore_command(
-            &Server::under_test().beside("etcdutl"),
+            &Server::under_test().sibling("etcdutl"),
             &file,
             &listing,
         ));
     };
     cluster.members[..2].iter_mut().for_each(restore);
-    cluster.start_these(&[0, 1]);
-    cluster.members[..2].iter().for_each(wait_for_record);
+    cluster.start_members(&[0, 1]);
+    cluster.members[..2].iter().for_each(wait_for_timeline_file);
     cluster.members[2].spawn();
     cluster.members[2].wait_for_log(&[line]);
     put(&cluster.members[0], "next to the old member");
@@ -241,21 +246,21 @@ fn restore_next_to_old_member(mut cluster: Cluster, etcdctl: &Etcdctl, line: &st
 }
 
 /// Kills a cluster, and restores its first members from one snapshot, each with a server's tool.
-fn restored_by(servers: &[&Server]) -> Cluster {
+fn restore_with(servers: &[&Server]) -> Cluster {
     let mut cluster = start(&[]);
-    let (file, listing) = (cluster.path().join("snapshot"), cluster.listing());
+    let (file, listing) = (cluster.path().join("snapshot"), cluster.initial_cluster());
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     etcdctl.run(&["snapshot", "save", &file.to_string_lossy()]);
     cluster.members.iter_mut().for_each(Member::kill);
     for (member, server) in cluster.members.iter_mut().zip(servers) {
         member.wipe();
-        succeed(&mut member.restore_command(&server.beside("etcdutl"), &file, &listing));
+        succeed(&mut member.restore_command(&server.sibling("etcdutl"), &file, &listing));
     }
     cluster
 }
 
 /// The member then bootstraps with the same IDs as the restored ones.
-fn wipe_with_token_of_restore(member: &mut Member) {
+fn wipe_and_use_default_token(member: &mut Member) {
     member.wipe();
     member.remove_flags("--initial-cluster-token");
 }
@@ -263,29 +268,29 @@ fn wipe_with_token_of_restore(member: &mut Member) {
 #[test]
 fn an_empty_member_does_not_bootstrap_with_restored_ones() {
     for starts_first in [true, false] {
-        let mut cluster = restored_by(&[Server::under_test(); 2]);
-        wipe_with_token_of_restore(&mut cluster.members[2]);
+        let mut cluster = restore_with(&[Server::under_test(); 2]);
+        wipe_and_use_default_token(&mut cluster.members[2]);
         if starts_first {
             cluster.members[2].spawn();
             cluster.members[2].wait_for_log(&["serving peer traffic"]);
         }
-        cluster.start_these(&[0, 1]);
+        cluster.start_members(&[0, 1]);
         let empty = &mut cluster.members[2];
         if !starts_first {
             empty.spawn();
         }
         empty.wait_for_log(&["this member has started empty"]);
-        assert!(!empty.wait_for_end().success());
+        assert!(!empty.wait_for_exit().success());
         empty.fail_to_start(&["restore the same snapshot here"]);
-        check_has(&cluster.members[0], "shared");
+        check_has_key(&cluster.members[0], "shared");
     }
 }
 
 #[test]
 fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
-    let mut cluster = restored_by(&[Server::under_test()]);
-    cluster.members[1..].iter_mut().for_each(wipe_with_token_of_restore);
-    cluster.start_these(&[1, 2]);
+    let mut cluster = restore_with(&[Server::under_test()]);
+    cluster.members[1..].iter_mut().for_each(wipe_and_use_default_token);
+    cluster.start_members(&[1, 2]);
     (0..5).for_each(|_| put(&cluster.members[1], "of the empty cluster"));
     let restored = &mut cluster.members[0];
     restored.spawn();
@@ -294,18 +299,18 @@ fn a_restored_member_does_not_follow_members_that_have_bootstrapped_empty() {
 }
 
 #[test]
-fn a_forced_copy_from_before_the_others_joined_does_not_end_their_cluster() {
+fn a_forced_copy_from_before_the_others_joined_does_not_fence_them() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     wait_for_timeline(&mut cluster);
     cluster.terminate(0);
     let old = cluster.path().join("old");
     copy(&cluster.members[0].data_dir, &old);
     cluster.start_all();
-    (0..2).for_each(|_| _ = cluster.grow(Joining::AsVoter));
+    (0..2).for_each(|_| _ = cluster.add_and_start(JoinMode::AsVoter));
     cluster.make_leader(1);
     cluster.members[0].kill();
     copy(&old, &cluster.members[0].data_dir);
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
     cluster.members[1].restart();
     put(&cluster.members[1], "original");
@@ -313,23 +318,23 @@ fn a_forced_copy_from_before_the_others_joined_does_not_end_their_cluster() {
 
 #[test]
 fn a_member_that_is_forced_right_after_a_restore_reports_the_other_restored_ones() {
-    let mut cluster = restored_by(&[Server::under_test(); 3]);
-    force(&mut cluster.members[0]);
-    wait_for_record(&cluster.members[0]);
+    let mut cluster = restore_with(&[Server::under_test(); 3]);
+    force_new_cluster(&mut cluster.members[0]);
+    wait_for_timeline_file(&cluster.members[0]);
     cluster.terminate(0);
-    cluster.start_these(&[1, 2]);
-    cluster.members[1..].iter().for_each(wait_for_record);
+    cluster.start_members(&[1, 2]);
+    cluster.members[1..].iter().for_each(wait_for_timeline_file);
     cluster.members[0].start();
     cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
 }
 
 #[test]
 fn members_that_are_restored_by_two_releases_form_one_cluster() {
-    let former = Server::of_release(Release::V0_1_3);
+    let old_release = Server::of_release(Release::V0_1_3);
     for (first, last) in [([0, 1], 2), ([1, 2], 0)] {
-        let mut cluster = restored_by(&[Server::under_test(), &former, &former]);
-        cluster.start_these(&first);
-        first.iter().for_each(|at| wait_for_record(&cluster.members[*at]));
+        let mut cluster = restore_with(&[Server::under_test(), &old_release, &old_release]);
+        cluster.start_members(&first);
+        first.iter().for_each(|at| wait_for_timeline_file(&cluster.members[*at]));
         cluster.members[last].start();
         for at in 0..3 {
             cluster.make_leader(at);
@@ -341,32 +346,32 @@ fn members_that_are_restored_by_two_releases_form_one_cluster() {
 
 #[test]
 fn an_old_member_that_still_runs_does_not_stop_the_restored_ones() {
-    let mut cluster = restored_by(&[Server::under_test(), Server::under_test()]);
+    let mut cluster = restore_with(&[Server::under_test(), Server::under_test()]);
     cluster.members[2].spawn();
     cluster.members[2].wait_for_log(&["serving peer traffic"]);
-    cluster.start_these(&[0, 1]);
+    cluster.start_members(&[0, 1]);
     cluster.members[2].wait_for_log(&[FENCED]);
-    check_has(&cluster.members[0], "shared");
+    check_has_key(&cluster.members[0], "shared");
 }
 
 #[test]
 fn forced_data_of_release_0_1_3_does_not_remove_an_upgraded_majority() {
-    let mut cluster = Cluster::start_of(&Server::of_release(Release::V0_1_3), 3, &[]);
+    let mut cluster = Cluster::start_server(&Server::of_release(Release::V0_1_3), 3, &[]);
     cluster.members.iter_mut().for_each(|it| drop(it.wait_for_log(&["updated command level"])));
     put(&cluster.members[0], "shared");
     for member in &mut cluster.members {
         member.kill();
-        member.replace_program(Server::under_test());
+        member.replace_binary(Server::under_test());
     }
     let old = cluster.path().join("old");
     copy(&cluster.members[0].data_dir, &old);
     cluster.start_all();
-    eventually(PATIENCE, "the upgrade", || cluster.own_etcdctl().attempt(&["upgrade", "finish"]));
-    cluster.members.iter().for_each(wait_for_record);
+    eventually(WAIT_MAX, "the upgrade", || cluster.own_etcdctl().try_run(&["upgrade", "finish"]));
+    cluster.members.iter().for_each(wait_for_timeline_file);
     cluster.make_leader(1);
     cluster.members[0].kill();
     copy(&old, &cluster.members[0].data_dir);
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     for member in &mut cluster.members[1..] {
         member.wait_for_log(&[CONFLICT]);
         put(member, "original");
@@ -375,33 +380,33 @@ fn forced_data_of_release_0_1_3_does_not_remove_an_upgraded_majority() {
 
 #[test]
 fn a_leftover_force_flag_does_not_split_a_restored_cluster() {
-    let mut cluster = restored_by(&[Server::under_test(); 3]);
-    cluster.start_these(&[1, 2]);
+    let mut cluster = restore_with(&[Server::under_test(); 3]);
+    cluster.start_members(&[1, 2]);
     cluster.members[0].add_flag(FORCE.into());
     cluster.members[0].fail_to_start(&["omit --force-new-cluster"]);
 }
 
 #[test]
-fn an_interrupted_force_must_be_repeated() {
+fn an_interrupted_forced_start_must_be_retried() {
     let mut cluster = start(&[]);
     cluster.members.iter_mut().for_each(Member::kill);
     let member = &mut cluster.members[0];
     // This makes the last step of the force fail.
-    let obstacle = member.data_dir.join(RECORD).with_added_extension("tmp");
+    let obstacle = member.data_dir.join(TIMELINE_FILE).with_added_extension("tmp");
     fs::create_dir(&obstacle).unwrap();
     member.add_flag(FORCE.into());
     member.fail_to_start(&["cannot write"]);
     fs::remove_dir(obstacle).unwrap();
     member.remove_flags(FORCE);
     member.fail_to_start(&["--force-new-cluster was interrupted"]);
-    force(member);
+    force_new_cluster(member);
     member.remove_flags(FORCE);
     member.restart();
-    check_has(member, "shared");
+    check_has_key(member, "shared");
 }
 
 #[test]
-fn an_emptied_majority_neither_overwrites_nor_repairs_the_member_with_the_data() {
+fn a_wiped_majority_neither_overwrites_nor_repairs_the_member_with_the_data() {
     let mut cluster = start(&[
         "--auto-repair",
         "--corrupt-check-time=200ms",
@@ -409,14 +414,14 @@ fn an_emptied_majority_neither_overwrites_nor_repairs_the_member_with_the_data()
     ]);
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[1..].iter_mut().for_each(Member::wipe);
-    cluster.start_these(&[1, 2]);
+    cluster.start_members(&[1, 2]);
     (0..20).for_each(|_| put(&cluster.members[1], "of the new cluster"));
     cluster.members[0].spawn();
     cluster.members.iter_mut().for_each(|member| drop(member.wait_for_log(&[CONFLICT])));
     put(&cluster.members[1], "of the new cluster");
 
     cluster.members.iter_mut().for_each(Member::kill);
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     assert_eq!(etcdctl.run(&["get", "", "--prefix", "--keys-only"]).trim(), "shared");
     let emptied = &mut cluster.members[1];
@@ -424,7 +429,7 @@ fn an_emptied_majority_neither_overwrites_nor_repairs_the_member_with_the_data()
     emptied.wipe();
     emptied.spawn();
     emptied.wait_for_log(&["already runs without this member", "member add"]);
-    assert!(emptied.wait_for_end().success(), "a removed member exits with status 0");
+    assert!(emptied.wait_for_exit().success(), "a removed member exits with status 0");
 }
 
 #[test]
@@ -432,20 +437,21 @@ fn a_lost_engine_is_not_repaired_from_another_timeline() {
     let mut cluster = start(&["--auto-repair"]);
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.members[1..].iter_mut().for_each(Member::wipe);
-    cluster.start_these(&[1, 2]);
-    cluster.members[1..].iter().for_each(wait_for_record);
+    cluster.start_members(&[1, 2]);
+    cluster.members[1..].iter().for_each(wait_for_timeline_file);
     let member = &mut cluster.members[0];
     fs::remove_dir_all(member.data_dir.join("member/lsm")).unwrap();
     member.fail_to_start(&["the other voters are on another timeline"]);
 }
 
 #[test]
-fn the_copy_of_a_forced_member_is_not_taken_for_that_member() {
+fn a_copy_of_a_forced_member_is_not_mistaken_for_the_original() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     wait_for_timeline(&mut cluster);
-    force(&mut cluster.members[0]);
-    cluster.grow(Joining::AsVoter);
-    let (record, url) = (cluster.members[0].data_dir.join(RECORD), &cluster.members[1].peer_url);
+    force_new_cluster(&mut cluster.members[0]);
+    cluster.add_and_start(JoinMode::AsVoter);
+    let (record, url) =
+        (cluster.members[0].data_dir.join(TIMELINE_FILE), &cluster.members[1].peer_url);
     until("the voter is recorded", || fs::read_to_string(&record).unwrap().contains(url));
     cluster.members[0].kill();
     let mut clone = Cluster::prepare(Server::under_test(), 1, &[FORCE]);
@@ -454,11 +460,11 @@ fn the_copy_of_a_forced_member_is_not_taken_for_that_member() {
 }
 
 #[test]
-fn a_repeated_force_flag_acts_with_its_override_or_if_no_voter_responds() {
+fn a_leftover_force_flag_takes_effect_with_its_override_or_if_no_voter_responds() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
-    force(&mut cluster.members[0]);
-    cluster.grow(Joining::AsVoter);
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]).patient();
+    force_new_cluster(&mut cluster.members[0]);
+    cluster.add_and_start(JoinMode::AsVoter);
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]).with_long_timeout();
     let members = || etcdctl.run(&["member", "list"]).lines().count();
     let member = &mut cluster.members[0];
     member.restart();
@@ -472,7 +478,7 @@ fn a_repeated_force_flag_acts_with_its_override_or_if_no_voter_responds() {
     member.restart();
     assert_eq!(members(), 1);
 
-    let voter = cluster.grow(Joining::AsVoter);
+    let voter = cluster.add_and_start(JoinMode::AsVoter);
     cluster.members[voter].kill();
     cluster.members[0].restart();
     cluster.members[0].wait_for_log(&["--force-new-cluster acts again"]);
@@ -481,22 +487,24 @@ fn a_repeated_force_flag_acts_with_its_override_or_if_no_voter_responds() {
 
 #[test]
 fn a_member_of_release_0_1_4_is_fenced_by_this_one_and_the_reverse() {
-    let former = Server::of_release(Release::V0_1_4);
-    for [forced, other] in [[&former, Server::under_test()], [Server::under_test(), &former]] {
+    let old_release = Server::of_release(Release::V0_1_4);
+    for [forced, other] in
+        [[&old_release, Server::under_test()], [Server::under_test(), &old_release]]
+    {
         let mut cluster = Cluster::prepare(other, 2, &[]);
-        cluster.members[0].replace_program(forced);
+        cluster.members[0].replace_binary(forced);
         cluster.start_all();
         wait_for_timeline(&mut cluster);
-        force(&mut cluster.members[0]);
-        last_words(&mut cluster.members[1]);
+        force_new_cluster(&mut cluster.members[0]);
+        wait_until_fenced(&mut cluster.members[1]);
         cluster.members[0].kill();
-        cluster.members[1].replace_program(forced);
+        cluster.members[1].replace_binary(forced);
         cluster.members[1].fail_to_start(&[FENCED]);
     }
 }
 
 #[test]
-fn members_without_a_quorum_say_where_their_logs_end() {
+fn members_without_a_quorum_report_their_last_log_index() {
     let mut cluster = start(&[]);
     let status = cluster.own_etcdctl().json(&["endpoint", "status"]);
     let index = status[0]["Status"]["raftIndex"].as_u64().expect("it is a number");
@@ -509,7 +517,7 @@ fn members_without_a_quorum_say_where_their_logs_end() {
 #[test]
 fn a_joining_member_waits_for_a_slow_peer() {
     let mut cluster = Cluster::start(1);
-    let learner = cluster.add(Joining::AsLearner);
+    let learner = cluster.add(JoinMode::AsLearner);
     cluster.members[0].pause();
     cluster.members[learner].spawn();
     cluster.members[learner].wait_for_log(&["not serving clients yet", "the list of members"]);

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixListener;
 use std::sync::mpsc::{Sender, channel};
 
-use integration::{Cluster, Consistency, PATIENCE, Server, eventually, free_address};
+use integration::{Cluster, Consistency, Server, WAIT_MAX, eventually, free_address};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -57,7 +57,7 @@ fn traced_member(collector: &str, rate: u32) -> Cluster {
 }
 
 /// All spans that a member sends for some work, until it has stopped.
-fn spans_of(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
+fn collect_spans(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
     let runtime = Runtime::new().expect("a Tokio runtime can be created");
     let (address, (sender, spans)) = (free_address(), channel());
     let socket = address.parse().expect("it is an address");
@@ -71,34 +71,35 @@ fn spans_of(rate: u32, work: impl FnOnce(&Runtime, &str)) -> Vec<Span> {
 }
 
 /// The span with this name and these attributes, which are written as `name=value`.
-fn find<'a>(spans: &'a [Span], name: &str, attributes: &str) -> &'a Span {
+fn find_span<'a>(spans: &'a [Span], name: &str, attributes: &str) -> &'a Span {
     let text = |pair: &KeyValue| match pair.value.as_ref().and_then(|any| any.value.as_ref()) {
         Some(Value::StringValue(value)) => format!("{}={value}", pair.key),
         Some(Value::IntValue(value)) => format!("{}={value}", pair.key),
         Some(Value::BoolValue(value)) => format!("{}={value}", pair.key),
         _ => String::new(),
     };
-    let has = |span: &Span, wanted| span.attributes.iter().any(|pair| text(pair) == wanted);
+    let has = |span: &Span, expected| span.attributes.iter().any(|pair| text(pair) == expected);
     let named: Vec<&Span> = spans.iter().filter(|span| span.name == name).collect();
-    let found = named.iter().find(|span| attributes.split(' ').all(|wanted| has(span, wanted)));
+    let found = named.iter().find(|span| attributes.split(' ').all(|expected| has(span, expected)));
     found.unwrap_or_else(|| panic!("no span {name} has {attributes}: {named:?}"))
 }
 
 #[test]
 fn calls_have_etcds_spans() {
     let txn = r#"{"success":[{"request_put":{"key":"Yg==","lease":7}}]}"#;
-    let of_txn = "success_first_key=b success_first_type=put success_first_lease=7 read_only=false";
+    let txn_attributes =
+        "success_first_key=b success_first_type=put success_first_lease=7 read_only=false";
     let calls = [
         ("kv/put", r#"{"key":"YQ=="}"#, "put", "key=a service.name=store"),
         ("kv/range", r#"{"key":"YQ==","limit":3}"#, "range", "range_begin=a limit=3"),
         ("lease/grant", r#"{"ID":7,"TTL":600}"#, "lease_grant", "id=7 ttl=600"),
-        ("kv/txn", txn, "txn", of_txn),
+        ("kv/txn", txn, "txn", txn_attributes),
         ("lease/keepalive", r#"{"ID":7}"#, "lease_renew", "id=7 service.instance.id=first"),
         ("lease/revoke", r#"{"ID":8}"#, "lease_revoke", "id=8"),
         ("kv/deleterange", r#"{"key":"YQ=="}"#, "delete_range", "range_begin=a range_end="),
         ("kv/compaction", r#"{"revision":2}"#, "compact", "rev=2 is_physical=false"),
     ];
-    let spans = spans_of(1_000_000, |_, url| {
+    let spans = collect_spans(1_000_000, |_, url| {
         let mut watching = connect(url);
         let watch = request("POST", "/v3/watch", r#"{"create_request":{"key":"YQ=="}}"#);
         watching.write_all(watch.as_bytes()).expect("it is sent");
@@ -109,18 +110,18 @@ fn calls_have_etcds_spans() {
         }
     });
     for (_, _, name, attributes) in calls {
-        find(&spans, name, attributes);
+        find_span(&spans, name, attributes);
     }
-    find(&spans, "watch", "key=a prev_kv=false");
-    find(&spans, "etcdserverpb.Watch/Watch", "rpc.system.name=grpc");
-    find(&spans, "etcdserverpb.Lease/LeaseRevoke", "rpc.response.status_code=NOT_FOUND");
+    find_span(&spans, "watch", "key=a prev_kv=false");
+    find_span(&spans, "etcdserverpb.Watch/Watch", "rpc.system.name=grpc");
+    find_span(&spans, "etcdserverpb.Lease/LeaseRevoke", "rpc.response.status_code=NOT_FOUND");
 }
 
 #[test]
 fn clients_decide_which_calls_are_traced() {
     let parent = |flags: &str| format!("00-{}-{}-{flags}", "11".repeat(16), "22".repeat(8));
     let parents = [("yes", parent("01")), ("no", parent("00")), ("malformed", "x".to_owned())];
-    let spans = spans_of(0, |runtime, url| {
+    let spans = collect_spans(0, |runtime, url| {
         let endpoint = Endpoint::from_shared(url.to_owned()).expect("the URL is valid");
         let mut kv = KvClient::new(runtime.block_on(endpoint.connect()).expect("it listens"));
         for (key, parent) in parents {
@@ -130,11 +131,11 @@ fn clients_decide_which_calls_are_traced() {
         }
     });
     assert_eq!(spans.len(), 2, "{spans:?}");
-    let call = find(&spans, "etcdserverpb.KV/Put", "rpc.response.status_code=OK");
+    let call = find_span(&spans, "etcdserverpb.KV/Put", "rpc.response.status_code=OK");
     assert_eq!(call.trace_id, [0x11; 16]);
     assert_eq!(call.parent_span_id, [0x22; 8]);
     assert_eq!(call.kind(), SpanKind::Server);
-    assert_eq!(find(&spans, "put", "key=yes").parent_span_id, call.span_id);
+    assert_eq!(find_span(&spans, "put", "key=yes").parent_span_id, call.span_id);
 }
 
 #[test]
@@ -153,13 +154,13 @@ fn a_member_works_and_stops_without_its_collector() {
 
 #[test]
 fn the_collector_can_listen_on_a_unix_socket() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("collector");
+    let directory = tempfile::tempdir().expect("a temporary folder");
+    let path = directory.path().join("collector");
     let listener = UnixListener::bind(&path).expect("the path is free");
     listener.set_nonblocking(true).expect("it is a socket");
     let cluster = traced_member(&format!("unix://{}", path.display()), 1_000_000);
     let mut client = cluster.client();
-    eventually(PATIENCE, "the member to connect to the collector", || {
+    eventually(WAIT_MAX, "the member to connect to the collector", || {
         // Reads fill a batch, so that it is sent before its timer expires.
         for _ in 0..100 {
             client.get("key", Consistency::Serializable).expect("it is read");

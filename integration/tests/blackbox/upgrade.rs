@@ -1,6 +1,6 @@
 //! Upgrades the members of a cluster one after the other, and takes that back, while clients write.
 
-use integration::{Cluster, Load, PATIENCE, Release, Server, eventually};
+use integration::{Cluster, Load, Release, Server, WAIT_MAX, eventually};
 
 use crate::doctor::Report;
 use crate::exchange::has_placeholder;
@@ -31,18 +31,18 @@ fn a_cluster_of_release_0_1_3_is_upgraded_under_load() {
 #[test]
 fn a_cluster_of_release_0_1_4_is_upgraded_under_load() {
     // A member can go back until the upgrade is finished.
-    let (former, present) = (Server::of_release(Release::V0_1_4), Server::under_test());
-    let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
+    let (old, current) = (Server::of_release(Release::V0_1_4), Server::under_test());
+    let mut cluster = Cluster::start_server(&old, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
-    roll_through([present, &former, present], &mut cluster, &load);
-    cluster.own_etcdctl().patient().run(&["upgrade", "finish"]);
+    rolling_restart([current, &old, current], &mut cluster, &load);
+    cluster.own_etcdctl().with_long_timeout().run(&["upgrade", "finish"]);
     assert!(cluster.own_etcdctl().run(&["upgrade", "status"]).contains("next: nothing"));
     load.wait_for_more(WRITES);
     cluster.check_only_writes(&load.finish());
 }
 
 /// Restarts all members with each of these servers in turn. Each member leads before its restart.
-fn roll_through<const N: usize>(servers: [&Server; N], cluster: &mut Cluster, load: &Load) {
+fn rolling_restart<const N: usize>(servers: [&Server; N], cluster: &mut Cluster, load: &Load) {
     for server in servers {
         for position in 0..3 {
             cluster.make_leader(position);
@@ -54,10 +54,10 @@ fn roll_through<const N: usize>(servers: [&Server; N], cluster: &mut Cluster, lo
 }
 
 fn upgrade(release: Release) {
-    let former = Server::of_release(release);
-    let present = Server::under_test();
+    let old = Server::of_release(release);
+    let current = Server::under_test();
     // With a low snapshot count the log is often trimmed, so members also exchange snapshots.
-    let mut cluster = Cluster::start_of(&former, 3, &["--snapshot-count=200"]);
+    let mut cluster = Cluster::start_server(&old, 3, &["--snapshot-count=200"]);
     let load = Load::start("load", cluster.endpoints(), 4);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     for position in 0..3 {
@@ -69,11 +69,11 @@ fn upgrade(release: Release) {
             cluster.terminate(position);
         }
         load.wait_for_more(WRITES);
-        cluster.members[position].replace_program(present);
+        cluster.members[position].replace_binary(current);
         cluster.members[position].start();
         cluster.check_same_data_so_far();
         if position == 0 {
-            let refusal = etcdctl.attempt(&["upgrade", "finish"]).expect_err("two members are old");
+            let refusal = etcdctl.try_run(&["upgrade", "finish"]).expect_err("two members are old");
             assert!(refusal.contains("runs an older release"), "{refusal}");
             // Whichever member is asked first, the upgraded one answers.
             let all = cluster.own_etcdctl();
@@ -86,23 +86,23 @@ fn upgrade(release: Release) {
         "{status}"
     );
     if matches!(release, Release::V0_1_0 | Release::V0_1_1) {
-        etcdctl.wait_for_refusal(&["quota", "set", "a", "--keys=1"], "etcdctl upgrade finish");
+        etcdctl.wait_for_rejection(&["quota", "set", "a", "--keys=1"], "etcdctl upgrade finish");
     }
-    roll_through([&former, present], &mut cluster, &load);
+    rolling_restart([&old, current], &mut cluster, &load);
     Report::wait_for(&etcdctl, &[], &["upgrade-unfinished"]).follow("upgrade-unfinished", "finish");
     for member in &mut cluster.members {
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
-        eventually(PATIENCE, "the placeholder", is_protected);
+        eventually(WAIT_MAX, "the placeholder", is_protected);
         member.wait_for_log(&["updated command level"]);
     }
     load.wait_for_more(WRITES);
     let ledger = load.finish();
     cluster.check_only_writes(&ledger);
     cluster.terminate(0);
-    cluster.members[0].replace_program(&former);
+    cluster.members[0].replace_binary(&old);
     // The old program would skip commands that it does not know, so it must not start.
     cluster.members[0].fail_to_start(&[]);
-    cluster.members[0].replace_program(present);
+    cluster.members[0].replace_binary(current);
     cluster.members[0].start();
     cluster.check_same_data();
 }
@@ -110,21 +110,21 @@ fn upgrade(release: Release) {
 /// Release 0.1.2 has another hash at a revision that deletes all keys and puts one again.
 #[test]
 fn the_corrected_hash_raises_no_alarm_and_continues_backups() {
-    let former = Server::of_release(Release::V0_1_2);
-    let mut cluster = Cluster::start_of(&former, 2, &["--corrupt-check-time=100ms"]);
+    let old = Server::of_release(Release::V0_1_2);
+    let mut cluster = Cluster::start_server(&old, 2, &["--corrupt-check-time=100ms"]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     crate::beside::delete_all_and_put_one(&etcdctl);
     let (hash, target) = (|| etcdctl.run(&["endpoint", "hashkv"]), cluster.path().join("backups"));
-    let (former_hash, target) = (hash(), target.to_str().expect("the path is text"));
+    let (old_hash, target) = (hash(), target.to_str().expect("the path is text"));
     etcdctl.run(&["backup", "save", target]);
     cluster.members[0].restart_as(Server::under_test());
     cluster.make_leader(0);
     cluster.members[0].wait_for_log(&["finished peer corruption check", r#"checked":1"#]);
-    assert_eq!((hash(), etcdctl.run(&["alarm", "list"])), (former_hash.clone(), String::new()));
+    assert_eq!((hash(), etcdctl.run(&["alarm", "list"])), (old_hash.clone(), String::new()));
 
     cluster.members[1].restart_as(Server::under_test());
-    eventually(PATIENCE, "the end of the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
-    assert_ne!(hash(), former_hash);
+    eventually(WAIT_MAX, "the end of the upgrade", || etcdctl.try_run(&["upgrade", "finish"]));
+    assert_ne!(hash(), old_hash);
     etcdctl.run(&["backup", "verify", target]);
     etcdctl.run(&["put", "later", ""]);
     etcdctl.run(&["backup", "save", target]);

@@ -12,8 +12,8 @@ use std::process::Command;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use integration::{
-    Cluster, Consistency, Joining, Load, Member, PATIENCE, Server, Tools, eventually, free_address,
-    repeat_if_spoiled, run_script, succeed,
+    Cluster, Consistency, JoinMode, Load, Member, Server, Tools, WAIT_MAX, eventually,
+    free_address, retry_if_flaky, run_script, succeed,
 };
 use serde_json::{Value, json};
 use ureq::http::{Request, Response};
@@ -22,29 +22,29 @@ use ureq::{Agent, Body};
 const FLAGS: [&str; 2] = ["--enable-v2", "--bcrypt-cost=4"];
 
 /// What a member logs when it has installed a snapshot of the leader.
-const RECEIVED: &str = "\"applied snapshot\"";
+const SNAPSHOT_APPLIED: &str = "\"applied snapshot\"";
 
 /// The number of events that the store keeps for watches.
 const HISTORY_EVENTS: usize = 1_000;
 
 /// A client of one member's v2 API.
-struct V2 {
+struct V2Client {
     agent: Agent,
     url: String,
 }
 
 #[derive(Debug, PartialEq)]
-struct Answer {
+struct V2Response {
     status: u16,
     headers: BTreeMap<String, String>,
     /// A body that is not JSON is a string.
     body: Value,
 }
 
-impl V2 {
-    fn of(member: &Member) -> Self {
+impl V2Client {
+    fn new(member: &Member) -> Self {
         let config = Agent::config_builder().http_status_as_error(false).proxy(None);
-        let agent = config.timeout_global(Some(PATIENCE)).build().new_agent();
+        let agent = config.timeout_global(Some(WAIT_MAX)).build().new_agent();
         Self { agent, url: member.client_url.clone() }
     }
 
@@ -70,33 +70,33 @@ impl V2 {
         response.unwrap_or_else(|error| panic!("{line:.200}: {error}"))
     }
 
-    fn send(&self, line: &str) -> Answer {
-        Answer::of(self.open(line))
+    fn send(&self, line: &str) -> V2Response {
+        V2Response::read(self.open(line))
     }
 
     #[track_caller]
     fn expect(&self, line: &str, status: u16) -> Value {
-        let answer = self.send(line);
-        assert_eq!(answer.status, status, "{line:.200}: {}", answer.body);
-        answer.body
+        let response = self.send(line);
+        assert_eq!(response.status, status, "{line:.200}: {}", response.body);
+        response.body
     }
 
     /// Repeats a request until it succeeds, because an election can fail it.
-    fn insist(&self, line: &str) -> Value {
-        eventually(PATIENCE, line, || match self.send(line) {
-            Answer { status: 200 | 201, body, .. } => Ok(body),
+    fn send_until_ok(&self, line: &str) -> Value {
+        eventually(WAIT_MAX, line, || match self.send(line) {
+            V2Response { status: 200 | 201, body, .. } => Ok(body),
             refused => Err(format!("{refused:?}")),
         })
     }
 
     /// All nodes that are not hidden.
     fn tree(&self) -> Value {
-        self.insist("GET /keys/?recursive=true&quorum=true")
+        self.send_until_ok("GET /keys/?recursive=true&quorum=true")
     }
 }
 
-impl Answer {
-    fn of(mut response: Response<Body>) -> Self {
+impl V2Response {
+    fn read(mut response: Response<Body>) -> Self {
         let text = response.body_mut().read_to_string().expect("the body is complete");
         let headers = response.headers().iter();
         let headers = headers.map(|(name, value)| {
@@ -108,25 +108,25 @@ impl Answer {
 }
 
 #[test]
-fn a_flag_or_a_variable_enables_the_api_and_the_data_stays_without_them() {
+fn the_api_is_enabled_by_flag_or_environment_and_keeps_its_data_while_disabled() {
     let mut cluster = Cluster::start_with(1, &["--enable-v2", "--v2-deprecation=gone"]);
     let member = &mut cluster.members[0];
-    V2::of(member).insist("PUT /keys/a value=kept");
+    V2Client::new(member).send_until_ok("PUT /keys/a value=kept");
     member.remove_flags("--enable-v2");
     member.restart();
     for path in ["keys/a", "members", "machines", "stats/self", "auth/enable"] {
-        V2::of(member).expect(&format!("GET /{path}"), 404);
+        V2Client::new(member).expect(&format!("GET /{path}"), 404);
     }
-    member.run_by(&["env", "ETCD_ENABLE_V2=true"]);
+    member.set_launcher(&["env", "ETCD_ENABLE_V2=true"]);
     member.restart();
-    assert_eq!(V2::of(member).expect("GET /keys/a", 200)["node"]["value"], "kept");
+    assert_eq!(V2Client::new(member).expect("GET /keys/a", 200)["node"]["value"], "kept");
 }
 
 #[test]
 fn watches_wait_for_changes_and_expiries_until_the_member_stops() {
     let mut cluster = Cluster::start_with(1, &FLAGS);
-    let v2 = V2::of(&cluster.members[0]);
-    v2.insist("PUT /keys/d/a value=1");
+    let v2 = V2Client::new(&cluster.members[0]);
+    v2.send_until_ok("PUT /keys/d/a value=1");
     let poll = v2.open("GET /keys/d/a?wait=true");
     let stream = v2.open("GET /keys/d?wait=true&recursive=true&stream=true");
     let idle = v2.open("GET /keys/other?wait=true");
@@ -134,7 +134,7 @@ fn watches_wait_for_changes_and_expiries_until_the_member_stops() {
     v2.expect("PUT /keys/d/_hidden value=1", 201);
     // A refresh wakes no watch, but the expiry that follows does.
     v2.expect("PUT /keys/d/a refresh=true&ttl=1", 200);
-    let expired = Answer::of(poll).body;
+    let expired = V2Response::read(poll).body;
     assert_eq!([&expired["action"], &expired["prevNode"]["value"]], ["expire", "1"]);
     v2.expect("GET /keys/d/a", 404);
     v2.expect("DELETE /keys/d?recursive=true", 200);
@@ -144,15 +144,15 @@ fn watches_wait_for_changes_and_expiries_until_the_member_stops() {
         assert_eq!(event["action"], action);
     }
     cluster.terminate(0);
-    assert_eq!(Answer::of(idle).body, "");
+    assert_eq!(V2Response::read(idle).body, "");
     assert!(lines.next().is_none());
 }
 
 #[test]
 fn a_cleared_event_and_a_removed_member_have_their_own_errors() {
     let mut cluster = Cluster::start_with(1, &FLAGS);
-    let v2 = V2::of(&cluster.members[0]);
-    let first = v2.insist("PUT /keys/a value=1")["node"]["modifiedIndex"].as_u64().unwrap();
+    let v2 = V2Client::new(&cluster.members[0]);
+    let first = v2.send_until_ok("PUT /keys/a value=1")["node"]["modifiedIndex"].as_u64().unwrap();
     for _ in 0..HISTORY_EVENTS {
         v2.expect("PUT /keys/a value=2", 200);
     }
@@ -160,7 +160,7 @@ fn a_cleared_event_and_a_removed_member_have_their_own_errors() {
     assert_eq!(v2.expect(&watch(first), 400)["errorCode"], 401);
     assert_eq!(v2.expect(&watch(first + 1), 200)["node"]["modifiedIndex"], first + 1);
 
-    cluster.add(Joining::AsLearner);
+    cluster.add(JoinMode::AsLearner);
     let listing = v2.expect("GET /members", 200);
     let added = listing["members"].as_array().unwrap().iter().find(|member| member["name"] == "");
     let id = added.unwrap()["id"].as_str().unwrap();
@@ -172,8 +172,8 @@ fn a_cleared_event_and_a_removed_member_have_their_own_errors() {
 #[test]
 fn long_requests_are_refused_and_change_nothing() {
     let cluster = Cluster::start_with(1, &["--enable-v2", "--max-request-bytes=1000"]);
-    let v2 = V2::of(&cluster.members[0]);
-    v2.insist("PUT /keys/a value=kept");
+    let v2 = V2Client::new(&cluster.members[0]);
+    v2.send_until_ok("PUT /keys/a value=kept");
     let before = v2.tree();
     for (bytes, status, code) in [(2_000, 500, 300), (2_000_000, 400, 210)] {
         let line = format!("PUT /keys/a value={}", "x".repeat(bytes));
@@ -185,22 +185,23 @@ fn long_requests_are_refused_and_change_nothing() {
 
 #[test]
 fn the_data_is_replicated_and_invisible_to_the_v3_api() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let flags = ["--enable-v2", "--snapshot-count=100", "--snapshot-catchup-entries=50"];
         let mut cluster = Cluster::start_with(3, &flags);
         for (position, member) in cluster.members.iter().enumerate() {
-            V2::of(member).insist(&format!("PUT /keys/by/{position} value=v"));
+            V2Client::new(member).send_until_ok(&format!("PUT /keys/by/{position} value=v"));
         }
-        let expected = V2::of(&cluster.members[0]).tree();
+        let expected = V2Client::new(&cluster.members[0]).tree();
         assert_eq!(expected["node"]["nodes"][0]["nodes"].as_array().map(Vec::len), Some(3));
         let mut v3 = cluster.client();
         let (revision, records) =
-            eventually(PATIENCE, "keys", || v3.prefix("/", Consistency::Linearizable));
+            eventually(WAIT_MAX, "keys", || v3.prefix("/", Consistency::Linearizable));
         assert_eq!((revision, records.len()), (1, 0));
         cluster.within_one_term(|cluster, leader| {
-            let ask =
-                |position: usize| V2::of(&cluster.members[position]).send("GET /stats/leader");
-            let (own, other) = (ask(leader), ask((leader + 1) % 3));
+            let leader_stats = |position: usize| {
+                V2Client::new(&cluster.members[position]).send("GET /stats/leader")
+            };
+            let (own, other) = (leader_stats(leader), leader_stats((leader + 1) % 3));
             let followers = own.body["followers"].as_object().map(|followers| followers.len());
             let is_right = followers == Some(2) && other.status == 403;
             if is_right { Ok(()) } else { Err(format!("{own:?} {other:?}")) }
@@ -212,12 +213,12 @@ fn the_data_is_replicated_and_invisible_to_the_v3_api() {
         drop(load);
         let leader = cluster.leader();
         cluster.members[leader].wait_for_log(&["saved snapshot"]);
-        let new = cluster.grow(Joining::AsVoter);
-        cluster.members[new].wait_for_log(&[RECEIVED]);
+        let new = cluster.add_and_start(JoinMode::AsVoter);
+        cluster.members[new].wait_for_log(&[SNAPSHOT_APPLIED]);
         cluster.members.iter_mut().for_each(Member::kill);
         cluster.start_all();
         for member in &cluster.members {
-            assert_eq!(V2::of(member).tree(), expected, "{}", member.name);
+            assert_eq!(V2Client::new(member).tree(), expected, "{}", member.name);
         }
     });
 }
@@ -225,43 +226,45 @@ fn the_data_is_replicated_and_invisible_to_the_v3_api() {
 #[test]
 fn backups_have_the_newest_data_and_are_not_continued_after_its_loss() {
     let mut cluster = Cluster::start_with(1, &FLAGS);
-    let (v2, etcdctl) = (V2::of(&cluster.members[0]), cluster.own_etcdctl().patient());
+    let (v2, etcdctl) =
+        (V2Client::new(&cluster.members[0]), cluster.own_etcdctl().with_long_timeout());
     let [backups, file] =
         ["backups", "restored"].map(|name| cluster.path().join(name).display().to_string());
     let save = ["backup", "save", backups.as_str()];
     for (value, kind) in [("first", "first"), ("second", "v2_changed")] {
-        v2.insist(&format!("PUT /keys/a value={value}"));
+        v2.send_until_ok(&format!("PUT /keys/a value={value}"));
         assert_eq!(etcdctl.json(&save)["kind"], kind);
     }
     assert_eq!(etcdctl.json(&save)["kind"], "changes");
     etcdctl.run(&["backup", "restore", &backups, &file]);
     let server = Server::under_test();
     let mut restored = Cluster::prepare(server, 1, &FLAGS);
-    let (etcdutl, listing) = (server.beside("etcdutl"), restored.listing());
+    let (etcdutl, listing) = (server.sibling("etcdutl"), restored.initial_cluster());
     succeed(&mut restored.members[0].restore_command(&etcdutl, Path::new(&file), &listing));
     restored.start_all();
-    assert_eq!(V2::of(&restored.members[0]).tree(), v2.tree());
+    assert_eq!(V2Client::new(&restored.members[0]).tree(), v2.tree());
 
     // The emptied member keeps its ids and its revision, and rejected writes raise its raft index.
     let member = &mut cluster.members[0];
     member.kill();
     fs::remove_dir_all(&member.data_dir).expect("it exists");
     member.start();
-    let v2 = V2::of(member);
-    v2.insist("PUT /keys/b value=new");
+    let v2 = V2Client::new(member);
+    v2.send_until_ok("PUT /keys/b value=new");
     for _ in 0..20 {
         v2.expect("DELETE /keys/a", 404);
     }
-    let refusal = etcdctl.attempt(&save).expect_err("the data is lost");
+    let refusal = etcdctl.try_run(&save).expect_err("the data is lost");
     assert!(refusal.contains("pass --new-cluster"), "{refusal}");
 }
 
 #[test]
-fn the_v2_api_is_no_way_around_the_users_of_the_v3_api() {
+fn the_v2_api_does_not_bypass_v3_authentication() {
     let mut cluster = Cluster::start_with(1, &FLAGS);
     let id = cluster.member_id(0);
-    let (v2, etcdctl) = (V2::of(&cluster.members[0]), cluster.own_etcdctl().patient());
-    v2.insist("PUT /keys/a value=1");
+    let (v2, etcdctl) =
+        (V2Client::new(&cluster.members[0]), cluster.own_etcdctl().with_long_timeout());
+    v2.send_until_ok("PUT /keys/a value=1");
     let members = v2.expect("GET /members", 200);
     let watch = v2.open("GET /keys/a?wait=true");
     for command in ["user add root:v3", "user add ann:v3", "auth enable"] {
@@ -281,7 +284,7 @@ fn the_v2_api_is_no_way_around_the_users_of_the_v3_api() {
         }
     }
     v2.expect("root:v3 PUT /keys/a value=secret", 200);
-    assert_eq!(Answer::of(watch).body, "", "an earlier watch ends");
+    assert_eq!(V2Response::read(watch).body, "", "an earlier watch ends");
 
     // A root user of the v3 API can leave keys to the users of the v2 API, but not members.
     v2.expect(&format!("root:v3 {add_root}"), 201);
@@ -299,7 +302,7 @@ fn the_v2_api_is_no_way_around_the_users_of_the_v3_api() {
 
 #[test]
 fn python_etcd_works() {
-    let covered = repeat_if_spoiled(|| {
+    let covered = retry_if_flaky(|| {
         let mut python = Command::new(Tools::installed().python_over_json());
         python.args(["-u", "-B", concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/v2.py")]);
         run_script(&mut Cluster::start_with(1, &FLAGS), &mut python)

@@ -16,8 +16,8 @@ const REQUESTS: usize = 20_000;
 
 /// Creates a watcher, sends the request many times, and creates another watcher. Returns the number
 /// of responses between the two creations.
-fn answers_to_flood(request: RequestUnion) -> usize {
-    let cluster = Cluster::start_of(Server::under_test(), 1, &[]);
+fn count_responses_to_flood(request: RequestUnion) -> usize {
+    let cluster = Cluster::start_server(Server::under_test(), 1, &[]);
     let url = cluster.endpoints()[0].clone();
     let create = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
     let create = RequestUnion::CreateRequest(create);
@@ -45,12 +45,15 @@ fn answers_to_flood(request: RequestUnion) -> usize {
 }
 
 #[test]
-fn each_progress_request_of_a_flood_is_answered() {
-    assert_eq!(answers_to_flood(RequestUnion::ProgressRequest(WatchProgressRequest {})), REQUESTS);
+fn each_progress_request_of_a_flood_gets_a_response() {
+    assert_eq!(
+        count_responses_to_flood(RequestUnion::ProgressRequest(WatchProgressRequest {})),
+        REQUESTS
+    );
 }
 
 #[test]
-fn a_stream_continues_after_a_flood_of_requests_without_answers() {
+fn a_stream_continues_after_a_flood_of_requests_that_get_no_response() {
     let unknown = WatchCancelRequest { watch_id: 77 };
-    assert_eq!(answers_to_flood(RequestUnion::CancelRequest(unknown)), 0);
+    assert_eq!(count_responses_to_flood(RequestUnion::CancelRequest(unknown)), 0);
 }

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use integration::{Cluster, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Server, Tools, WAIT_MAX, eventually};
 use serde_json::Value;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::tungstenite::{Message, WebSocket};
@@ -48,7 +48,7 @@ impl Socket {
         self.0.send(message.into()).expect("the websocket is open");
     }
 
-    pub(crate) fn answer(&mut self) -> Value {
+    pub(crate) fn receive(&mut self) -> Value {
         match self.0.read() {
             Ok(Message::Text(text)) if !text.contains('\n') => {
                 serde_json::from_str(&text).expect("it is JSON")
@@ -57,9 +57,9 @@ impl Socket {
         }
     }
 
-    pub(crate) fn ask(&mut self, message: impl Into<Message>) -> Value {
+    pub(crate) fn round_trip(&mut self, message: impl Into<Message>) -> Value {
         self.send(message);
-        self.answer()
+        self.receive()
     }
 
     fn close_code(&mut self) -> u16 {
@@ -71,25 +71,25 @@ impl Socket {
 }
 
 /// Runs a test with a member of etcd 3.7, and with one of the server under test.
-pub(crate) fn with_both(flags: &[&str], test: impl Fn(&Cluster, &str)) {
+pub(crate) fn with_etcd_and_etcdd(flags: &[&str], test: impl Fn(&Cluster, &str)) {
     for server in [&Server::at(Tools::installed().etcd_3_7()), Server::under_test()] {
         println!("testing {}", server.path.display());
-        let cluster = Cluster::start_of(server, 1, flags);
+        let cluster = Cluster::start_server(server, 1, flags);
         test(&cluster, &cluster.members[0].client_url);
     }
 }
 
 #[test]
-fn watches_and_renewals_work_as_in_etcd() {
-    with_both(&[], |cluster, url| {
+fn watches_and_keep_alives_work_as_in_etcd() {
+    with_etcd_and_etcdd(&[], |cluster, url| {
         let mut watch = Socket::open(url, "watch", "");
-        assert_eq!(watch.ask(WATCH)["result"]["created"], true);
+        assert_eq!(watch.round_trip(WATCH)["result"]["created"], true);
         cluster.client().put("a", &"\0".repeat(1_200_000)).expect("it is written");
-        assert!(watch.answer()["result"]["events"][0]["kv"]["value"] == "A".repeat(1_600_000));
+        assert!(watch.receive()["result"]["events"][0]["kv"]["value"] == "A".repeat(1_600_000));
         // A message can be binary, and can have a part of an object or several objects.
         watch.send(r#"{"cancel_request":"#.as_bytes());
-        assert_eq!(watch.ask(format!("{{}}}}{WATCH}"))["result"]["canceled"], true);
-        assert_eq!(watch.answer()["result"]["watch_id"], "1");
+        assert_eq!(watch.round_trip(format!("{{}}}}{WATCH}"))["result"]["canceled"], true);
+        assert_eq!(watch.receive()["result"]["watch_id"], "1");
         watch.send(Message::Ping("p".into()));
         assert_eq!(watch.0.read().expect("it is open"), Message::Pong("p".into()));
         watch.send(Message::Close(None));
@@ -97,47 +97,52 @@ fn watches_and_renewals_work_as_in_etcd() {
 
         call(url, "lease/grant", r#"{"ID":7,"TTL":600}"#);
         let mut renewals = Socket::open(url, "lease/keepalive", "");
-        assert_eq!(renewals.ask(r#"{"ID":8}"#)["result"]["TTL"], Value::Null);
-        assert_eq!(renewals.ask(r#"{"ID":7}"#)["result"]["TTL"], "600");
-        assert_eq!(Socket::open(url, "other", "").answer()["message"], "Not Found");
+        assert_eq!(renewals.round_trip(r#"{"ID":8}"#)["result"]["TTL"], Value::Null);
+        assert_eq!(renewals.round_trip(r#"{"ID":7}"#)["result"]["TTL"], "600");
+        assert_eq!(Socket::open(url, "other", "").receive()["message"], "Not Found");
     });
 }
 
 #[test]
 fn handshakes_and_tokens_are_checked_as_in_etcd() {
-    with_both(&["--host-whitelist=a", "--cors=http://a:80", "--bcrypt-cost=4"], |_, url| {
-        for (valid, changed, code) in [
-            ("Host: a", "Host: b", 421),
-            ("Host: a", "Host: a\r\nOrigin: http://b:80", 101),
-            ("/v3/", "/v3beta/", 101),
-            ("GET", "POST", 405),
-            (": 13", ": 12", 400),
-            ("dGhl", "", 400),
-            ("-Key", "-Other", 400),
-            (", Upgrade", "", 501),
-        ] {
-            let (head, _) = head(url, &handshake("watch", "").replace(valid, changed));
-            assert!(head.starts_with(&format!("HTTP/1.1 {code}")), "{valid}: {head}");
-        }
-        let token = log_in(url);
-        for (header, refusal) in [
-            ("Sec-WebSocket-Protocol: Bearer, TOKEN", None),
-            ("Sec-WebSocket-Protocol: Bearer,TOKEN", None),
-            ("Sec-WebSocket-Protocol: Bearer, x.1\r\nCookie: a=b; token=TOKEN", None),
-            ("Cookie: token=\"TOKEN\"", None),
-            ("Sec-WebSocket-Protocol: Bearer, x.1", Some("invalid auth token")),
-            ("Authorization: TOKEN", Some("user name is empty")),
-        ] {
-            let headers = header.replace("TOKEN", &token) + "\r\n";
-            let answer = Socket::open(url, "watch", &headers).ask(WATCH)["result"].take();
-            let reason = answer["cancel_reason"].as_str().and_then(|text| text.rsplit(": ").next());
-            assert!(answer["created"] == true && reason == refusal, "{header}: {answer}");
-        }
-    });
+    with_etcd_and_etcdd(
+        &["--host-whitelist=a", "--cors=http://a:80", "--bcrypt-cost=4"],
+        |_, url| {
+            for (valid, changed, code) in [
+                ("Host: a", "Host: b", 421),
+                ("Host: a", "Host: a\r\nOrigin: http://b:80", 101),
+                ("/v3/", "/v3beta/", 101),
+                ("GET", "POST", 405),
+                (": 13", ": 12", 400),
+                ("dGhl", "", 400),
+                ("-Key", "-Other", 400),
+                (", Upgrade", "", 501),
+            ] {
+                let (head, _) = head(url, &handshake("watch", "").replace(valid, changed));
+                assert!(head.starts_with(&format!("HTTP/1.1 {code}")), "{valid}: {head}");
+            }
+            let token = log_in(url);
+            for (header, refusal) in [
+                ("Sec-WebSocket-Protocol: Bearer, TOKEN", None),
+                ("Sec-WebSocket-Protocol: Bearer,TOKEN", None),
+                ("Sec-WebSocket-Protocol: Bearer, x.1\r\nCookie: a=b; token=TOKEN", None),
+                ("Cookie: token=\"TOKEN\"", None),
+                ("Sec-WebSocket-Protocol: Bearer, x.1", Some("invalid auth token")),
+                ("Authorization: TOKEN", Some("user name is empty")),
+            ] {
+                let headers = header.replace("TOKEN", &token) + "\r\n";
+                let response =
+                    Socket::open(url, "watch", &headers).round_trip(WATCH)["result"].take();
+                let reason =
+                    response["cancel_reason"].as_str().and_then(|text| text.rsplit(": ").next());
+                assert!(response["created"] == true && reason == refusal, "{header}: {response}");
+            }
+        },
+    );
 }
 
 #[test]
-fn calls_and_websockets_end_together() {
+fn a_websocket_closes_with_its_call_and_vice_versa() {
     let mut cluster = Cluster::start(1);
     let url = cluster.members[0].client_url.clone();
     let open = |path| Socket::open(&url, path, "");
@@ -147,7 +152,7 @@ fn calls_and_websockets_end_together() {
         ("watch", "nonsense", "/code", 3.into()),
     ] {
         let mut socket = open(path);
-        assert_eq!(socket.ask(text).pointer(pointer), Some(&expected));
+        assert_eq!(socket.round_trip(text).pointer(pointer), Some(&expected));
         assert_eq!(socket.close_code(), 1000);
     }
     // The head of a frame that claims to have 16 MiB.
@@ -158,19 +163,19 @@ fn calls_and_websockets_end_together() {
     call(&url, "lease/grant", r#"{"ID":7,"TTL":600}"#);
     let won = call(&url, "election/campaign", r#"{"name":"ZQ==","lease":7,"value":"MQ=="}"#);
     let (mut observer, mut watch) = (open("election/observe"), open("watch"));
-    assert_eq!(observer.ask(r#"{"name":"ZQ=="}"#)["result"]["kv"]["value"], "MQ==");
+    assert_eq!(observer.round_trip(r#"{"name":"ZQ=="}"#)["result"]["kv"]["value"], "MQ==");
     call(&url, "election/proclaim", &format!(r#"{{"leader":{},"value":"Mg=="}}"#, won["leader"]));
-    assert_eq!(observer.answer()["result"]["kv"]["value"], "Mg==");
-    watch.ask(WATCH);
+    assert_eq!(observer.receive()["result"]["kv"]["value"], "Mg==");
+    watch.round_trip(WATCH);
     drop((observer, watch, long));
-    eventually(PATIENCE, "the end of the watchers", || {
+    eventually(WAIT_MAX, "the end of the watchers", || {
         let watchers = metric(&cluster, "etcd_debugging_mvcc_watcher_total");
         if watchers == 0.0 { Ok(()) } else { Err(watchers) }
     });
 
     let (mut silent, mut watch) = (open("watch"), open("watch"));
-    watch.ask(WATCH);
+    watch.round_trip(WATCH);
     assert!(cluster.terminate(0).success());
-    assert_eq!(watch.answer()["error"]["message"], "etcdserver: server stopped");
-    assert_eq!(silent.answer()["message"], "etcdserver: server stopped");
+    assert_eq!(watch.receive()["error"]["message"], "etcdserver: server stopped");
+    assert_eq!(silent.receive()["message"], "etcdserver: server stopped");
 }

@@ -4,7 +4,7 @@
 use std::fs;
 
 use integration::{
-    Client, Consistency, Dialer, Etcdctl, Ledger, Load, PATIENCE, Server, eventually,
+    Client, Consistency, Dialer, Etcdctl, Ledger, Load, Server, WAIT_MAX, eventually,
 };
 use serde_json::Value;
 use tls::{Connector, Pair, Settings};
@@ -25,83 +25,88 @@ const WRONG_KEY: &str =
 const TOKEN: &str = "--token-file=/shared/token";
 
 /// The voters at first, and after the loss of the first machine.
-const FIRST: [&str; 3] = ["m1", "m2", "m3"];
-const LATER: [&str; 3] = ["m2", "m3", "m4"];
+const INITIAL_VOTERS: [&str; 3] = ["m1", "m2", "m3"];
+const FINAL_VOTERS: [&str; 3] = ["m2", "m3", "m4"];
 
 /// The number of writes that must be acknowledged after each step.
 const WRITES: u64 = 100;
 
 #[test]
-fn a_cluster_of_three_commands_keeps_all_writes_through_its_whole_life() {
+fn an_autopilot_cluster_loses_no_writes_over_its_whole_lifecycle() {
     let machines = &mut Machines::new("life");
-    machines.run("m1", &setup("init", "m1", &format!("{TOKEN} {FLAGS}")));
-    join(machines, &FIRST[1..]);
+    machines.run("m1", &setup_command("init", "m1", &format!("{TOKEN} {FLAGS}")));
+    join(machines, &INITIAL_VOTERS[1..]);
     machines.etcdctl("m3", "cert issue app --role=root --dir=/shared");
-    wait_for_members(machines, &FIRST, &[]);
-    let load = Load::start_over(&dialer(machines), "load", machines.urls("https", &FIRST), 1);
+    wait_for_members(machines, &INITIAL_VOTERS, &[]);
+    let load = Load::start_with_dialer(
+        &dialer(machines),
+        "load",
+        machines.urls("https", &INITIAL_VOTERS),
+        1,
+    );
     let settle = |machines: &Machines, voters: &[&str], what: &str| {
         wait_for_members(machines, voters, &[]);
         load.wait_for_more(WRITES);
         println!("{what}; {} writes acknowledged", load.acknowledged());
     };
-    refuse_strangers(machines);
-    settle(machines, &FIRST, "strangers are refused");
+    check_invalid_credentials(machines);
+    settle(machines, &INITIAL_VOTERS, "strangers are refused");
 
     machines.kill("m2");
     machines.wipe("m2/data");
     join(machines, &["m2"]);
-    settle(machines, &FIRST, "m2 is back after a lost disk");
+    settle(machines, &INITIAL_VOTERS, "m2 is back after a lost disk");
 
     join(machines, &["m4"]);
-    wait_for_members(machines, &FIRST, &["m4"]);
-    load.redirect(machines.urls("https", &LATER));
+    wait_for_members(machines, &INITIAL_VOTERS, &["m4"]);
+    load.set_endpoints(machines.urls("https", &FINAL_VOTERS));
     machines.kill("m1");
-    settle(machines, &LATER, "m4 has replaced m1");
+    settle(machines, &FINAL_VOTERS, "m4 has replaced m1");
 
     for order in [["m4", "m3", "m2"], ["m3", "m2", "m4"], ["m2", "m4", "m3"]] {
-        LATER.iter().for_each(|name| machines.kill(name));
+        FINAL_VOTERS.iter().for_each(|name| machines.kill(name));
         join(machines, &order);
-        settle(machines, &LATER, &format!("restarted as {order:?}"));
+        settle(machines, &FINAL_VOTERS, &format!("restarted as {order:?}"));
     }
-    for name in LATER {
+    for name in FINAL_VOTERS {
         let root = machines.path(&format!("{name}/machine/root.pem"));
         fs::copy(root, machines.path(&format!("{name}-old.pem"))).expect("the file exists");
     }
 
-    share(machines, "token", &machines.etcdctl("m4", "token create"));
+    write_shared_file(machines, "token", &machines.etcdctl("m4", "token create"));
     machines.etcdctl("m2", "autopilot set --voters=5");
     join(machines, &["m5", "m6"]);
     settle(machines, &["m2", "m3", "m4", "m5", "m6"], "grown to five");
     machines.etcdctl("m2", "autopilot set --voters=3 --members=m2,m3,m4");
-    settle(machines, &LATER, "shrunk to three");
+    settle(machines, &FINAL_VOTERS, "shrunk to three");
     ["m5", "m6"].iter().for_each(|name| machines.kill(name));
 
-    for name in LATER {
+    for name in FINAL_VOTERS {
         let old = format!("{name}-old.pem");
-        let old = own(with_files(machines, &[name], [&old, &old]));
-        eventually(3 * PATIENCE, "the end of a certificate", || {
+        let old = with_own_etcdctl(with_files(machines, &[name], [&old, &old]));
+        eventually(3 * WAIT_MAX, "the end of a certificate", || {
             load.wait_for_more(WRITES);
             is_refused(&old, "expired")
         });
         machines.etcdctl(name, "doctor --ignore=leader-changes,slow-syncs,slow-round-trips");
     }
-    settle(machines, &LATER, "running members have renewed their certificates");
+    settle(machines, &FINAL_VOTERS, "running members have renewed their certificates");
 
     let ledger = load.finish();
     let revision = check_writes(machines, &ledger);
-    eventually(PATIENCE, "a backup of the last write", || {
+    eventually(WAIT_MAX, "a backup of the last write", || {
         let events = machines.etcdctl("m2", "autopilot events");
         if events.contains(&format!("up to revision {revision} ")) { Ok(()) } else { Err(events) }
     });
     lose_all_disks_and_restore(machines);
     check_writes(machines, &ledger);
-    let written = as_user(machines, &LATER, "app").json(&["put", "restored", "1"]);
+    let written = as_user(machines, &FINAL_VOTERS, "app").json(&["put", "restored", "1"]);
     assert!(written["header"]["revision"].as_i64() > Some(revision + 1_000_000_000), "{written}");
     println!("the restored cluster has all {} acknowledged writes", ledger.len());
 }
 
 #[test]
-fn two_emptied_members_and_a_spare_found_nothing_without_the_third() {
+fn two_wiped_members_and_a_spare_do_not_bootstrap_without_the_third() {
     let machines = &mut Machines::new("emptied");
     let start = |machines: &mut Machines, name: &str| {
         let command = format!(
@@ -113,12 +118,12 @@ fn two_emptied_members_and_a_spare_found_nothing_without_the_third() {
         );
         machines.run(name, &command);
     };
-    FIRST.iter().for_each(|name| start(machines, name));
+    INITIAL_VOTERS.iter().for_each(|name| start(machines, name));
     // The member that acknowledges a write has stored it.
     let load = Load::start("load", machines.urls("http", &["m3"]), 1);
     load.wait_for_more(WRITES);
-    etcdctl(machines.urls("http", &FIRST)).check_same_data_so_far();
-    machines.cut_off("m3");
+    etcdctl(machines.urls("http", &INITIAL_VOTERS)).check_same_data_so_far();
+    machines.partition("m3");
     for name in ["m1", "m2"] {
         machines.kill(name);
         machines.wipe(name);
@@ -126,7 +131,7 @@ fn two_emptied_members_and_a_spare_found_nothing_without_the_third() {
     let empty = ["m4", "m2", "m1"];
     empty.iter().for_each(|name| start(machines, name));
     // A new cluster would acknowledge writes that m3 lacks.
-    load.redirect(machines.urls("http", &empty));
+    load.set_endpoints(machines.urls("http", &empty));
     let wait_for_all = |third: &str| {
         for name in empty {
             machines.wait_for_log(name, &["m1:2380 is empty", "m2:2380 is empty", third]);
@@ -136,27 +141,27 @@ fn two_emptied_members_and_a_spare_found_nothing_without_the_third() {
     machines.reconnect("m3");
     wait_for_all("without a quorum");
     let mut third = Client::new(machines.urls("http", &["m3"]));
-    load.finish().check_alone("load", &mut third, Consistency::Serializable);
+    load.finish().check_exclusive("load", &mut third, Consistency::Serializable);
 }
 
-fn refuse_strangers(machines: &mut Machines) {
-    machines.run("other", &setup("init", "other", ""));
+fn check_invalid_credentials(machines: &mut Machines) {
+    machines.run("other", &setup_command("init", "other", ""));
     let [valid, revoked, expired] = ["1h", "1h", "1s"]
         .map(|life| machines.etcdctl("m1", &format!("token create --life={life}")));
     machines.etcdctl("m1", &format!("token revoke {revoked}"));
     machines.etcdctl("m1", "cert issue brief --role=root --dir=/shared --life=1s");
     machines.etcdctl("m1", "cert issue former --role=root --dir=/shared");
-    as_user(machines, &FIRST, "former").run(&["get", "key"]);
+    as_user(machines, &INITIAL_VOTERS, "former").run(&["get", "key"]);
     machines.etcdctl("m1", "cert revoke former");
     machines.etcdctl("other", "get key");
-    for name in FIRST {
+    for name in INITIAL_VOTERS {
         for (ctl, reason) in [
             (as_user(machines, &[name], "brief"), "expired"),
             (as_user(machines, &[name], "former"), "revoked"),
             (with_files(machines, &[name], ["other/machine/root.pem"; 2]), "tls: "),
         ] {
-            let ctl = own(ctl);
-            eventually(PATIENCE, reason, || is_refused(&ctl, reason));
+            let ctl = with_own_etcdctl(ctl);
+            eventually(WAIT_MAX, reason, || is_refused(&ctl, reason));
         }
     }
     // Otherwise `doctor` would report it.
@@ -170,45 +175,50 @@ fn refuse_strangers(machines: &mut Machines) {
         (expired, "expired"),
         (format!("{proof}@other:2380"), "does not have the authority that the token names"),
     ] {
-        machines.check_refused("guest", &setup("join", "guest", &token), reason);
+        machines.check_refused("guest", &setup_command("join", "guest", &token), reason);
     }
     machines.kill("other");
 }
 
 /// All machines lose their data. Then `m2` also loses its certificates and the authorities.
 fn lose_all_disks_and_restore(machines: &mut Machines) {
-    for name in LATER {
+    for name in FINAL_VOTERS {
         machines.kill(name);
         machines.wipe(&format!("{name}/data"));
     }
-    join(machines, &LATER);
+    join(machines, &FINAL_VOTERS);
     let texts = ["restore a backup", "m2:2380 is empty", "m3:2380 is empty", "m4:2380 is empty"];
-    LATER.iter().for_each(|name| machines.wait_for_log(name, &texts));
+    FINAL_VOTERS.iter().for_each(|name| machines.wait_for_log(name, &texts));
     machines.kill("m2");
     machines.wipe("m2");
-    machines.check_refused("m2", &setup("init", "m2", FLAGS), "continue from them with --restore");
+    machines.check_refused(
+        "m2",
+        &setup_command("init", "m2", FLAGS),
+        "continue from them with --restore",
+    );
 
-    let restore = setup("init", "m2", "--restore=/shared/backups --identity-file=/shared/key");
-    share(machines, "key", WRONG_KEY);
+    let restore =
+        setup_command("init", "m2", "--restore=/shared/backups --identity-file=/shared/key");
+    write_shared_file(machines, "key", WRONG_KEY);
     machines.check_refused("m2", &restore, "is encrypted to age1");
-    share(machines, "key", KEY);
+    write_shared_file(machines, "key", KEY);
     machines.run("m2", &restore);
-    wait_for_members(machines, &LATER, &[]);
-    let former = own(as_user(machines, &["m2"], "former"));
-    eventually(PATIENCE, "a lasting revocation", || is_refused(&former, "revoked"));
+    wait_for_members(machines, &FINAL_VOTERS, &[]);
+    let former = with_own_etcdctl(as_user(machines, &["m2"], "former"));
+    eventually(WAIT_MAX, "a lasting revocation", || is_refused(&former, "revoked"));
 }
 
 /// The command `init` or `join`.
-fn setup(verb: &str, name: &str, rest: &str) -> String {
+fn setup_command(verb: &str, name: &str, rest: &str) -> String {
     format!("etcdd {verb} --address={name} --dir=/disk/machine --data-dir=/disk/data {rest}")
 }
 
 /// Starts machines. Their command is the same at each start.
 fn join(machines: &mut Machines, names: &[&str]) {
-    names.iter().for_each(|name| machines.run(name, &setup("join", name, TOKEN)));
+    names.iter().for_each(|name| machines.run(name, &setup_command("join", name, TOKEN)));
 }
 
-fn share(machines: &Machines, file: &str, text: &str) {
+fn write_shared_file(machines: &Machines, file: &str, text: &str) {
     fs::write(machines.path("shared").join(file), text).expect("the folder is writable");
 }
 
@@ -216,9 +226,9 @@ fn share(machines: &Machines, file: &str, text: &str) {
 fn wait_for_members(machines: &Machines, voters: &[&str], replicas: &[&str]) {
     for name in voters.iter().chain(replicas) {
         let ctl = as_user(machines, &[name], "app");
-        eventually(2 * PATIENCE, &format!("{voters:?} and {replicas:?} at {name}"), || {
-            ctl.attempt(&["get", "key"])?;
-            let text = ctl.attempt(&["member", "list", "--write-out=json"])?;
+        eventually(2 * WAIT_MAX, &format!("{voters:?} and {replicas:?} at {name}"), || {
+            ctl.try_run(&["get", "key"])?;
+            let text = ctl.try_run(&["member", "list", "--write-out=json"])?;
             let list: Value = serde_json::from_str(&text).expect("etcdctl prints JSON");
             let mut found = [Vec::new(), Vec::new()];
             for member in list["members"].as_array().expect("the members are a list") {
@@ -233,7 +243,7 @@ fn wait_for_members(machines: &Machines, voters: &[&str], replicas: &[&str]) {
 
 /// Checks that each voter has all writes. Returns the revision of the last one.
 fn check_writes(machines: &Machines, ledger: &Ledger) -> i64 {
-    let revisions = machines.urls("https", &LATER).into_iter().flat_map(|url| {
+    let revisions = machines.urls("https", &FINAL_VOTERS).into_iter().flat_map(|url| {
         let mut client = Client::new(vec![url]).with_dialer(dialer(machines));
         ledger.check("load", &mut client, Consistency::Linearizable)
     });
@@ -241,7 +251,7 @@ fn check_writes(machines: &Machines, ledger: &Ledger) -> i64 {
 }
 
 fn is_refused(ctl: &Etcdctl, reason: &str) -> Result<(), String> {
-    match ctl.attempt(&["get", "key", "--command-timeout=1s"]) {
+    match ctl.try_run(&["get", "key", "--command-timeout=1s"]) {
         Err(error) if error.contains(reason) => Ok(()),
         outcome => Err(format!("{outcome:?}")),
     }
@@ -260,16 +270,17 @@ fn with_files(machines: &Machines, names: &[&str], [certificate, key]: [&str; 2]
 }
 
 /// The same with etcdd's `etcdctl`, whose errors are tested.
-fn own(ctl: Etcdctl) -> Etcdctl {
-    Etcdctl { path: Server::under_test().beside("etcdctl"), ..ctl }
+fn with_own_etcdctl(ctl: Etcdctl) -> Etcdctl {
+    Etcdctl { path: Server::under_test().sibling("etcdctl"), ..ctl }
 }
 
 /// Connects as the user `app`.
 fn dialer(machines: &Machines) -> Dialer {
     let [trusted, certificate, key] = ["ca.crt", "client-app.crt", "client-app.key"]
         .map(|file| machines.path("shared").join(file));
-    let (own, trusted) = (Some(Pair { certificate, key }), Some(trusted));
-    let connector = Connector::new(&Settings { own, trusted, ..Settings::default() }, &[b"h2"]);
+    let (identity, trusted) = (Some(Pair { certificate, key }), Some(trusted));
+    let connector =
+        Connector::new(&Settings { own: identity, trusted, ..Settings::default() }, &[b"h2"]);
     Dialer::new(move |endpoint| {
         let connector = connector.clone();
         async move { endpoint.connect_with_connector(connector).await }

@@ -4,7 +4,7 @@
 use std::net::TcpListener;
 use std::thread;
 
-use integration::{Client, Etcdctl, PATIENCE, eventually};
+use integration::{Client, Etcdctl, WAIT_MAX, eventually};
 
 use crate::docker::{Container, Network, attempt, docker, etcdctl, image, log};
 
@@ -41,7 +41,7 @@ impl Transport {
     }
 
     /// The entry of a member in `--initial-cluster`.
-    fn listing(self, name: &str) -> String {
+    fn initial_cluster(self, name: &str) -> String {
         format!("{name}={}", self.peer_url(name))
     }
 
@@ -66,9 +66,10 @@ impl Cluster {
             prefix,
         };
         let names = ["a", "b", "c"].map(|name| format!("{}-{name}", cluster.prefix));
-        let listing = names.each_ref().map(|name| transport.listing(name)).join(",");
+        let initial_cluster =
+            names.each_ref().map(|name| transport.initial_cluster(name)).join(",");
         for name in names {
-            cluster.run(name, &listing, "new");
+            cluster.run(name, &initial_cluster, "new");
         }
         cluster.wait_until_all_serve();
         cluster
@@ -99,43 +100,43 @@ impl Cluster {
         arguments.extend(command.iter().map(String::as_str));
         let _container = Container::run(name.clone(), &arguments);
         self.members.push(Member { name, url, _container });
-        self.join(self.members.len() - 1);
+        self.connect_to_peers(self.members.len() - 1);
     }
 
     /// Connects a member to the network of the members.
-    pub(crate) fn join(&self, position: usize) {
+    pub(crate) fn connect_to_peers(&self, position: usize) {
         let name = &self.members[position].name;
         let alias = format!("--alias={name}.peer");
         docker(&["network", "connect", &alias, &self.peers.0, name]);
     }
 
     /// Disconnects a member from the network of the members.
-    pub(crate) fn cut_off(&self, position: usize) {
+    pub(crate) fn partition(&self, position: usize) {
         docker(&["network", "disconnect", &self.peers.0, &self.members[position].name]);
     }
 
     /// Runs a Docker command on the container of a member: `pause`, `unpause`, `kill`, `start` or
     /// `restart`.
-    pub(crate) fn tell(&self, what: &str, position: usize) {
-        docker(&[what, &self.members[position].name]);
+    pub(crate) fn docker_command(&self, verb: &str, position: usize) {
+        docker(&[verb, &self.members[position].name]);
     }
 
     /// Removes a member with its container, and adds a new member without data.
     pub(crate) fn replace(&mut self, position: usize) {
-        let gone = self.members.remove(position);
+        let removed = self.members.remove(position);
         let etcdctl = self.etcdctl();
-        let mut client = Client::new(vec![gone.url.clone()]);
-        let id = eventually(PATIENCE, "a status", || client.status()).member_id;
+        let mut client = Client::new(vec![removed.url.clone()]);
+        let id = eventually(WAIT_MAX, "a status", || client.status()).member_id;
         let id = format!("{id:x}");
-        eventually(PATIENCE, "member remove", || etcdctl.attempt(&["member", "remove", &id]));
-        drop(gone);
+        eventually(WAIT_MAX, "member remove", || etcdctl.try_run(&["member", "remove", &id]));
+        drop(removed);
         let name = format!("{}-{}", self.prefix, id);
         let peer_urls = format!("--peer-urls={}", self.transport.peer_url(&name));
         // Shortly after a change of its members, a cluster rejects the next one as unhealthy.
-        eventually(PATIENCE, "member add", || {
+        eventually(WAIT_MAX, "member add", || {
             let add = ["member", "add", &name, &peer_urls];
             match self.transport {
-                Transport::Grpc => etcdctl.attempt(&add),
+                Transport::Grpc => etcdctl.try_run(&add),
                 // etcd's own `etcdctl` rejects URLs with the scheme `quic`; that of the image
                 // accepts them.
                 Transport::Quic => {
@@ -144,11 +145,12 @@ impl Cluster {
             }
         });
         let names = self.members.iter().map(|member| &member.name).chain([&name]);
-        let listing = names.map(|name| self.transport.listing(name)).collect::<Vec<_>>().join(",");
-        self.run(name, &listing, "existing");
+        let initial_cluster =
+            names.map(|name| self.transport.initial_cluster(name)).collect::<Vec<_>>().join(",");
+        self.run(name, &initial_cluster, "existing");
         let Member { name, url, .. } = &self.members[self.members.len() - 1];
         let mut client = Client::new(vec![url.clone()]);
-        eventually(PATIENCE, "a member that has joined", || {
+        eventually(WAIT_MAX, "a member that has joined", || {
             // The member exits if it starts before it is connected to the other members. An
             // orchestrator would also start it again.
             attempt(&["start", name])?;
@@ -160,7 +162,7 @@ impl Cluster {
     pub(crate) fn wait_until_all_serve(&self) {
         for member in &self.members {
             let alone = self.etcdctl().to(std::slice::from_ref(&member.url));
-            eventually(PATIENCE, "a member that serves", || alone.attempt(&["get", "nothing"]));
+            eventually(WAIT_MAX, "a member that serves", || alone.try_run(&["get", "nothing"]));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::env;
 use std::process::Command;
 
-use integration::{PATIENCE, eventually, succeed};
+use integration::{WAIT_MAX, eventually, succeed};
 
 use crate::docker::{Container, attempt, docker, import};
 
@@ -11,7 +11,7 @@ const BUILDER: &str = "localhost/etcdd-rust";
 const IMAGE: &str = "localhost/etcdd-from-source";
 
 #[test]
-fn the_image_from_source_serves() {
+fn an_image_built_from_source_serves_clients() {
     let (base, pid) = (import("builder"), std::process::id());
     let staged = Container::run(format!("etcdd-rust-{pid}"), &[&base, "mkdir", "/root/.cargo"]);
     docker(&["wait", &staged.0]);
@@ -33,7 +33,7 @@ fn the_image_from_source_serves() {
     docker(&[&["build", "--tag", IMAGE, &builder, &base], &options[..], &[source]].concat());
 
     let member = Container::run(format!("etcdd-source-{pid}"), &["--network=none", IMAGE]);
-    eventually(PATIENCE, "a put", || attempt(&["exec", &member.0, "etcdctl", "put", "a", "b"]));
+    eventually(WAIT_MAX, "a put", || attempt(&["exec", &member.0, "etcdctl", "put", "a", "b"]));
     assert_eq!(docker(&["exec", &member.0, "etcdctl", "get", "a"]), "a\nb");
     docker(&["exec", &member.0, "grep", "^tokio v", "/usr/share/doc/etcdd/THIRD-PARTY-LICENSES"]);
     assert!(docker(&["exec", &member.0, "etcd", "--version"]).contains("+test\n"));

@@ -9,23 +9,23 @@ use crate::cluster::{Cluster, Transport};
 const WRITES: u64 = 100;
 
 /// The parts of the members: a name for the output, and the flags that choose them.
-struct Parts(&'static str, &'static [&'static str]);
+struct Components(&'static str, &'static [&'static str]);
 
-const USUAL: Parts = Parts("usual", &[]);
-const REDB: Parts = Parts("redb", &["--backend=redb"]);
-const FJALL: Parts = Parts("fjall", &["--backend=fjall"]);
-const ROCKSDB: Parts = Parts("rocksdb", &["--raft-log=rocksdb", "--backend=rocksdb"]);
-const SLED: Parts = Parts("sled", &["--raft-log=sled", "--backend=sled"]);
-const RAFTRS: Parts = Parts("raftrs", &["--consensus=raftrs"]);
+const DEFAULT: Components = Components("usual", &[]);
+const REDB: Components = Components("redb", &["--backend=redb"]);
+const FJALL: Components = Components("fjall", &["--backend=fjall"]);
+const ROCKSDB: Components = Components("rocksdb", &["--raft-log=rocksdb", "--backend=rocksdb"]);
+const SLED: Components = Components("sled", &["--raft-log=sled", "--backend=sled"]);
+const RAFTRS: Components = Components("raftrs", &["--consensus=raftrs"]);
 
 #[test]
-fn nothing_is_lost_with_the_usual_parts() {
-    test_faults(&USUAL, Transport::Grpc);
+fn nothing_is_lost_with_the_default_components() {
+    test_faults(&DEFAULT, Transport::Grpc);
 }
 
 #[test]
-fn nothing_is_lost_with_the_usual_parts_over_quic() {
-    test_faults(&USUAL, Transport::Quic);
+fn nothing_is_lost_with_the_default_components_over_quic() {
+    test_faults(&DEFAULT, Transport::Quic);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn nothing_is_lost_with_raftrs_over_quic() {
 
 /// Runs all faults against a cluster with these parts, and then checks that no acknowledged write
 /// is lost.
-fn test_faults(Parts(name, flags): &Parts, transport: Transport) {
+fn test_faults(Components(name, flags): &Components, transport: Transport) {
     let topic = match transport {
         Transport::Grpc => (*name).to_owned(),
         Transport::Quic => format!("{name}-quic"),
@@ -89,29 +89,38 @@ fn test_faults(Parts(name, flags): &Parts, transport: Transport) {
     let load = Load::start("load", cluster.endpoints(), 4);
     load.wait_for_more(WRITES);
     for position in 0..3 {
-        test_fault(&cluster, &load, position, "disconnected", Cluster::cut_off, Cluster::join);
-        let [pause, kill] = ["pause", "kill"]
-            .map(|what| move |cluster: &Cluster, position: usize| cluster.tell(what, position));
-        let [unpause, start] = ["unpause", "start"]
-            .map(|what| move |cluster: &Cluster, position: usize| cluster.tell(what, position));
+        test_fault(
+            &cluster,
+            &load,
+            position,
+            "disconnected",
+            Cluster::partition,
+            Cluster::connect_to_peers,
+        );
+        let [pause, kill] = ["pause", "kill"].map(|what| {
+            move |cluster: &Cluster, position: usize| cluster.docker_command(what, position)
+        });
+        let [unpause, start] = ["unpause", "start"].map(|what| {
+            move |cluster: &Cluster, position: usize| cluster.docker_command(what, position)
+        });
         test_fault(&cluster, &load, position, "paused", pause, unpause);
         test_fault(&cluster, &load, position, "killed", kill, start);
     }
     for position in 0..3 {
-        cluster.tell("restart", position);
-        recovered(&cluster, &load, position, "restarted");
+        cluster.docker_command("restart", position);
+        wait_for_recovery(&cluster, &load, position, "restarted");
     }
     for _ in 0..3 {
         // Replaces the oldest member. The new member gets the last position.
         cluster.replace(0);
         cluster.wait_until_all_serve();
-        load.redirect(cluster.endpoints());
-        recovered(&cluster, &load, 2, "a replacement");
+        load.set_endpoints(cluster.endpoints());
+        wait_for_recovery(&cluster, &load, 2, "a replacement");
     }
     let ledger = load.finish();
     for member in &cluster.members {
         let mut client = Client::new(vec![member.url.clone()]);
-        ledger.check_alone("load", &mut client, Consistency::Linearizable);
+        ledger.check_exclusive("load", &mut client, Consistency::Linearizable);
     }
     cluster.etcdctl().check_same_data();
     println!("{topic}: all members have the {} acknowledged writes and equal data", ledger.len());
@@ -124,16 +133,16 @@ fn test_fault(
     load: &Load,
     position: usize,
     what: &str,
-    harm: impl Fn(&Cluster, usize),
-    mend: impl Fn(&Cluster, usize),
+    inject: impl Fn(&Cluster, usize),
+    heal: impl Fn(&Cluster, usize),
 ) {
-    harm(cluster, position);
+    inject(cluster, position);
     load.wait_for_more(WRITES);
-    mend(cluster, position);
-    recovered(cluster, load, position, what);
+    heal(cluster, position);
+    wait_for_recovery(cluster, load, position, what);
 }
 
-fn recovered(cluster: &Cluster, load: &Load, position: usize, what: &str) {
+fn wait_for_recovery(cluster: &Cluster, load: &Load, position: usize, what: &str) {
     cluster.wait_until_all_serve();
     load.wait_for_more(WRITES);
     let name = &cluster.members[position].name;

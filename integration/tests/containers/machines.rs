@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::{fs, thread};
 
-use integration::{PATIENCE, eventually};
+use integration::{WAIT_MAX, eventually};
 use tempfile::TempDir;
 
 use crate::cluster::free_port;
@@ -17,20 +17,21 @@ pub(crate) struct Machines {
     /// The port on this machine that leads to each machine's port for clients.
     ports: BTreeMap<String, u16>,
     network: Network,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Machines {
     pub(crate) fn new(topic: &str) -> Self {
         let network = Network::create(format!("etcdd-{topic}-{}", std::process::id()));
-        let folder = TempDir::new().expect("a temporary folder can be made");
-        fs::create_dir_all(folder.path().join("shared/backups")).expect("the folder is writable");
-        Self { containers: BTreeMap::new(), ports: BTreeMap::new(), network, folder }
+        let directory = TempDir::new().expect("a temporary folder can be made");
+        fs::create_dir_all(directory.path().join("shared/backups"))
+            .expect("the folder is writable");
+        Self { containers: BTreeMap::new(), ports: BTreeMap::new(), network, directory }
     }
 
     /// The path of a file on this machine, such as `m1/data` or `shared/token`.
     pub(crate) fn path(&self, file: &str) -> PathBuf {
-        self.folder.path().join(file)
+        self.directory.path().join(file)
     }
 
     /// Starts a machine with a command, whose words are separated by spaces.
@@ -71,11 +72,11 @@ impl Machines {
         self.containers.remove(name).expect("the machine runs");
     }
 
-    pub(crate) fn wipe(&self, folder: &str) {
-        fs::remove_dir_all(self.path(folder)).expect("the folder exists");
+    pub(crate) fn wipe(&self, directory: &str) {
+        fs::remove_dir_all(self.path(directory)).expect("the folder exists");
     }
 
-    pub(crate) fn cut_off(&self, name: &str) {
+    pub(crate) fn partition(&self, name: &str) {
         docker(&["network", "disconnect", &self.network.0, &self.container(name)]);
     }
 
@@ -86,12 +87,12 @@ impl Machines {
     /// Runs `etcdctl` on a machine until it succeeds. Returns its output.
     pub(crate) fn etcdctl(&self, name: &str, arguments: &str) -> String {
         let line = format!("exec {} etcdctl {arguments}", self.container(name));
-        eventually(PATIENCE, arguments, || attempt(&Vec::from_iter(line.split(' '))))
+        eventually(WAIT_MAX, arguments, || attempt(&Vec::from_iter(line.split(' '))))
     }
 
     /// Waits until one of the last lines of a machine has all these texts.
     pub(crate) fn wait_for_log(&self, name: &str, texts: &[&str]) {
-        eventually(PATIENCE, &format!("{texts:?} from {name}"), || {
+        eventually(WAIT_MAX, &format!("{texts:?} from {name}"), || {
             let log = log(&self.container(name));
             let has_all = |line: &str| texts.iter().all(|text| line.contains(text));
             if log.lines().any(has_all) { Ok(()) } else { Err(log) }

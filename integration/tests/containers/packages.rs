@@ -5,7 +5,7 @@
 
 use std::env;
 
-use integration::{PATIENCE, eventually};
+use integration::{WAIT_MAX, eventually};
 
 use crate::docker::{Container, attempt, docker, import};
 
@@ -35,29 +35,30 @@ const START_WITH_EMPTY_FILE: &str = r#": > /etc/etcdd/machine/etcdd.conf
     ! sh -c "$check""#;
 
 #[test]
-fn the_deb_serves_and_is_upgraded_and_removed_beside_etcd() {
+fn the_deb_is_installed_upgraded_and_removed_alongside_etcd() {
     check("deb", "dpkg --install /packages/etcdd_*-REVISION_*.deb", "dpkg --purge etcdd");
 }
 
 /// The database of `rpm` does not know Debian's packages, so it cannot check dependencies.
 #[test]
-fn the_rpm_serves_and_is_upgraded_and_removed_beside_etcd() {
+fn the_rpm_is_installed_upgraded_and_removed_alongside_etcd() {
     let install = "rpm --force-debian --upgrade --nodeps /packages/etcdd-*-REVISION.*.rpm";
     check("rpm", install, "rpm --erase etcdd");
 }
 
 fn check(kind: &str, install: &str, remove: &str) {
-    let folder = env::var("ETCDD_PACKAGES").expect("cargo xtask integration builds the packages");
-    let (volume, image) = (format!("--volume={folder}:/packages:ro"), import("debian"));
+    let directory =
+        env::var("ETCDD_PACKAGES").expect("cargo xtask integration builds the packages");
+    let (volume, image) = (format!("--volume={directory}:/packages:ro"), import("debian"));
     let name = format!("etcdd-{kind}-{}", std::process::id());
     let arguments = ["--init", "--network=none", &volume, &image, "sleep", "infinity"];
     let container = Container::run(name, &arguments);
     let shell = |script: &str| docker(&["exec", &container.0, "bash", "-ec", script]);
-    let insist = |script: &str| {
-        eventually(PATIENCE, script, || attempt(&["exec", &container.0, "bash", "-ec", script]))
+    let retry = |script: &str| {
+        eventually(WAIT_MAX, script, || attempt(&["exec", &container.0, "bash", "-ec", script]))
     };
     let start = || docker(&["exec", "--detach", &container.0, "bash", "-c", START_UNIT]);
-    let stop = || insist("kill $(cat /pid) || exit 0; exit 1");
+    let stop = || retry("kill $(cat /pid) || exit 0; exit 1");
     shell(IMITATE_SYSTEMD);
     shell("cd /packages && sha256sum --check --quiet SHA256SUMS");
 
@@ -78,7 +79,7 @@ fn check(kind: &str, install: &str, remove: &str) {
     assert_eq!(shell(complete), "doctor");
     shell("sed -i s/=default/=edited/ /etc/etcdd/etcdd.conf");
     start();
-    insist("etcdctl put key kept");
+    retry("etcdctl put key kept");
     let pid = shell("cat /pid");
 
     shell(&install.replace("REVISION", "2"));
@@ -86,7 +87,7 @@ fn check(kind: &str, install: &str, remove: &str) {
     assert_eq!(shell("sort -u /calls"), "daemon-reload");
     stop();
     start();
-    assert_eq!(insist("etcdd-etcdctl get key"), "key\nkept");
+    assert_eq!(retry("etcdd-etcdctl get key"), "key\nkept");
     assert!(shell("etcdd-etcdctl member list").contains(", edited, "));
     stop();
 
@@ -102,7 +103,7 @@ fn check(kind: &str, install: &str, remove: &str) {
 
     shell(INIT_AS_ROOT);
     start();
-    insist("etcdd verify | grep 'serves clients'");
+    retry("etcdd verify | grep 'serves clients'");
     stop();
     shell(START_WITH_EMPTY_FILE);
 }

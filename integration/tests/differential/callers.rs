@@ -16,7 +16,7 @@ const AUTHORIZATION: &str = "authorization";
 pub(crate) enum Caller {
     /// A client without a token.
     #[default]
-    Stranger,
+    Anonymous,
     /// A user, with the newest token that the server has issued. If there is none, the request has
     /// no token.
     User(String),
@@ -34,7 +34,7 @@ impl Caller {
     pub(crate) fn parse(head: &str, rest: &str) -> Option<Self> {
         let rest = rest.to_owned();
         match head {
-            "as" if rest.is_empty() => Some(Self::Stranger),
+            "as" if rest.is_empty() => Some(Self::Anonymous),
             "as" => Some(Self::User(rest)),
             "bearer" => Some(Self::Bearer(rest)),
             "token" => Some(Self::Token(rest)),
@@ -47,7 +47,7 @@ impl Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Stranger => f.write_str("as"),
+            Self::Anonymous => f.write_str("as"),
             Self::User(name) => write!(f, "as {name}"),
             Self::Bearer(name) => write!(f, "bearer {name}"),
             Self::Token(token) => write!(f, "token {token}"),
@@ -67,7 +67,7 @@ pub(crate) struct Callers {
 
 /// The header by which a server recognizes a caller; `None` if the caller has no token.
 #[derive(Clone)]
-pub(crate) struct Identity(Option<(&'static str, String)>);
+pub(crate) struct AuthHeader(Option<(&'static str, String)>);
 
 impl Callers {
     /// Records a token that the server has issued.
@@ -76,10 +76,10 @@ impl Callers {
     }
 
     /// The header for the next request.
-    pub(crate) fn identity(&self) -> Identity {
+    pub(crate) fn auth_header(&self) -> AuthHeader {
         let token_of = |user: &String| self.tokens.get(user).cloned();
-        Identity(match &self.current {
-            Caller::Stranger | Caller::Certificate(_) => None,
+        AuthHeader(match &self.current {
+            Caller::Anonymous | Caller::Certificate(_) => None,
             Caller::User(name) => token_of(name).map(|token| (TOKEN, token)),
             Caller::Bearer(name) => {
                 token_of(name).map(|token| (AUTHORIZATION, format!("Bearer {token}")))
@@ -89,9 +89,9 @@ impl Callers {
     }
 }
 
-impl Identity {
+impl AuthHeader {
     /// A request with this header.
-    pub(crate) fn sign<T>(&self, message: T) -> Request<T> {
+    pub(crate) fn attach<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         if let Some((name, value)) = &self.0 {
             let value = value.parse().expect("tokens consist of ASCII characters");

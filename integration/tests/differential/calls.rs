@@ -11,9 +11,9 @@ use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::answer::{Addresses, Answer, Refusal};
 use crate::script::Step;
-use crate::session::{exchange, refusal};
+use crate::session::{call_raw, rpc_error};
+use crate::step_result::{RpcError, ServerUrls, StepResult};
 
 /// A response; `None` at the end of the call.
 type Response = Result<Option<Bytes>, Status>;
@@ -41,15 +41,15 @@ impl StartedCall {
         let (sender, responses) = unbounded_channel();
         let task = runtime.spawn(async move {
             // Sending fails if the call has been canceled.
-            let keep = |body| drop(sender.send(Ok(Some(body))));
-            let end = exchange(grpc, &method, request, keep).await;
+            let on_response = |body| drop(sender.send(Ok(Some(body))));
+            let end = call_raw(grpc, &method, request, on_response).await;
             drop(sender.send(end.map(|()| None)));
         });
         Self { step, task, responses, received: None }
     }
 
     /// Waits for a response. Returns whether there is one.
-    pub(crate) async fn has_answered(&mut self, within: Duration) -> bool {
+    pub(crate) async fn wait_for_response(&mut self, within: Duration) -> bool {
         if self.received.is_none() {
             let response = timeout(within, self.responses.recv()).await;
             self.received = response.ok().map(|response| response.unwrap_or(Ok(None)));
@@ -58,13 +58,17 @@ impl StartedCall {
     }
 
     /// Waits for the next response. Returns an empty answer at the end of the call.
-    pub(crate) async fn next(&mut self, within: Duration, addresses: &Addresses) -> Answer {
-        self.has_answered(within).await;
+    pub(crate) async fn next(&mut self, within: Duration, addresses: &ServerUrls) -> StepResult {
+        self.wait_for_response(within).await;
         match self.received.take() {
-            Some(Ok(Some(body))) => Answer::of(&self.step, &[body], addresses),
-            Some(Ok(None)) => Answer::default(),
-            Some(Err(status)) => Answer { refusal: Some(refusal(&status)), ..Answer::default() },
-            None => Answer { refusal: Some(Refusal::late(within)), ..Answer::default() },
+            Some(Ok(Some(body))) => StepResult::from_call(&self.step, &[body], addresses),
+            Some(Ok(None)) => StepResult::default(),
+            Some(Err(status)) => {
+                StepResult { error: Some(rpc_error(&status)), ..StepResult::default() }
+            }
+            None => {
+                StepResult { error: Some(RpcError::timed_out(within)), ..StepResult::default() }
+            }
         }
     }
 }

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use fastrand::Rng;
-use integration::{Client, Cluster, PATIENCE, Server, User, eventually};
+use integration::{Client, Cluster, Server, User, WAIT_MAX, eventually};
 use prost::Message;
 use proto::Method;
 use proto::authpb::Permission;
@@ -23,10 +23,10 @@ const FLAGS: [&str; 3] = ["--bcrypt-cost=4", "--max-txn-ops=1000", "--max-reques
 
 const USERS: [&str; 3] = ["ann", "bob", "cy"];
 
-const NUMBERS: [i64; 8] = [0, 1, 2, -1, 1 << 31, 9_000_000_000, i64::MAX, i64::MIN];
+const EDGE_NUMBERS: [i64; 8] = [0, 1, 2, -1, 1 << 31, 9_000_000_000, i64::MAX, i64::MIN];
 
 /// The methods whose first field names a user or a role.
-const NAMING: [Method; 10] = [
+const METHODS_WITH_NAME: [Method; 10] = [
     Method::AuthAuthenticate,
     Method::AuthUserGet,
     Method::AuthUserDelete,
@@ -40,7 +40,7 @@ const NAMING: [Method; 10] = [
 ];
 
 #[test]
-fn careless_clients_leave_equal_states() {
+fn edge_case_requests_leave_equal_states() {
     for release in crate::mixed::releases().into_iter().filter(|name| !name.starts_with("3.4")) {
         for seed in crate::seeds_or(0..1) {
             println!("etcd {release}, seed {seed}");
@@ -51,8 +51,8 @@ fn careless_clients_leave_equal_states() {
 
 fn run(release: &str, seed: u64, steps: usize) {
     let mut cluster = Cluster::start_genuine(release, 3, &FLAGS);
-    let moved = if seed % 4 < 2 { 1..2 } else { 1..3 };
-    cluster.members[moved].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
+    let migrated = if seed % 4 < 2 { 1..2 } else { 1..3 };
+    cluster.members[migrated].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
     cluster.make_leader(usize::from(seed % 2 == 1));
     let mut etcdctl = cluster.own_etcdctl();
     for user in USERS.into_iter().chain(["root"]) {
@@ -69,32 +69,33 @@ fn run(release: &str, seed: u64, steps: usize) {
     let users = [Some("root"), None].into_iter().chain(USERS.map(Some));
     let mut clients: Vec<Client> =
         users.map(|user| cluster.client().with_user(user.map(User))).collect();
-    let (mut careless, mut written) = (Careless { random: Rng::with_seed(seed), revision: 1 }, 0);
+    let (mut generator, mut written) =
+        (RequestGenerator { random: Rng::with_seed(seed), revision: 1 }, 0);
     for step in 0..steps {
-        let is_by_root = step < 25 || careless.random.u8(..8) == 0;
+        let is_by_root = step < 25 || generator.random.u8(..8) == 0;
         let (method, message) =
-            if step < 25 { careless.grant() } else { careless.request(is_by_root) };
-        let client = &mut clients[if is_by_root { 0 } else { careless.random.usize(1..5) }];
+            if step < 25 { generator.grant() } else { generator.request(is_by_root) };
+        let client = &mut clients[if is_by_root { 0 } else { generator.random.usize(1..5) }];
         // A client turns to the next member after each refusal.
         if client.send(method.path(), &message).is_ok() && method == Method::KvTxn {
-            (written, careless.revision) = (written + 1, careless.revision + 1);
-            client.turn();
+            (written, generator.revision) = (written + 1, generator.revision + 1);
+            client.switch_member();
         }
     }
     assert!(written > 0, "no transaction has succeeded");
-    eventually(PATIENCE, "equal states", || {
+    eventually(WAIT_MAX, "equal states", || {
         let status = etcdctl.output(&["migrate", "status"], "");
         if status.status.success() { Ok(()) } else { Err(format!("{status:?}")) }
     });
 }
 
-struct Careless {
+struct RequestGenerator {
     random: Rng,
     /// About the newest revision.
     revision: i64,
 }
 
-impl Careless {
+impl RequestGenerator {
     fn request(&mut self, is_by_root: bool) -> (Method, Vec<u8>) {
         match self.random.u8(..20) {
             0..3 if is_by_root => self.grant(),
@@ -107,10 +108,14 @@ impl Careless {
                 let adding = [Method::AuthUserAdd, Method::AuthRoleAdd];
                 (adding[self.random.usize(..2)], b"\x0a\x02\xff\xfe".to_vec())
             }
-            4 => (NAMING[self.random.usize(..NAMING.len())], b"\x0a\x03a\xc3(".to_vec()),
+            4 => (
+                METHODS_WITH_NAME[self.random.usize(..METHODS_WITH_NAME.len())],
+                b"\x0a\x03a\xc3(".to_vec(),
+            ),
             5 => {
                 // A short lease would expire while the states are compared.
-                let ttl = if self.random.bool() { 1_000 } else { NUMBERS[self.random.usize(4..7)] };
+                let ttl =
+                    if self.random.bool() { 1_000 } else { EDGE_NUMBERS[self.random.usize(4..7)] };
                 (
                     Method::LeaseLeaseGrant,
                     LeaseGrantRequest { ttl, id: self.number() }.encode_to_vec(),
@@ -215,7 +220,7 @@ impl Careless {
     }
 
     fn number(&mut self) -> i64 {
-        NUMBERS[self.random.usize(..NUMBERS.len())]
+        EDGE_NUMBERS[self.random.usize(..EDGE_NUMBERS.len())]
     }
 }
 

@@ -15,7 +15,7 @@ pub(crate) const CLIENT_CERTIFICATES: &str = "--client-cert-auth";
 
 /// An authority, and a listener that accepts the certificates that it has signed.
 pub(crate) struct Certificates {
-    authority: Authority,
+    ca: Authority,
     /// The folder with all files.
     dir: PathBuf,
     /// The URL of the listener.
@@ -28,10 +28,10 @@ impl Certificates {
         let address = free_address();
         let (host, _) = address.rsplit_once(':').expect("the address has a port");
         let dir = cluster.path().to_owned();
-        let authority = Authority::new("an authority");
-        fs::write(dir.join("ca.pem"), authority.certificate()).expect("the file can be written");
+        let ca = Authority::new("an authority");
+        fs::write(dir.join("ca.pem"), ca.certificate()).expect("the file can be written");
         let subject = Subject { hosts: &[host], ..Subject::here("member") };
-        let pair = authority.certify(subject).write(&dir, "member");
+        let pair = ca.certify(subject).write(&dir, "member");
         let member = &mut cluster.members[0];
         let url = format!("https://{address}");
         for flag in [
@@ -42,12 +42,12 @@ impl Certificates {
         ] {
             member.add_flag(flag);
         }
-        Self { authority, dir, url }
+        Self { ca, dir, url }
     }
 
     /// Connects with a certificate that has this common name.
     pub(crate) async fn connect(&self, common_name: &str) -> Channel {
-        let pair = self.authority.certify(Subject::here(common_name)).write(&self.dir, "client");
+        let pair = self.ca.certify(Subject::here(common_name)).write(&self.dir, "client");
         let trusted = Some(self.dir.join("ca.pem"));
         let settings = Settings { own: Some(pair), trusted, ..Settings::default() };
         let connector = Connector::new(&settings, &[b"h2"]);

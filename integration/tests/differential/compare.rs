@@ -6,11 +6,11 @@ use std::thread;
 use integration::{Server, Tools};
 use proto::etcdserverpb::LeaseRevokeRequest;
 
-use crate::answer::Answer;
-use crate::known::{self, Known};
+use crate::known::{self, KnownDifference};
 use crate::route::Route;
 use crate::script::{Script, Step};
 use crate::session::Session;
+use crate::step_result::StepResult;
 
 /// The id of a lease with the shortest TTL. It can expire before it is revoked, so that
 /// refusal is not compared.
@@ -34,9 +34,9 @@ pub(crate) struct Difference {
     /// The step; `None` after the last step.
     pub(crate) step: Option<Step>,
     /// The answer of etcdd.
-    pub(crate) ours: Answer,
+    pub(crate) ours: StepResult,
     /// The answer of the reference.
-    pub(crate) theirs: Answer,
+    pub(crate) theirs: StepResult,
 }
 
 impl Reference {
@@ -50,7 +50,7 @@ impl Reference {
     }
 
     /// The known differences between etcdd and this release.
-    pub(crate) fn known(self) -> &'static [Known] {
+    pub(crate) fn known_differences(self) -> &'static [KnownDifference] {
         match self {
             Self::Etcd37 => &known::ETCDD_AND_3_7,
             Self::Etcd35 => &known::ETCD_3_7_AND_3_5,
@@ -71,7 +71,7 @@ impl Reference {
                 (ours, theirs)
             }
         };
-        self.compare_answers(script, &ours, &theirs)
+        self.compare_results(script, &ours, &theirs)
     }
 
     /// Runs a script on the reference after etcdd has answered it.
@@ -79,54 +79,56 @@ impl Reference {
     /// Steps that the reference is known not to support are skipped. For watches of 3.5.1, this
     /// waits until as many events have arrived as etcdd has sent. Its progress notifications are no
     /// proof that all events have arrived, because they may overtake events.
-    pub(crate) fn run_after(self, script: &Script, ours: &[Answer]) -> Vec<Answer> {
+    pub(crate) fn run_after(self, script: &Script, ours: &[StepResult]) -> Vec<StepResult> {
         let mut session = Session::start(&self.server(), &script.flags);
-        let mut answers = Vec::with_capacity(ours.len());
+        let mut results = Vec::with_capacity(ours.len());
         for (step, ours) in script.steps.iter().zip(ours) {
-            let skipped = self.known().iter().any(|known| known.skips(step, ours));
+            let skipped = self.known_differences().iter().any(|known| known.skips(step, ours));
             let awaited = (self == Self::Etcd35).then_some(ours);
-            answers.push(if skipped { ours.clone() } else { session.answer(step, awaited) });
+            results.push(if skipped { ours.clone() } else { session.run_step(step, awaited) });
         }
-        answers.push(session.finish());
-        answers
+        results.push(session.finish());
+        results
     }
 
     /// Compares the answers to a script. Returns the first difference that is not a known one.
-    pub(crate) fn compare_answers(
+    pub(crate) fn compare_results(
         self,
         script: &Script,
-        ours: &[Answer],
-        theirs: &[Answer],
+        ours: &[StepResult],
+        theirs: &[StepResult],
     ) -> Result<(), Box<Difference>> {
-        self.compare_answers_by(Route::chosen(), script, ours, theirs)
+        self.compare_results_via(Route::from_env(), script, ours, theirs)
     }
 
     /// The same, if etcdd has answered by this route.
-    pub(crate) fn compare_answers_by(
+    pub(crate) fn compare_results_via(
         self,
         route: Route,
         script: &Script,
-        ours: &[Answer],
-        theirs: &[Answer],
+        ours: &[StepResult],
+        theirs: &[StepResult],
     ) -> Result<(), Box<Difference>> {
         assert_eq!(ours.len(), theirs.len(), "each step has an answer");
         // The answer after the last step has the rest of all streams, which an ended one lacks.
-        let has_ended = ours.iter().any(known::is_ended_by_proxy);
+        let has_ended = ours.iter().any(known::is_closed_by_proxy);
         let compared = if has_ended { script.steps.len() } else { ours.len() };
         for (at, (ours, theirs)) in ours.iter().zip(theirs).enumerate().take(compared) {
             let step = script.steps.get(at);
             let revocation = step.filter(|step| step.calls("Lease.LeaseRevoke"));
             let revoked = revocation.map(|step| step.request::<LeaseRevokeRequest>().id);
-            let is_gone = |answer: &Answer| answer.to_string().contains("lease not found");
+            let is_gone = |result: &StepResult| result.to_string().contains("lease not found");
             if ours == theirs || revoked == Some(SHORT_LEASE) && is_gone(ours) != is_gone(theirs) {
                 continue;
             }
             let (mut left, mut right) = (ours.clone(), theirs.clone());
             if let Some(step) = step {
                 // The differences between etcdd and 3.7 also apply to the other reference.
-                let of_route = route.known(&script.steps[..at]);
-                for known in of_route.chain(&known::ETCDD_AND_3_7).chain(self.known()) {
-                    known.level(step, &mut left, &mut right);
+                let route_differences = route.known_differences(&script.steps[..at]);
+                for known in
+                    route_differences.chain(&known::ETCDD_AND_3_7).chain(self.known_differences())
+                {
+                    known.normalize(step, &mut left, &mut right);
                 }
             }
             if left != right {

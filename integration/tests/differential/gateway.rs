@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::thread;
 
-use integration::{Cluster, PATIENCE, Server};
+use integration::{Cluster, Server, WAIT_MAX};
 use proto::Method;
 use serde_json::Value;
 use ureq::Agent;
@@ -12,14 +12,14 @@ use crate::compare::Reference;
 
 const REQUESTS: &str = include_str!("gateway.txt");
 
-/// Texts that are sent to every path except [`OTHERS`]. Most of them are malformed.
-const TEXTS: [&str; 12] =
+/// Texts that are sent to every path except [`EXCLUDED_PATHS`]. Most of them are malformed.
+const ODD_BODIES: [&str; 12] =
     ["", " ", "{", "}", "[]", "null", "1", "\"x\"", "nonsense", "{\"x\":1}x", "{\"x\"}", "{x:1}"];
 
 /// After an empty or malformed request, etcd's streams wait for the next one or end without an
 /// error. An empty request for a lock waits for ever if it is repeated. The snapshots of two
 /// servers differ. A lease without a TTL could expire before the leases are listed.
-const OTHERS: [&str; 7] = [
+const EXCLUDED_PATHS: [&str; 7] = [
     "/v3/election/campaign",
     "/v3/election/observe",
     "/v3/lease/grant",
@@ -33,7 +33,7 @@ const OTHERS: [&str; 7] = [
 const NESTING: usize = 45;
 
 /// Numbers from this one on are ids that the server has chosen.
-const CHOSEN_ID_MIN: u64 = 1 << 40;
+const GENERATED_ID_MIN: u64 = 1 << 40;
 
 /// Fields with values that always differ.
 const VOLATILE: [&str; 10] = [
@@ -72,10 +72,10 @@ impl<'a> Request<'a> {
 }
 
 #[test]
-fn gateways_have_the_same_answers() {
+fn json_gateway_responses_match_etcd() {
     let paths = Method::gateway_paths().map(|(path, _)| path);
-    let paths = paths.filter(|path| !OTHERS.contains(path));
-    let odd = paths.flat_map(|path| TEXTS.map(|text| (path, text)));
+    let paths = paths.filter(|path| !EXCLUDED_PATHS.contains(path));
+    let odd = paths.flat_map(|path| ODD_BODIES.map(|text| (path, text)));
     let odd = odd.map(|(path, text)| Request { path, text, lines_max: usize::MAX });
     let lines = REQUESTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let nested = [r#"{"success":[{"request_txn":"#.repeat(NESTING), "}]}".repeat(NESTING)];
@@ -83,8 +83,8 @@ fn gateways_have_the_same_answers() {
     let lines = [nested.as_str()].into_iter().chain(lines);
     let requests: Vec<_> = odd.chain(lines.map(Request::parse)).collect();
     let (ours, theirs) = thread::scope(|scope| {
-        let ours = scope.spawn(|| answers(Server::under_test(), &requests));
-        let theirs = answers(&Reference::Etcd37.server(), &requests);
+        let ours = scope.spawn(|| collect_responses(Server::under_test(), &requests));
+        let theirs = collect_responses(&Reference::Etcd37.server(), &requests);
         (ours.join().expect("etcdd answers"), theirs)
     });
     let all = requests.iter().zip(ours.iter().zip(&theirs));
@@ -99,52 +99,53 @@ fn gateways_have_the_same_answers() {
 
 /// The answers of a new member: for each request the code, the content type and the lines, in which
 /// values that always differ are replaced.
-fn answers(server: &Server, requests: &[Request<'_>]) -> Vec<String> {
-    let cluster = Cluster::start_of(server, 1, &[]);
+fn collect_responses(server: &Server, requests: &[Request<'_>]) -> Vec<String> {
+    let cluster = Cluster::start_server(server, 1, &[]);
     let url = &cluster.members[0].client_url;
     let agent = Agent::config_builder()
-        .timeout_global(Some(PATIENCE))
+        .timeout_global(Some(WAIT_MAX))
         .http_status_as_error(false)
         .max_redirects(0)
         .proxy(None)
         .build()
         .new_agent();
-    let answer = |request: &Request<'_>| {
+    let send = |request: &Request<'_>| {
         let Request { path, text, lines_max } = request;
         let response = agent.post(format!("{url}{path}")).send(*text);
         let response = response.unwrap_or_else(|why| panic!("{path} {text}: {why}"));
         let (head, body) = response.into_parts();
         let kind = head.headers.get("content-type").map(|kind| kind.to_str().expect("it is text"));
         let lines = BufReader::new(body.into_reader()).lines().take(*lines_max);
-        let lines = lines.map(|line| level(&line.expect("the answer arrives")));
+        let lines = lines.map(|line| normalize(&line.expect("the answer arrives")));
         let lines: Vec<String> = lines.collect();
         format!("{} {} {}", head.status.as_u16(), kind.unwrap_or_default(), lines.join("\n"))
     };
-    requests.iter().map(answer).collect()
+    requests.iter().map(send).collect()
 }
 
 /// A line without white space, and without values that always differ.
-fn level(line: &str) -> String {
+fn normalize(line: &str) -> String {
     let Ok(mut value) = serde_json::from_str(line) else {
         // The answer to a nested transaction is too deep for the library.
         let levels = line.matches("response_txn").count();
         return if levels > 0 { format!("{levels} transactions") } else { line.to_owned() };
     };
-    level_value(&mut value);
+    normalize_value(&mut value);
     value.to_string()
 }
 
-fn level_value(value: &mut Value) {
+fn normalize_value(value: &mut Value) {
     match value {
-        Value::Array(values) => values.iter_mut().for_each(level_value),
+        Value::Array(values) => values.iter_mut().for_each(normalize_value),
         Value::Object(fields) => {
             fields.remove("raft_term");
             fields.remove("raftTerm");
             // The parsers have different messages.
-            let is_parser = |message: &Value| {
+            let is_parse_error = |message: &Value| {
                 message.as_str().is_some_and(|text| !text.starts_with("etcdserver: "))
             };
-            if fields.get("code") == Some(&3.into()) && fields.get("message").is_some_and(is_parser)
+            if fields.get("code") == Some(&3.into())
+                && fields.get("message").is_some_and(is_parse_error)
             {
                 fields.remove("message");
             }
@@ -152,10 +153,10 @@ fn level_value(value: &mut Value) {
                 if VOLATILE.contains(&name.as_str()) {
                     *value = Value::Null;
                 }
-                level_value(value);
+                normalize_value(value);
             }
         }
-        Value::String(text) if text.parse().is_ok_and(|id: u64| id >= CHOSEN_ID_MIN) => {
+        Value::String(text) if text.parse().is_ok_and(|id: u64| id >= GENERATED_ID_MIN) => {
             "a chosen id".clone_into(text);
         }
         _ => {}

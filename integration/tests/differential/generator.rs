@@ -15,8 +15,8 @@ use prost::Message;
 use proto::etcdserverpb::{AlarmRequest, CompactionRequest, HashKvRequest};
 
 use self::accounts::Accounts;
-use crate::answer::Answer;
 use crate::script::Step;
+use crate::step_result::StepResult;
 
 /// A kind of step: its weight, and the function that generates it.
 type StepKind = (u32, fn(&mut Generator));
@@ -32,10 +32,10 @@ const KINDS: [StepKind; 14] = [
     (30, Generator::hash),
     (40, Generator::grant),
     (15, Generator::revoke),
-    (35, Generator::ask_of_lease),
+    (35, Generator::query_lease),
     (50, Generator::watch),
     (25, Generator::settle_or_cancel),
-    (12, Generator::ask_of_members),
+    (12, Generator::cluster_request),
     (3, Generator::alarm),
 ];
 
@@ -44,7 +44,7 @@ const ALARMED_STEPS: usize = 6;
 
 /// The servers on which a script runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Audience {
+pub(crate) enum TargetServers {
     /// All servers, also etcd 3.5.1. The script contains no step after which the data of 3.5.1
     /// would differ from that of 3.7.
     All,
@@ -56,23 +56,23 @@ pub(crate) enum Audience {
 /// the answers to earlier steps.
 pub(crate) struct Generator {
     rng: Rng,
-    audience: Audience,
+    targets: TargetServers,
     /// Steps that are generated and not yet returned.
     planned: VecDeque<Step>,
     /// How many steps are still to be generated. One of them may plan several others.
-    left: usize,
+    steps_left: usize,
     /// The server is killed when `left` has this value.
     restart_at: usize,
     /// The newest revision.
     revision: i64,
     /// The newest compaction that succeeded.
-    compacted: i64,
+    compact_revision: i64,
     /// How many leases were granted. Each lease has a different TTL.
     grants: i64,
     /// The ids of the watchers of each stream.
     watchers: BTreeMap<u8, Vec<i64>>,
     /// How many steps follow before the active alarm is deactivated.
-    alarmed: Option<usize>,
+    alarm_steps_left: Option<usize>,
     /// The users, if authentication is enabled.
     accounts: Option<Accounts>,
 }
@@ -80,25 +80,25 @@ pub(crate) struct Generator {
 impl Generator {
     /// A generator for a script of at least this many steps. The server is killed once in the
     /// middle.
-    pub(crate) fn new(seed: u64, steps: usize, audience: Audience) -> Self {
+    pub(crate) fn new(seed: u64, steps: usize, targets: TargetServers) -> Self {
         Self {
             rng: Rng::with_seed(seed),
-            audience,
+            targets,
             planned: VecDeque::new(),
-            left: steps,
+            steps_left: steps,
             restart_at: steps / 2,
             revision: 1,
-            compacted: 0,
+            compact_revision: 0,
             grants: 0,
             watchers: BTreeMap::new(),
-            alarmed: None,
+            alarm_steps_left: None,
             accounts: None,
         }
     }
 
     /// A generator for a script with users, whose permissions change all the time.
-    pub(crate) fn with_accounts(seed: u64, steps: usize, audience: Audience) -> Self {
-        let mut generator = Self::new(seed, steps, audience);
+    pub(crate) fn with_accounts(seed: u64, steps: usize, targets: TargetServers) -> Self {
+        let mut generator = Self::new(seed, steps, targets);
         generator.create_accounts();
         generator
     }
@@ -106,45 +106,45 @@ impl Generator {
     /// The next step; `None` when the script is complete.
     pub(crate) fn next_step(&mut self) -> Option<Step> {
         while self.planned.is_empty() {
-            if self.left == 0 {
+            if self.steps_left == 0 {
                 return None;
             }
-            self.left -= 1;
-            match self.left {
-                0 => self.end(),
+            self.steps_left -= 1;
+            match self.steps_left {
+                0 => self.plan_end(),
                 left if left == self.restart_at => self.restart(),
-                _ => self.invent(),
+                _ => self.plan_random_step(),
             }
         }
         self.planned.pop_front()
     }
 
     /// Processes the answer to a step.
-    pub(crate) fn observe(&mut self, step: &Step, answer: &Answer) {
-        self.revision = self.revision.max(answer.revision());
-        if step.calls("KV.Compact") && answer.refusal.is_none() {
-            self.compacted = step.request::<CompactionRequest>().revision;
+    pub(crate) fn observe(&mut self, step: &Step, result: &StepResult) {
+        self.revision = self.revision.max(result.revision());
+        if step.calls("KV.Compact") && result.error.is_none() {
+            self.compact_revision = step.request::<CompactionRequest>().revision;
         }
-        self.observe_watch(step, answer);
-        self.observe_accounts(step, answer);
+        self.observe_watch(step, result);
+        self.observe_accounts(step, result);
     }
 
-    fn invent(&mut self) {
-        if let Some(left) = self.alarmed.take() {
+    fn plan_random_step(&mut self) {
+        if let Some(left) = self.alarm_steps_left.take() {
             match left.checked_sub(1) {
-                Some(left) => self.alarmed = Some(left),
-                None => self.switch_alarm_off(),
+                Some(left) => self.alarm_steps_left = Some(left),
+                None => self.deactivate_alarms(),
             }
         }
-        let further = if self.accounts.is_some() { &accounts::KINDS[..] } else { &[] };
-        let kinds = KINDS.iter().chain(further);
-        let total: u32 = kinds.clone().map(|(share, _)| share).sum();
+        let account_kinds = if self.accounts.is_some() { &accounts::KINDS[..] } else { &[] };
+        let kinds = KINDS.iter().chain(account_kinds);
+        let total: u32 = kinds.clone().map(|(weight, _)| weight).sum();
         let mut drawn = self.rng.u32(0..total);
-        for &(share, invent) in kinds {
-            if drawn < share {
-                return invent(self);
+        for &(weight, generate) in kinds {
+            if drawn < weight {
+                return generate(self);
             }
-            drawn -= share;
+            drawn -= weight;
         }
     }
 
@@ -156,61 +156,61 @@ impl Generator {
     fn restart(&mut self) {
         self.settle_all();
         self.watchers.clear();
-        self.by_root(Self::hash);
-        self.let_tokens_end();
+        self.as_root(Self::hash);
+        self.persist_before_restart();
         self.planned.push_back(Step::Restart);
-        self.by_root(Self::hash);
+        self.as_root(Self::hash);
     }
 
     /// Plans the end of the script: enough writes for watchers that wait for future revisions, and
     /// reads of all data.
-    fn end(&mut self) {
-        if self.alarmed.take().is_some() {
-            self.switch_alarm_off();
+    fn plan_end(&mut self) {
+        if self.alarm_steps_left.take().is_some() {
+            self.deactivate_alarms();
         }
-        self.look_at_accounts();
+        self.read_all_accounts();
         for _ in 0..watches::FUTURE_MAX {
             let request = self.simple_put();
             self.plan("KV.Put", &request);
         }
         self.settle_all();
-        self.look_at_everything();
+        self.read_all_keys();
     }
 
     fn compact(&mut self) {
         let revision = match self.rng.u8(0..10) {
-            0 => self.rng.i64(-2..=self.compacted),
+            0 => self.rng.i64(-2..=self.compact_revision),
             1 => self.revision + self.rng.i64(1..4),
             2 => self.revision,
-            _ => self.rng.i64(self.compacted.min(self.revision)..=self.revision),
+            _ => self.rng.i64(self.compact_revision.min(self.revision)..=self.revision),
         };
-        let physical = self.audience == Audience::All || !self.one_in(5);
+        let physical = self.targets == TargetServers::All || !self.one_in(5);
         let request = CompactionRequest { revision, physical };
         self.plan("KV.Compact", &request);
     }
 
     fn hash(&mut self) {
         let revision = match self.rng.u8(0..10) {
-            0 => self.rng.i64(-1..=self.compacted),
+            0 => self.rng.i64(-1..=self.compact_revision),
             1 => self.revision + 1,
             2..5 => 0,
-            _ => self.some_past(),
+            _ => self.readable_revision(),
         };
         self.plan("Maintenance.HashKV", &HashKvRequest { revision });
     }
 
     fn alarm(&mut self) {
-        if self.alarmed.is_none() {
+        if self.alarm_steps_left.is_none() {
             let alarm = if self.rng.u8(0..4) == 0 { 2 } else { 1 };
             self.plan("Maintenance.Alarm", &AlarmRequest { action: 1, alarm, member_id: 0 });
-            self.alarmed = Some(ALARMED_STEPS);
+            self.alarm_steps_left = Some(ALARMED_STEPS);
         }
     }
 
     /// Deactivates both kinds of alarm, because the generator does not remember which one is
     /// active.
-    fn switch_alarm_off(&mut self) {
-        self.by_root(|this| {
+    fn deactivate_alarms(&mut self) {
+        self.as_root(|this| {
             this.plan("Maintenance.Alarm", &AlarmRequest::default());
             for alarm in [1, 2] {
                 this.plan("Maintenance.Alarm", &AlarmRequest { action: 2, alarm, member_id: 0 });
@@ -219,8 +219,8 @@ impl Generator {
     }
 
     /// A revision that can be read. Recent ones are more frequent.
-    fn some_past(&mut self) -> i64 {
-        let first = self.compacted.max(1).min(self.revision);
+    fn readable_revision(&mut self) -> i64 {
+        let first = self.compact_revision.max(1).min(self.revision);
         let from = if self.rng.bool() { first } else { first.max(self.revision - 10) };
         self.rng.i64(from..=self.revision)
     }
@@ -229,9 +229,9 @@ impl Generator {
     fn some_revision(&mut self) -> i64 {
         match self.rng.u8(0..20) {
             0 => self.revision + self.rng.i64(1..3),
-            1 => self.rng.i64(0..=self.compacted.max(0)),
+            1 => self.rng.i64(0..=self.compact_revision.max(0)),
             2 => -self.rng.i64(1..6),
-            _ => self.some_past(),
+            _ => self.readable_revision(),
         }
     }
 

@@ -5,204 +5,202 @@ use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 use proto::etcdserverpb::{RangeRequest, WatchResponse};
 use proto::mvccpb::Event;
 
-use crate::answer::Answer;
-use crate::script::{Step, describe, watch_method};
+use crate::script::{Step, decode_dynamic, watch_method};
+use crate::step_result::StepResult;
 
 /// A known difference between two servers.
-pub(crate) struct Known {
+pub(crate) struct KnownDifference {
     /// What differs.
     pub(crate) what: &'static str,
     /// Why the servers differ.
     pub(crate) reason: &'static str,
     /// How the comparison ignores the difference.
-    measure: Measure,
+    workaround: Workaround,
 }
 
 /// How the comparison ignores a difference.
-enum Measure {
+enum Workaround {
     /// The generator creates no such request, because the data of the servers would differ
     /// afterwards.
     Avoid,
     /// This function makes the answers of etcdd and the reference equal if they only differ in this
     /// point.
-    Level(fn(&Step, &mut Answer, &mut Answer)),
+    Normalize(fn(&Step, &mut StepResult, &mut StepResult)),
     /// The reference skips the steps for which this function returns true. Its second argument is
     /// the answer of etcdd. Only steps that change no data may be skipped.
-    Skip(fn(&Step, &Answer) -> bool),
+    Skip(fn(&Step, &StepResult) -> bool),
 }
 
 /// The differences between etcdd and etcd 3.7.
-pub(crate) const ETCDD_AND_3_7: [Known; 10] = [
-    Known {
+pub(crate) const ETCDD_AND_3_7: [KnownDifference; 10] = [
+    KnownDifference {
         what: "how a long history is split into responses when a watcher catches up",
         reason: "etcd sends a thousand revisions per response, regardless of their size, and in \
                  fragments if requested; etcdd also ends a response between two revisions when it \
                  has many bytes",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             let len: usize = theirs.messages.iter().map(Message::encoded_len).sum();
             if matches!(step, Step::Settle { .. }) && len > HISTORY_LEN_MIN {
-                join_events(ours);
-                join_events(theirs);
+                merge_events(ours);
+                merge_events(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "an alarm request with an action that does not exist",
         reason: "etcd crashes; etcdd rejects the request",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
-    Known {
+    KnownDifference {
         what: "a key that a transaction deletes and puts again",
         reason: "etcd accepts this if the delete has no end (`range_end` is one zero byte), and \
                  then assigns the new key to a later generation in its index: HashKV leaves the \
                  key out, a compaction at that revision loses it, and a read then crashes etcd",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
-    Known {
+    KnownDifference {
         what: "RangeStream with a sort target and no order",
         reason: "etcd sorts each chunk separately and continues after the last key in this order, \
                  so it loses or repeats keys; etcdd sends the same keys as for a Range",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             let sorted_by_chunk = |request: RangeRequest| {
                 request.sort_order == 0 && request.sort_target != 0 && !request.count_only
             };
             if step.calls("KV.RangeStream")
                 && sorted_by_chunk(step.request())
-                && ours.refusal == theirs.refusal
+                && ours.error == theirs.error
             {
                 ours.clone_from(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "snapshots of the database",
         reason: "the files of two servers with the same data differ",
-        measure: Measure::Level(|step, ours, theirs| {
-            if step.calls("Maintenance.Snapshot")
-                && ours.refusal.is_none()
-                && theirs.refusal.is_none()
+        workaround: Workaround::Normalize(|step, ours, theirs| {
+            if step.calls("Maintenance.Snapshot") && ours.error.is_none() && theirs.error.is_none()
             {
                 ours.clone_from(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "the hash of the whole database (`Hash`)",
         reason: "it depends on the storage engine, unlike `HashKV`",
-        measure: Measure::Level(|_, ours, theirs| {
+        workaround: Workaround::Normalize(|_, ours, theirs| {
             clear(ours, "HashResponse", &["hash"]);
             clear(theirs, "HashResponse", &["hash"]);
         }),
     },
-    Known {
+    KnownDifference {
         what: "invalid URLs in `MemberAdd`, if the caller may not add members",
         reason: "etcd checks the URLs first, and etcdd the permission, as for other requests",
-        measure: Measure::Level(|step, ours, theirs| {
-            let is_denied = DENIED.iter().any(|text| refused(ours, text));
-            if step.calls("Cluster.MemberAdd") && is_denied && refused(theirs, BAD_URLS) {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
+            let is_denied = DENIED.iter().any(|text| has_error(ours, text));
+            if step.calls("Cluster.MemberAdd") && is_denied && has_error(theirs, BAD_URLS) {
                 ours.clone_from(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "an election whose keys the observer may not read",
         reason: "etcd ends the stream without an error; etcdd reports the reason",
-        measure: Measure::Level(|step, ours, theirs| {
-            let is_denied = DENIED.iter().any(|text| refused(ours, text));
-            if matches!(step, Step::Next { .. }) && is_denied && *theirs == Answer::default() {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
+            let is_denied = DENIED.iter().any(|text| has_error(ours, text));
+            if matches!(step, Step::Next { .. }) && is_denied && *theirs == StepResult::default() {
                 ours.clone_from(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "a transaction without keys, if the token is outdated",
         reason: "etcd rejects it after it has executed it; etcdd needs no permission for it",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             let has_keys = step.to_string().contains("key:");
-            if step.calls("KV.Txn") && !has_keys && refused(theirs, OLD_REVISION) {
+            if step.calls("KV.Txn") && !has_keys && has_error(theirs, OLD_REVISION) {
                 ours.clone_from(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "permission for a range that ends before it begins",
         reason: "such a range is empty; etcd's decision depends on the shape of its tree of \
                  permissions, and etcdd needs permission for the first key",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
 ];
 
 /// The differences between the proxy and the member behind it.
-pub(crate) const PROXY_AND_MEMBER: [Known; 5] = [
-    Known {
+pub(crate) const PROXY_AND_MEMBER: [KnownDifference; 5] = [
+    KnownDifference {
         what: "the revision in the header of a serializable range",
         reason: "an answer from the cache has the revision at which it was read",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             if step.calls("KV.Range") && step.request::<RangeRequest>().serializable {
                 clear(ours, "ResponseHeader", &["revision"]);
                 clear(theirs, "ResponseHeader", &["revision"]);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "the headers of responses to watchers, and how events are grouped",
         reason: "watchers share the responses of one watcher of the member, and the proxy answers \
                  some requests with the newest revision that it has seen",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             if matches!(step, Step::Settle { .. } | Step::Watch { .. }) {
-                for answer in [ours, theirs] {
-                    clear(answer, "WatchResponse", &["header"]);
-                    join_events(answer);
+                for result in [ours, theirs] {
+                    clear(result, "WatchResponse", &["header"]);
+                    merge_events(result);
                 }
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "a progress request on a stream whose token or permission is no longer valid",
         reason: "the proxy reads the cluster's revision with that token, and ends the stream if \
                  it cannot, so that the client logs in again",
-        measure: Measure::Level(|_, ours, theirs| {
-            if is_ended_by_proxy(ours) {
+        workaround: Workaround::Normalize(|_, ours, theirs| {
+            if is_closed_by_proxy(ours) {
                 theirs.clone_from(ours);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "a new watcher whose token names a future revision of users and roles",
         reason: "the proxy checks the permission by a read, which a member refuses for that token",
-        measure: Measure::Level(|step, ours, theirs| {
-            let is_old = |answer: &Answer| answer.to_string().contains(OLD_REVISION);
+        workaround: Workaround::Normalize(|step, ours, theirs| {
+            let is_old = |result: &StepResult| result.to_string().contains(OLD_REVISION);
             if matches!(step, Step::Watch { .. }) && is_old(ours) && !is_old(theirs) {
                 theirs.clone_from(ours);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "callers with certificates",
         reason: "the member sees only the certificate of the proxy, so these scripts go directly \
                  to the member",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
 ];
 
 /// The differences between a cluster with a journal and a cluster with a quorum.
-pub(crate) const JOURNAL_AND_QUORUM: [Known; 2] = [
-    Known {
+pub(crate) const JOURNAL_AND_RAFT: [KnownDifference; 2] = [
+    KnownDifference {
         what: "`MemberAdd` and `MemberPromote`, if the caller may change members",
         reason: "a journal has no quorum that a new member would change: members register \
                  themselves, and both calls are not supported",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             let is_change = step.calls("Cluster.MemberAdd") || step.calls("Cluster.MemberPromote");
-            let is_denied = DENIED.iter().any(|text| refused(theirs, text));
-            if is_change && !is_denied && refused(ours, NOT_CAPABLE) {
+            let is_denied = DENIED.iter().any(|text| has_error(theirs, text));
+            if is_change && !is_denied && has_error(ours, NOT_CAPABLE) {
                 theirs.clone_from(ours);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "learners in the list of members",
         reason: "only the reference has added the learners of a script",
-        measure: Measure::Level(|_, _, theirs| {
+        workaround: Workaround::Normalize(|_, _, theirs| {
             let is_learner = |member: &Value| {
                 let flag = member.as_message().and_then(|one| one.get_field_by_name("isLearner"));
                 flag.is_some_and(|flag| flag.as_bool() == Some(true))
@@ -213,11 +211,11 @@ pub(crate) const JOURNAL_AND_QUORUM: [Known; 2] = [
 ];
 
 /// The further differences of a cluster with a journal, once its member was restarted.
-pub(crate) const RESTARTED_JOURNAL_AND_QUORUM: [Known; 2] = [
-    Known {
+pub(crate) const RESTARTED_JOURNAL_AND_RAFT: [KnownDifference; 2] = [
+    KnownDifference {
         what: "a killed member in the list of members, without peer URLs",
         reason: "a member has a new ID at each start, and the former one stays until it expires",
-        measure: Measure::Level(|_, ours, _| {
+        workaround: Workaround::Normalize(|_, ours, _| {
             let has_no_url = |member: &Value| {
                 let urls = member.as_message().and_then(|one| one.get_field_by_name("peerURLs"));
                 urls.is_some_and(|urls| urls.as_list().is_some_and(<[Value]>::is_empty))
@@ -225,10 +223,10 @@ pub(crate) const RESTARTED_JOURNAL_AND_QUORUM: [Known; 2] = [
             remove_members(ours, has_no_url);
         }),
     },
-    Known {
+    KnownDifference {
         what: "the remaining time of a lease, by one second",
         reason: "a new leader adds two election timeouts, which are longer on this route",
-        measure: Measure::Level(|step, ours, _| {
+        workaround: Workaround::Normalize(|step, ours, _| {
             for message in ours.messages.iter_mut().filter(|_| step.calls("Lease.LeaseTimeToLive"))
             {
                 let number = |name| message.get_field_by_name(name).and_then(|it| it.as_i64());
@@ -243,8 +241,8 @@ pub(crate) const RESTARTED_JOURNAL_AND_QUORUM: [Known; 2] = [
 ];
 
 /// Removes these members from the lists in an answer.
-fn remove_members(answer: &mut Answer, is_removed: impl Fn(&Value) -> bool) {
-    for message in &mut answer.messages {
+fn remove_members(result: &mut StepResult, is_removed: impl Fn(&Value) -> bool) {
+    for message in &mut result.messages {
         if let Some(Value::List(members)) = message.get_field_by_name_mut("members") {
             members.retain(|member| !is_removed(member));
         }
@@ -252,94 +250,100 @@ fn remove_members(answer: &mut Answer, is_removed: impl Fn(&Value) -> bool) {
 }
 
 /// The differences between etcd 3.7 and 3.5.1. etcdd behaves like 3.7.
-pub(crate) const ETCD_3_7_AND_3_5: [Known; 14] = [
-    Known {
+pub(crate) const ETCD_3_7_AND_3_5: [KnownDifference; 14] = [
+    KnownDifference {
         what: "a watcher that starts at the compacted revision, if that revision is a deletion",
         reason: "3.5.1 removes the deletion during the compaction",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
-    Known {
+    KnownDifference {
         what: "HashKV during a compaction",
         reason: "in 3.5.1 the hash depends on the progress of the compaction, so scripts only use \
                  physical compactions, which wait for the end",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
-    Known {
+    KnownDifference {
         what: "a put in a nested transaction when the database has no space",
         reason: "3.5 only checks the puts of the outer transaction",
-        measure: Measure::Skip(|step, ours| {
-            refused(ours, NO_SPACE) && step.to_string().contains("request_txn")
+        workaround: Workaround::Skip(|step, ours| {
+            has_error(ours, NO_SPACE) && step.to_string().contains("request_txn")
         }),
     },
-    Known {
+    KnownDifference {
         what: "a watcher that starts at a negative revision",
         reason: "3.5 treats it like a watcher without a start revision",
-        measure: Measure::Skip(|step, _| step.to_string().contains("start_revision:-")),
+        workaround: Workaround::Skip(|step, _| step.to_string().contains("start_revision:-")),
     },
-    Known { what: "an alarm of an unknown type", reason: "3.5.1 crashes", measure: Measure::Avoid },
-    Known {
+    KnownDifference {
+        what: "an alarm of an unknown type",
+        reason: "3.5.1 crashes",
+        workaround: Workaround::Avoid,
+    },
+    KnownDifference {
         what: "kill -9",
         reason: "before 3.5.3, a killed member may apply entries twice after its restart, so 3.5.1 \
                  is stopped with SIGTERM instead",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
-    Known {
+    KnownDifference {
         what: "HashKV of the revision of a compaction",
         reason: "3.5.1 does not store this hash, and answers that the revision is compacted",
-        measure: Measure::Level(|_, ours, theirs| {
-            if hashed_to(ours).is_some() && refused(theirs, COMPACTED) {
+        workaround: Workaround::Normalize(|_, ours, theirs| {
+            if hash_revision(ours).is_some() && has_error(theirs, COMPACTED) {
                 ours.clone_from(theirs);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "leases with negative ids, after a restart",
         reason: "3.5 only loads leases with positive ids when it starts",
-        measure: Measure::Avoid,
+        workaround: Workaround::Avoid,
     },
-    Known {
+    KnownDifference {
         what: "RangeStream",
         reason: "new in 3.7",
-        measure: Measure::Skip(|step, _| step.calls("KV.RangeStream")),
+        workaround: Workaround::Skip(|step, _| step.calls("KV.RangeStream")),
     },
-    Known {
+    KnownDifference {
         what: "a sort order or a sort target that does not exist",
         reason: "3.5.1 does not check them: it ignores some values and crashes on others",
-        measure: Measure::Skip(|_, ours| refused(ours, INVALID_SORT)),
+        workaround: Workaround::Skip(|_, ours| has_error(ours, INVALID_SORT)),
     },
-    Known {
+    KnownDifference {
         what: "which error is returned for a transaction with several errors",
         reason: "3.7 checks one operation after the other, and the lease of a put before its key; \
                  3.5 checks all puts before the ranges, and the key first",
-        measure: Measure::Level(|step, ours, theirs| {
-            let for_a_reason = |answer: &Answer| {
-                [COMPACTED, FUTURE, NO_KEY, NO_LEASE].iter().any(|text| refused(answer, text))
+        workaround: Workaround::Normalize(|step, ours, theirs| {
+            let is_operation_error = |result: &StepResult| {
+                [COMPACTED, FUTURE, NO_KEY, NO_LEASE].iter().any(|text| has_error(result, text))
             };
-            if step.calls("KV.Txn") && for_a_reason(ours) && for_a_reason(theirs) {
+            if step.calls("KV.Txn") && is_operation_error(ours) && is_operation_error(theirs) {
                 theirs.clone_from(ours);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "the lease of a key in a range with `keys_only`",
         reason: "3.7 answers such a range from its index, which does not contain leases",
-        measure: Measure::Level(|step, ours, theirs| {
+        workaround: Workaround::Normalize(|step, ours, theirs| {
             if step.to_string().contains("keys_only:true") {
                 clear(ours, "KeyValue", &["lease"]);
                 clear(theirs, "KeyValue", &["lease"]);
             }
         }),
     },
-    Known {
+    KnownDifference {
         what: "the revision of a hash",
         reason: "this field was added in 3.6",
-        measure: Measure::Level(|_, ours, _| clear(ours, "HashKVResponse", &["hash_revision"])),
+        workaround: Workaround::Normalize(|_, ours, _| {
+            clear(ours, "HashKVResponse", &["hash_revision"])
+        }),
     },
-    Known {
+    KnownDifference {
         what: "the version, the quota, the downgrade and the alarms in a status",
         reason: "the versions differ, the fields for quota and downgrade were added in 3.6, and \
                  3.5 adds a space after an alarm",
-        measure: Measure::Level(|_, ours, theirs| {
+        workaround: Workaround::Normalize(|_, ours, theirs| {
             let fields = ["version", "dbSizeQuota", "downgradeInfo", "errors"];
             clear(ours, "StatusResponse", &fields);
             clear(theirs, "StatusResponse", &fields);
@@ -370,29 +374,29 @@ const NO_LEASE: &str = "etcdserver: requested lease not found";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const OLD_REVISION: &str = "etcdserver: revision of auth store is old";
 
-impl Known {
+impl KnownDifference {
     /// Whether the reference skips this step.
-    pub(crate) fn skips(&self, step: &Step, ours: &Answer) -> bool {
-        matches!(self.measure, Measure::Skip(skip) if skip(step, ours))
+    pub(crate) fn skips(&self, step: &Step, ours: &StepResult) -> bool {
+        matches!(self.workaround, Workaround::Skip(skip) if skip(step, ours))
     }
 
     /// Removes this difference from two answers.
-    pub(crate) fn level(&self, step: &Step, ours: &mut Answer, theirs: &mut Answer) {
-        if let Measure::Level(level) = self.measure {
-            level(step, ours, theirs);
+    pub(crate) fn normalize(&self, step: &Step, ours: &mut StepResult, theirs: &mut StepResult) {
+        if let Workaround::Normalize(normalize) = self.workaround {
+            normalize(step, ours, theirs);
         }
     }
 }
 
-fn hashed_to(answer: &Answer) -> Option<i64> {
-    answer.messages.first()?.get_field_by_name("hash_revision")?.as_i64()
+fn hash_revision(result: &StepResult) -> Option<i64> {
+    result.messages.first()?.get_field_by_name("hash_revision")?.as_i64()
 }
 
 /// Merges consecutive responses to the same watcher. Responses that split one revision into
 /// fragments are not merged.
-fn join_events(answer: &mut Answer) {
+fn merge_events(result: &mut StepResult) {
     let mut joined: Vec<WatchResponse> = Vec::new();
-    for message in &answer.messages {
+    for message in &result.messages {
         let Ok(mut response) = message.transcode_to::<WatchResponse>() else { return };
         match joined.last_mut() {
             Some(last) if last.watch_id == response.watch_id && follows(last, &response) => {
@@ -403,8 +407,10 @@ fn join_events(answer: &mut Answer) {
         }
     }
     let kind = watch_method().output();
-    answer.messages =
-        joined.iter().map(|response| describe(kind.clone(), &response.encode_to_vec())).collect();
+    result.messages = joined
+        .iter()
+        .map(|response| decode_dynamic(kind.clone(), &response.encode_to_vec()))
+        .collect();
 }
 
 /// Whether a response continues with another revision than the previous one.
@@ -416,18 +422,18 @@ fn follows(last: &WatchResponse, next: &WatchResponse) -> bool {
     }
 }
 
-fn refused(answer: &Answer, text: &str) -> bool {
-    answer.refusal.as_ref().is_some_and(|refusal| refusal.message == text)
+fn has_error(result: &StepResult, text: &str) -> bool {
+    result.error.as_ref().is_some_and(|error| error.message == text)
 }
 
 /// Whether the proxy has ended this watch stream, because the cluster denies its caller.
-pub(crate) fn is_ended_by_proxy(answer: &Answer) -> bool {
-    DENIED.iter().any(|text| refused(answer, &format!("a call to the cluster failed: {text}")))
+pub(crate) fn is_closed_by_proxy(result: &StepResult) -> bool {
+    DENIED.iter().any(|text| has_error(result, &format!("a call to the cluster failed: {text}")))
 }
 
 /// Clears fields of all messages of a type, at any depth of the answer.
-fn clear(answer: &mut Answer, kind: &str, fields: &[&str]) {
-    answer.messages.iter_mut().for_each(|message| clear_in(message, kind, fields));
+fn clear(result: &mut StepResult, kind: &str, fields: &[&str]) {
+    result.messages.iter_mut().for_each(|message| clear_in(message, kind, fields));
 }
 
 fn clear_in(message: &mut DynamicMessage, kind: &str, fields: &[&str]) {

@@ -40,7 +40,12 @@ pub(crate) fn script() -> Script {
         steps.extend([watch(stream, "large/", first, fragment), Step::Settle { stream }]);
     }
     // With the previous values, the events of one revision exceed the size of a fragment.
-    steps.extend([pair(), watch(3, "pair/", 0, true), pair(), Step::Settle { stream: 3 }]);
+    steps.extend([
+        two_large_puts(),
+        watch(3, "pair/", 0, true),
+        two_large_puts(),
+        Step::Settle { stream: 3 },
+    ]);
     for len in TOO_LONG {
         steps.push(put("large/0", len));
     }
@@ -87,7 +92,7 @@ fn put(key: &str, value_len: usize) -> Step {
 }
 
 /// A transaction with two puts. Its size is close to the limit for requests.
-fn pair() -> Step {
+fn two_large_puts() -> Step {
     let put = |key: &'static str| {
         let (key, value) = (key.into(), vec![b'v'; VALUE_LEN * 3 / 4].into());
         let put = PutRequest { key, value, ..PutRequest::default() };
@@ -98,12 +103,12 @@ fn pair() -> Step {
 }
 
 fn range(prefix: &'static str, limit: i64) -> RangeRequest {
-    let (key, range_end) = prefixed(prefix);
+    let (key, range_end) = prefix_range(prefix);
     RangeRequest { key, range_end, limit, ..RangeRequest::default() }
 }
 
 fn watch(stream: u8, prefix: &'static str, start_revision: i64, fragment: bool) -> Step {
-    let (key, range_end) = prefixed(prefix);
+    let (key, range_end) = prefix_range(prefix);
     let create = WatchCreateRequest {
         key,
         range_end,
@@ -116,7 +121,7 @@ fn watch(stream: u8, prefix: &'static str, start_revision: i64, fragment: bool) 
 }
 
 /// The interval of all keys with a prefix that ends with `/`. The character after `/` is `0`.
-fn prefixed(prefix: &'static str) -> (Bytes, Bytes) {
+fn prefix_range(prefix: &'static str) -> (Bytes, Bytes) {
     let end = format!("{}0", prefix.trim_end_matches('/'));
     (prefix.into(), end.into())
 }

@@ -23,7 +23,6 @@
 //! `ETCDD_DIFFERENTIAL_PROXY=1` sends the requests of all scripts to etcdd through its gRPC proxy.
 //! `ETCDD_DIFFERENTIAL_JOURNAL=1` runs all scripts on a member with a journal in PostgreSQL.
 
-mod answer;
 mod callers;
 mod calls;
 mod careless;
@@ -39,6 +38,7 @@ mod route;
 mod script;
 mod session;
 mod shrink;
+mod step_result;
 mod streams;
 mod wire;
 
@@ -46,18 +46,18 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{env, fs, thread};
 
-use integration::{PATIENCE, Server, eventually};
+use integration::{Server, WAIT_MAX, eventually};
 use parking_lot::Mutex;
 
-use crate::answer::Answer;
 use crate::compare::{Difference, Reference};
-use crate::generator::{Audience, Generator};
-use crate::known::Known;
-use crate::permissions::Proof;
+use crate::generator::{Generator, TargetServers};
+use crate::known::KnownDifference;
+use crate::permissions::AuthMethod;
 use crate::route::Route;
 use crate::script::Script;
 use crate::session::Session;
-use crate::shrink::Shrink;
+use crate::shrink::Shrinker;
+use crate::step_result::StepResult;
 
 /// The seeds that run by default. More of them would take too long for every test run.
 const SEEDS: Range<u64> = 0..6;
@@ -99,11 +99,11 @@ const EXPIRING: &str = "# depends on expiry";
 const WORKERS: usize = 2;
 
 #[test]
-fn generated_scripts_have_the_same_answers() {
+fn generated_scripts_match_etcd() {
     let steps = steps_or(STEPS);
-    for_each(seeds_or(SEEDS), |seed| try_seed(seed, steps));
+    for_each_parallel(seeds_or(SEEDS), |seed| check_seed(seed, steps));
     for reference in [Reference::Etcd37, Reference::Etcd35] {
-        for Known { what, reason, .. } in reference.known() {
+        for KnownDifference { what, reason, .. } in reference.known_differences() {
             println!("not compared with {reference:?}: {what}: {reason}");
         }
     }
@@ -111,34 +111,34 @@ fn generated_scripts_have_the_same_answers() {
 
 /// Users, roles and permissions that change all the time, and requests of these users.
 #[test]
-fn generated_scripts_with_accounts_have_the_same_answers() {
+fn generated_scripts_with_accounts_match_etcd() {
     let steps = steps_or(STEPS_WITH_ACCOUNTS);
-    for_each(seeds_or(SEEDS_WITH_ACCOUNTS), |seed| try_accounts(seed, steps));
+    for_each_parallel(seeds_or(SEEDS_WITH_ACCOUNTS), |seed| check_accounts(seed, steps));
 }
 
 #[test]
 fn callers_with_simple_tokens_have_the_same_permissions() {
-    try_permissions(Proof::SimpleTokens);
+    check_permissions(AuthMethod::SimpleTokens);
 }
 
 #[test]
 fn callers_with_json_web_tokens_have_the_same_permissions() {
-    try_permissions(Proof::JsonWebTokens);
+    check_permissions(AuthMethod::JsonWebTokens);
 }
 
 #[test]
 fn callers_with_certificates_have_the_same_permissions() {
-    try_permissions(Proof::Certificates);
+    check_permissions(AuthMethod::Certificates);
 }
 
 /// Requests that exceed a limit, and data that is sent in several chunks or responses.
 #[test]
-fn large_things_have_the_same_answers() {
+fn large_requests_and_responses_match_etcd() {
     let script = large::script();
     let ours = Session::run(Server::under_test(), &script);
     for reference in [Reference::Etcd37, Reference::Etcd35] {
         let theirs = reference.run_after(&script, &ours);
-        if let Err(difference) = reference.compare_answers(&script, &ours, &theirs) {
+        if let Err(difference) = reference.compare_results(&script, &ours, &theirs) {
             panic!("{reference:?}, {difference}");
         }
     }
@@ -146,53 +146,54 @@ fn large_things_have_the_same_answers() {
 
 /// The scripts in `scripts/`. Some have found a difference before, and some are written by hand.
 #[test]
-fn kept_scripts_have_the_same_answers() {
-    let dir = env::var_os("ETCDD_DIFFERENTIAL_SCRIPTS").map_or_else(kept_scripts, PathBuf::from);
+fn saved_scripts_match_etcd() {
+    let dir =
+        env::var_os("ETCDD_DIFFERENTIAL_SCRIPTS").map_or_else(saved_scripts_dir, PathBuf::from);
     let entries = fs::read_dir(dir).expect("the folder of the scripts can be read");
     let mut paths: Vec<_> =
         entries.map(|entry| entry.expect("the folder can be read").path()).collect();
     paths.sort();
-    for_each(paths, |path| try_script(&path));
+    for_each_parallel(paths, |path| check_script_file(&path));
 }
 
 #[test]
-fn scripts_have_the_same_answers_through_the_proxy() {
-    try_route(Route::Proxy, &SCRIPTS_FOR_PROXY);
+fn scripts_match_etcd_through_the_proxy() {
+    check_route(Route::Proxy, &SCRIPTS_FOR_PROXY);
 }
 
 #[test]
-fn scripts_have_the_same_answers_on_a_journal() {
+fn scripts_match_etcd_on_a_journal() {
     let _for_all_scripts = route::database();
-    try_route(Route::Journal, &SCRIPTS_FOR_JOURNAL);
+    check_route(Route::Journal, &SCRIPTS_FOR_JOURNAL);
 }
 
 /// Runs these kept scripts and a generated one by a route.
-fn try_route(route: Route, kept: &[&str]) {
+fn check_route(route: Route, saved: &[&str]) {
     let reference = Reference::Etcd37;
-    let check = |name: &str, script: &Script, theirs: &[Answer]| {
-        let ours = Session::run_by(route, Server::under_test(), script);
-        let compared = reference.compare_answers_by(route, script, &ours, theirs);
+    let check = |name: &str, script: &Script, theirs: &[StepResult]| {
+        let ours = Session::run_via(route, Server::under_test(), script);
+        let compared = reference.compare_results_via(route, script, &ours, theirs);
         compared.map_err(|difference| format!("{name}, {route:?}: {difference}"))
     };
-    for_each(kept.iter().copied(), |name| {
-        let text = fs::read_to_string(kept_scripts().join(name)).expect("scripts are text");
+    for_each_parallel(saved.iter().copied(), |name| {
+        let text = fs::read_to_string(saved_scripts_dir().join(name)).expect("scripts are text");
         let script = Script::parse(&text).unwrap_or_else(|why| panic!("{name}: {why}"));
         check(name, &script, &Session::run(&reference.server(), &script))
     });
-    let generator = Generator::new(SEEDS.start, STEPS_FOR_ROUTE, Audience::Newest);
-    let (script, theirs) = invent(generator, Vec::new());
+    let generator = Generator::new(SEEDS.start, STEPS_FOR_ROUTE, TargetServers::Newest);
+    let (script, theirs) = generate_script(generator, Vec::new());
     check("the generated script", &script, &theirs).unwrap_or_else(|why| panic!("{why}"));
-    for Known { what, reason, .. } in route.known(&[script::Step::Restart]) {
+    for KnownDifference { what, reason, .. } in route.known_differences(&[script::Step::Restart]) {
         println!("not compared by the route {route:?}: {what}: {reason}");
     }
 }
 
-fn kept_scripts() -> PathBuf {
+fn saved_scripts_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/scripts")
 }
 
 /// Processes the items, a few at the same time. After an error, some of the others may be left out.
-fn for_each<T: Send>(
+fn for_each_parallel<T: Send>(
     items: impl IntoIterator<Item = T, IntoIter: Send>,
     process: impl Fn(T) -> Result<(), String> + Sync,
 ) {
@@ -207,75 +208,78 @@ fn for_each<T: Send>(
     let errors: Vec<String> = thread::scope(|scope| {
         let workers: Vec<_> = (0..WORKERS).map(|_| scope.spawn(work)).collect();
         let outcomes = workers.into_iter().map(|worker| worker.join());
-        outcomes.filter_map(|ended| ended.expect("the servers answer the script").err()).collect()
+        outcomes
+            .filter_map(|outcome| outcome.expect("the servers answer the script").err())
+            .collect()
     });
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 /// The seeds that a variable selects, or these.
-fn seeds_or(usual: Range<u64>) -> Range<u64> {
-    env::var("ETCDD_DIFFERENTIAL_SEEDS").map_or(usual, |text| {
+fn seeds_or(default: Range<u64>) -> Range<u64> {
+    env::var("ETCDD_DIFFERENTIAL_SEEDS").map_or(default, |text| {
         let (first, end) = text.split_once("..").expect("seeds are <first>..<end>");
         number(first)..number(end)
     })
 }
 
 /// The number of steps that a variable sets, or this one.
-fn steps_or(usual: usize) -> usize {
+fn steps_or(default: usize) -> usize {
     env::var("ETCDD_DIFFERENTIAL_STEPS")
-        .map_or(usual, |text| usize::try_from(number(&text)).expect("a script fits into memory"))
+        .map_or(default, |text| usize::try_from(number(&text)).expect("a script fits into memory"))
 }
 
 fn number(text: &str) -> u64 {
     text.parse().unwrap_or_else(|_| panic!("{text:?} is not a number"))
 }
 
-fn try_permissions(proof: Proof) {
-    let script = permissions::script(proof);
+fn check_permissions(auth_method: AuthMethod) {
+    let script = permissions::script(auth_method);
     if let Err(difference) = Reference::Etcd37.compare(&script) {
-        panic!("{}", report(&format!("{proof:?}"), Reference::Etcd37, &script, difference));
+        panic!("{}", report(&format!("{auth_method:?}"), Reference::Etcd37, &script, difference));
     }
-    println!("{proof:?}: {} steps, the same answers", script.steps.len());
+    println!("{auth_method:?}: {} steps, the same answers", script.steps.len());
 }
 
-fn try_seed(seed: u64, steps: usize) -> Result<(), String> {
-    let audience = if seed.is_multiple_of(2) { Audience::All } else { Audience::Newest };
-    let (script, newest) = invent(Generator::new(seed, steps, audience), Vec::new());
+fn check_seed(seed: u64, steps: usize) -> Result<(), String> {
+    let targets = if seed.is_multiple_of(2) { TargetServers::All } else { TargetServers::Newest };
+    let (script, newest) = generate_script(Generator::new(seed, steps, targets), Vec::new());
     let ours = Session::run(Server::under_test(), &script);
     let name = format!("seed-{seed}");
-    let check = |reference: Reference, theirs: &[Answer]| {
-        let compared = reference.compare_answers(&script, &ours, theirs);
+    let check = |reference: Reference, theirs: &[StepResult]| {
+        let compared = reference.compare_results(&script, &ours, theirs);
         compared.map_err(|difference| report(&name, reference, &script, difference))
     };
     check(Reference::Etcd37, &newest)?;
-    if audience == Audience::All {
+    if targets == TargetServers::All {
         check(Reference::Etcd35, &Reference::Etcd35.run_after(&script, &ours))?;
     }
     println!("seed {seed}: {} steps, the same answers", script.steps.len());
     Ok(())
 }
 
-fn try_accounts(seed: u64, steps: usize) -> Result<(), String> {
-    let proof = if seed.is_multiple_of(2) { Proof::SimpleTokens } else { Proof::JsonWebTokens };
-    let generator = Generator::with_accounts(seed, steps, Audience::Newest);
-    let (script, theirs) = invent(generator, proof.flags());
+fn check_accounts(seed: u64, steps: usize) -> Result<(), String> {
+    let auth_method =
+        if seed.is_multiple_of(2) { AuthMethod::SimpleTokens } else { AuthMethod::JsonWebTokens };
+    let generator = Generator::with_accounts(seed, steps, TargetServers::Newest);
+    let (script, theirs) = generate_script(generator, auth_method.flags());
     let ours = Session::run(Server::under_test(), &script);
     let reference = Reference::Etcd37;
-    let compared = reference.compare_answers(&script, &ours, &theirs);
+    let compared = reference.compare_results(&script, &ours, &theirs);
     compared.map_err(|difference| {
         report(&format!("accounts-{seed}"), reference, &script, difference)
     })?;
-    println!("seed {seed}, {proof:?}: {} steps, the same answers", script.steps.len());
+    println!("seed {seed}, {auth_method:?}: {} steps, the same answers", script.steps.len());
     Ok(())
 }
 
-fn try_script(path: &Path) -> Result<(), String> {
+fn check_script_file(path: &Path) -> Result<(), String> {
     let text = fs::read_to_string(path).expect("scripts are text");
     let script = Script::parse(&text).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
     if text.lines().any(|line| line == EXPIRING) {
         let waited = script.steps.iter().position(|step| step.to_string().starts_with("next"));
         let expired = waited.expect("the script waits for the expiry") + 1..script.steps.len() - 1;
-        return eventually(PATIENCE, EXPIRING, || match Reference::Etcd37.compare(&script) {
+        return eventually(WAIT_MAX, EXPIRING, || match Reference::Etcd37.compare(&script) {
             Err(difference) if !expired.contains(&difference.at) => Err(difference),
             result => Ok(result.map_err(|difference| format!("{}: {difference}", path.display()))),
         });
@@ -285,7 +289,7 @@ fn try_script(path: &Path) -> Result<(), String> {
     let ours = Session::run(Server::under_test(), &script);
     for reference in [Reference::Etcd37].into_iter().chain(older) {
         let theirs = reference.run_after(&script, &ours);
-        reference.compare_answers(&script, &ours, &theirs).map_err(|difference| {
+        reference.compare_results(&script, &ours, &theirs).map_err(|difference| {
             let name = path.file_name().expect("a script has a name").to_string_lossy();
             report(&name, reference, &script, difference)
         })?;
@@ -294,18 +298,18 @@ fn try_script(path: &Path) -> Result<(), String> {
 }
 
 /// Generates a script for a server with these flags. Returns it with the answers of etcd 3.7.
-fn invent(mut generator: Generator, flags: Vec<String>) -> (Script, Vec<Answer>) {
+fn generate_script(mut generator: Generator, flags: Vec<String>) -> (Script, Vec<StepResult>) {
     let mut session = Session::start(&Reference::Etcd37.server(), &flags);
     let mut script = Script { flags, steps: Vec::new() };
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     while let Some(step) = generator.next_step() {
-        let answer = session.answer(&step, None);
-        generator.observe(&step, &answer);
+        let result = session.run_step(&step, None);
+        generator.observe(&step, &result);
         script.steps.push(step);
-        answers.push(answer);
+        results.push(result);
     }
-    answers.push(session.finish());
-    (script, answers)
+    results.push(session.finish());
+    (script, results)
 }
 
 /// Shortens a script that has shown a difference, and writes it to a file. Returns a report.
@@ -316,7 +320,7 @@ fn report(
     difference: Box<Difference>,
 ) -> String {
     eprintln!("{name}, {reference:?}, shortening the script of this difference: {difference}");
-    let (script, difference) = Shrink::run(reference, script, difference);
-    let path = shrink::keep(&format!("{name}-{reference:?}"), &script, &difference);
+    let (script, difference) = Shrinker::run(reference, script, difference);
+    let path = shrink::save(&format!("{name}-{reference:?}"), &script, &difference);
     format!("{name}, {reference:?}, {}:\n{script}\n{difference}", path.display())
 }

@@ -7,7 +7,7 @@
 
 use std::env;
 
-use integration::{Cluster, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Server, Tools, WAIT_MAX, eventually};
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
@@ -16,8 +16,8 @@ use proto::etcdserverpb::{
     LeaseLeasesResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
 
-use crate::generator::{Audience, Generator};
-use crate::permissions::Proof;
+use crate::generator::{Generator, TargetServers};
+use crate::permissions::AuthMethod;
 use crate::route;
 use crate::script::Step;
 use crate::session::Session;
@@ -25,22 +25,22 @@ use crate::session::Session;
 const MEMBERS: usize = 3;
 
 /// The number of steps that are sent through one member before the next one has its turn.
-const STEPS_PER_TURN: usize = 40;
+const STEPS_PER_MEMBER: usize = 40;
 
 /// The releases, the end of the seeds and the number of steps: by default, and of a full run.
-const USUAL: (&[&str], u64, usize) = (&["3.6"], 1, 400);
-const ALL: (&[&str], u64, usize) = (&["3.7", "3.6", "3.5", "3.4.23"], 6, 1_000);
+const DEFAULT_RUN: (&[&str], u64, usize) = (&["3.6"], 1, 400);
+const FULL_RUN: (&[&str], u64, usize) = (&["3.7", "3.6", "3.5", "3.4.23"], 6, 1_000);
 
 /// Whether a script has users.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Kind {
+enum ScriptKind {
     Plain,
     WithAccounts,
 }
 
 /// What all members must agree on.
 #[derive(Debug, Eq, PartialEq)]
-struct State {
+struct MemberState {
     revision: i64,
     hash: u32,
     compact_revision: i64,
@@ -52,30 +52,31 @@ struct State {
 
 #[test]
 fn generated_scripts_leave_equal_states() {
-    run_all(Kind::Plain);
+    run_all(ScriptKind::Plain);
 }
 
 #[test]
 fn generated_scripts_with_accounts_leave_equal_states() {
-    run_all(Kind::WithAccounts);
+    run_all(ScriptKind::WithAccounts);
 }
 
 #[test]
 fn a_generated_script_leaves_equal_states_on_a_journal() {
-    let (database, (_, seeds, steps)) = (route::database(), USUAL);
+    let (database, (_, seeds, steps)) = (route::database(), DEFAULT_RUN);
     for seed in crate::seeds_or(0..seeds) {
         let mut cluster = route::prepare_journaled(&database, MEMBERS, &[]);
         cluster.start_all();
-        run(cluster, Server::under_test(), Kind::Plain, seed, crate::steps_or(steps));
+        run(cluster, Server::under_test(), ScriptKind::Plain, seed, crate::steps_or(steps));
     }
 }
 
 /// The releases of etcd that `ETCDD_MIXED` selects.
 pub(crate) fn releases() -> Vec<&'static str> {
-    let Some(chosen) = chosen() else { return USUAL.0.to_vec() };
+    let Some(chosen) = chosen() else { return DEFAULT_RUN.0.to_vec() };
     let prefix = if chosen == "all" { "" } else { &chosen };
-    let releases: Vec<_> = ALL.0.iter().copied().filter(|name| name.starts_with(prefix)).collect();
-    assert!(!releases.is_empty(), "ETCDD_MIXED must be \"all\" or one of {:?}", ALL.0);
+    let releases: Vec<_> =
+        FULL_RUN.0.iter().copied().filter(|name| name.starts_with(prefix)).collect();
+    assert!(!releases.is_empty(), "ETCDD_MIXED must be \"all\" or one of {:?}", FULL_RUN.0);
     releases
 }
 
@@ -83,12 +84,12 @@ fn chosen() -> Option<String> {
     env::var("ETCDD_MIXED").ok().filter(|value| !value.is_empty())
 }
 
-fn run_all(kind: Kind) {
-    let (_, seeds, steps) = if chosen().is_some() { ALL } else { USUAL };
+fn run_all(kind: ScriptKind) {
+    let (_, seeds, steps) = if chosen().is_some() { FULL_RUN } else { DEFAULT_RUN };
     for release in releases() {
         let etcd = Server::at(Tools::installed().etcd(release));
         // A cluster with etcd 3.4 cannot have authentication while it is open.
-        if kind == Kind::Plain || etcd.version >= (3, 5, 0) {
+        if kind == ScriptKind::Plain || etcd.version >= (3, 5, 0) {
             for seed in crate::seeds_or(0..seeds) {
                 run(start(&etcd, kind, seed), &etcd, kind, seed, crate::steps_or(steps));
             }
@@ -97,57 +98,59 @@ fn run_all(kind: Kind) {
 }
 
 /// Runs a script on a cluster whose oldest program is `etcd`.
-fn run(cluster: Cluster, etcd: &Server, kind: Kind, seed: u64, steps: usize) {
+fn run(cluster: Cluster, etcd: &Server, kind: ScriptKind, seed: u64, steps: usize) {
     let name = format!("etcd {}, {kind:?}, seed {seed}", etcd.minor_version());
     println!("{name}");
-    let audience = if etcd.version >= (3, 7, 0) { Audience::Newest } else { Audience::All };
+    let targets =
+        if etcd.version >= (3, 7, 0) { TargetServers::Newest } else { TargetServers::All };
     let mut generator = match kind {
-        Kind::Plain => Generator::new(seed, steps, audience),
-        Kind::WithAccounts => Generator::with_accounts(seed, steps, audience),
+        ScriptKind::Plain => Generator::new(seed, steps, targets),
+        ScriptKind::WithAccounts => Generator::with_accounts(seed, steps, targets),
     };
-    let mut session = Session::on(cluster);
+    let mut session = Session::connect_to(cluster);
     let (mut count, mut revision) = (0_usize, 0_i64);
     while let Some(step) = generator.next_step() {
         let Some(step) = adapt(step, etcd, session.server(), kind) else { continue };
-        let answer = session.answer(&step, None);
-        generator.observe(&step, &answer);
-        if answer.revision() > revision {
-            revision = answer.revision();
+        let result = session.run_step(&step, None);
+        generator.observe(&step, &result);
+        if result.revision() > revision {
+            revision = result.revision();
             println!("revision {revision} after step {count}: {:.150}", step.to_string());
         }
         count += 1;
-        if count.is_multiple_of(STEPS_PER_TURN) {
-            session.turn_to(count / STEPS_PER_TURN % MEMBERS);
+        if count.is_multiple_of(STEPS_PER_MEMBER) {
+            session.switch_member(count / STEPS_PER_MEMBER % MEMBERS);
         }
     }
     assert!(revision > 1, "{name}: no write has succeeded");
     // A compaction can be unfinished, and a short lease can expire between two reads.
-    eventually(PATIENCE, &format!("{name}: equal states"), || {
+    eventually(WAIT_MAX, &format!("{name}: equal states"), || {
         let states = (0..MEMBERS).map(|position| state(&mut session, position, kind));
-        let states = states.collect::<Result<Vec<State>, String>>()?;
-        let fits = |state: &State| *state == states[0] && state.revision >= revision;
-        if states.iter().all(fits) { Ok(()) } else { Err(format!("{states:#?}")) }
+        let states = states.collect::<Result<Vec<MemberState>, String>>()?;
+        let is_consistent = |state: &MemberState| *state == states[0] && state.revision >= revision;
+        if states.iter().all(is_consistent) { Ok(()) } else { Err(format!("{states:#?}")) }
     });
 }
 
 /// Starts a cluster whose first member runs etcd, and whose second one runs etcdd. The seed chooses
 /// the third member's program, the tokens, and the first leader.
-fn start(etcd: &Server, kind: Kind, seed: u64) -> Cluster {
-    let has_web_tokens = kind == Kind::WithAccounts && seed % 3 == 2;
-    let tokens = if has_web_tokens { Proof::JsonWebTokens } else { Proof::SimpleTokens }.flags();
+fn start(etcd: &Server, kind: ScriptKind, seed: u64) -> Cluster {
+    let has_web_tokens = kind == ScriptKind::WithAccounts && seed % 3 == 2;
+    let tokens =
+        if has_web_tokens { AuthMethod::JsonWebTokens } else { AuthMethod::SimpleTokens }.flags();
     let flags: Vec<&str> = tokens.iter().map(String::as_str).chain(["--bcrypt-cost=4"]).collect();
     let mut cluster = Cluster::prepare(etcd, MEMBERS, &flags);
     cluster.start_etcd();
-    let moved = if seed % 4 < 2 { 1..2 } else { 1..MEMBERS };
-    cluster.members[moved].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
-    cluster.make_leader(usize::from(seed.is_multiple_of(2) == (kind == Kind::Plain)));
+    let migrated = if seed % 4 < 2 { 1..2 } else { 1..MEMBERS };
+    cluster.members[migrated].iter_mut().for_each(|member| member.restart_as(Server::under_test()));
+    cluster.make_leader(usize::from(seed.is_multiple_of(2) == (kind == ScriptKind::Plain)));
     cluster
 }
 
 /// The step as it is sent through a member that runs `through`; `None` if it is left out. This
 /// removes the cases in which members of etcd differ from each other, or crash.
-fn adapt(step: Step, etcd: &Server, through: &Server, kind: Kind) -> Option<Step> {
-    let has_accounts = kind == Kind::WithAccounts;
+fn adapt(step: Step, etcd: &Server, through: &Server, kind: ScriptKind) -> Option<Step> {
+    let has_accounts = kind == ScriptKind::WithAccounts;
     // Watchers change no state.
     let is_watch = matches!(step, Step::Watch { .. } | Step::Settle { .. });
     // The comparison at the end needs root.
@@ -183,11 +186,11 @@ fn has_invalid_sort(step: &Step) -> bool {
 }
 
 /// Reads the state of a member, after it has applied all committed entries.
-fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, String> {
-    session.turn_to(position);
+fn state(session: &mut Session, position: usize, kind: ScriptKind) -> Result<MemberState, String> {
+    session.switch_member(position);
     let read = RangeRequest { key: "a".into(), ..RangeRequest::default() };
-    let read: RangeResponse = ask(session, "KV.Range", &read)?;
-    let raised: AlarmResponse = ask(session, "Maintenance.Alarm", &AlarmRequest::default())?;
+    let read: RangeResponse = call(session, "KV.Range", &read)?;
+    let raised: AlarmResponse = call(session, "Maintenance.Alarm", &AlarmRequest::default())?;
     // A script can leave an alarm of an unknown type, which has no effect.
     let mut alarms: Vec<i32> = raised.alarms.iter().map(|alarm| alarm.alarm).collect();
     alarms.sort_unstable();
@@ -196,15 +199,15 @@ fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, St
     }
     // After a compaction at revision 0, a request without a revision gets the hash of that time.
     let newest = HashKvRequest { revision: read.header.map_or(0, |header| header.revision) };
-    let hash: HashKvResponse = ask(session, "Maintenance.HashKV", &newest)?;
+    let hash: HashKvResponse = call(session, "Maintenance.HashKV", &newest)?;
     let listed: LeaseLeasesResponse =
-        ask(session, "Lease.LeaseLeases", &LeaseLeasesRequest::default())?;
+        call(session, "Lease.LeaseLeases", &LeaseLeasesRequest::default())?;
     let mut leases: Vec<i64> = listed.leases.iter().map(|lease| lease.id).collect();
     leases.sort_unstable();
-    let status = (kind == Kind::WithAccounts).then(|| {
-        ask::<AuthStatusResponse>(session, "Auth.AuthStatus", &AuthStatusRequest::default())
+    let status = (kind == ScriptKind::WithAccounts).then(|| {
+        call::<AuthStatusResponse>(session, "Auth.AuthStatus", &AuthStatusRequest::default())
     });
-    Ok(State {
+    Ok(MemberState {
         revision: hash.header.map_or(0, |header| header.revision),
         hash: hash.hash,
         compact_revision: hash.compact_revision,
@@ -214,13 +217,13 @@ fn state(session: &mut Session, position: usize, kind: Kind) -> Result<State, St
     })
 }
 
-fn ask<T: Message + Default>(
+fn call<T: Message + Default>(
     session: &mut Session,
     method: &str,
     request: &impl Message,
 ) -> Result<T, String> {
-    let answer = session.answer(&Step::call(method, request), None);
-    let failure = || format!("{method} through {}: {answer}", session.server().path.display());
-    let message = answer.messages.first().ok_or_else(failure)?;
+    let result = session.run_step(&Step::call(method, request), None);
+    let failure = || format!("{method} through {}: {result}", session.server().path.display());
+    let message = result.messages.first().ok_or_else(failure)?;
     message.transcode_to().map_err(|error| error.to_string())
 }

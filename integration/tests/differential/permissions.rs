@@ -16,11 +16,11 @@ use crate::script::{Script, Step};
 const REQUESTS: &str = include_str!("permissions/requests");
 
 /// The number of the first caller. The leases of [`DATA`] have smaller ones.
-const NUMBER_MIN: usize = 10;
+const FIRST_CALLER_NUMBER: usize = 10;
 
 /// How a server recognizes callers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Proof {
+pub(crate) enum AuthMethod {
     /// By tokens that the server remembers.
     SimpleTokens,
     /// By signed tokens. They are outdated as soon as a user, a role or a permission changes.
@@ -74,7 +74,7 @@ const DATA: &str = r#"
 
 /// Callers that are recognized by tokens. Root comes last, because its requests change what the
 /// requests of the others refer to.
-const WITH_TOKENS: [&str; 8] = [
+const TOKEN_CALLERS: [&str; 8] = [
     "as",
     "token wrong",
     "token abcdefghijklmnop.1",
@@ -87,7 +87,7 @@ const WITH_TOKENS: [&str; 8] = [
 
 /// Callers that are recognized by certificates. The server knows no user `stranger`. `as guest`
 /// sends a token over the connection of `owner`.
-const WITH_CERTIFICATES: [&str; 6] = [
+const CERTIFICATE_CALLERS: [&str; 6] = [
     "certificate",
     "certificate stranger",
     "certificate guest",
@@ -98,14 +98,14 @@ const WITH_CERTIFICATES: [&str; 6] = [
 
 /// Callers that send every operation on keys. Root may do everything, but the shape of a request
 /// can still be invalid.
-const OF_KEYS_WITH_TOKENS: [&str; 6] =
+const KV_TOKEN_CALLERS: [&str; 6] =
     ["as", "token wrong", "as former", "as guest", "as patchwork", "as root"];
 
 /// The same with certificates.
-const OF_KEYS_WITH_CERTIFICATES: [&str; 3] =
+const KV_CERTIFICATE_CALLERS: [&str; 3] =
     ["certificate stranger", "certificate guest", "certificate patchwork"];
 
-impl Proof {
+impl AuthMethod {
     /// The flags of such a server.
     pub(crate) fn flags(self) -> Vec<String> {
         match self {
@@ -120,22 +120,22 @@ impl Proof {
 
     fn callers(self) -> &'static [&'static str] {
         match self {
-            Self::SimpleTokens | Self::JsonWebTokens => &WITH_TOKENS,
-            Self::Certificates => &WITH_CERTIFICATES,
+            Self::SimpleTokens | Self::JsonWebTokens => &TOKEN_CALLERS,
+            Self::Certificates => &CERTIFICATE_CALLERS,
         }
     }
 
-    fn callers_of_keys(self) -> &'static [&'static str] {
+    fn kv_callers(self) -> &'static [&'static str] {
         match self {
-            Self::SimpleTokens | Self::JsonWebTokens => &OF_KEYS_WITH_TOKENS,
-            Self::Certificates => &OF_KEYS_WITH_CERTIFICATES,
+            Self::SimpleTokens | Self::JsonWebTokens => &KV_TOKEN_CALLERS,
+            Self::Certificates => &KV_CERTIFICATE_CALLERS,
         }
     }
 }
 
 /// The script for a server that recognizes callers in this way.
-pub(crate) fn script(proof: Proof) -> Script {
-    let mut script = Script { flags: proof.flags(), steps: Vec::new() };
+pub(crate) fn script(auth_method: AuthMethod) -> Script {
+    let mut script = Script { flags: auth_method.flags(), steps: Vec::new() };
     let mut add = |text: &str| script.steps.extend(parse(text));
     add(ACCOUNTS);
     add(SIGN_IN);
@@ -143,9 +143,9 @@ pub(crate) fn script(proof: Proof) -> Script {
     for method in Method::all().filter(|method| !method.path().starts_with("/etcdd.")) {
         let name = name_of(method);
         let requests = requests(&name);
-        for (number, caller) in proof.callers().iter().enumerate() {
+        for (number, caller) in auth_method.callers().iter().enumerate() {
             let unused_url = format!("http://{}", free_address());
-            let requests = requests.replace("<n>", &(NUMBER_MIN + number).to_string());
+            let requests = requests.replace("<n>", &(FIRST_CALLER_NUMBER + number).to_string());
             add(caller);
             add(&requests.replace("<url>", &unused_url));
         }
@@ -155,7 +155,7 @@ pub(crate) fn script(proof: Proof) -> Script {
             add(SIGN_IN);
         }
     }
-    script.steps.extend(keys::steps(proof.callers_of_keys()));
+    script.steps.extend(keys::steps(auth_method.kv_callers()));
     script
 }
 

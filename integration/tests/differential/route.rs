@@ -8,7 +8,7 @@ use integration::postgres::Postgres;
 use integration::{Cluster, Relay, Server};
 use parking_lot::Mutex;
 
-use crate::known::{self, Known};
+use crate::known::{self, KnownDifference};
 use crate::script::Step;
 
 /// The proxy shows the members in their list, and accepts messages as long as a member does.
@@ -31,7 +31,7 @@ pub(crate) enum Route {
 
 impl Route {
     /// The route to etcdd that the environment chooses.
-    pub(crate) fn chosen() -> Self {
+    pub(crate) fn from_env() -> Self {
         let is_set = |name: &str| env::var_os(name).is_some_and(|value| value == "1");
         match (is_set("ETCDD_DIFFERENTIAL_JOURNAL"), is_set("ETCDD_DIFFERENTIAL_PROXY")) {
             (false, false) => Self::Direct,
@@ -42,15 +42,18 @@ impl Route {
     }
 
     /// The route to this server. A reference is always asked directly.
-    pub(crate) fn to(server: &Server) -> Self {
-        if server.is_etcdd() { Self::chosen() } else { Self::Direct }
+    pub(crate) fn for_server(server: &Server) -> Self {
+        if server.is_etcdd() { Self::from_env() } else { Self::Direct }
     }
 
     /// The differences that this route adds after these steps.
-    pub(crate) fn known(self, earlier: &[Step]) -> impl Iterator<Item = &'static Known> {
-        let (always, after_restart): (&[Known], &[Known]) = match self {
+    pub(crate) fn known_differences(
+        self,
+        earlier: &[Step],
+    ) -> impl Iterator<Item = &'static KnownDifference> {
+        let (always, after_restart): (&[KnownDifference], &[KnownDifference]) = match self {
             Self::Direct => (&[], &[]),
-            Self::Journal => (&known::JOURNAL_AND_QUORUM, &known::RESTARTED_JOURNAL_AND_QUORUM),
+            Self::Journal => (&known::JOURNAL_AND_RAFT, &known::RESTARTED_JOURNAL_AND_RAFT),
             Self::Proxy => (&known::PROXY_AND_MEMBER, &[]),
         };
         let was_restarted = earlier.iter().any(|step| matches!(step, Step::Restart));

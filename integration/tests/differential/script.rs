@@ -103,13 +103,13 @@ impl Step {
     /// A call of a method such as `KV.Put`.
     pub(crate) fn call(method: &str, request: &impl Message) -> Self {
         let method = method_named(method).expect("the method exists");
-        let request = describe(method.input(), &request.encode_to_vec());
+        let request = decode_dynamic(method.input(), &request.encode_to_vec());
         Self::Call { method, request }
     }
 
     /// A request on a watch stream.
     pub(crate) fn watch(stream: u8, request: &impl Message) -> Self {
-        let request = describe(watch_method().input(), &request.encode_to_vec());
+        let request = decode_dynamic(watch_method().input(), &request.encode_to_vec());
         Self::Watch { stream, request }
     }
 
@@ -155,12 +155,15 @@ impl Step {
             ("next", Some(call)) => return Ok(Self::Next { call }),
             ("cancel", Some(call)) => return Ok(Self::Cancel { call }),
             ("Watch", Some(stream)) => {
-                return Ok(Self::Watch { stream, request: read(watch_method().input(), rest)? });
+                return Ok(Self::Watch {
+                    stream,
+                    request: parse_text_format(watch_method().input(), rest)?,
+                });
             }
             _ => {}
         }
         let method = method_named(head).ok_or_else(|| format!("unknown step or method {head}"))?;
-        let request = read(method.input(), rest)?;
+        let request = parse_text_format(method.input(), rest)?;
         Ok(match number {
             Some(call) => Self::Start { call, method, request },
             None => Self::Call { method, request },
@@ -224,7 +227,7 @@ impl fmt::Display for Script {
 }
 
 /// Decodes a message. Unknown fields are kept.
-pub(crate) fn describe(kind: MessageDescriptor, bytes: &[u8]) -> DynamicMessage {
+pub(crate) fn decode_dynamic(kind: MessageDescriptor, bytes: &[u8]) -> DynamicMessage {
     DynamicMessage::decode(kind, bytes).expect("the bytes are a message of this type")
 }
 
@@ -251,12 +254,12 @@ fn method_named(name: &str) -> Option<MethodDescriptor> {
     service.methods().find(|candidate| candidate.name() == method)
 }
 
-fn read(kind: MessageDescriptor, text: &str) -> Result<DynamicMessage, String> {
+fn parse_text_format(kind: MessageDescriptor, text: &str) -> Result<DynamicMessage, String> {
     DynamicMessage::parse_text_format(kind, text).map_err(|error| format!("{error}: {text}"))
 }
 
 #[test]
-fn scripts_are_read_as_they_are_written() {
+fn a_script_round_trips_through_its_text_format() {
     let text = concat!(
         "start --auth-token-ttl=5 --client-cert-auth\n",
         "KV.Put key:\"\\000\\377 \\\"\",value:\"x\",lease:-3\n",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use integration::postgres::Postgres;
-use integration::{Cluster, PATIENCE, Relay, Server, eventually};
+use integration::{Cluster, Relay, Server, WAIT_MAX, eventually};
 use prost::Message;
 use prost_reflect::{DynamicMessage, MethodDescriptor};
 use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse, StatusRequest};
@@ -19,16 +19,16 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::answer::{Addresses, Answer, Refusal};
 use crate::callers::{Caller, Callers};
 use crate::calls::StartedCall;
 use crate::certificates::{CLIENT_CERTIFICATES, Certificates};
 use crate::route::{self, Route, start_proxy};
 use crate::script::{Script, Step};
+use crate::step_result::{RpcError, ServerUrls, StepResult};
 use crate::streams::WatchStream;
 
 /// A server times out a request after 7 s. On a busy machine, the answer may take longer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The flow-control window of a watch stream. It is large enough for all events, because the server
 /// groups the events of a slow stream depending on timing.
@@ -66,7 +66,7 @@ pub(crate) struct Session {
     certificates: Option<Certificates>,
     streams: BTreeMap<u8, WatchStream>,
     calls: BTreeMap<u8, StartedCall>,
-    addresses: Addresses,
+    addresses: ServerUrls,
     /// The newest revision in any answer so far.
     revision: i64,
 }
@@ -74,10 +74,10 @@ pub(crate) struct Session {
 impl Session {
     /// Starts a server without data, with these additional flags.
     pub(crate) fn start(server: &Server, flags: &[String]) -> Self {
-        Self::start_by(Route::to(server), server, flags)
+        Self::start_via(Route::for_server(server), server, flags)
     }
 
-    fn start_by(route: Route, server: &Server, flags: &[String]) -> Self {
+    fn start_via(route: Route, server: &Server, flags: &[String]) -> Self {
         let flags: Vec<&str> = FLAGS.into_iter().chain(flags.iter().map(String::as_str)).collect();
         let database = (route == Route::Journal).then(route::database);
         let mut cluster = match &database {
@@ -87,20 +87,20 @@ impl Session {
         let certificates =
             flags.contains(&CLIENT_CERTIFICATES).then(|| Certificates::prepare(&mut cluster));
         cluster.start_all();
-        Self { database, ..Self::connect_by(route, cluster, certificates) }
+        Self { database, ..Self::connect_via(route, cluster, certificates) }
     }
 
     /// Connects to the first member of a running cluster.
-    pub(crate) fn on(cluster: Cluster) -> Self {
-        Self::connect_by(Route::Direct, cluster, None)
+    pub(crate) fn connect_to(cluster: Cluster) -> Self {
+        Self::connect_via(Route::Direct, cluster, None)
     }
 
-    fn connect_by(route: Route, cluster: Cluster, certificates: Option<Certificates>) -> Self {
+    fn connect_via(route: Route, cluster: Cluster, certificates: Option<Certificates>) -> Self {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a Tokio runtime can be created");
         let member = &cluster.members[0];
         let addresses =
-            Addresses { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
+            ServerUrls { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
         await_cluster_version(&cluster);
         // A proxy cannot pass the certificates of its clients on.
         let proxy = (route == Route::Proxy && certificates.is_none())
@@ -125,10 +125,10 @@ impl Session {
     }
 
     /// Sends further requests directly to another member. Callers keep their tokens.
-    pub(crate) fn turn_to(&mut self, position: usize) {
+    pub(crate) fn switch_member(&mut self, position: usize) {
         let member = &self.cluster.members[position];
         self.addresses =
-            Addresses { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
+            ServerUrls { client_url: member.client_url.clone(), peer_url: member.peer_url.clone() };
         self.channel = connect(&self.runtime, &member.client_url);
         self.position = position;
     }
@@ -140,98 +140,98 @@ impl Session {
 
     /// Runs a whole script on a new server. Returns one answer per step. An additional answer at
     /// the end contains the messages of watch streams that no step has received.
-    pub(crate) fn run(server: &Server, script: &Script) -> Vec<Answer> {
-        Self::run_by(Route::to(server), server, script)
+    pub(crate) fn run(server: &Server, script: &Script) -> Vec<StepResult> {
+        Self::run_via(Route::for_server(server), server, script)
     }
 
     /// The same, by this route. The script runs again if a stalled database has caused an election,
     /// because requests may fail during that.
-    pub(crate) fn run_by(route: Route, server: &Server, script: &Script) -> Vec<Answer> {
-        let mut answers = Vec::new();
+    pub(crate) fn run_via(route: Route, server: &Server, script: &Script) -> Vec<StepResult> {
+        let mut results = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
-            let mut session = Self::start_by(route, server, &script.flags);
-            answers = script.steps.iter().map(|step| session.answer(step, None)).collect();
-            let is_spoiled = session.is_spoiled();
-            answers.push(session.finish());
-            if !is_spoiled {
+            let mut session = Self::start_via(route, server, &script.flags);
+            results = script.steps.iter().map(|step| session.run_step(step, None)).collect();
+            let has_stepped_down = session.has_stepped_down();
+            results.push(session.finish());
+            if !has_stepped_down {
                 break;
             }
         }
-        answers
+        results
     }
 
     /// Runs a step. `other` is the answer of another server: if it is given, this waits until a
     /// watch stream has sent as many events. If not, this waits for a progress notification.
-    pub(crate) fn answer(&mut self, step: &Step, other: Option<&Answer>) -> Answer {
-        let answer = match step {
+    pub(crate) fn run_step(&mut self, step: &Step, other: Option<&StepResult>) -> StepResult {
+        let result = match step {
             Step::As(caller) => {
-                self.switch_to(caller);
-                Answer::default()
+                self.switch_caller(caller);
+                StepResult::default()
             }
             Step::Call { method, request } => {
                 self.call(step, method, request.encode_to_vec().into())
             }
             Step::Cancel { call } => {
                 self.cancel(*call);
-                Answer::default()
+                StepResult::default()
             }
             Step::Next { call } => match self.calls.get_mut(call) {
-                Some(call) => self.runtime.block_on(call.next(ANSWER_TIMEOUT, &self.addresses)),
-                None => Answer::default(),
+                Some(call) => self.runtime.block_on(call.next(RESPONSE_TIMEOUT, &self.addresses)),
+                None => StepResult::default(),
             },
             Step::Restart => {
                 self.restart();
-                Answer::default()
+                StepResult::default()
             }
             Step::Start { call, method, request } => {
                 self.start_call(*call, method, request);
-                Answer::default()
+                StepResult::default()
             }
             Step::Settle { stream } => match self.streams.get_mut(stream) {
                 Some(stream) => self.runtime.block_on(stream.settle(self.revision, other)),
-                None => Answer::default(),
+                None => StepResult::default(),
             },
             Step::Watch { stream, .. } => {
                 let stream = self.streams.entry(*stream).or_insert_with(|| {
                     let grpc = grpc(self.channel.clone());
-                    let identity = self.callers.identity();
-                    WatchStream::open(&self.runtime, grpc, identity, &self.addresses)
+                    let auth_header = self.callers.auth_header();
+                    WatchStream::open(&self.runtime, grpc, auth_header, &self.addresses)
                 });
-                self.runtime.block_on(stream.ask(step.request(), self.revision))
+                self.runtime.block_on(stream.request(step.request(), self.revision))
             }
         };
-        self.revision = self.revision.max(answer.revision());
-        answer
+        self.revision = self.revision.max(result.revision());
+        result
     }
 
     /// The messages of watch streams that no step has received.
-    pub(crate) fn finish(mut self) -> Answer {
-        let mut rest = Answer::default();
+    pub(crate) fn finish(mut self) -> StepResult {
+        let mut rest = StepResult::default();
         for stream in self.streams.values_mut() {
-            rest.messages.extend(self.runtime.block_on(stream.rest()).messages);
+            rest.messages.extend(self.runtime.block_on(stream.receive_remaining()).messages);
         }
         rest
     }
 
-    fn call(&mut self, step: &Step, method: &MethodDescriptor, request: Bytes) -> Answer {
+    fn call(&mut self, step: &Step, method: &MethodDescriptor, request: Bytes) -> StepResult {
         let grpc = grpc(self.channel.clone());
-        let request = self.callers.identity().sign(request);
+        let request = self.callers.auth_header().attach(request);
         let mut bodies = Vec::new();
-        let asked = exchange(grpc, method, request, |body| bodies.push(body));
-        let asked = async { timeout(ANSWER_TIMEOUT, asked).await };
-        let refusal = match self.runtime.block_on(asked) {
-            Ok(end) => end.as_ref().err().map(refusal),
-            Err(_) => Some(Refusal::late(ANSWER_TIMEOUT)),
+        let rpc = call_raw(grpc, method, request, |body| bodies.push(body));
+        let rpc = async { timeout(RESPONSE_TIMEOUT, rpc).await };
+        let error = match self.runtime.block_on(rpc) {
+            Ok(end) => end.as_ref().err().map(rpc_error),
+            Err(_) => Some(RpcError::timed_out(RESPONSE_TIMEOUT)),
         };
         if let ([body], true) = (&bodies[..], step.calls("Auth.Authenticate")) {
             let response = AuthenticateResponse::decode(body.clone());
             let token = response.expect("the server sends valid messages").token;
             self.callers.record(step.request::<AuthenticateRequest>().name, token);
         }
-        Answer { refusal, ..Answer::of(step, &bodies, &self.addresses) }
+        StepResult { error, ..StepResult::from_call(step, &bodies, &self.addresses) }
     }
 
-    fn switch_to(&mut self, caller: &Caller) {
+    fn switch_caller(&mut self, caller: &Caller) {
         if let Caller::Certificate(name) = caller {
             let certificates = self.certificates.as_ref();
             let certificates = certificates.expect("the script starts with --client-cert-auth");
@@ -245,11 +245,11 @@ impl Session {
     fn start_call(&mut self, number: u8, method: &MethodDescriptor, request: &DynamicMessage) {
         let grpc = grpc(self.channel.clone());
         let step = Step::Call { method: method.clone(), request: request.clone() };
-        let request = self.callers.identity().sign(request.encode_to_vec().into());
+        let request = self.callers.auth_header().attach(request.encode_to_vec().into());
         let mut call = StartedCall::start(&self.runtime, grpc, step, request);
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         while !method.is_server_streaming()
-            && !self.runtime.block_on(call.has_answered(CHECK_INTERVAL))
+            && !self.runtime.block_on(call.wait_for_response(CHECK_INTERVAL))
             && !self.has_new_revision()
             && Instant::now() < deadline
         {}
@@ -259,7 +259,7 @@ impl Session {
     /// Cancels a call. Waits until the server has deleted the key of a canceled call.
     fn cancel(&mut self, number: u8) {
         let was_started = self.calls.remove(&number).is_some();
-        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         while was_started && !self.has_new_revision() && Instant::now() < deadline {}
     }
 
@@ -267,17 +267,17 @@ impl Session {
     /// this is unknown.
     fn has_new_revision(&mut self) -> bool {
         let known = self.revision;
-        self.answer(&Step::call("Maintenance.Status", &StatusRequest::default()), None);
+        self.run_step(&Step::call("Maintenance.Status", &StatusRequest::default()), None);
         self.revision > known
     }
 
     /// Whether the only member of a journal has stepped down.
-    fn is_spoiled(&mut self) -> bool {
+    fn has_stepped_down(&mut self) -> bool {
         self.had_election || self.database.is_some() && self.cluster.had_unplanned_election()
     }
 
     fn restart(&mut self) {
-        self.had_election = self.is_spoiled();
+        self.had_election = self.has_stepped_down();
         self.streams.clear();
         self.calls.clear();
         let member = &mut self.cluster.members[self.position];
@@ -300,15 +300,15 @@ impl Session {
 /// without it.
 fn await_cluster_version(cluster: &Cluster) {
     let client = cluster.members[0].client();
-    eventually(PATIENCE, "the cluster's version", || match client.page("version") {
+    eventually(WAIT_MAX, "the cluster's version", || match client.http_get("version") {
         Ok((200, text)) if !text.contains("not_decided") => Ok(()),
         other => Err(format!("{other:?}")),
     });
 }
 
 /// The comparable form of a gRPC status.
-pub(crate) fn refusal(status: &Status) -> Refusal {
-    Refusal { code: status.code() as i32, message: status.message().to_owned() }
+pub(crate) fn rpc_error(status: &Status) -> RpcError {
+    RpcError { code: status.code() as i32, message: status.message().to_owned() }
 }
 
 /// The HTTP path of a method.
@@ -332,30 +332,30 @@ fn grpc(channel: Channel) -> Grpc<Channel> {
     Grpc::new(channel).max_decoding_message_size(usize::MAX)
 }
 
-/// Sends a request and passes each response to `keep`.
+/// Sends a request and passes each response to `on_response`.
 ///
 /// # Errors
 ///
 /// If the call ends with an error.
-pub(crate) async fn exchange(
+pub(crate) async fn call_raw(
     mut grpc: Grpc<Channel>,
     method: &MethodDescriptor,
     request: Request<Bytes>,
-    mut keep: impl FnMut(Bytes),
+    mut on_response: impl FnMut(Bytes),
 ) -> Result<(), Status> {
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut stream = grpc.server_streaming(request, path(method), Plain).await?.into_inner();
+    let mut stream = grpc.server_streaming(request, path(method), RawCodec).await?.into_inner();
     while let Some(body) = stream.message().await? {
-        keep(body);
+        on_response(body);
     }
     Ok(())
 }
 
 /// A codec that does not decode messages, so that their original bytes can be compared.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plain;
+pub(crate) struct RawCodec;
 
-impl Codec for Plain {
+impl Codec for RawCodec {
     type Encode = Bytes;
     type Decode = Bytes;
     type Encoder = Self;
@@ -370,7 +370,7 @@ impl Codec for Plain {
     }
 }
 
-impl Encoder for Plain {
+impl Encoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -380,7 +380,7 @@ impl Encoder for Plain {
     }
 }
 
-impl Decoder for Plain {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 

@@ -13,14 +13,14 @@ use crate::script::{Script, Step};
 const TIME_MAX: Duration = Duration::from_secs(240);
 
 /// The shortest script so far that shows a difference.
-pub(crate) struct Shrink {
+pub(crate) struct Shrinker {
     reference: Reference,
     script: Script,
     difference: Box<Difference>,
     deadline: Instant,
 }
 
-impl Shrink {
+impl Shrinker {
     /// Shortens a script that has shown this difference. Returns the result and its difference.
     pub(crate) fn run(
         reference: Reference,
@@ -32,7 +32,7 @@ impl Shrink {
         shrink.cut_after_difference();
         shrink.drop_kinds();
         shrink.drop_steps();
-        shrink.empty_requests();
+        shrink.simplify_requests();
         shrink.drop_steps();
         (shrink.script, shrink.difference)
     }
@@ -41,7 +41,7 @@ impl Shrink {
     fn cut_after_difference(&mut self) {
         let mut shorter = self.script.clone();
         shorter.steps.truncate(self.difference.at + 1);
-        self.try_instead(shorter);
+        self.try_replace(shorter);
     }
 
     /// Removes whole kinds of steps, because most differences need only a few kinds.
@@ -54,7 +54,7 @@ impl Shrink {
             let last = shorter.steps.pop();
             shorter.steps.retain(|step| kind(step) != dropped);
             shorter.steps.extend(last);
-            self.try_instead(shorter);
+            self.try_replace(shorter);
         }
     }
 
@@ -68,7 +68,7 @@ impl Shrink {
                 let mut shorter = self.script.clone();
                 let to = (from + run).min(shorter.steps.len());
                 shorter.steps.drain(from..to);
-                self.try_instead(shorter);
+                self.try_replace(shorter);
             }
             if run == 1 {
                 return;
@@ -78,16 +78,16 @@ impl Shrink {
     }
 
     /// Removes fields and list elements from the requests.
-    fn empty_requests(&mut self) {
+    fn simplify_requests(&mut self) {
         for at in 0..self.script.steps.len() {
             let mut candidate = 0;
-            while let Some(emptied) =
-                self.script.steps.get(at).and_then(|step| less(step, candidate))
+            while let Some(simplified) =
+                self.script.steps.get(at).and_then(|step| without_field(step, candidate))
             {
                 let mut simpler = self.script.clone();
-                simpler.steps[at] = emptied;
+                simpler.steps[at] = simplified;
                 let len = self.script.steps.len();
-                if !self.try_instead(simpler) {
+                if !self.try_replace(simpler) {
                     candidate += 1;
                 } else if self.script.steps.len() != len {
                     break;
@@ -98,7 +98,7 @@ impl Shrink {
 
     /// Replaces the script by this one if it also shows a difference. The difference must be in the
     /// same kind of step, because otherwise it probably has another cause.
-    fn try_instead(&mut self, mut script: Script) -> bool {
+    fn try_replace(&mut self, mut script: Script) -> bool {
         if Instant::now() >= self.deadline {
             return false;
         }
@@ -120,7 +120,7 @@ impl Shrink {
 }
 
 /// Writes a script to a file, with the difference as a comment.
-pub(crate) fn keep(name: &str, script: &Script, difference: &Difference) -> PathBuf {
+pub(crate) fn save(name: &str, script: &Script, difference: &Difference) -> PathBuf {
     let dir = std::env::temp_dir().join("etcdd-differential");
     fs::create_dir_all(&dir).expect("a temporary folder");
     let path = dir.join(name);
@@ -138,19 +138,19 @@ fn kind(step: &Step) -> String {
 
 /// The step without one of the fields and list elements of its request. `candidate` is the number
 /// of the removed one. Returns `None` if there is no such field or element.
-fn less(step: &Step, candidate: usize) -> Option<Step> {
+fn without_field(step: &Step, candidate: usize) -> Option<Step> {
     let mut step = step.clone();
     match &mut step {
         Step::Call { request, .. } | Step::Start { request, .. } | Step::Watch { request, .. } => {
             let mut candidate = candidate;
-            take_out(request, &mut candidate).then_some(step)
+            remove_field(request, &mut candidate).then_some(step)
         }
         _ => None,
     }
 }
 
 /// Removes the field or element with the number `candidate`, and counts down the number on the way.
-fn take_out(message: &mut DynamicMessage, candidate: &mut usize) -> bool {
+fn remove_field(message: &mut DynamicMessage, candidate: &mut usize) -> bool {
     let fields: Vec<_> = message.fields().map(|(field, _)| field).collect();
     for field in fields {
         if *candidate == 0 {
@@ -159,8 +159,8 @@ fn take_out(message: &mut DynamicMessage, candidate: &mut usize) -> bool {
         }
         *candidate -= 1;
         let done = match message.get_field_mut(&field) {
-            Value::Message(inner) => take_out(inner, candidate),
-            Value::List(list) => take_out_of_list(list, candidate),
+            Value::Message(inner) => remove_field(inner, candidate),
+            Value::List(list) => remove_from_list(list, candidate),
             _ => false,
         };
         if done {
@@ -170,7 +170,7 @@ fn take_out(message: &mut DynamicMessage, candidate: &mut usize) -> bool {
     false
 }
 
-fn take_out_of_list(list: &mut Vec<Value>, candidate: &mut usize) -> bool {
+fn remove_from_list(list: &mut Vec<Value>, candidate: &mut usize) -> bool {
     for at in 0..list.len() {
         if *candidate == 0 {
             list.remove(at);
@@ -178,7 +178,7 @@ fn take_out_of_list(list: &mut Vec<Value>, candidate: &mut usize) -> bool {
         }
         *candidate -= 1;
         if let Value::Message(inner) = &mut list[at]
-            && take_out(inner, candidate)
+            && remove_field(inner, candidate)
         {
             return true;
         }

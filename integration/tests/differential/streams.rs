@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::poll_fn;
-use integration::PATIENCE;
+use integration::WAIT_MAX;
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
@@ -19,10 +19,10 @@ use tonic::Status;
 use tonic::client::Grpc;
 use tonic::transport::Channel;
 
-use crate::answer::{Addresses, Answer, Refusal};
-use crate::callers::Identity;
-use crate::script::{describe, watch_method};
-use crate::session::{Plain, path, refusal};
+use crate::callers::AuthHeader;
+use crate::script::{decode_dynamic, watch_method};
+use crate::session::{RawCodec, path, rpc_error};
+use crate::step_result::{RpcError, ServerUrls, StepResult};
 
 /// The interval between two progress requests. A server does not answer them while a watcher is
 /// behind.
@@ -32,7 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(15);
 /// are behind every 100 ms.
 const SILENCE: Duration = Duration::from_millis(250);
 
-/// The ids of additional watchers that [`WatchStream::let_catch_up`] creates.
+/// The ids of additional watchers that [`WatchStream::wait_for_catch_up`] creates.
 const MARKERS: [i64; 2] = [1 << 50, (1 << 50) + 1];
 
 /// The watcher id of a progress notification for the whole stream.
@@ -45,18 +45,18 @@ pub(crate) struct WatchStream {
     /// The start revisions of the watchers, by id.
     watchers: BTreeMap<i64, i64>,
     /// Whether a watcher may still be behind.
-    behind: bool,
+    may_be_behind: bool,
     /// Watchers that the server has canceled, and for which a cancel request was sent too.
-    leaving: BTreeSet<i64>,
+    canceling: BTreeSet<i64>,
     /// Responses that no step has received yet.
     received: Vec<Bytes>,
     /// The number of events in these responses, as [`count_events`] counts them.
-    received_len: usize,
+    received_events: usize,
     /// The revision of the newest progress notification that is not the answer to a step.
     progress: Option<i64>,
     /// The error that ended the stream.
-    end: Option<Refusal>,
-    addresses: Addresses,
+    end: Option<RpcError>,
+    addresses: ServerUrls,
 }
 
 impl WatchStream {
@@ -64,16 +64,16 @@ impl WatchStream {
     pub(crate) fn open(
         runtime: &Runtime,
         mut grpc: Grpc<Channel>,
-        identity: Identity,
-        addresses: &Addresses,
+        auth_header: AuthHeader,
+        addresses: &ServerUrls,
     ) -> Self {
         let (requests, mut outgoing) = unbounded_channel();
         let (incoming, responses) = unbounded_channel();
         let end = incoming.clone();
         let forward = async move {
             grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            let outgoing = identity.sign(poll_fn(move |context| outgoing.poll_recv(context)));
-            let opened = grpc.streaming(outgoing, path(&watch_method()), Plain).await?;
+            let outgoing = auth_header.attach(poll_fn(move |context| outgoing.poll_recv(context)));
+            let opened = grpc.streaming(outgoing, path(&watch_method()), RawCodec).await?;
             let mut stream = opened.into_inner();
             while let Some(body) = stream.message().await? {
                 if incoming.send(Ok(body)).is_err() {
@@ -92,10 +92,10 @@ impl WatchStream {
             requests,
             responses,
             watchers: BTreeMap::new(),
-            behind: false,
-            leaving: BTreeSet::new(),
+            may_be_behind: false,
+            canceling: BTreeSet::new(),
             received: Vec::new(),
-            received_len: 0,
+            received_events: 0,
             progress: None,
             end: None,
             addresses: addresses.clone(),
@@ -103,31 +103,33 @@ impl WatchStream {
     }
 
     /// Sends a request. Waits for the response if a server at this revision must send one.
-    pub(crate) async fn ask(&mut self, request: WatchRequest, revision: i64) -> Answer {
+    pub(crate) async fn request(&mut self, request: WatchRequest, revision: i64) -> StepResult {
         self.send(request.request_union.clone());
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
-                let answer = self.take(|response| response.created, PATIENCE).await;
-                if let Some(created) = answer.as_ref().filter(|created| !created.0.canceled) {
+                let received = self.wait_for(|response| response.created, WAIT_MAX).await;
+                if let Some(created) = received.as_ref().filter(|created| !created.0.canceled) {
                     self.watchers.insert(created.0.watch_id, create.start_revision);
-                    self.behind |= create.start_revision != 0;
+                    self.may_be_behind |= create.start_revision != 0;
                 }
-                self.answered(answer)
+                self.to_result(received)
             }
             Some(RequestUnion::CancelRequest(cancel)) => {
                 let id = cancel.watch_id;
                 if self.watchers.remove(&id).is_none() {
-                    return Answer::default();
+                    return StepResult::default();
                 }
-                let answer = self.take(|response| is_end_of(response, id), PATIENCE).await;
-                self.answered(answer)
+                let received =
+                    self.wait_for(|response| is_cancellation_of(response, id), WAIT_MAX).await;
+                self.to_result(received)
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                let is_due = !self.behind && self.reports_progress(revision);
-                let answer = self.take(is_progress, if is_due { PATIENCE } else { SILENCE }).await;
-                self.answered(answer)
+                let is_due = !self.may_be_behind && self.can_report_progress(revision);
+                let received =
+                    self.wait_for(is_progress, if is_due { WAIT_MAX } else { SILENCE }).await;
+                self.to_result(received)
             }
-            None => Answer::default(),
+            None => StepResult::default(),
         }
     }
 
@@ -137,51 +139,53 @@ impl WatchStream {
     /// not, it waits for the answer to a progress request. Watchers that the server has canceled
     /// are also canceled by a request, because the server sends no progress notifications while
     /// they exist.
-    pub(crate) async fn settle(&mut self, revision: i64, other: Option<&Answer>) -> Answer {
-        if !self.reports_progress(revision) {
-            return Answer::default();
+    pub(crate) async fn settle(&mut self, revision: i64, other: Option<&StepResult>) -> StepResult {
+        if !self.can_report_progress(revision) {
+            return StepResult::default();
         }
-        let was_behind = std::mem::take(&mut self.behind);
+        let was_behind = std::mem::take(&mut self.may_be_behind);
         if other.is_some() && was_behind {
-            self.let_catch_up(revision).await;
+            self.wait_for_catch_up(revision).await;
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_MAX;
         self.progress = None;
-        let mut asked = None;
+        let mut last_request = None;
         loop {
             let settled = match other {
-                Some(other) => self.received_len >= count_all_events(other),
+                Some(other) => self.received_events >= count_all_events(other),
                 // A server sends no progress notifications on a stream without watchers.
                 None => {
                     self.watchers.is_empty()
                         || self.progress.is_some_and(|progress| progress >= revision)
                 }
             };
-            if settled && self.leaving.is_empty() || self.end.is_some() {
+            if settled && self.canceling.is_empty() || self.end.is_some() {
                 break;
             }
             let now = Instant::now();
             if now >= deadline {
-                let message = format!("some events are missing after {PATIENCE:?}");
-                self.end.get_or_insert(Refusal { code: -1, message });
+                let message = format!("some events are missing after {WAIT_MAX:?}");
+                self.end.get_or_insert(RpcError { code: -1, message });
                 break;
             }
-            if other.is_none() && asked.is_none_or(|asked| now >= asked + RETRY_INTERVAL) {
+            if other.is_none()
+                && last_request.is_none_or(|last_request| now >= last_request + RETRY_INTERVAL)
+            {
                 self.send(Some(RequestUnion::ProgressRequest(WatchProgressRequest::default())));
-                asked = Some(now);
+                last_request = Some(now);
             }
             if let Some((response, body)) = self.next(now + RETRY_INTERVAL).await {
-                self.keep(&response, body);
+                self.buffer(&response, body);
             }
         }
         self.drain()
     }
 
     /// Receives all further responses that arrive within [`SILENCE`].
-    pub(crate) async fn rest(&mut self) -> Answer {
+    pub(crate) async fn receive_remaining(&mut self) -> StepResult {
         let silent = Instant::now() + SILENCE;
         while let Some((response, body)) = self.next(silent).await {
-            self.keep(&response, body);
+            self.buffer(&response, body);
         }
         self.drain()
     }
@@ -191,7 +195,7 @@ impl WatchStream {
     /// A server processes all watchers that are behind together, in rounds. This creates another
     /// watcher that is behind and waits until it has caught up, and then repeats this once. The
     /// second one catches up in a round that has included all earlier watchers.
-    async fn let_catch_up(&mut self, revision: i64) {
+    async fn wait_for_catch_up(&mut self, revision: i64) {
         for watch_id in MARKERS {
             let create = WatchCreateRequest {
                 key: Bytes::from_static(b"\0"),
@@ -205,9 +209,9 @@ impl WatchStream {
                 response.watch_id == watch_id && !response.events.is_empty()
             };
             // The revision may contain no events any more. Then this waits until the timeout.
-            self.take(caught_up, SILENCE).await;
+            self.wait_for(caught_up, SILENCE).await;
             self.send(Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })));
-            self.take(|response| is_end_of(response, watch_id), PATIENCE).await;
+            self.wait_for(|response| is_cancellation_of(response, watch_id), WAIT_MAX).await;
         }
         // Removes the responses to the additional watchers.
         let mut len = 0;
@@ -218,11 +222,11 @@ impl WatchStream {
             len += if stays { count_events(&response) } else { 0 };
             stays
         });
-        self.received_len = len;
+        self.received_events = len;
     }
 
     /// Whether the stream has watchers, and none of them starts after this revision.
-    fn reports_progress(&self, revision: i64) -> bool {
+    fn can_report_progress(&self, revision: i64) -> bool {
         self.watchers.values().max().is_some_and(|&start| start <= revision)
     }
 
@@ -241,67 +245,74 @@ impl WatchStream {
                 Some((response.expect("the server sends valid messages"), body))
             }
             Some(Err(status)) => {
-                self.end = Some(refusal(&status));
+                self.end = Some(rpc_error(&status));
                 None
             }
             None => {
                 let message = "the stream has ended".to_owned();
-                self.end.get_or_insert(Refusal { code: 0, message });
+                self.end.get_or_insert(RpcError { code: 0, message });
                 None
             }
         }
     }
 
-    /// Waits for the first response for which `wanted` returns true. Earlier responses are kept.
-    async fn take(
+    /// Waits for the first response for which `is_match` returns true. Earlier responses are kept.
+    async fn wait_for(
         &mut self,
-        wanted: impl Fn(&WatchResponse) -> bool,
+        is_match: impl Fn(&WatchResponse) -> bool,
         within: Duration,
     ) -> Option<(WatchResponse, Bytes)> {
         let deadline = Instant::now() + within;
         while self.end.is_none() && Instant::now() < deadline {
             match self.next(deadline).await {
-                Some((response, body)) if wanted(&response) => return Some((response, body)),
-                Some((response, body)) => self.keep(&response, body),
+                Some((response, body)) if is_match(&response) => return Some((response, body)),
+                Some((response, body)) => self.buffer(&response, body),
                 None => {}
             }
         }
         None
     }
 
-    fn keep(&mut self, response: &WatchResponse, body: Bytes) {
+    fn buffer(&mut self, response: &WatchResponse, body: Bytes) {
         if is_progress(response) {
             self.progress = response.header.as_ref().map(|header| header.revision);
             return;
         }
         let id = response.watch_id;
-        if response.canceled && self.leaving.remove(&id) {
+        if response.canceled && self.canceling.remove(&id) {
             self.watchers.remove(&id);
         } else if response.canceled && self.watchers.contains_key(&id) {
             self.send(Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id })));
-            self.leaving.insert(id);
+            self.canceling.insert(id);
         }
-        self.received_len += count_events(response);
+        self.received_events += count_events(response);
         self.received.push(body);
     }
 
-    fn drain(&mut self) -> Answer {
+    fn drain(&mut self) -> StepResult {
         let kind = watch_method().output();
-        self.received_len = 0;
-        let messages = self.received.drain(..).map(|body| describe(kind.clone(), &body)).collect();
-        Answer { refusal: self.end.clone(), ..Answer::of_watches(messages, &self.addresses) }
+        self.received_events = 0;
+        let messages =
+            self.received.drain(..).map(|body| decode_dynamic(kind.clone(), &body)).collect();
+        StepResult {
+            error: self.end.clone(),
+            ..StepResult::from_watch_stream(messages, &self.addresses)
+        }
     }
 
-    fn answered(&self, response: Option<(WatchResponse, Bytes)>) -> Answer {
+    fn to_result(&self, response: Option<(WatchResponse, Bytes)>) -> StepResult {
         let kind = watch_method().output();
-        let messages = response.map(|(_, body)| describe(kind, &body)).into_iter().collect();
-        Answer { refusal: self.end.clone(), ..Answer::of_watches(messages, &self.addresses) }
+        let messages = response.map(|(_, body)| decode_dynamic(kind, &body)).into_iter().collect();
+        StepResult {
+            error: self.end.clone(),
+            ..StepResult::from_watch_stream(messages, &self.addresses)
+        }
     }
 }
 
 /// The number of events in an answer. It does not depend on how the events are grouped.
-fn count_all_events(answer: &Answer) -> usize {
-    let responses = answer.messages.iter().map(|message| message.transcode_to());
+fn count_all_events(result: &StepResult) -> usize {
+    let responses = result.messages.iter().map(|message| message.transcode_to());
     responses.map(|response| count_events(&response.expect("it is a watch response"))).sum()
 }
 
@@ -314,6 +325,6 @@ fn is_progress(response: &WatchResponse) -> bool {
     response.watch_id == WHOLE_STREAM && !response.created && !response.canceled
 }
 
-fn is_end_of(response: &WatchResponse, id: i64) -> bool {
+fn is_cancellation_of(response: &WatchResponse, id: i64) -> bool {
     response.canceled && response.watch_id == id
 }

@@ -7,7 +7,7 @@ use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use h2::client::SendRequest;
-use integration::{Cluster, PATIENCE, Relay, Server};
+use integration::{Cluster, Relay, Server, WAIT_MAX};
 use prost::Message;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest, RangeRequest, WatchRequest};
@@ -22,7 +22,7 @@ type Headers = &'static [(&'static str, &'static str)];
 const GZIP: (&str, &str) = ("grpc-encoding", "gzip");
 
 /// Each call is sent with each of these.
-const VARIANTS: [Headers; 6] = [
+const HEADER_VARIANTS: [Headers; 6] = [
     &[],
     &[GZIP],
     &[("grpc-accept-encoding", "gzip")],
@@ -63,7 +63,7 @@ async fn connect(url: &str) -> SendRequest<Bytes> {
     sender
 }
 
-fn framed(message: &[u8], headers: Headers) -> Bytes {
+fn grpc_frame(message: &[u8], headers: Headers) -> Bytes {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(message).expect("it is in memory");
     let is_compressed = headers.contains(&GZIP);
@@ -104,7 +104,7 @@ async fn describe_response(url: &str, path: &str, message: &[u8], headers: Heade
     }
     let mut sender = connect(url).await;
     let (response, mut stream) = sender.send_request(request, false).expect("it is connected");
-    stream.send_data(framed(message, headers), true).expect("the stream is open");
+    stream.send_data(grpc_frame(message, headers), true).expect("the stream is open");
     let (head, mut body) = response.await.expect("the server responds").into_parts();
     let (mut bytes, never_ends) = (Vec::new(), path.ends_with("/Watch"));
     let has_body = !head.headers.contains_key("grpc-status");
@@ -125,7 +125,7 @@ async fn describe_response(url: &str, path: &str, message: &[u8], headers: Heade
 fn run<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime: Runtime = runtime.expect("it starts");
-    runtime.block_on(async { timeout(PATIENCE, test).await.expect("the server responds") })
+    runtime.block_on(async { timeout(WAIT_MAX, test).await.expect("the server responds") })
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn headers_trailers_and_compression_are_equal() {
     let proxy = Relay::proxy(Server::under_test(), &member.endpoints(), &[]);
     let mut differences = Vec::new();
     for (path, message) in calls() {
-        for headers in VARIANTS {
+        for headers in HEADER_VARIANTS {
             let response = |url: &str| run(describe_response(url, path, &message, headers));
             let expected = response(&etcd.endpoints()[0]);
             for (name, url) in [("etcdd", &member.endpoints()[0]), ("proxy", &proxy.url)] {

@@ -1,31 +1,31 @@
 //! Tests of `member`, `endpoint`, `alarm`, `defrag` and `move-leader`.
 
-use harness::{PATIENCE, eventually};
+use harness::{WAIT_MAX, eventually};
 
-use crate::pair::{Pair, Side};
+use crate::pair::{ComparisonSide, EtcdctlPair};
 
 #[test]
-fn members() {
-    let pair = Pair::start();
-    pair.same_in_all_formats(&["member", "list"]);
-    learner_comes_and_goes(&pair.ours);
-    pair.same(&["member", "list", "-w", "json", "--hex"]);
+fn member_commands_match_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same_in_all_formats(&["member", "list"]);
+    check_learner_commands(&pair.ours);
+    pair.assert_same(&["member", "list", "-w", "json", "--hex"]);
 }
 
 /// Checks the output about a learner against the output of 3.7, because 3.5 prints less.
-fn learner_comes_and_goes(side: &Side) {
+fn check_learner_commands(side: &ComparisonSide) {
     let urls = "http://127.0.0.1:1,http://127.0.0.2:1";
     let (b1, m0) = ("b 1=http://127.0.0.1:1,b 1=http://127.0.0.2:1", "m0=PEER");
     let unsorted = "--peer-urls=http://127.0.0.2:1,http://127.0.0.1:1";
     let added = side.run(&["member", "add", "b 1", "--learner", unsorted], "");
-    let added = side.normal(&String::from_utf8_lossy(&added.out));
+    let added = side.normalize(&String::from_utf8_lossy(&added.out));
     let id = added.split_whitespace().nth(1).expect("the output names the member").to_owned();
     // Ids are padded with spaces.
     let normal = |text: &str| {
-        let text = side.normal(text).replace(&format!("Member {id:>16}"), "Member ID");
+        let text = side.normalize(text).replace(&format!("Member {id:>16}"), "Member ID");
         (0..16).fold(text.replace(&id, "ID"), |text, _| text.replace("  C", " C"))
     };
-    let ways = [format!("{b1},{m0}"), format!("{m0},{b1}")].map(|listing| {
+    let accepted = [format!("{b1},{m0}"), format!("{m0},{b1}")].map(|listing| {
         format!(
             "Member ID added as learner to cluster CLUSTER\n\nETCD_NAME=\"b 1\"\n\
              ETCD_INITIAL_CLUSTER=\"{listing}\"\n\
@@ -33,7 +33,7 @@ fn learner_comes_and_goes(side: &Side) {
              ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
         )
     });
-    assert!(ways.contains(&normal(&added)), "{added}");
+    assert!(accepted.contains(&normal(&added)), "{added}");
     let run = |arguments: &[&str]| {
         let outcome = side.run(arguments, "");
         assert_eq!(outcome.code, Some(0), "{}", outcome.err);
@@ -48,16 +48,16 @@ fn learner_comes_and_goes(side: &Side) {
     lines.sort_unstable();
     let unstarted = format!("ID, unstarted, , {urls}, , true");
     assert_eq!(lines, [&*unstarted, "MEMBER, started, m0, PEER, http://ENDPOINT, false"]);
-    let told = |what: &str| format!("Member ID {what} cluster CLUSTER\n");
+    let message = |what: &str| format!("Member ID {what} cluster CLUSTER\n");
     let update = ["member", "update", &id, "--peer-urls=http://127.0.0.3:1"];
-    assert_eq!(run(&update), told("updated in"));
-    assert_eq!(run(&["member", "remove", &id]), told("removed from"));
+    assert_eq!(run(&update), message("updated in"));
+    assert_eq!(run(&["member", "remove", &id]), message("removed from"));
 }
 
 #[test]
-fn invalid_arguments_about_members_fail_as_in_etcd() {
-    let pair = Pair::start();
-    pair.same_for_each(&[
+fn invalid_member_arguments_fail_as_in_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same_for_each(&[
         &["member", "add"],
         &["member", "add", "b1"],
         &["member", "add", "b1", "http://127.0.0.1:1"],
@@ -78,49 +78,48 @@ fn invalid_arguments_about_members_fail_as_in_etcd() {
 }
 
 #[test]
-fn endpoints() {
-    let pair = Pair::start();
+fn endpoint_commands_match_etcd() {
+    let pair = EtcdctlPair::start();
     for format in ["simple", "json"] {
-        pair.same(&["endpoint", "health", "-w", format]);
-        pair.same(&["endpoint", "health", "--cluster", "-w", format]);
+        pair.assert_same(&["endpoint", "health", "-w", format]);
+        pair.assert_same(&["endpoint", "health", "--cluster", "-w", format]);
     }
     let healthy = "ENDPOINT is healthy: successfully committed proposal: took = \n";
-    assert_eq!(pair.same(&["endpoint", "health"]), healthy);
-    for side in [&pair.ours, &pair.genuine] {
+    assert_eq!(pair.assert_same(&["endpoint", "health"]), healthy);
+    for side in [&pair.ours, &pair.theirs] {
         let out = side.run(&["endpoint", "status", "-w", "json"], "").out;
-        let text = side.normal(&String::from_utf8_lossy(&out));
-        let begins = "[{\"Endpoint\":\"ENDPOINT\",\"Status\":{\"header\":{\"cluster_id\":CLUSTER,\
+        let text = side.normalize(&String::from_utf8_lossy(&out));
+        let prefix = "[{\"Endpoint\":\"ENDPOINT\",\"Status\":{\"header\":{\"cluster_id\":CLUSTER,\
                       \"member_id\":MEMBER,\"revision\":1,\"raft_term\":2},\"version\":\"3.5.1\",\
                       \"dbSize\":";
-        assert!(text.starts_with(begins), "{text}");
+        assert!(text.starts_with(prefix), "{text}");
     }
-    pair.same(&["endpoint", "hashkv", "-w", "json"]);
-    pair.same(&["endpoint", "status", "-w", "protobuf"]);
-    pair.same(&["endpoint", "hashkv", "--rev=500"]);
+    pair.assert_same(&["endpoint", "hashkv", "-w", "json"]);
+    pair.assert_same(&["endpoint", "status", "-w", "protobuf"]);
+    pair.assert_same(&["endpoint", "hashkv", "--rev=500"]);
     let no_member = ["--endpoints=127.0.0.1:1", "--command-timeout=2s"];
     // On a slow machine, the running member can miss the timeout, too.
-    let outcome = eventually(PATIENCE, "answers of the running member", || {
-        let [ours, genuine] =
-            pair.outcomes(&[&no_member[..], &["endpoint", "health"]].concat(), "");
+    let outcome = eventually(WAIT_MAX, "answers of the running member", || {
+        let [ours, theirs] = pair.outcomes(&[&no_member[..], &["endpoint", "health"]].concat(), "");
         let status = pair.ours.run(&[&no_member[..], &["endpoint", "status"]].concat(), "");
-        if ours != genuine || status.out.is_empty() || !status.err.contains("connection refused") {
-            return Err(format!("{ours:?}, {genuine:?}, {status:?}"));
+        if ours != theirs || status.out.is_empty() || !status.err.contains("connection refused") {
+            return Err(format!("{ours:?}, {theirs:?}, {status:?}"));
         }
         Ok(status)
     });
     let why = "context deadline exceeded";
-    let (logged, said) = outcome.err.split_once('\n').expect("standard error has two lines");
+    let (logged, printed) = outcome.err.split_once('\n').expect("standard error has two lines");
     assert!(logged.contains("connection refused"), "{logged}");
-    assert_eq!(said, format!("Failed to get the status of endpoint 127.0.0.1:1 ({why})\n"));
+    assert_eq!(printed, format!("Failed to get the status of endpoint 127.0.0.1:1 ({why})\n"));
     assert_eq!(outcome.code, Some(1));
-    let out = pair.ours.normal(&String::from_utf8_lossy(&outcome.out));
+    let out = pair.ours.normalize(&String::from_utf8_lossy(&outcome.out));
     assert!(out.starts_with("ENDPOINT, MEMBER, 3.5.1, , "), "{out}");
 }
 
 #[test]
-fn maintenance() {
-    let pair = Pair::start();
-    pair.same_for_each(&[
+fn alarm_defrag_and_move_leader_match_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same_for_each(&[
         &["alarm", "list"],
         &["alarm", "list", "-w", "json"],
         &["alarm", "list", "-w", "fields"],
@@ -135,21 +134,21 @@ fn maintenance() {
         &["move-leader", "MEMBER"],
         &["move-leader", "MEMBER", "-w", "json"],
     ]);
-    for side in [&pair.ours, &pair.genuine] {
+    for side in [&pair.ours, &pair.theirs] {
         let outcome = side.run(&["defrag"], "");
-        let text = side.normal(&String::from_utf8_lossy(&outcome.out));
+        let text = side.normalize(&String::from_utf8_lossy(&outcome.out));
         assert!(text.starts_with("Finished defragmenting etcd member[ENDPOINT]"), "{text}");
     }
 }
 
 /// Requests succeed if one of several endpoints is reachable.
 #[test]
-fn failover() {
-    let pair = Pair::start();
-    let endpoints = "--endpoints=127.0.0.1:1,ENDPOINT,127.0.0.1:2";
+fn requests_fail_over_to_a_reachable_endpoint() {
+    let pair = EtcdctlPair::start();
+    let endpoints_flag = "--endpoints=127.0.0.1:1,ENDPOINT,127.0.0.1:2";
     for number in 0..4 {
         let value = number.to_string();
-        assert_eq!(pair.same(&["put", "k", &value, endpoints]), "OK\n");
-        assert_eq!(pair.same(&["get", "k", endpoints]), format!("k\n{value}\n"));
+        assert_eq!(pair.assert_same(&["put", "k", &value, endpoints_flag]), "OK\n");
+        assert_eq!(pair.assert_same(&["get", "k", endpoints_flag]), format!("k\n{value}\n"));
     }
 }

@@ -13,7 +13,7 @@ mod migrate;
 mod mirrors;
 mod offline;
 mod pair;
-mod program;
+mod process;
 mod secured;
 mod txns;
 mod usage;

@@ -1,28 +1,28 @@
 //! Tests of `make-mirror`.
 
-use crate::pair::{Pair, Side};
+use crate::pair::{ComparisonSide, EtcdctlPair};
 
 #[test]
 fn keys_and_changes_are_copied_in_the_same_revisions_as_by_etcd() {
-    let pair = Pair::start();
+    let pair = EtcdctlPair::start();
     // These keys need two pages.
     for group in 0..8 {
         let puts = String::from_iter((0..126).map(|key| format!("put a/{group}/{key} v\n")));
-        pair.same_with_input(&["txn"], &format!("\n{puts}\n\n"));
+        pair.assert_same_with_input(&["txn"], &format!("\n{puts}\n\n"));
     }
-    pair.same(&["put", "a0", "outside"]);
+    pair.assert_same(&["put", "a0", "outside"]);
     let watches = pair.start_both(&["watch", "--prefix", "b/", "--rev=1"]);
     let _mirrors = pair.start_both(&["make-mirror", "--prefix=a/", "--dest-prefix=b/", "ENDPOINT"]);
-    pair.same_lines(&watches, 8 * 126 * 3);
-    pair.same_with_input(&["txn"], "\nput a/a/ new\ndel a/0/0\nput other 1\n\n\n");
-    assert_eq!(pair.same_lines(&watches, 6), "PUT\nb/a/\nnew\nDELETE\nb/0/0\n\n");
-    pair.same(&["get", "--prefix", "", "-wjson"]);
+    pair.assert_same_lines(&watches, 8 * 126 * 3);
+    pair.assert_same_with_input(&["txn"], "\nput a/a/ new\ndel a/0/0\nput other 1\n\n\n");
+    assert_eq!(pair.assert_same_lines(&watches, 6), "PUT\nb/a/\nnew\nDELETE\nb/0/0\n\n");
+    pair.assert_same(&["get", "--prefix", "", "-wjson"]);
 }
 
 #[test]
 fn a_mirror_starts_at_a_revision_and_logs_in_at_its_destination() {
-    let Pair { ours: source, genuine: destination } = Pair::start();
-    let run = |side: &Side, line: &str, input| {
+    let EtcdctlPair { ours: source, theirs: destination } = EtcdctlPair::start();
+    let run = |side: &ComparisonSide, line: &str, input| {
         let outcome = side.run(&Vec::from_iter(line.split(' ')), input);
         assert_eq!(outcome.code, Some(0), "{line}: {}", outcome.err);
         String::from_utf8_lossy(&outcome.out).into_owned()
@@ -55,16 +55,16 @@ fn a_mirror_starts_at_a_revision_and_logs_in_at_its_destination() {
 
 #[test]
 fn a_mirror_that_cannot_work_fails() {
-    let pair = Pair::start();
-    pair.same(&["make-mirror"]);
-    pair.same(&["make-mirror", "ENDPOINT", "--dest-prefix=b", "--no-dest-prefix"]);
-    pair.same(&["make-mirror", "ENDPOINT", "--dest-cacert=missing.pem"]);
-    pair.same(&["put", "k", "1"]);
-    pair.same(&["put", "k", "2"]);
-    pair.same(&["compaction", "3"]);
-    let Pair { ours, genuine } = pair;
-    let stopped = genuine.member.endpoint.clone();
-    drop(genuine);
+    let pair = EtcdctlPair::start();
+    pair.assert_same(&["make-mirror"]);
+    pair.assert_same(&["make-mirror", "ENDPOINT", "--dest-prefix=b", "--no-dest-prefix"]);
+    pair.assert_same(&["make-mirror", "ENDPOINT", "--dest-cacert=missing.pem"]);
+    pair.assert_same(&["put", "k", "1"]);
+    pair.assert_same(&["put", "k", "2"]);
+    pair.assert_same(&["compaction", "3"]);
+    let EtcdctlPair { ours, theirs } = pair;
+    let stopped = theirs.member.endpoint.clone();
+    drop(theirs);
     for (endpoint, flag, why) in [
         ("ENDPOINT", "--rev=2", "required revision has been compacted"),
         ("ENDPOINT", "--max-txn-ops=-1", "invalid argument \"-1\" for \"--max-txn-ops\" flag"),

@@ -8,10 +8,10 @@ use harness::Process;
 use prost::Message;
 use proto::etcdserverpb::MemberListResponse;
 
-use crate::program::{Member, Outcome, PATIENT, our_etcdctl, run};
+use crate::process::{LONG_TIMEOUTS, Member, Outcome, our_etcdctl, run};
 
 /// The texts before and after a measurement: remaining seconds, durations and memory.
-const MEASURED: [(&str, &str); 6] = [
+const MEASUREMENT_DELIMITERS: [(&str, &str); 6] = [
     ("memory used : ", " MB."),
     ("remaining(", "s)"),
     ("\"ttl\":", ","),
@@ -21,7 +21,7 @@ const MEASURED: [(&str, &str); 6] = [
 ];
 
 /// Texts of one release, and the texts that the other release prints in their place.
-const RELEASES: [(&str, &str); 4] = [
+const RELEASE_DIFFERENCES: [(&str, &str); 4] = [
     ("\"Revision\" : 0\n", ""),
     ("clientURLs", "clientURLS"),
     ("Lease\" : 0000000000000000", "Lease\" : 0"),
@@ -32,25 +32,25 @@ const RELEASES: [(&str, &str); 4] = [
 const USAGE_OF_3_5: &str = "NAME:\n";
 
 /// One of the two programs, and its member.
-pub(crate) struct Side {
-    pub(crate) program: PathBuf,
+pub(crate) struct ComparisonSide {
+    pub(crate) binary: PathBuf,
     pub(crate) member: Member,
     /// Values that differ between the sides, and the names that replace them. The longest values
     /// come first, because a shorter one may occur inside them.
-    names: Vec<(String, &'static str)>,
+    placeholders: Vec<(String, &'static str)>,
     lease: String,
 }
 
-impl Side {
-    fn new(program: PathBuf) -> Self {
+impl ComparisonSide {
+    fn new(binary: PathBuf) -> Self {
         let member = Member::start();
-        let mut side = Self { program, names: Vec::new(), lease: String::new(), member };
+        let mut side = Self { binary, placeholders: Vec::new(), lease: String::new(), member };
         let list = run(side.command(&["member", "list", "-w", "protobuf"]), "");
         let list =
             MemberListResponse::decode(&list.out[..]).expect("the output is the encoded message");
         let header = list.header.expect("members answer with a header");
         let peer = list.members[0].peer_urls[0].clone();
-        side.names = vec![
+        side.placeholders = vec![
             (peer, "PEER"),
             (side.member.endpoint.clone(), "ENDPOINT"),
             (header.cluster_id.to_string(), "CLUSTER"),
@@ -64,9 +64,9 @@ impl Side {
     /// A call of the program. The names `LEASE`, `MEMBER` and `ENDPOINT` in the arguments are
     /// replaced by the values of this side.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
-        command.arg("--endpoints").arg(&self.member.endpoint).args(PATIENT);
-        let member = self.names.iter().rev().find(|(_, name)| *name == "MEMBER");
+        let mut command = Command::new(&self.binary);
+        command.arg("--endpoints").arg(&self.member.endpoint).args(LONG_TIMEOUTS);
+        let member = self.placeholders.iter().rev().find(|(_, name)| *name == "MEMBER");
         let member = member.map_or("", |(id, _)| id);
         command.args(arguments.iter().map(|argument| {
             argument
@@ -87,85 +87,85 @@ impl Side {
     }
 
     /// Replaces everything that differs between the sides in a printed text by names.
-    pub(crate) fn normal(&self, text: &str) -> String {
+    pub(crate) fn normalize(&self, text: &str) -> String {
         let mut text = text.to_owned();
-        for (value, name) in &self.names {
+        for (value, name) in &self.placeholders {
             text = text.replace(value, name);
         }
-        for (of_one, of_other) in RELEASES {
-            text = text.replace(of_one, of_other);
+        for (from, to) in RELEASE_DIFFERENCES {
+            text = text.replace(from, to);
         }
-        for (before, after) in MEASURED {
-            text = blanked(&text, before, after);
+        for (before, after) in MEASUREMENT_DELIMITERS {
+            text = remove_between(&text, before, after);
         }
         text
     }
 
     /// Remembers the lease that was granted as `LEASE`.
-    fn learn_lease(&mut self, granted: &str) {
+    fn record_lease(&mut self, granted: &str) {
         let id = granted.split_whitespace().nth(1).expect("the output names the lease");
         let number = i64::from_str_radix(id, 16).expect("the id is hexadecimal");
         self.lease = id.to_owned();
-        self.names.retain(|(_, name)| *name != "LEASE");
-        self.names.push((id.to_owned(), "LEASE"));
-        self.names.push((number.to_string(), "LEASE"));
+        self.placeholders.retain(|(_, name)| *name != "LEASE");
+        self.placeholders.push((id.to_owned(), "LEASE"));
+        self.placeholders.push((number.to_string(), "LEASE"));
     }
 }
 
 /// Removes the text between `before` and `after`, wherever they occur.
-fn blanked(text: &str, before: &str, after: &str) -> String {
-    let mut pieces = text.split(before);
-    let mut blanked = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let end = piece.find(after).unwrap_or_default();
-        blanked.push_str(before);
-        blanked.push_str(&piece[end..]);
+fn remove_between(text: &str, before: &str, after: &str) -> String {
+    let mut segments = text.split(before);
+    let mut result = segments.next().unwrap_or_default().to_owned();
+    for segment in segments {
+        let end = segment.find(after).unwrap_or_default();
+        result.push_str(before);
+        result.push_str(&segment[end..]);
     }
-    blanked
+    result
 }
 
 /// Our `etcdctl` and etcd's.
-pub(crate) struct Pair {
-    pub(crate) ours: Side,
-    pub(crate) genuine: Side,
+pub(crate) struct EtcdctlPair {
+    pub(crate) ours: ComparisonSide,
+    pub(crate) theirs: ComparisonSide,
 }
 
-impl Pair {
+impl EtcdctlPair {
     pub(crate) fn start() -> Self {
         Self {
-            ours: Side::new(our_etcdctl()),
-            genuine: Side::new(harness::installed("etcd-3.5.1/bin/etcdctl")),
+            ours: ComparisonSide::new(our_etcdctl()),
+            theirs: ComparisonSide::new(harness::installed("etcd-3.5.1/bin/etcdctl")),
         }
     }
 
     /// Checks that both programs print the same output and the same errors, and exit with the same
     /// code. Returns the output.
     #[track_caller]
-    pub(crate) fn same(&self, arguments: &[&str]) -> String {
-        self.same_with_input(arguments, "")
+    pub(crate) fn assert_same(&self, arguments: &[&str]) -> String {
+        self.assert_same_with_input(arguments, "")
     }
 
-    /// As [`Self::same`], for several commands in their order.
+    /// As [`Self::assert_same`], for several commands in their order.
     #[track_caller]
-    pub(crate) fn same_for_each(&self, commands: &[&[&str]]) {
+    pub(crate) fn assert_same_for_each(&self, commands: &[&[&str]]) {
         for arguments in commands {
-            self.same(arguments);
+            self.assert_same(arguments);
         }
     }
 
-    /// As [`Self::same`], in all formats that are the same in both releases.
+    /// As [`Self::assert_same`], in all formats that are the same in both releases.
     #[track_caller]
-    pub(crate) fn same_in_all_formats(&self, arguments: &[&str]) {
+    pub(crate) fn assert_same_in_all_formats(&self, arguments: &[&str]) {
         for format in ["simple", "json", "fields"] {
-            self.same(&[arguments, &["-w", format]].concat());
-            self.same(&[arguments, &["--hex", "--write-out", format]].concat());
+            self.assert_same(&[arguments, &["-w", format]].concat());
+            self.assert_same(&[arguments, &["--hex", "--write-out", format]].concat());
         }
     }
 
     #[track_caller]
-    pub(crate) fn same_with_input(&self, arguments: &[&str], input: &str) -> String {
-        let [ours, genuine] = self.outcomes(arguments, input);
-        assert_eq!(ours, genuine, "etcdctl {} (left: ours)", arguments.join(" "));
+    pub(crate) fn assert_same_with_input(&self, arguments: &[&str], input: &str) -> String {
+        let [ours, theirs] = self.outcomes(arguments, input);
+        assert_eq!(ours, theirs, "etcdctl {} (left: ours)", arguments.join(" "));
         ours.1
     }
 
@@ -175,49 +175,49 @@ impl Pair {
         arguments: &[&str],
         input: &str,
     ) -> [(Option<i32>, String, Vec<String>); 2] {
-        [&self.ours, &self.genuine].map(|side| {
+        [&self.ours, &self.theirs].map(|side| {
             let outcome = side.run(arguments, input);
-            let mut out = side.normal(&String::from_utf8_lossy(&outcome.out));
+            let mut out = side.normalize(&String::from_utf8_lossy(&outcome.out));
             if out.starts_with(USAGE_OF_3_5) {
                 out.clear();
             }
-            (outcome.code, out, complaints(&side.normal(&outcome.err)))
+            (outcome.code, out, error_messages(&side.normalize(&outcome.err)))
         })
     }
 
     /// Grants a lease on both sides. Later commands refer to it as `LEASE`.
     pub(crate) fn grant(&mut self, ttl: &str) {
-        for side in [&mut self.ours, &mut self.genuine] {
+        for side in [&mut self.ours, &mut self.theirs] {
             let outcome = side.run(&["lease", "grant", ttl], "");
             let granted = String::from_utf8_lossy(&outcome.out).into_owned();
-            side.learn_lease(&granted);
-            let normal = format!("lease LEASE granted with TTL({ttl}s)\n");
-            assert_eq!(side.normal(&granted), normal);
+            side.record_lease(&granted);
+            let expected = format!("lease LEASE granted with TTL({ttl}s)\n");
+            assert_eq!(side.normalize(&granted), expected);
         }
     }
 
     /// Starts a command that does not exit by itself, such as a watch, on both sides.
     pub(crate) fn start_both(&self, arguments: &[&str]) -> [Process; 2] {
-        [&self.ours, &self.genuine].map(|side| side.spawn(arguments))
+        [&self.ours, &self.theirs].map(|side| side.spawn(arguments))
     }
 
     /// Checks that the next lines of two running commands are the same, and returns them.
     #[track_caller]
-    pub(crate) fn same_lines(&self, running: &[Process; 2], count: usize) -> String {
-        let [ours, genuine] = running;
-        let [ours, genuine] =
-            [ours, genuine].map(|running| running.next_lines(count).join("\n") + "\n");
-        let ours = self.ours.normal(&ours);
-        assert_eq!(ours, self.genuine.normal(&genuine), "(left: ours)");
+    pub(crate) fn assert_same_lines(&self, running: &[Process; 2], count: usize) -> String {
+        let [ours, theirs] = running;
+        let [ours, theirs] =
+            [ours, theirs].map(|running| running.next_lines(count).join("\n") + "\n");
+        let ours = self.ours.normalize(&ours);
+        assert_eq!(ours, self.theirs.normalize(&theirs), "(left: ours)");
         ours
     }
 }
 
 /// The error messages on standard error. Log lines and usage texts are left out, and so are
 /// repeated messages, because 3.5 prints some of them twice.
-fn complaints(err: &str) -> Vec<String> {
-    let said = err.lines().filter(|line| line.starts_with("Error: "));
-    let mut complaints: Vec<String> = said.map(str::to_owned).collect();
-    complaints.dedup();
-    complaints
+fn error_messages(err: &str) -> Vec<String> {
+    let lines = err.lines().filter(|line| line.starts_with("Error: "));
+    let mut messages: Vec<String> = lines.map(str::to_owned).collect();
+    messages.dedup();
+    messages
 }

@@ -4,21 +4,21 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use harness::{PATIENCE, Process, eventually};
+use harness::{Process, WAIT_MAX, eventually};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
 
-use crate::program::{Member, Outcome, PATIENT, our_etcdctl, run};
+use crate::process::{LONG_TIMEOUTS, Member, Outcome, our_etcdctl, run};
 
-const GET_BRIEFLY: [&str; 3] = ["get", "k", "--command-timeout=1s"];
+const GET_WITH_SHORT_TIMEOUT: [&str; 3] = ["get", "k", "--command-timeout=1s"];
 
 /// A member that requires client certificates, and a folder with valid and invalid ones.
-struct World {
+struct TlsFixture {
     files: TempDir,
     member: Member,
 }
 
-impl World {
+impl TlsFixture {
     fn new() -> Self {
         let files =
             TempDir::with_prefix("etcdctl-test-").expect("a temporary folder can be created");
@@ -28,7 +28,7 @@ impl World {
         fs::write(path("other-ca.pem"), other.certificate()).expect("the file can be written");
         ours.certify(Subject::here("client")).write(files.path(), "client");
         other.certify(Subject::here("stranger")).write(files.path(), "stranger");
-        let hosts = [&*harness::own_host()];
+        let hosts = [&*harness::loopback_ip()];
         ours.certify(Subject { hosts: &hosts, ..Subject::here("server") })
             .write(files.path(), "server");
         let flags = [
@@ -51,7 +51,7 @@ impl World {
 
     fn command(&self, endpoint: &str, files: &[(&str, &str)], more: &[&str]) -> Command {
         let mut command = Command::new(our_etcdctl());
-        command.arg(format!("--endpoints={endpoint}")).args(PATIENT);
+        command.arg(format!("--endpoints={endpoint}")).args(LONG_TIMEOUTS);
         for (flag, name) in files {
             command.arg(format!("--{flag}={}", self.file(name).display()));
         }
@@ -61,23 +61,23 @@ impl World {
 }
 
 #[test]
-fn certificates_are_shown_and_asked_for() {
-    let world = World::new();
-    let fits = [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")];
-    let https = format!("https://{}", world.member.endpoint);
-    let outcome = world.etcdctl(&https, &fits, &["put", "k", "v"]);
+fn certificates_are_presented_and_verified() {
+    let fixture = TlsFixture::new();
+    let valid = [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")];
+    let https = format!("https://{}", fixture.member.endpoint);
+    let outcome = fixture.etcdctl(&https, &valid, &["put", "k", "v"]);
     assert_eq!(outcome.code, Some(0), "{outcome:?}");
     // An endpoint without a scheme uses TLS if the other flags ask for it.
-    let outcome = world.etcdctl(&world.member.endpoint, &fits, &["get", "k"]);
+    let outcome = fixture.etcdctl(&fixture.member.endpoint, &valid, &["get", "k"]);
     assert_eq!(String::from_utf8_lossy(&outcome.out), "k\nv\n", "{outcome:?}");
 
-    let skips = world.etcdctl(&https, &fits[1..], &["--insecure-skip-tls-verify", "get", "k"]);
+    let skips = fixture.etcdctl(&https, &valid[1..], &["--insecure-skip-tls-verify", "get", "k"]);
     assert_eq!(String::from_utf8_lossy(&skips.out), "k\nv\n", "{skips:?}");
 
     let mut command = Command::new(our_etcdctl());
-    command.args(PATIENT).args(["get", "k"]).env("ETCDCTL_ENDPOINTS", &https);
-    for (flag, name) in fits {
-        command.env(format!("ETCDCTL_{}", flag.to_uppercase()), world.file(name));
+    command.args(LONG_TIMEOUTS).args(["get", "k"]).env("ETCDCTL_ENDPOINTS", &https);
+    for (flag, name) in valid {
+        command.env(format!("ETCDCTL_{}", flag.to_uppercase()), fixture.file(name));
     }
     let outcome = run(command, "");
     assert_eq!(String::from_utf8_lossy(&outcome.out), "k\nv\n", "{outcome:?}");
@@ -85,8 +85,8 @@ fn certificates_are_shown_and_asked_for() {
 
 #[test]
 fn a_failed_handshake_is_reported_with_its_reason() {
-    let world = World::new();
-    let https = format!("https://{}", world.member.endpoint);
+    let fixture = TlsFixture::new();
+    let https = format!("https://{}", fixture.member.endpoint);
     let unknown = "x509: certificate signed by unknown authority";
     let refused = "remote error: tls: bad certificate";
     for (files, why) in [
@@ -99,39 +99,43 @@ fn a_failed_handshake_is_reported_with_its_reason() {
         (&[("cacert", "ca.pem"), ("cert", "stranger.pem"), ("key", "stranger-key.pem")], refused),
     ] {
         // A rejected client retries until its timeout, which can end before the first handshake.
-        eventually(PATIENCE, why, || {
-            let outcome = world.etcdctl(&https, files, &GET_BRIEFLY);
+        eventually(WAIT_MAX, why, || {
+            let outcome = fixture.etcdctl(&https, files, &GET_WITH_SHORT_TIMEOUT);
             assert_eq!(outcome.code, Some(1), "{files:?}: {outcome:?}");
             if outcome.err.contains(why) { Ok(()) } else { Err(outcome.err) }
         });
     }
-    let outcome = world.etcdctl(&https, &[("cacert", "none.pem")], &["get", "k"]);
+    let outcome = fixture.etcdctl(&https, &[("cacert", "none.pem")], &["get", "k"]);
     assert_eq!(outcome.code, Some(128));
-    let path = world.file("none.pem");
+    let path = fixture.file("none.pem");
     assert_eq!(outcome.err, format!("Error: open {}: no such file or directory\n", path.display()));
-    let plain = world.etcdctl(&format!("http://{}", world.member.endpoint), &[], &GET_BRIEFLY);
+    let plain = fixture.etcdctl(
+        &format!("http://{}", fixture.member.endpoint),
+        &[],
+        &GET_WITH_SHORT_TIMEOUT,
+    );
     assert_eq!(plain.code, Some(1), "{plain:?}");
 }
 
 #[test]
 fn mirrors_and_checks_use_certificates() {
-    let (world, source) = (World::new(), Member::start());
-    let secured = &world.member.endpoint;
+    let (fixture, source) = (TlsFixture::new(), Member::start());
+    let secured = &fixture.member.endpoint;
     let own = [("cacert", "ca.pem"), ("cert", "client.pem"), ("key", "client-key.pem")];
     let destination = [("dest-cacert", own[0].1), ("dest-cert", own[1].1), ("dest-key", own[2].1)];
-    assert_eq!(run(world.command(&source.endpoint, &[], &["put", "k", "v"]), "").code, Some(0));
-    let _mirror = Process::spawn_without_stderr(world.command(
+    assert_eq!(run(fixture.command(&source.endpoint, &[], &["put", "k", "v"]), "").code, Some(0));
+    let _mirror = Process::spawn_without_stderr(fixture.command(
         &source.endpoint,
         &destination,
         &["make-mirror", secured],
     ));
     let watch =
-        Process::spawn_without_stderr(world.command(secured, &own, &["watch", "k", "--rev=1"]));
+        Process::spawn_without_stderr(fixture.command(secured, &own, &["watch", "k", "--rev=1"]));
     assert_eq!(watch.next_lines(3), ["PUT", "k", "v"]);
 
     // The check prints this line when it has read the page `/metrics`.
     let first =
-        Process::spawn_without_stderr(world.command(secured, &own, &["check", "datascale"]))
+        Process::spawn_without_stderr(fixture.command(secured, &own, &["check", "datascale"]))
             .next_lines(1);
     assert!(first[0].starts_with("Start data scale check"), "{first:?}");
 }

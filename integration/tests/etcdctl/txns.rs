@@ -1,23 +1,23 @@
 //! Tests of `txn`.
 
-use crate::pair::Pair;
+use crate::pair::EtcdctlPair;
 
 #[test]
-fn transactions() {
-    let pair = Pair::start();
-    pair.same(&["put", "k1", "v1"]);
-    let held = "ver(\"k1\") > \"0\"\nval(\"k1\") = \"v1\"\n\nput k2 \"a b\" --prev-kv\nget k1\ndel \
+fn transactions_match_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same(&["put", "k1", "v1"]);
+    let succeeding = "ver(\"k1\") > \"0\"\nval(\"k1\") = \"v1\"\n\nput k2 \"a b\" --prev-kv\nget k1\ndel \
                 none\n\nput k1 lost\n\n";
     for format in ["simple", "json", "fields"] {
-        pair.same_with_input(&["txn", "-w", format], held);
-        pair.same_with_input(&["txn", "--hex", "-w", format], held);
+        pair.assert_same_with_input(&["txn", "-w", format], succeeding);
+        pair.assert_same_with_input(&["txn", "--hex", "-w", format], succeeding);
     }
-    pair.same_with_input(&["txn", "-i"], held);
-    pair.same_with_input(&["txn", "--interactive=false"], held);
-    let missed = "mod(\"k1\") < \"0\"\n\nput k1 lost\n\nget k --prefix --limit=1\nget 'k1' k3 \
+    pair.assert_same_with_input(&["txn", "-i"], succeeding);
+    pair.assert_same_with_input(&["txn", "--interactive=false"], succeeding);
+    let failing = "mod(\"k1\") < \"0\"\n\nput k1 lost\n\nget k --prefix --limit=1\nget 'k1' k3 \
                   --keys-only\n\n";
     for format in ["simple", "json", "fields"] {
-        pair.same_with_input(&["txn", "-w", format], missed);
+        pair.assert_same_with_input(&["txn", "-w", format], failing);
     }
     for input in [
         "\n\n\n",
@@ -32,13 +32,13 @@ fn transactions() {
         "\nget \"k1\n\n\n",
         "\nput k1 --ignore-value --prev-kv\n\n\n",
     ] {
-        pair.same_with_input(&["txn"], input);
+        pair.assert_same_with_input(&["txn"], input);
     }
 }
 
 #[test]
 fn invalid_arguments_fail_as_in_etcd() {
-    let pair = Pair::start();
+    let pair = EtcdctlPair::start();
     for input in [
         "",
         "\n",
@@ -65,9 +65,9 @@ fn invalid_arguments_fail_as_in_etcd() {
         "\nget k1 --rev=999\n\n\n",
         "val(\"\") = \"x\"\n\n\n\n",
     ] {
-        pair.same_with_input(&["txn"], input);
+        pair.assert_same_with_input(&["txn"], input);
     }
-    pair.same(&["txn", "x"]);
-    pair.same_with_input(&["txn", "-w", "table"], "\n\n\n");
-    assert_eq!(pair.same(&["get", "", "--prefix"]), "");
+    pair.assert_same(&["txn", "x"]);
+    pair.assert_same_with_input(&["txn", "-w", "table"], "\n\n\n");
+    assert_eq!(pair.assert_same(&["get", "", "--prefix"]), "");
 }

@@ -2,14 +2,14 @@
 
 use std::process::Command;
 
-use crate::pair::Pair;
-use crate::program::{Member, Outcome, PATIENT, our_etcdctl, run};
+use crate::pair::EtcdctlPair;
+use crate::process::{LONG_TIMEOUTS, Member, Outcome, our_etcdctl, run};
 
 #[test]
-fn flags_are_read_as_by_etcd() {
-    let pair = Pair::start();
-    pair.same(&["put", "k1", "v1"]);
-    pair.same_for_each(&[
+fn flags_are_parsed_as_in_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same(&["put", "k1", "v1"]);
+    pair.assert_same_for_each(&[
         &["get", "k1", "-wjson"],
         &["get", "k1", "-w=json"],
         &["-w", "json", "get", "k1"],
@@ -38,7 +38,7 @@ fn flags_are_read_as_by_etcd() {
 }
 
 /// The log lines about variables: the level, the message and the variable of each.
-fn logged(err: &str) -> Vec<String> {
+fn environment_log_lines(err: &str) -> Vec<String> {
     let fields = ["level", "msg", "environment-variable"];
     let value = |line: &str, field: &str| {
         let (_, rest) = line.split_once(&format!("\"{field}\":\""))?;
@@ -52,9 +52,9 @@ fn logged(err: &str) -> Vec<String> {
 }
 
 #[test]
-fn variables_set_flags_that_are_not_given() {
-    let pair = Pair::start();
-    for (variables, arguments, code) in [
+fn environment_variables_set_flags_that_are_not_passed() {
+    let pair = EtcdctlPair::start();
+    for (environment, arguments, code) in [
         (&[][..], &["put", "k", "v"][..], 0),
         (&[("WRITE_OUT", "json")], &["get", "k"], 0),
         (&[("WRITE_OUT", "json")], &["get", "k", "--limit=1"], 0),
@@ -67,15 +67,16 @@ fn variables_set_flags_that_are_not_given() {
         // A mistake in the command's own arguments is reported before the conflict.
         (&[("HEX", "true")], &["--hex", "get"], 128),
     ] {
-        let [ours, genuine] = [&pair.ours, &pair.genuine].map(|side| {
-            let mut command = Command::new(&side.program);
+        let [ours, theirs] = [&pair.ours, &pair.theirs].map(|side| {
+            let mut command = Command::new(&side.binary);
             command.env("ETCDCTL_ENDPOINTS", &side.member.endpoint).args(arguments);
-            command.envs(variables.iter().map(|(name, value)| (format!("ETCDCTL_{name}"), value)));
+            command
+                .envs(environment.iter().map(|(name, value)| (format!("ETCDCTL_{name}"), value)));
             let outcome = run(command, "");
-            let out = side.normal(&String::from_utf8_lossy(&outcome.out));
-            (outcome.code, out, logged(&outcome.err))
+            let out = side.normalize(&String::from_utf8_lossy(&outcome.out));
+            (outcome.code, out, environment_log_lines(&outcome.err))
         });
-        assert_eq!(ours, genuine, "{variables:?} {arguments:?}");
+        assert_eq!(ours, theirs, "{environment:?} {arguments:?}");
         assert_eq!(ours.0, Some(code));
     }
 }
@@ -85,7 +86,7 @@ fn api_version_3_is_silent_and_an_unknown_one_gets_a_warning() {
     let member = Member::start();
     let put = |version: &str| {
         let mut command = Command::new(our_etcdctl());
-        command.env_clear().env("ETCDCTL_API", version).args(PATIENT);
+        command.env_clear().env("ETCDCTL_API", version).args(LONG_TIMEOUTS);
         command.args(["--endpoints", member.endpoint.as_str(), "put", "k", "v"]);
         run(command, "")
     };

@@ -1,15 +1,15 @@
 //! Tests of `auth`, `user` and `role`, and of commands that log in.
 
-use crate::pair::Pair;
+use crate::pair::EtcdctlPair;
 
 const ROOT: &str = "--user=root:secret";
 
 #[test]
-fn users_and_roles() {
-    let pair = Pair::start();
-    pair.same_in_all_formats(&["user", "list"]);
-    pair.same_in_all_formats(&["role", "list"]);
-    pair.same_for_each(&[
+fn user_and_role_commands_match_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same_in_all_formats(&["user", "list"]);
+    pair.assert_same_in_all_formats(&["role", "list"]);
+    pair.assert_same_for_each(&[
         &["user", "add", "u1:secret"],
         &["user", "add", "u2", "--new-user-password=a:b", "-w", "json"],
         &["user", "add", "u3", "--no-password", "-w", "fields"],
@@ -32,10 +32,10 @@ fn users_and_roles() {
         &["role", "get", "r2"],
         &["role", "list"],
     ] {
-        pair.same_in_all_formats(arguments);
-        pair.same(&[arguments, &["-w", "table"]].concat());
+        pair.assert_same_in_all_formats(arguments);
+        pair.assert_same(&[arguments, &["-w", "table"]].concat());
     }
-    pair.same_for_each(&[
+    pair.assert_same_for_each(&[
         &["role", "revoke-permission", "r1", "k"],
         &["role", "revoke-permission", "r1", "a", "c"],
         &["role", "revoke-permission", "r1", "m", "--prefix", "-w", "json"],
@@ -49,8 +49,8 @@ fn users_and_roles() {
 }
 
 #[test]
-fn passwords_from_standard_input() {
-    let pair = Pair::start();
+fn passwords_are_read_from_standard_input_as_in_etcd() {
+    let pair = EtcdctlPair::start();
     for (arguments, input) in [
         (&["user", "add", "root"][..], "secret\nsecret\n"),
         (&["user", "add", "u1"], "a\r\n b \r\n"),
@@ -60,26 +60,26 @@ fn passwords_from_standard_input() {
         (&["user", "passwd", "u1", "--interactive=false"], "c"),
         (&["user", "passwd", "none", "--interactive=false"], "c\n"),
     ] {
-        pair.same_with_input(arguments, input);
+        pair.assert_same_with_input(arguments, input);
     }
-    pair.same(&["auth", "enable"]);
+    pair.assert_same(&["auth", "enable"]);
     assert_eq!(
-        pair.same_with_input(&["put", "k", "v", "--user=root"], "secret\n"),
+        pair.assert_same_with_input(&["put", "k", "v", "--user=root"], "secret\n"),
         "Password: \nOK\n"
     );
-    pair.same(&["put", "k", "v", "--user=u1:c"]);
-    pair.same(&["put", "k", "v", "--user=u1:b"]);
+    pair.assert_same(&["put", "k", "v", "--user=u1:c"]);
+    pair.assert_same(&["put", "k", "v", "--user=u1:b"]);
 }
 
 #[test]
-fn authentication() {
-    let pair = Pair::start();
-    pair.same(&["auth", "status", ROOT]);
-    pair.same(&["auth", "enable"]);
-    pair.same(&["user", "add", "root:secret"]);
-    pair.same(&["user", "add", "u:secret"]);
-    pair.same(&["auth", "enable", "-w", "json"]);
-    pair.same_for_each(&[
+fn authentication_matches_etcd() {
+    let pair = EtcdctlPair::start();
+    pair.assert_same(&["auth", "status", ROOT]);
+    pair.assert_same(&["auth", "enable"]);
+    pair.assert_same(&["user", "add", "root:secret"]);
+    pair.assert_same(&["user", "add", "u:secret"]);
+    pair.assert_same(&["auth", "enable", "-w", "json"]);
+    pair.assert_same_for_each(&[
         &["auth", "status"],
         &["get", "k"],
         &["get", "k", "--user=root:wrong"],
@@ -106,8 +106,8 @@ fn authentication() {
 
 #[test]
 fn invalid_arguments_fail_as_in_etcd() {
-    let pair = Pair::start();
-    pair.same_for_each(&[
+    let pair = EtcdctlPair::start();
+    pair.assert_same_for_each(&[
         &["auth", "enable", "x"],
         &["auth", "disable", "x"],
         &["auth", "status", "x"],

@@ -4,17 +4,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::{MemberSetup, PATIENCE, Process, eventually, free_address, installed, output};
+use harness::{MemberSetup, Process, WAIT_MAX, eventually, free_address, installed, output};
 use tls::authority::{Authority, Subject};
 
-use crate::program::{etcdd, our_etcdctl};
+use crate::process::{etcdd, our_etcdctl};
 
-const GENUINE_ETCDCTL: &str = "etcd-3.4.23/bin/etcdctl";
-const GENUINE_ETCD: &str = "etcd-3.4.23/bin/etcd";
+const UPSTREAM_ETCDCTL: &str = "etcd-3.4.23/bin/etcdctl";
+const UPSTREAM_ETCD: &str = "etcd-3.4.23/bin/etcd";
 
 /// The servers with which our `etcdctl` must print what etcd's prints with etcd.
 fn servers() -> Vec<PathBuf> {
-    vec![installed(GENUINE_ETCD), etcdd()]
+    vec![installed(UPSTREAM_ETCD), etcdd()]
 }
 
 /// One command a line. The word after ` < ` is standard input, and `''` is an empty argument.
@@ -154,56 +154,57 @@ mkdir --ttl
 ";
 
 /// An `etcdctl` and a server of its own.
-struct Side {
-    program: PathBuf,
+struct V2ComparisonSide {
+    binary: PathBuf,
     /// Values that differ between the sides, and the names that replace them.
-    names: Vec<(String, &'static str)>,
+    placeholders: Vec<(String, &'static str)>,
     server: Process,
     setup: MemberSetup,
 }
 
-impl Side {
-    fn start(program: PathBuf, server: &Path) -> Self {
+impl V2ComparisonSide {
+    fn start(binary: PathBuf, server: &Path) -> Self {
         let setup = MemberSetup::new("m0");
         let server = setup.start(Command::new(server).arg("--enable-v2"));
-        let names = vec![(setup.client_url.clone(), "ENDPOINT"), (setup.peer_url.clone(), "PEER")];
-        let mut side = Self { program, names, server, setup };
+        let placeholders =
+            vec![(setup.client_url.clone(), "ENDPOINT"), (setup.peer_url.clone(), "PEER")];
+        let mut side = Self { binary, placeholders, server, setup };
         // etcd stores the version of the cluster in the background, and that write has an index.
-        eventually(PATIENCE, "the server has finished its own writes", || {
+        eventually(WAIT_MAX, "the server has finished its own writes", || {
             let (_, out, err) = side.run("-o extended ls");
             if out.contains("\nIndex: 3\n") { Ok(()) } else { Err(out + &err) }
         });
         let (_, list, _) = side.run("member list");
         let (id, _) = list.split_once(':').expect("the list starts with an ID");
-        side.names.push((id.to_owned(), "MEMBER"));
+        side.placeholders.push((id.to_owned(), "MEMBER"));
         side
     }
 
     fn ours() -> Self {
-        Self::start(our_etcdctl(), &installed(GENUINE_ETCD))
+        Self::start(our_etcdctl(), &installed(UPSTREAM_ETCD))
     }
 
     fn command(&self, line: &str) -> Command {
         let mut line = line.to_owned();
-        for (value, name) in &self.names {
+        for (value, name) in &self.placeholders {
             line = line.replace(name, value);
         }
-        etcdctl(&self.program, &self.setup.client_url, &line)
+        etcdctl(&self.binary, &self.setup.client_url, &line)
     }
 
     /// The exit code, the output and the errors of a line of the script.
     fn run(&self, line: &str) -> (Option<i32>, String, String) {
         let (line, input) = line.split_once(" < ").unwrap_or((line, ""));
         let (code, out, err) = outcome(self.command(line), input);
-        (code, self.normal(&out), self.normal(&err))
+        (code, self.normalize(&out), self.normalize(&err))
     }
 
     /// Replaces everything that differs between the sides.
-    fn normal(&self, text: &str) -> String {
+    fn normalize(&self, text: &str) -> String {
         // etcd's `etcdctl` runs `stty` before it reads a password, even from a pipe.
         let lines = text.split_inclusive('\n').filter(|line| !line.starts_with("stty: "));
         let mut text = lines.collect::<String>().replace("3.4.23", proto::ETCD_VERSION);
-        for (value, name) in &self.names {
+        for (value, name) in &self.placeholders {
             text = text.replace(value, name);
         }
         // A time and the remaining seconds are the last fields of a node.
@@ -215,8 +216,8 @@ impl Side {
     }
 }
 
-fn etcdctl(program: &Path, endpoints: &str, line: &str) -> Command {
-    let mut command = Command::new(program);
+fn etcdctl(binary: &Path, endpoints: &str, line: &str) -> Command {
+    let mut command = Command::new(binary);
     command.env("ETCDCTL_API", "2").env("ETCDCTL_ENDPOINTS", endpoints);
     command.args(["--endpoints", endpoints, "--timeout=1m", "--total-timeout=1m"]);
     command.args(line.split(' ').map(|word| if word == "''" { "" } else { word }));
@@ -224,18 +225,18 @@ fn etcdctl(program: &Path, endpoints: &str, line: &str) -> Command {
 }
 
 fn outcome(mut command: Command, input: &str) -> (Option<i32>, String, String) {
-    let ended = output(&mut command, input, 2 * PATIENCE);
-    let [out, err] = [ended.stdout, ended.stderr]
+    let finished = output(&mut command, input, 2 * WAIT_MAX);
+    let [out, err] = [finished.stdout, finished.stderr]
         .map(|text| String::from_utf8(text).expect("the output is text"));
-    (ended.status.code(), out, err)
+    (finished.status.code(), out, err)
 }
 
 #[test]
-fn commands_print_what_those_of_etcd_print() {
-    let genuine = Side::start(installed(GENUINE_ETCDCTL), &installed(GENUINE_ETCD));
-    let expected: Vec<_> = SCRIPT.lines().map(|line| genuine.run(line)).collect();
+fn command_output_matches_etcd() {
+    let theirs = V2ComparisonSide::start(installed(UPSTREAM_ETCDCTL), &installed(UPSTREAM_ETCD));
+    let expected: Vec<_> = SCRIPT.lines().map(|line| theirs.run(line)).collect();
     for server in servers() {
-        let ours = Side::start(our_etcdctl(), &server);
+        let ours = V2ComparisonSide::start(our_etcdctl(), &server);
         for (line, expected) in SCRIPT.lines().zip(&expected) {
             assert_eq!(&ours.run(line), expected, "{line} (left: ours, {})", server.display());
         }
@@ -246,14 +247,14 @@ fn commands_print_what_those_of_etcd_print() {
 fn a_closed_port_is_reported_as_in_etcd() {
     let endpoint = format!("http://{}", free_address());
     for line in ["ls", "--no-sync set /a b", "--no-sync member list", "cluster-health"] {
-        let [ours, genuine] = [our_etcdctl(), installed(GENUINE_ETCDCTL)]
-            .map(|program| outcome(etcdctl(&program, &endpoint, line), ""));
-        assert_eq!(ours, genuine, "{line} (left: ours)");
+        let [ours, theirs] = [our_etcdctl(), installed(UPSTREAM_ETCDCTL)]
+            .map(|binary| outcome(etcdctl(&binary, &endpoint, line), ""));
+        assert_eq!(ours, theirs, "{line} (left: ours)");
     }
 }
 
 /// Runs our `etcdctl` with `ETCDCTL_API=2`, an endpoint without a scheme, and no flag of that API.
-fn with_leftover(setup: &MemberSetup, line: &str) -> (Option<i32>, String, String) {
+fn run_with_api_2(setup: &MemberSetup, line: &str) -> (Option<i32>, String, String) {
     let mut command = Command::new(our_etcdctl());
     command.env("ETCDCTL_API", "2").env("ETCDCTL_COMMAND_TIMEOUT", "1m");
     command.env("ETCDCTL_ENDPOINTS", setup.client_url.trim_start_matches("http://"));
@@ -262,7 +263,7 @@ fn with_leftover(setup: &MemberSetup, line: &str) -> (Option<i32>, String, Strin
 }
 
 #[test]
-fn a_leftover_variable_is_ignored_at_a_member_without_the_v2_api() {
+fn etcdctl_api_2_is_ignored_if_the_member_lacks_the_v2_api() {
     let only_grpc = format!("--listen-client-http-urls=http://{}", free_address());
     for flag in ["--enable-v2=false", &only_grpc] {
         let setup = MemberSetup::new("m0");
@@ -274,34 +275,34 @@ fn a_leftover_variable_is_ignored_at_a_member_without_the_v2_api() {
             ("member list", ", started, m0, "),
             ("endpoint status -w fields", "\"IsLearner\" : false"),
         ] {
-            let (code, out, err) = with_leftover(&setup, line);
+            let (code, out, err) = run_with_api_2(&setup, line);
             assert!(code == Some(0) && out.contains(printed), "{flag}: {line}: {out}{err}");
             assert!(err.contains("unrecognized environment variable"), "{flag}: {line}: {err}");
             assert!(!err.contains("hidden"), "{err}");
         }
         for line in ["put --help", "help get"] {
-            assert!(with_leftover(&setup, line).1.contains(" [options] <key>"), "{flag}: {line}");
+            assert!(run_with_api_2(&setup, line).1.contains(" [options] <key>"), "{flag}: {line}");
         }
         // A command that only the v2 API has must not change anything.
-        assert_eq!(with_leftover(&setup, "rm /a/b").0, Some(4));
-        assert_eq!(with_leftover(&setup, "get /a/b").1, "/a/b\none\n");
+        assert_eq!(run_with_api_2(&setup, "rm /a/b").0, Some(4));
+        assert_eq!(run_with_api_2(&setup, "get /a/b").1, "/a/b\none\n");
     }
 }
 
 #[test]
-fn the_variable_holds_at_a_member_with_the_v2_api() {
+fn etcdctl_api_2_applies_if_the_member_has_the_v2_api() {
     let setup = MemberSetup::new("m0");
     let _server = setup.start(Command::new(etcdd()).arg("--enable-v2"));
-    assert_eq!(with_leftover(&setup, "set /a/b one").0, Some(0));
-    assert_eq!(with_leftover(&setup, "get /a/b"), (Some(0), "one\n".to_owned(), String::new()));
-    assert!(with_leftover(&setup, "member list").1.contains(": name=m0 "));
-    assert_eq!(with_leftover(&setup, "put /a/b two").0, Some(3));
-    assert_eq!(with_leftover(&setup, "completion bash").0, Some(0));
+    assert_eq!(run_with_api_2(&setup, "set /a/b one").0, Some(0));
+    assert_eq!(run_with_api_2(&setup, "get /a/b"), (Some(0), "one\n".to_owned(), String::new()));
+    assert!(run_with_api_2(&setup, "member list").1.contains(": name=m0 "));
+    assert_eq!(run_with_api_2(&setup, "put /a/b two").0, Some(3));
+    assert_eq!(run_with_api_2(&setup, "completion bash").0, Some(0));
 }
 
 #[test]
 fn watches_continue_until_a_signal() {
-    let side = Side::ours();
+    let side = V2ComparisonSide::ours();
     let watch = Process::spawn_without_stderr(side.command("watch -f -r --after-index 3 /d"));
     let exec = side.command("exec-watch -r --after-index 3 /d -- printenv ETCD_WATCH_VALUE");
     let exec = Process::spawn_without_stderr(exec);
@@ -313,36 +314,36 @@ fn watches_continue_until_a_signal() {
     }
     for running in [watch, exec] {
         running.terminate();
-        assert_eq!(running.end(), Some(0));
+        assert_eq!(running.wait_for_exit(), Some(0));
     }
     let (code, _, err) = side.run("exec-watch --after-index 3 /d/k -- /missing/program");
     assert!(code == Some(1) && err.starts_with("fork/exec"), "{err}");
 }
 
 #[test]
-fn mistakes_change_nothing() {
-    let side = Side::ours();
+fn invalid_commands_change_nothing() {
+    let side = V2ComparisonSide::ours();
     side.run("set /a kept");
-    for (line, complaint) in [
+    for (line, message) in [
         ("rm /a --with-valeu other", "not defined: -with-valeu"),
         ("set /a b --swap-with-indx=1", "not defined: -swap-with-indx"),
         ("user passwd absent < secret", "absent"),
         ("backup --data-dir d --backup-dir b", "etcdctl snapshot save"),
     ] {
         let (code, _, err) = side.run(line);
-        assert!(code == Some(1) && err.contains(complaint), "{line}: {err}");
+        assert!(code == Some(1) && err.contains(message), "{line}: {err}");
     }
     assert!(side.run("-o extended get /a").1.ends_with("Index: 4\n\nkept\n"));
 }
 
 #[test]
 fn an_added_member_that_has_not_started_is_not_healthy() {
-    let mut side = Side::ours();
+    let mut side = V2ComparisonSide::ours();
     let url = format!("http://{}", free_address());
     let (code, out, _) = side.run(&format!("member add m1 {url}"));
     assert_eq!(code, Some(0));
-    for part in ["\n\nETCD_NAME=\"m1\"\n", "m0=PEER", &format!("m1={url}")] {
-        assert!(out.contains(part), "{out}");
+    for text in ["\n\nETCD_NAME=\"m1\"\n", "m0=PEER", &format!("m1={url}")] {
+        assert!(out.contains(text), "{out}");
     }
     let (code, out, _) = side.run("cluster-health");
     assert!(code == Some(5) && out.contains("no available published client urls"), "{out}");
@@ -351,17 +352,17 @@ fn an_added_member_that_has_not_started_is_not_healthy() {
 }
 
 #[test]
-fn certificates_come_from_flags_and_variables() {
+fn certificates_come_from_flags_and_environment_variables() {
     let mut setup = MemberSetup::new("m0");
     setup.client_url = setup.client_url.replace("http:", "https:");
-    let (folder, authority) = (setup.folder.path(), Authority::new("ours"));
-    fs::write(folder.join("ca.pem"), authority.certificate()).unwrap();
-    let hosts = [&*harness::own_host()];
-    authority.certify(Subject { hosts: &hosts, ..Subject::here("both") }).write(folder, "both");
-    let [ca, cert, key] =
-        ["ca.pem", "both.pem", "both-key.pem"].map(|name| folder.join(name).display().to_string());
+    let (directory, issuer) = (setup.dir.path(), Authority::new("ours"));
+    fs::write(directory.join("ca.pem"), issuer.certificate()).unwrap();
+    let hosts = [&*harness::loopback_ip()];
+    issuer.certify(Subject { hosts: &hosts, ..Subject::here("both") }).write(directory, "both");
+    let [ca, cert, key] = ["ca.pem", "both.pem", "both-key.pem"]
+        .map(|name| directory.join(name).display().to_string());
     let files = format!("--cert-file={cert} --key-file={key}");
-    let mut etcd = Command::new(installed(GENUINE_ETCD));
+    let mut etcd = Command::new(installed(UPSTREAM_ETCD));
     etcd.args(["--enable-v2", "--client-cert-auth", "--trusted-ca-file", &ca]);
     let _server = setup.start(etcd.args(files.split(' ')));
 

@@ -3,25 +3,25 @@
 
 use harness::Process;
 
-use crate::pair::Pair;
-use crate::program::run;
+use crate::pair::EtcdctlPair;
+use crate::process::run;
 
-fn filled() -> Pair {
-    let pair = Pair::start();
-    pair.same(&["put", "k1", "a\nb\"\u{e9}"]);
-    pair.same(&["put", "k1", "v2"]);
-    pair.same(&["del", "k1"]);
-    pair.same_with_input(&["txn"], "\nput k2 v\nput k3 w\n\n\n");
+fn start_with_history() -> EtcdctlPair {
+    let pair = EtcdctlPair::start();
+    pair.assert_same(&["put", "k1", "a\nb\"\u{e9}"]);
+    pair.assert_same(&["put", "k1", "v2"]);
+    pair.assert_same(&["del", "k1"]);
+    pair.assert_same_with_input(&["txn"], "\nput k2 v\nput k3 w\n\n\n");
     pair
 }
 
 #[test]
-fn events() {
-    let pair = filled();
+fn past_events_match_etcd() {
+    let pair = start_with_history();
     let from = "--rev=1";
-    let both = |arguments: &[&str], lines| {
+    let both = |arguments: &[&str], line_count| {
         let running = pair.start_both(&[&["watch", from], arguments].concat());
-        pair.same_lines(&running, lines)
+        pair.assert_same_lines(&running, line_count)
     };
     assert!(both(&["k1"], 10).ends_with("PUT\nk1\nv2\nDELETE\nk1\n\n"));
     both(&["k1", "--prev-kv"], 14);
@@ -37,80 +37,80 @@ fn events() {
 
 /// A watch also reports changes that happen after it has started.
 #[test]
-fn later_events() {
-    let pair = filled();
+fn live_events_match_etcd() {
+    let pair = start_with_history();
     let running = pair.start_both(&["watch", "k3", "--rev=1"]);
-    assert_eq!(pair.same_lines(&running, 3), "PUT\nk3\nw\n");
-    pair.same(&["put", "k3", "later"]);
-    pair.same(&["del", "k3"]);
-    assert_eq!(pair.same_lines(&running, 6), "PUT\nk3\nlater\nDELETE\nk3\n\n");
+    assert_eq!(pair.assert_same_lines(&running, 3), "PUT\nk3\nw\n");
+    pair.assert_same(&["put", "k3", "later"]);
+    pair.assert_same(&["del", "k3"]);
+    assert_eq!(pair.assert_same_lines(&running, 6), "PUT\nk3\nlater\nDELETE\nk3\n\n");
 }
 
 #[test]
-fn commands() {
-    let pair = filled();
+fn a_command_is_run_for_each_event_as_in_etcd() {
+    let pair = start_with_history();
     let script = "env | grep ^ETCD_WATCH_ | sort; echo \"$0\"";
     let running = pair.start_both(&["watch", "k1", "--rev=1", "--", "sh", "-c", script, "--end"]);
-    let lines = pair.same_lines(&running, 25);
-    assert!(lines.contains("ETCD_WATCH_VALUE=\"a\\nb\\\"\u{e9}\"\n"), "{lines}");
-    assert!(lines.contains("ETCD_WATCH_REVISION="), "{lines}");
-    assert!(lines.contains("\n--end\n"), "{lines}");
-    pair.same(&["watch", "k1", "--rev=1", "--", "false"]);
-    pair.same(&["watch", "k1", "--rev=1", "--", "/nonexistent"]);
+    let output = pair.assert_same_lines(&running, 25);
+    assert!(output.contains("ETCD_WATCH_VALUE=\"a\\nb\\\"\u{e9}\"\n"), "{output}");
+    assert!(output.contains("ETCD_WATCH_REVISION="), "{output}");
+    assert!(output.contains("\n--end\n"), "{output}");
+    pair.assert_same(&["watch", "k1", "--rev=1", "--", "false"]);
+    pair.assert_same(&["watch", "k1", "--rev=1", "--", "/nonexistent"]);
 }
 
 #[test]
-fn variables() {
-    let pair = filled();
-    for (key, end, lines) in [("k1", None, 10), ("k1", Some("k4"), 16)] {
-        let running = [&pair.ours, &pair.genuine].map(|side| {
+fn environment_variables_select_the_keys_as_in_etcd() {
+    let pair = start_with_history();
+    for (key, end, line_count) in [("k1", None, 10), ("k1", Some("k4"), 16)] {
+        let running = [&pair.ours, &pair.theirs].map(|side| {
             let mut command = side.command(&["watch", "--rev=1"]);
             command.env("ETCDCTL_WATCH_KEY", key);
             command.envs(end.map(|end| ("ETCDCTL_WATCH_RANGE_END", end)));
             Process::spawn_without_stderr(command)
         });
-        pair.same_lines(&running, lines);
+        pair.assert_same_lines(&running, line_count);
     }
     for (variable, arguments) in
         [("ETCDCTL_WATCH_KEY", &["watch", "k1"][..]), ("ETCDCTL_WATCH_RANGE_END", &["watch"])]
     {
-        let [ours, genuine] = [&pair.ours, &pair.genuine].map(|side| {
+        let [ours, theirs] = [&pair.ours, &pair.theirs].map(|side| {
             let mut command = side.command(arguments);
             command.env(variable, "k1");
             let outcome = run(command, "");
             let last = outcome.err.lines().last().map(str::to_owned);
             (outcome.code, last)
         });
-        assert_eq!(ours, genuine);
+        assert_eq!(ours, theirs);
     }
 }
 
 #[test]
-fn lines() {
-    let pair = filled();
+fn interactive_mode_matches_etcd() {
+    let pair = start_with_history();
     let mut running = pair.start_both(&["watch", "-i"]);
-    let tell = |running: &mut [Process; 2], line: &str| {
-        running.iter_mut().for_each(|running| running.tell(line));
+    let send_line = |running: &mut [Process; 2], line: &str| {
+        running.iter_mut().for_each(|running| running.write_line(line));
     };
-    tell(&mut running, "watch k2 --rev=1");
-    assert_eq!(pair.same_lines(&running, 3), "PUT\nk2\nv\n");
-    tell(&mut running, "nonsense");
-    tell(&mut running, "watch");
-    tell(&mut running, "watch --rev=1 k3 -- echo a b");
-    assert_eq!(pair.same_lines(&running, 4), "PUT\nk3\nw\na b\n");
-    tell(&mut running, "progress");
-    let progress = pair.same_lines(&running, 1);
+    send_line(&mut running, "watch k2 --rev=1");
+    assert_eq!(pair.assert_same_lines(&running, 3), "PUT\nk2\nv\n");
+    send_line(&mut running, "nonsense");
+    send_line(&mut running, "watch");
+    send_line(&mut running, "watch --rev=1 k3 -- echo a b");
+    assert_eq!(pair.assert_same_lines(&running, 4), "PUT\nk3\nw\na b\n");
+    send_line(&mut running, "progress");
+    let progress = pair.assert_same_lines(&running, 1);
     assert!(progress.starts_with("progress notify: "), "{progress}");
     for running in running {
-        assert_eq!(running.end(), Some(3));
+        assert_eq!(running.wait_for_exit(), Some(3));
     }
 }
 
 #[test]
 fn invalid_arguments_fail_as_in_etcd() {
-    let pair = filled();
-    pair.same(&["compaction", "4"]);
-    pair.same_for_each(&[
+    let pair = start_with_history();
+    pair.assert_same(&["compaction", "4"]);
+    pair.assert_same_for_each(&[
         &["watch"],
         &["watch", "--", "echo"],
         &["watch", "k1", "--"],

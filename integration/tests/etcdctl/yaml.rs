@@ -1,6 +1,6 @@
 //! Tests of `get -w yaml` and of the objects in `diff --values`.
 
-use crate::program::{Member, run};
+use crate::process::{Member, run};
 
 /// A field of protobuf that is shorter than 128 bytes. Its encoding is ASCII if its content is.
 fn field(number: u8, content: &str) -> String {
@@ -20,9 +20,9 @@ fn put_config_map(member: &Member, color: &str) {
 #[test]
 fn yaml_shows_text_binary_values_and_objects() {
     let member = Member::start();
-    let get = |key: &str| member.out(&["get", key, "-w", "yaml"]);
+    let get = |key: &str| member.stdout_of(&["get", key, "-w", "yaml"]);
     assert_eq!(get("text"), "revision: 1\ncount: 0\nmore: false\nkvs: []\n");
-    member.out(&["put", "text", "a: b"]);
+    member.stdout_of(&["put", "text", "a: b"]);
     assert_eq!(
         get("text"),
         format!(
@@ -31,7 +31,7 @@ fn yaml_shows_text_binary_values_and_objects() {
             objects::scalar("text")
         )
     );
-    member.out(&["put", "binary", "\x01\x1b"]);
+    member.stdout_of(&["put", "binary", "\x01\x1b"]);
     assert!(get("binary").ends_with("\n  value: !!binary ARs=\n"));
     put_config_map(&member, "red");
     let map = get("map");
@@ -45,11 +45,11 @@ fn diff_shows_the_fields_of_objects() {
     let member = Member::start();
     put_config_map(&member, "red");
     put_config_map(&member, "blue");
-    let diff = member.out(&["diff", "--from-rev=2", "--values"]);
+    let diff = member.stdout_of(&["diff", "--from-rev=2", "--values"]);
     for line in ["\n    -   color: red\n", "\n    +   color: blue\n"] {
         assert!(diff.contains(line), "{diff}");
     }
-    let bytes = member.out(&["diff", "--from-rev=2", "--values", "--hex"]);
+    let bytes = member.stdout_of(&["diff", "--from-rev=2", "--values", "--hex"]);
     assert!(bytes.contains("\n    + \\x6b\\x38\\x73\\x00"), "{bytes}");
 }
 
@@ -57,9 +57,9 @@ fn diff_shows_the_fields_of_objects() {
 fn other_commands_refuse_yaml_before_they_change_anything() {
     let member = Member::start();
     for command in [&["put", "k", "v"][..], &["user", "get", "root"], &["du"]] {
-        let outcome = member.ours(&[command, &["-w", "yaml"]].concat());
+        let outcome = member.run_etcdctl(&[command, &["-w", "yaml"]].concat());
         let why = "Error: unsupported output format\n";
         assert_eq!((outcome.code, &*outcome.err), (Some(4), why));
     }
-    assert_eq!(member.out(&["get", "k"]), "");
+    assert_eq!(member.stdout_of(&["get", "k"]), "");
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::kubelet::REPOSITORY;
-use crate::node::{Network, Node, STEP_TIMEOUT, finish};
+use crate::node::{Network, Node, STEP_TIMEOUT, wait_for_output};
 use crate::steps::TAG;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/helm/etcdd");
@@ -23,66 +23,70 @@ const MEMBERS: &str = "--selector=app.kubernetes.io/component=member";
 
 #[test]
 fn a_release_keeps_its_data_through_scaling_upgrades_and_lost_volumes() {
-    let mut site = Site::start();
-    site.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
+    let mut cluster = ChartCluster::start();
+    cluster.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
     let members = "kubectl exec plain-etcdd-0 -- etcdctl autopilot status";
-    wait_for("voters: 5, wanted: 5", || site.attempt(members));
-    site.run(&format!("helm upgrade plain {CHART} --set=replicas=3"));
-    site.run("helm uninstall plain");
-    site.run(&format!("kubectl delete pods {MEMBERS} --ignore-not-found"));
-    let notes = site.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
+    wait_for("voters: 5, wanted: 5", || cluster.attempt(members));
+    cluster.run(&format!("helm upgrade plain {CHART} --set=replicas=3"));
+    cluster.run("helm uninstall plain");
+    cluster.run(&format!("kubectl delete pods {MEMBERS} --ignore-not-found"));
+    let notes = cluster.run(&format!("helm install plain {CHART} --set=replicas=5 --wait"));
     assert!(notes.contains("this release is open"), "{notes}");
-    wait_for("voters: 5, wanted: 5", || site.attempt(members));
-    site.run("helm uninstall plain");
+    wait_for("voters: 5, wanted: 5", || cluster.attempt(members));
+    cluster.run("helm uninstall plain");
 
-    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
-    site.check(3);
+    cluster.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    cluster.check(3);
     for step in ["user add root --no-password", "user grant-role root root", "auth enable"] {
-        site.run(&etcdctl(step));
+        cluster.run(&etcdctl(step));
     }
     for (name, is_peer) in [("peer", true), ("server", false), ("root", false)] {
-        let answer = site.attempt(&format!(
+        let response = cluster.attempt(&format!(
             "curl --fail --cacert /run/ca.crt --cert /run/{name}.crt --key /run/{name}.key \
              https://etcd-0.etcd-peers.default.svc.cluster.local:2380/members"
         ));
-        assert_eq!(answer.is_ok(), is_peer, "{name}: {answer:?}");
+        assert_eq!(response.is_ok(), is_peer, "{name}: {response:?}");
     }
-    scale(&mut site);
-    restart(&mut site);
+    scale(&mut cluster);
+    restart(&mut cluster);
 
-    site.run("kubectl delete pvc/data-etcd-0 pod/etcd-0");
-    site.check(3);
-    lose_two_volumes(&site);
-    restore(&site);
+    cluster.run("kubectl delete pvc/data-etcd-0 pod/etcd-0");
+    cluster.check(3);
+    lose_two_volumes(&cluster);
+    restore(&cluster);
 }
 
 #[test]
 fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
-    let mut site = Site::start();
-    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
-    site.attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=30")).expect_err("a typo");
-    wait_for("no-such-flag", || site.attempt("kubectl logs etcd-2"));
-    site.write_during("helm rollback etcd 1");
-    site.check(3);
+    let mut cluster = ChartCluster::start();
+    cluster.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    cluster
+        .attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=30"))
+        .expect_err("a typo");
+    wait_for("no-such-flag", || cluster.attempt("kubectl logs etcd-2"));
+    cluster.write_during("helm rollback etcd 1");
+    cluster.check(3);
 
     let others = "kubectl get pods etcd-1 etcd-2 --output=jsonpath={..containerID}";
-    let containers = site.run(others);
-    site.run("kubectl set image pod/etcd-0 etcdd=localhost/missing");
-    site.run("kubectl wait pod/etcd-0 --for=condition=Ready=false --timeout=3m");
-    let error = site
+    let containers = cluster.run(others);
+    cluster.run("kubectl set image pod/etcd-0 etcdd=localhost/missing");
+    cluster.run("kubectl wait pod/etcd-0 --for=condition=Ready=false --timeout=3m");
+    let error = cluster
         .attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=40"))
         .expect_err("etcd-0 stays down");
     assert!(error.contains("post-upgrade hooks failed"), "{error}");
-    assert_eq!(site.run(others), containers, "the survivors keep running");
-    site.write_during(&upgrade("podAnnotations.changed=yes --wait"));
-    site.write_during("kubectl rollout status statefulset/etcd");
-    site.check(3);
-    let changed = site.run(&format!("kubectl get pods {MEMBERS} --output=jsonpath={{..changed}}"));
+    assert_eq!(cluster.run(others), containers, "the survivors keep running");
+    cluster.write_during(&upgrade("podAnnotations.changed=yes --wait"));
+    cluster.write_during("kubectl rollout status statefulset/etcd");
+    cluster.check(3);
+    let changed =
+        cluster.run(&format!("kubectl get pods {MEMBERS} --output=jsonpath={{..changed}}"));
     assert_eq!(changed, "yes yes yes");
     for (name, reason) in
         [("other", "the name must stay etcd"), ("etcd", "the selector cannot change")]
     {
-        let error = site.attempt(&upgrade(&format!("fullnameOverride={name}"))).expect_err(reason);
+        let error =
+            cluster.attempt(&upgrade(&format!("fullnameOverride={name}"))).expect_err(reason);
         assert!(error.contains(reason), "{error}");
     }
 }
@@ -90,35 +94,37 @@ fn an_upgrade_keeps_the_quorum_and_repairs_broken_pods() {
 /// With this gate, Kubernetes counts the broken pod as unavailable, and does not replace it.
 #[test]
 fn a_rollback_repairs_a_pod_with_the_max_unavailable_gate() {
-    let mut site = Site::start_with("MaxUnavailableStatefulSet=true", "");
-    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
-    site.attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=30")).expect_err("a typo");
-    wait_for("no-such-flag", || site.attempt("kubectl logs etcd-2"));
-    site.write_during("helm rollback etcd 1");
-    site.check(3);
+    let mut cluster = ChartCluster::start_with("MaxUnavailableStatefulSet=true", "");
+    cluster.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    cluster
+        .attempt(&upgrade("flags.no-such-flag=true,hook.timeoutSeconds=30"))
+        .expect_err("a typo");
+    wait_for("no-such-flag", || cluster.attempt("kubectl logs etcd-2"));
+    cluster.write_during("helm rollback etcd 1");
+    cluster.check(3);
 }
 
 #[test]
 fn a_release_of_0_1_4_upgrades_without_losing_a_client_and_can_then_distrust_the_root() {
     let old = Server::of_release(Release::V0_1_4).path;
     let image = format!("{} {REPOSITORY}/etcd:3.7.5-4", old.display());
-    let mut site = Site::start_with("MaxUnavailableStatefulSet=false", &image);
+    let mut cluster = ChartCluster::start_with("MaxUnavailableStatefulSet=false", &image);
     let mut git = Command::new("git");
     git.args(["-C", CHART, "archive", "--prefix=etcdd/", Release::V0_1_4.commit(), "--output"]);
-    integration::succeed(git.arg(site.node.path("/run/old.tgz")));
+    integration::succeed(git.arg(cluster.node.path("/run/old.tgz")));
     let secrets = "tls.peerSecret=own-peer,tls.serverSecret=own-server,tls.clientSecret=own-root";
-    site.run(&format!(
+    cluster.run(&format!(
         "helm install etcd /run/old.tgz --values=/run/values.yaml --set={secrets} --wait"
     ));
-    site.write_during(&format!("helm upgrade etcd {CHART} --reset-then-reuse-values --wait"));
-    site.check(3);
+    cluster.write_during(&format!("helm upgrade etcd {CHART} --reset-then-reuse-values --wait"));
+    cluster.check(3);
     let as_root =
         |issuer: &str| etcdctl("get key").replace("/root.crt", &format!("/{issuer}-root.crt"));
-    site.run(&as_root("sibling"));
+    cluster.run(&as_root("sibling"));
 
-    site.run(&upgrade("tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt --wait"));
-    site.retry(&as_root("own"));
-    site.attempt(&as_root("sibling")).expect_err("only the own issuer is trusted");
+    cluster.run(&upgrade("tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt --wait"));
+    cluster.retry(&as_root("own"));
+    cluster.attempt(&as_root("sibling")).expect_err("only the own issuer is trusted");
 }
 
 #[test]
@@ -127,7 +133,7 @@ fn the_chart_warns_about_an_issuer_without_a_trust_bundle() {
         let issuer = "tls.certManager.enabled=true,tls.certManager.issuerRef.name=company";
         let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
         helm.args(["install", "etcd", CHART, "--dry-run=client", "--set", issuer, "--set", values]);
-        finish(Process::spawn(helm.env("KUBECONFIG", "/dev/null"), None)).unwrap()
+        wait_for_output(Process::spawn(helm.env("KUBECONFIG", "/dev/null"), None)).unwrap()
     };
     assert!(notes("replicas=3").contains("trust its whole root"));
     assert!(!notes("tls.trustBundle.configMap=own").contains("trust its whole root"));
@@ -135,105 +141,105 @@ fn the_chart_warns_about_an_issuer_without_a_trust_bundle() {
 
 #[test]
 fn an_update_stops_at_the_first_pod_that_refuses_clients() {
-    let site = Site::start();
+    let cluster = ChartCluster::start();
     let values = "--values=/run/values.yaml --set=tls.peerSecret=own-peer";
-    site.run(&format!("helm install etcd {CHART} {values} --wait"));
+    cluster.run(&format!("helm install etcd {CHART} {values} --wait"));
     let survivors = "kubectl get pods etcd-0 etcd-1 --output=jsonpath={..containerID}";
-    let containers = site.run(survivors);
+    let containers = cluster.run(survivors);
     // This CA has signed only the certificates of the peers.
     let bundle = "tls.trustBundle.configMap=issuer,tls.trustBundle.key=own.crt";
     let line = upgrade(&format!("{bundle},hook.timeoutSeconds=60"));
-    let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
-    wait_for("etcd-2 does not serve this hook", || site.attempt("kubectl logs job/etcd-resume"));
-    finish(helm).expect_err("the update is paused");
-    assert_eq!(site.run(survivors), containers);
-    site.run("helm rollback etcd 1");
-    site.check(3);
+    let helm = cluster.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+    wait_for("etcd-2 does not serve this hook", || cluster.attempt("kubectl logs job/etcd-resume"));
+    wait_for_output(helm).expect_err("the update is paused");
+    assert_eq!(cluster.run(survivors), containers);
+    cluster.run("helm rollback etcd 1");
+    cluster.check(3);
 
     // Both new pods refuse the hook, and must not keep each other from the fix.
     let line = upgrade(&format!("{bundle},replicas=5,hook.timeoutSeconds=60"));
-    site.attempt(&line).expect_err("the update is paused");
-    site.run(&upgrade("replicas=5,tls.trustBundle.configMap="));
-    site.check(5);
+    cluster.attempt(&line).expect_err("the update is paused");
+    cluster.run(&upgrade("replicas=5,tls.trustBundle.configMap="));
+    cluster.check(5);
 }
 
 /// This is the usual way to change the volume template.
 #[test]
 fn an_upgrade_without_the_statefulset_restarts_no_pod() {
-    let site = Site::start();
-    site.run(&format!("helm install etcd {CHART} --set=replicas=5 --wait"));
+    let cluster = ChartCluster::start();
+    cluster.run(&format!("helm install etcd {CHART} --set=replicas=5 --wait"));
     let survivors = "kubectl get pods etcd-1 etcd-2 --output=jsonpath={..containerID}";
     let (containers, orphan) =
-        (site.run(survivors), "kubectl delete statefulset etcd --cascade=orphan");
+        (cluster.run(survivors), "kubectl delete statefulset etcd --cascade=orphan");
     let wait_for_three = || {
         let ready = "kubectl get statefulset etcd --output=jsonpath=({.status.readyReplicas})";
-        wait_for("(3)", || site.attempt(ready));
+        wait_for("(3)", || cluster.attempt(ready));
         let status = "kubectl exec etcd-0 -- etcdctl autopilot status";
-        wait_for("voters: 3, wanted: 3", || site.attempt(status));
+        wait_for("voters: 3, wanted: 3", || cluster.attempt(status));
     };
-    site.run(orphan);
-    site.run(&upgrade("replicas=3,storage.size=7Gi"));
+    cluster.run(orphan);
+    cluster.run(&upgrade("replicas=3,storage.size=7Gi"));
     wait_for_three();
 
-    site.run(orphan);
-    let error = site.attempt(&upgrade("tls.peerSecret=peer --no-hooks")).expect_err("peer TLS");
+    cluster.run(orphan);
+    let error = cluster.attempt(&upgrade("tls.peerSecret=peer --no-hooks")).expect_err("peer TLS");
     assert!(error.contains("the founders must stay http:"), "{error}");
     let line = upgrade("flags.no-such-flag=true,hook.timeoutSeconds=20");
-    let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
-    wait_for("this would restart etcd-0", || site.attempt("kubectl logs job/etcd-members"));
-    finish(helm).expect_err("a refusal");
-    site.attempt("kubectl get statefulset etcd").expect_err("nothing has changed");
+    let helm = cluster.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+    wait_for("this would restart etcd-0", || cluster.attempt("kubectl logs job/etcd-members"));
+    wait_for_output(helm).expect_err("a refusal");
+    cluster.attempt("kubectl get statefulset etcd").expect_err("nothing has changed");
 
     // A voter that is down is no obstacle.
-    site.run("kubectl delete pod etcd-0");
-    site.run(&upgrade("storage.size=8Gi"));
+    cluster.run("kubectl delete pod etcd-0");
+    cluster.run(&upgrade("storage.size=8Gi"));
     wait_for_three();
-    assert_eq!(site.run(survivors), containers);
+    assert_eq!(cluster.run(survivors), containers);
 }
 
 #[test]
 fn a_pod_that_fails_during_an_update_pauses_it() {
-    let mut site = Site::start();
-    site.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
+    let mut cluster = ChartCluster::start();
+    cluster.run(&format!("helm install etcd {CHART} --values=/run/values.yaml --wait"));
     let survivor = "kubectl get pod etcd-1 --output=jsonpath={..containerID}";
-    let container = site.run(survivor);
+    let container = cluster.run(survivor);
     // The missing Secret keeps the first updated pod from starting.
     let line = upgrade("envFrom[0].secretRef.name=gate,hook.timeoutSeconds=90");
-    let helm = site.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
-    wait_for("gate", || site.attempt("kubectl get pod etcd-2 --output=jsonpath={..envFrom}"));
-    site.run("kubectl set image pod/etcd-0 etcdd=localhost/missing");
-    site.run("kubectl wait pod/etcd-0 --for=condition=Ready=false --timeout=3m");
-    site.run("kubectl create secret generic gate");
-    site.run("kubectl wait pod/etcd-2 --for=condition=Ready --timeout=3m");
-    finish(helm).expect_err("etcd-0 stays down");
-    assert_eq!(site.run(survivor), container);
-    let error = site.attempt(&upgrade("hook.guardQuorum=false")).expect_err("a pause");
+    let helm = cluster.node.spawn(format!("{AS_ADMIN} {line}").split_whitespace());
+    wait_for("gate", || cluster.attempt("kubectl get pod etcd-2 --output=jsonpath={..envFrom}"));
+    cluster.run("kubectl set image pod/etcd-0 etcdd=localhost/missing");
+    cluster.run("kubectl wait pod/etcd-0 --for=condition=Ready=false --timeout=3m");
+    cluster.run("kubectl create secret generic gate");
+    cluster.run("kubectl wait pod/etcd-2 --for=condition=Ready --timeout=3m");
+    wait_for_output(helm).expect_err("etcd-0 stays down");
+    assert_eq!(cluster.run(survivor), container);
+    let error = cluster.attempt(&upgrade("hook.guardQuorum=false")).expect_err("a pause");
     assert!(error.contains("has paused updates"), "{error}");
 
-    site.write_during(&upgrade("envFrom[0].secretRef.name=gate"));
-    site.check(3);
-    assert_ne!(site.run(survivor), container);
+    cluster.write_during(&upgrade("envFrom[0].secretRef.name=gate"));
+    cluster.check(3);
+    assert_ne!(cluster.run(survivor), container);
 }
 
 #[test]
 fn clients_and_hooks_log_in_by_password_over_tls() {
-    let site = Site::start();
+    let cluster = ChartCluster::start();
     let values = "fullnameOverride=etcd,auth.rootPasswordSecret=password,tls.clientCertAuth=false,\
         networkPolicy.enabled=true,podSecurityContext.runAsUser=1000770000";
     for (verb, replicas) in [("install", 3), ("upgrade", 4)] {
-        let notes = site.run(&format!(
+        let notes = cluster.run(&format!(
             "helm {verb} shop {CHART} --values=/run/values.yaml --set={values},replicas={replicas} \
              --wait"
         ));
         assert!(!notes.contains("WARNING"), "{notes}");
     }
     let put = etcdctl("put key value").replace("--cert=/run/root.crt --key=/run/root.key", "");
-    site.retry(&format!("{put} --user=root:secret"));
-    assert!(site.attempt(&put).unwrap_err().contains("user name is empty"));
+    cluster.retry(&format!("{put} --user=root:secret"));
+    assert!(cluster.attempt(&put).unwrap_err().contains("user name is empty"));
 }
 
 #[test]
-fn protection_and_other_names_are_opt_in() {
+fn hardening_and_name_overrides_are_opt_in() {
     let secure = format!("arbitraryUid=true,nameOverride=two --values={CHART}/values-secure.yaml");
     let (with, without) = (render(&secure).unwrap(), render("replicas=3").unwrap());
     for text in [
@@ -273,7 +279,7 @@ fn the_chart_rejects_values_that_cannot_work() {
 }
 
 #[test]
-fn the_chart_has_objects_for_prometheus_only_on_request() {
+fn prometheus_objects_are_opt_in() {
     let with = render("monitoring.podMonitor=true,monitoring.rules=true").unwrap();
     let without = render("replicas=1,founders=1").unwrap();
     for text in ["kind: PodMonitor", "alert: etcddBackupOld"] {
@@ -281,90 +287,97 @@ fn the_chart_has_objects_for_prometheus_only_on_request() {
     }
 }
 
-fn scale(site: &mut Site) {
+fn scale(cluster: &mut ChartCluster) {
     let pods = "kubectl get pods etcd-0 etcd-1 etcd-2 --output=jsonpath={..containerID}";
-    let containers = site.run(pods);
-    site.write_during(&upgrade("replicas=5 --wait"));
-    site.check(5);
-    site.write_during(&upgrade("replicas=3"));
-    assert_eq!(site.members().lines().count(), 3, "the hook waits for the removals");
-    site.run("kubectl wait --for=delete pod/etcd-3 pod/etcd-4 --timeout=3m");
+    let containers = cluster.run(pods);
+    cluster.write_during(&upgrade("replicas=5 --wait"));
+    cluster.check(5);
+    cluster.write_during(&upgrade("replicas=3"));
+    assert_eq!(cluster.members().lines().count(), 3, "the hook waits for the removals");
+    cluster.run("kubectl wait --for=delete pod/etcd-3 pod/etcd-4 --timeout=3m");
     // The two pods return with the volumes of removed members.
-    site.run("helm rollback etcd 2");
-    site.check(5);
-    site.run("helm rollback etcd 1");
-    site.check(3);
-    assert_eq!(site.run(pods), containers, "scaling restarts no other member");
+    cluster.run("helm rollback etcd 2");
+    cluster.check(5);
+    cluster.run("helm rollback etcd 1");
+    cluster.check(3);
+    assert_eq!(cluster.run(pods), containers, "scaling restarts no other member");
 
-    let error = site.attempt(&upgrade("replicas=5,founders=5")).expect_err("founders are fixed");
+    let error = cluster.attempt(&upgrade("replicas=5,founders=5")).expect_err("founders are fixed");
     assert!(error.contains("the founders must stay"), "{error}");
 }
 
-fn restart(site: &mut Site) {
-    let members = site.members();
-    site.write_during(&upgrade("flags.auto-compaction-retention=2h"));
-    site.run(&format!("kubectl delete pods {MEMBERS}"));
-    site.check(3);
-    assert_eq!(site.members(), members, "a stopping pod keeps its member");
+fn restart(cluster: &mut ChartCluster) {
+    let members = cluster.members();
+    cluster.write_during(&upgrade("flags.auto-compaction-retention=2h"));
+    cluster.run(&format!("kubectl delete pods {MEMBERS}"));
+    cluster.check(3);
+    assert_eq!(cluster.members(), members, "a stopping pod keeps its member");
     let budget = "kubectl get pdb etcd --output=jsonpath=({.status.disruptionsAllowed})";
-    wait_for("(1)", || site.attempt(budget));
+    wait_for("(1)", || cluster.attempt(budget));
 }
 
-fn lose_two_volumes(site: &Site) {
-    site.run("kubectl delete pvc/data-etcd-0 pvc/data-etcd-2 pod/etcd-0 pod/etcd-2");
-    site.run("kubectl wait pod/etcd-1 --for=condition=Ready=false --timeout=3m");
-    site.run(&upgrade("recoverFrom=etcd-1"));
-    site.check(3);
-    site.run(&upgrade("recoverFrom= --wait"));
-    site.check(3);
+fn lose_two_volumes(cluster: &ChartCluster) {
+    cluster.run("kubectl delete pvc/data-etcd-0 pvc/data-etcd-2 pod/etcd-0 pod/etcd-2");
+    cluster.run("kubectl wait pod/etcd-1 --for=condition=Ready=false --timeout=3m");
+    cluster.run(&upgrade("recoverFrom=etcd-1"));
+    cluster.check(3);
+    cluster.run(&upgrade("recoverFrom= --wait"));
+    cluster.check(3);
 }
 
-fn restore(site: &Site) {
-    let answer = site.retry(&etcdctl("get none --write-out=json"));
-    let answer: Value = serde_json::from_str(&answer).expect("etcdctl prints JSON");
-    let newest = format!(" to {},", answer["header"]["revision"]);
-    wait_for(&newest, || site.attempt(&etcdctl("backup list /var/lib/volumes/backups")));
+fn restore(cluster: &ChartCluster) {
+    let response = cluster.retry(&etcdctl("get none --write-out=json"));
+    let response: Value = serde_json::from_str(&response).expect("etcdctl prints JSON");
+    let newest = format!(" to {},", response["header"]["revision"]);
+    wait_for(&newest, || cluster.attempt(&etcdctl("backup list /var/lib/volumes/backups")));
 
-    site.run(&format!("kubectl delete pvc,pods {MEMBERS}"));
-    wait_for("--backup-target has backups", || site.attempt("kubectl logs etcd-0"));
-    let error = site.attempt(&upgrade("replicas=5,hook.timeoutSeconds=5")).expect_err("no quorum");
+    cluster.run(&format!("kubectl delete pvc,pods {MEMBERS}"));
+    wait_for("--backup-target has backups", || cluster.attempt("kubectl logs etcd-0"));
+    let error =
+        cluster.attempt(&upgrade("replicas=5,hook.timeoutSeconds=5")).expect_err("no quorum");
     assert!(error.contains("pre-upgrade hooks failed"), "{error}");
-    site.run(&upgrade("backup.restore=true"));
-    site.check(3);
-    site.run(&upgrade("backup.restore=false --wait"));
-    site.check(3);
+    cluster.run(&upgrade("backup.restore=true"));
+    cluster.check(3);
+    cluster.run(&upgrade("backup.restore=false --wait"));
+    cluster.check(3);
 }
 
 /// A Kubernetes of one node.
-struct Site {
+struct ChartCluster {
     /// The keys of the acknowledged writes.
     written: Vec<String>,
-    _programs: Process,
+    _processes: Process,
     node: Node,
     _network: Network,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
-impl Site {
+impl ChartCluster {
     fn start() -> Self {
         Self::start_with("MaxUnavailableStatefulSet=false", "")
     }
 
     /// `images` has the paths of further servers, each followed by the name of its image.
     fn start_with(feature_gates: &str, images: &str) -> Self {
-        let folder = TempDir::with_prefix("etcdd-chart-").expect("a temporary folder");
+        let directory = TempDir::with_prefix("etcdd-chart-").expect("a temporary folder");
         let network = Network::new();
-        let node = network.node(1, folder.path());
+        let node = network.node(1, directory.path());
         let start = format!(
             "unshare --pid --kill-child --mount-proc {SCRIPTS}/start-node {} {feature_gates} {} \
              {REPOSITORY}/etcd:{TAG} {images}",
             node.address,
             Server::under_test().path.display()
         );
-        let programs = node.spawn(start.split_whitespace());
-        programs.wait_for_line("the node runs", STEP_TIMEOUT).expect("Kubernetes starts");
+        let processes = node.spawn(start.split_whitespace());
+        processes.wait_for_line("the node runs", STEP_TIMEOUT).expect("Kubernetes starts");
         node.run(&format!("{AS_ADMIN} {SCRIPTS}/prepare"));
-        Self { written: Vec::new(), _programs: programs, node, _network: network, _folder: folder }
+        Self {
+            written: Vec::new(),
+            _processes: processes,
+            node,
+            _network: network,
+            _directory: directory,
+        }
     }
 
     fn attempt(&self, line: &str) -> Result<String, String> {
@@ -393,9 +406,9 @@ impl Site {
             let key = format!("key-{:06}", self.written.len());
             self.retry(&etcdctl(&format!("put {key} value")));
             self.written.push(key);
-            command.has_ended().then_some(()).ok_or("it still runs")
+            command.has_exited().then_some(()).ok_or("it still runs")
         });
-        finish(command).expect(line);
+        wait_for_output(command).expect(line);
     }
 
     /// Waits for this number of voters. Each of them must have all acknowledged writes.
@@ -413,7 +426,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for ChartCluster {
     fn drop(&mut self) {
         let logs = "kubectl logs --selector=app.kubernetes.io/name=etcdd --prefix --tail=25";
         for line in ["kubectl get pods,pvc", logs].iter().filter(|_| thread::panicking()) {
@@ -444,13 +457,13 @@ fn etcdctl_at(host: &str, arguments: &str) -> String {
     format!(
         "{} {arguments} --endpoints=https://{host}.default.svc.cluster.local:2379 \
          --cacert=/run/ca.crt --cert=/run/root.crt --key=/run/root.key",
-        Server::under_test().beside("etcdctl").display()
+        Server::under_test().sibling("etcdctl").display()
     )
 }
 
 fn render(values: &str) -> Result<String, String> {
     let mut helm = Command::new(Tools::installed().kubernetes().join("helm"));
-    finish(Process::spawn(
+    wait_for_output(Process::spawn(
         helm.args(["template", "etcd", CHART, "--set"]).args(values.split(' ')),
         None,
     ))

@@ -10,7 +10,7 @@ use crate::steps::ControlPlane;
 const FLAG: &str = "    - --client-cert-auth=true\n";
 
 #[test]
-fn an_api_server_on_a_journal_outlives_the_disk_of_its_member() {
+fn an_api_server_on_a_journal_survives_the_loss_of_its_members_disk() {
     let mut plane = ControlPlane::prepare(1);
     let mut database = Postgres::start().with_standby();
     database.move_to_network_of(plane.node(0).pid());

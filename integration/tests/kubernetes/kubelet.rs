@@ -18,7 +18,7 @@ pub(crate) const API_SERVER: &str = "kube-apiserver";
 pub(crate) const REPOSITORY: &str = "localhost/etcdd";
 
 /// The annotation by which kubeadm notices that the kubelet has replaced a pod.
-const HASH: &str = "kubernetes.io/config.hash";
+const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 
 /// How many lines of each pod a failing test prints.
 const TAIL_LINES: usize = 15;
@@ -43,7 +43,7 @@ impl Kubelet {
     pub(crate) fn start(&mut self, component: &'static str) {
         let container = self.container(component);
         let image = container["image"].as_str().expect("a container has an image");
-        let program = match component {
+        let binary = match component {
             ETCD if image.starts_with(&format!("{REPOSITORY}/etcd:")) => {
                 Server::under_test().path.clone()
             }
@@ -58,16 +58,16 @@ impl Kubelet {
         script += "exec \"$0\" \"$@\"";
         let mut command = list(&container["command"]).filter_map(Value::as_str);
         assert_eq!(command.next(), Some(component), "the image must have a program of this name");
-        let program = program.to_str().expect("the path is UTF-8");
-        let words = ["unshare", "--mount", "sh", "-ec", &script, program];
+        let binary = binary.to_str().expect("the path is UTF-8");
+        let words = ["unshare", "--mount", "sh", "-ec", &script, binary];
         self.spawn(component, words.into_iter().chain(command));
     }
 
     /// Replaces a text in a component's manifest.
-    pub(crate) fn edit_manifest(&self, component: &str, former: &str, new: &str) {
+    pub(crate) fn edit_manifest(&self, component: &str, old: &str, new: &str) {
         let text = self.node.read(&manifest(component));
-        assert!(text.contains(former), "{text}");
-        self.node.write(&manifest(component), text.replace(former, new));
+        assert!(text.contains(old), "{text}");
+        self.node.write(&manifest(component), text.replace(old, new));
     }
 
     /// Starts a program as a pod, without a manifest.
@@ -90,7 +90,7 @@ impl Kubelet {
                 .map(|field| get[field].as_str().expect("the probe is an HTTP request"));
             let curl = format!("curl -sSk --fail --max-time 15 {scheme}://{host}:{port}{path}");
             eventually(STEP_TIMEOUT, &format!("{probe} of {component}"), || {
-                assert!(!self.pod(component).has_ended(), "{component} has ended");
+                assert!(!self.pod(component).has_exited(), "{component} has ended");
                 self.node.attempt(&curl)
             });
         }
@@ -102,7 +102,7 @@ impl Kubelet {
 
     /// Sends a signal to a pod, and waits until it has ended.
     pub(crate) fn stop(&mut self, component: &str, signal: Signal) {
-        if !self.pod(component).has_ended() {
+        if !self.pod(component).has_exited() {
             self.pod(component).signal(signal);
         }
         self.pod(component).wait(STEP_TIMEOUT).expect("the pod ends");
@@ -134,7 +134,7 @@ impl Kubelet {
     }
 
     /// Shows in the mirror pod that the current manifest runs.
-    pub(crate) fn report(&self, component: &str) {
+    pub(crate) fn update_mirror_pod(&self, component: &str) {
         let annotate = self.node.kubectl(&format!(
             "--namespace=kube-system annotate --overwrite pod {component}-{} {}",
             self.node.name,
@@ -146,7 +146,7 @@ impl Kubelet {
     fn annotation(&self, component: &str) -> String {
         let mut hasher = DefaultHasher::new();
         self.node.read(&manifest(component)).hash(&mut hasher);
-        format!("{HASH}={:x}", hasher.finish())
+        format!("{HASH_ANNOTATION}={:x}", hasher.finish())
     }
 
     /// A manifest with its hash. `kubectl` converts it to JSON without a server.

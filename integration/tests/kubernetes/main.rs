@@ -18,7 +18,7 @@ mod steps;
 use steps::ControlPlane;
 
 #[test]
-fn a_stacked_control_plane_goes_through_its_whole_life() {
+fn a_stacked_control_plane_survives_its_whole_lifecycle() {
     let mut plane = ControlPlane::init(None);
     plane.join(1);
     plane.join(2);

@@ -15,7 +15,7 @@ use crate::kubelet::{API_SERVER, ETCD, REPOSITORY};
 use crate::node::{Node, STEP_TIMEOUT};
 use crate::steps::{ControlPlane, ETCD_IMAGE, NODES, TAG, etcdctl, etcdutl};
 
-const MANAGER: &str = "kube-controller-manager";
+const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 
 /// The config map that the clients change.
 const PROBED: &str = "probed";
@@ -25,7 +25,7 @@ const FAILED: &str = "a request has failed";
 
 /// The members that the API server of the first node uses. The manager runs on that node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Backends {
+enum EtcdServers {
     OwnMember,
     AllMembers,
 }
@@ -34,23 +34,23 @@ enum Backends {
 struct Prober {
     process: Process,
     /// The number of printed lines in which a failure is allowed.
-    excused: usize,
+    ignored_lines: usize,
 }
 
 #[test]
 fn with_plain_manifests_only_the_node_that_changes_is_affected() {
-    migrate(Backends::OwnMember);
+    migrate(EtcdServers::OwnMember);
 }
 
 #[test]
 fn with_all_members_listed_the_manager_keeps_its_leadership() {
-    migrate(Backends::AllMembers);
+    migrate(EtcdServers::AllMembers);
 }
 
-fn migrate(backends: Backends) {
+fn migrate(etcd_servers: EtcdServers) {
     let mut plane = ControlPlane::init(Some(ETCD_IMAGE));
     (1..NODES).for_each(|position| plane.join(position));
-    if backends == Backends::AllMembers {
+    if etcd_servers == EtcdServers::AllMembers {
         list_all_members(&mut plane);
     }
     plane.write(0, PROBED);
@@ -59,13 +59,13 @@ fn migrate(backends: Backends) {
     let report = eventually(STEP_TIMEOUT, "the check", check);
     assert!(report.contains("ready to migrate"), "{report}");
 
-    let mut change = |plane: &mut ControlPlane, position: usize, former: &str, new: &str| {
-        change_image(plane, backends, position, former, new);
-        if !still_leads(plane, &elected) {
-            let is_allowed = backends == Backends::OwnMember && position == 0;
+    let mut change = |plane: &mut ControlPlane, position: usize, old: &str, new: &str| {
+        change_image(plane, etcd_servers, position, old, new);
+        if !is_manager_still_leader(plane, &elected) {
+            let is_allowed = etcd_servers == EtcdServers::OwnMember && position == 0;
             assert!(is_allowed, "the manager has lost its leadership");
             println!("the manager has lost its leadership while its only member was stopped");
-            plane.first().stop(MANAGER, Signal::KILL);
+            plane.first().stop(CONTROLLER_MANAGER, Signal::KILL);
             elected = elect_manager(plane, &elected);
         }
     };
@@ -73,7 +73,7 @@ fn migrate(backends: Backends) {
     for position in (0..NODES).rev() {
         change(&mut plane, position, ETCD_IMAGE, &ours);
     }
-    close_and_reopen(&plane);
+    finish_and_reopen(&plane);
     for position in (0..NODES).rev() {
         change(&mut plane, position, &ours, ETCD_IMAGE);
     }
@@ -93,15 +93,16 @@ fn list_all_members(plane: &mut ControlPlane) {
 
 /// Starts a controller manager on the first node, with kubeadm's credentials and the default
 /// periods of its election. Returns its lease when it has replaced the former one.
-fn elect_manager(plane: &mut ControlPlane, former: &Value) -> Value {
+fn elect_manager(plane: &mut ControlPlane, old: &Value) -> Value {
     let kubeconfig = "--kubeconfig=/etc/kubernetes/controller-manager.conf";
     // Other controllers would evict the pods of nodes without a kubelet, or create config maps.
-    let command = [MANAGER, kubeconfig, "--secure-port=0", "--controllers=serviceaccount"];
-    plane.first().spawn(MANAGER, command);
+    let command =
+        [CONTROLLER_MANAGER, kubeconfig, "--secure-port=0", "--controllers=serviceaccount"];
+    plane.first().spawn(CONTROLLER_MANAGER, command);
     eventually(STEP_TIMEOUT, "the manager's election", || {
-        assert!(!plane.first().pod(MANAGER).has_ended(), "the manager has ended");
+        assert!(!plane.first().pod(CONTROLLER_MANAGER).has_exited(), "the manager has ended");
         let lease = lease(plane.node(0))?;
-        let is_new = lease["holderIdentity"] != former["holderIdentity"];
+        let is_new = lease["holderIdentity"] != old["holderIdentity"];
         if is_new { Ok(lease) } else { Err(lease.to_string()) }
     })
 }
@@ -109,24 +110,24 @@ fn elect_manager(plane: &mut ControlPlane, former: &Value) -> Value {
 /// Replaces the image of one member, while clients use the API servers that do not depend on it.
 fn change_image(
     plane: &mut ControlPlane,
-    backends: Backends,
+    etcd_servers: EtcdServers,
     position: usize,
-    former: &str,
+    old: &str,
     new: &str,
 ) {
     println!("step: {} changes to {new}", plane.node(position).name);
-    let first = usize::from(backends == Backends::AllMembers);
+    let first = usize::from(etcd_servers == EtcdServers::AllMembers);
     let others = (first..NODES).filter(|other| *other != position);
     let mut probers: Vec<Prober> = others.map(|other| Prober::start(plane.node(other))).collect();
     probers.iter().for_each(Prober::check);
     let kubelet = &mut plane.kubelets[position];
-    let has_led = leads(&kubelet.node);
-    kubelet.edit_manifest(ETCD, former, new);
+    let was_leader = is_leader(&kubelet.node);
+    kubelet.edit_manifest(ETCD, old, new);
     kubelet.stop(ETCD, Signal::TERM);
-    if has_led {
+    if was_leader {
         // All writes go through the leader. Raft drops them while it transfers its leadership,
         // also in a cluster of etcd alone.
-        probers.iter_mut().for_each(Prober::excuse_failures);
+        probers.iter_mut().for_each(Prober::ignore_failures);
     }
     if new == ETCD_IMAGE {
         kubelet.node.run(&etcdutl("convert --to=etcd --data-dir=/var/lib/etcd"));
@@ -145,7 +146,7 @@ fn change_image(
 }
 
 /// Closes the cluster and opens it again, while clients use all API servers.
-fn close_and_reopen(plane: &ControlPlane) {
+fn finish_and_reopen(plane: &ControlPlane) {
     let probers: Vec<Prober> = (0..NODES).map(|at| Prober::start(plane.node(at))).collect();
     for (command, expected) in [
         ("migrate finish", "the cluster is closed"),
@@ -153,14 +154,14 @@ fn close_and_reopen(plane: &ControlPlane) {
     ] {
         probers.iter().for_each(Prober::check);
         let attempt = || plane.node(0).attempt(&etcdctl(command));
-        let answer = eventually(STEP_TIMEOUT, command, attempt);
-        assert!(answer.contains(expected), "{answer}");
+        let output = eventually(STEP_TIMEOUT, command, attempt);
+        assert!(output.contains(expected), "{output}");
     }
     probers.iter().for_each(Prober::check);
 }
 
 /// Whether the member of this node is the leader.
-fn leads(node: &Node) -> bool {
+fn is_leader(node: &Node) -> bool {
     let (id, leader) = eventually(STEP_TIMEOUT, "the member's status", || {
         let text = node.attempt(&etcdctl("--write-out=json endpoint status"))?;
         let list: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
@@ -172,25 +173,25 @@ fn leads(node: &Node) -> bool {
 
 /// The lease by which the controller manager leads.
 fn lease(node: &Node) -> Result<Value, String> {
-    let get = format!("--namespace=kube-system get lease {MANAGER} --output=json");
+    let get = format!("--namespace=kube-system get lease {CONTROLLER_MANAGER} --output=json");
     let text = node.attempt(&node.kubectl(&get))?;
     let mut lease: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
     Ok(lease["spec"].take())
 }
 
 /// Waits until the manager has ended, or has renewed the lease that it got at its election.
-fn still_leads(plane: &mut ControlPlane, elected: &Value) -> bool {
+fn is_manager_still_leader(plane: &mut ControlPlane, elected: &Value) -> bool {
     let before = eventually(STEP_TIMEOUT, "the manager's lease", || lease(plane.node(0)));
     eventually(STEP_TIMEOUT, "a renewal of the manager's lease", || -> Result<bool, String> {
         let lease = lease(plane.node(0))?;
-        let has_ended = plane.first().pod(MANAGER).has_ended();
-        if !has_ended && lease["renewTime"] == before["renewTime"] {
+        let has_exited = plane.first().pod(CONTROLLER_MANAGER).has_exited();
+        if !has_exited && lease["renewTime"] == before["renewTime"] {
             return Err(lease.to_string());
         }
         for field in ["holderIdentity", "acquireTime", "leaseTransitions"] {
             assert_eq!(lease[field], elected[field], "{field}");
         }
-        Ok(!has_ended)
+        Ok(!has_exited)
     })
 }
 
@@ -205,22 +206,22 @@ impl Prober {
              {write} > /dev/null && {read} > /dev/null || echo {FAILED}; \
              echo \"round $round.\"; done"
         );
-        Self { process: node.spawn(["sh", "-ec", &script]), excused: 0 }
+        Self { process: node.spawn(["sh", "-ec", &script]), ignored_lines: 0 }
     }
 
     /// Waits for a round of requests that begins after this call. No request may have failed.
     fn check(&self) {
         self.wait_for_rounds(2);
-        let lines = self.process.lines().split_off(self.excused);
+        let lines = self.process.lines().split_off(self.ignored_lines);
         assert!(!lines.iter().any(|line| line == FAILED), "{}", lines.join("\n"));
     }
 
     /// Waits for the current round. Prints the failures up to its end, and allows them.
-    fn excuse_failures(&mut self) {
+    fn ignore_failures(&mut self) {
         let last = self.wait_for_rounds(1);
         let lines = self.process.lines();
-        self.excused = lines.iter().position(|line| *line == last).expect("it was printed");
-        for line in lines[..self.excused].iter().filter(|line| !line.starts_with("round ")) {
+        self.ignored_lines = lines.iter().position(|line| *line == last).expect("it was printed");
+        for line in lines[..self.ignored_lines].iter().filter(|line| !line.starts_with("round ")) {
             println!("while the leader stopped: {line}");
         }
     }

@@ -12,7 +12,7 @@ pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// The folders that a node has for itself. They are empty at first, so the programs find neither
 /// the name servers nor the container runtime of this machine.
-const OWN_FOLDERS: [&str; 3] = ["var/lib", "run", "etc"];
+const PRIVATE_DIRECTORIES: [&str; 3] = ["var/lib", "run", "etc"];
 
 /// Namespaces that exist while a process in them waits for the end of its input.
 struct Namespaces(Process);
@@ -48,7 +48,8 @@ impl Namespaces {
     }
 
     fn script(&self, script: &str) {
-        if let Err(error) = finish(Process::spawn(self.command().args(["sh", "-ec", script]), None))
+        if let Err(error) =
+            wait_for_output(Process::spawn(self.command().args(["sh", "-ec", script]), None))
         {
             panic!("{script}: {error}");
         }
@@ -62,10 +63,10 @@ impl Network {
         Self(namespaces)
     }
 
-    /// Creates the node with this number, from 1 on. Its files are below `folder`.
-    pub(crate) fn node(&self, number: usize, folder: &Path) -> Node {
+    /// Creates the node with this number, from 1 on. Its files are below `directory`.
+    pub(crate) fn node(&self, number: usize, directory: &Path) -> Node {
         let (name, address) = (format!("cp{number}"), format!("10.77.0.{number}"));
-        let (root, namespaces) = (folder.join(&name), Namespaces::new());
+        let (root, namespaces) = (directory.join(&name), Namespaces::new());
         let pid = namespaces.0.pid();
         self.0.script(&format!(
             "ip link add {name} type veth peer name eth0 netns {pid}; \
@@ -76,10 +77,10 @@ impl Network {
             "hostname {name}; ip link set lo up; ip address add {address}/24 dev eth0; \
              ip link set eth0 up; ip route add default dev eth0"
         ));
-        for own in OWN_FOLDERS {
-            let source = root.join(own);
+        for private in PRIVATE_DIRECTORIES {
+            let source = root.join(private);
             fs::create_dir_all(&source).expect("the folder can be created");
-            namespaces.script(&format!("mount --bind '{}' /{own}", source.display()));
+            namespaces.script(&format!("mount --bind '{}' /{private}", source.display()));
         }
         Node { name, address, root, namespaces }
     }
@@ -114,7 +115,7 @@ impl Node {
 
     /// Runs a command whose words are separated by spaces. Returns all that it has printed.
     pub(crate) fn attempt(&self, line: &str) -> Result<String, String> {
-        finish(self.spawn(line.split_whitespace()))
+        wait_for_output(self.spawn(line.split_whitespace()))
     }
 
     /// The same for a command that must succeed.
@@ -134,7 +135,7 @@ impl Node {
 }
 
 /// Waits until a process has ended. Returns all that it has printed.
-pub(crate) fn finish(mut process: Process) -> Result<String, String> {
+pub(crate) fn wait_for_output(mut process: Process) -> Result<String, String> {
     let status = process.wait(STEP_TIMEOUT)?;
     let printed = process.lines().join("\n");
     if status.success() { Ok(printed) } else { Err(format!("{status}: {printed}")) }

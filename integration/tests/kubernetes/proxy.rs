@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tls::authority::{Authority, Subject};
 
 use crate::kubelet::{API_SERVER, ETCD, Kubelet};
-use crate::node::{Node, STEP_TIMEOUT, finish};
+use crate::node::{Node, STEP_TIMEOUT, wait_for_output};
 use crate::steps::{ControlPlane, PKI};
 
 const PROXY: &str = "grpc-proxy";
@@ -44,10 +44,10 @@ fn an_api_server_behind_the_proxy_lists_consistently_from_its_watch_cache() {
 fn start(kubelet: &mut Kubelet) {
     // Each of kubeadm's certificates has a common name, and the proxy refuses to present such a
     // certificate to a member. So the member also trusts an authority that signs one without.
-    let (node, authority) = (&kubelet.node, Authority::new("proxy-ca"));
+    let (node, proxy_ca) = (&kubelet.node, Authority::new("proxy-ca"));
     let ca = format!("{PKI}/ca.crt");
-    node.write(&ca, format!("{}{}", node.read(&ca), authority.certificate()));
-    authority.certify(Subject::here("")).write(&node.path(PKI), "proxy");
+    node.write(&ca, format!("{}{}", node.read(&ca), proxy_ca.certificate()));
+    proxy_ca.certify(Subject::here("")).write(&node.path(PKI), "proxy");
     kubelet.start(ETCD);
     kubelet.wait_until_ready(ETCD);
 
@@ -77,9 +77,9 @@ fn list_during_writes(plane: &ControlPlane) {
     let mut writer = node.spawn(create.split_whitespace());
     eventually(STEP_TIMEOUT, "the end of the writes", || {
         check_list(plane);
-        writer.has_ended().then_some(()).ok_or("kubectl still runs")
+        writer.has_exited().then_some(()).ok_or("kubectl still runs")
     });
-    finish(writer).expect("kubectl creates the objects");
+    wait_for_output(writer).expect("kubectl creates the objects");
 }
 
 /// Lists the config maps while none of them changes. Fails unless the watch cache has answered.
@@ -93,7 +93,7 @@ fn list_without_events(plane: &ControlPlane) -> Result<(), &'static str> {
 /// Checks that a list is up to date, and has as many config maps as the member at its revision.
 fn check_list(plane: &ControlPlane) {
     // This write has no event for the cache. Only a later event or a progress response passes it.
-    let written = plane.ask("put /unwatched value")["header"]["revision"].as_u64();
+    let written = plane.etcdctl_json("put /unwatched value")["header"]["revision"].as_u64();
     let written = written.expect("a header has a revision");
     let node = plane.node(0);
     let get = node.kubectl("get --raw=/api/v1/namespaces/default/configmaps");
@@ -102,8 +102,9 @@ fn check_list(plane: &ControlPlane) {
     let revision = list["metadata"]["resourceVersion"].as_str().expect("a list has a version");
     let revision: u64 = revision.parse().expect("the version is a revision");
     assert!(revision >= written, "the list at {revision} is older than the write at {written}");
-    let stored = plane
-        .ask(&format!("get /registry/configmaps/default/ --prefix --keys-only --rev={revision}"));
+    let stored = plane.etcdctl_json(&format!(
+        "get /registry/configmaps/default/ --prefix --keys-only --rev={revision}"
+    ));
     let listed = list["items"].as_array().expect("a list has items").len();
     assert_eq!(stored["count"], listed, "the config maps at revision {revision}");
 }

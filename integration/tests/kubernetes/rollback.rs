@@ -8,18 +8,18 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::kubelet::{API_SERVER, ETCD};
-use crate::node::{Node, STEP_TIMEOUT, finish};
+use crate::node::{Node, STEP_TIMEOUT, wait_for_output};
 use crate::steps::{ControlPlane, etcdctl};
 
 const CONFIG_MAPS: usize = 1_000;
 const CONFIG_MAPS_PATH: &str = "/api/v1/namespaces/many/configmaps";
-const MANAGER: &str = "kube-controller-manager";
+const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 const GUIDE: &str = include_str!("../../../docs/operations/rollback.md");
-const OBJECTS: &str = "get -n shop configmaps,secrets,serviceaccounts,deployments,replicasets,pods \
+const LIST_OBJECTS: &str = "get -n shop configmaps,secrets,serviceaccounts,deployments,replicasets,pods \
     --no-headers -o custom-columns=KIND:.kind,NAME:.metadata.name,UID:.metadata.uid,DATA:.data";
 
 #[test]
-fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
+fn a_deleted_namespace_is_restored_from_the_history_and_from_an_encrypted_backup() {
     let mut plane = ControlPlane::prepare(1);
     plane.edit_manifests(
         ETCD,
@@ -45,7 +45,7 @@ fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
         node.run(&node.kubectl("delete namespace shop"));
         let watch = node.spawn(node.kubectl("get namespaces --watch").split_whitespace());
         watch.wait_for_line("kube-system", STEP_TIMEOUT).expect("the watch starts");
-        plane.first().stop(MANAGER, Signal::TERM);
+        plane.first().stop(CONTROLLER_MANAGER, Signal::TERM);
 
         let node = plane.node(0);
         // A custom resource type can have the name of the namespace.
@@ -54,7 +54,7 @@ fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
         let kept = shell(node, &format!("etcdctl get {bystander}"));
         shell(node, &prepare);
         let revision = revision_before_deletion(node);
-        let script = block_with("REV=4711").replace("REV=4711", &format!("REV={revision}"));
+        let script = guide_snippet("REV=4711").replace("REV=4711", &format!("REV={revision}"));
         shell(
             node,
             &script.replace("etcdctl rollback", &format!("etcdctl rollback --yes {source}")),
@@ -67,9 +67,9 @@ fn a_deleted_namespace_returns_from_the_history_and_from_an_encrypted_backup() {
         start_manager(&mut plane);
         let node = plane.node(0);
         wait_for_garbage_collection(node);
-        assert_eq!(node.run(&node.kubectl(OBJECTS)), objects);
+        assert_eq!(node.run(&node.kubectl(LIST_OBJECTS)), objects);
     }
-    assert!(!plane.first().pod(ETCD).has_ended() && !plane.first().pod(API_SERVER).has_ended());
+    assert!(!plane.first().pod(ETCD).has_exited() && !plane.first().pod(API_SERVER).has_exited());
 }
 
 #[test]
@@ -125,7 +125,9 @@ fn start_manager(plane: &mut ControlPlane) {
     let flags = "--kubeconfig=/etc/kubernetes/super-admin.conf --secure-port=0 \
         --leader-elect=false \
         --controllers=namespace,garbagecollector,serviceaccount,deployment,replicaset";
-    plane.first().spawn(MANAGER, [MANAGER].into_iter().chain(flags.split(' ')));
+    plane
+        .first()
+        .spawn(CONTROLLER_MANAGER, [CONTROLLER_MANAGER].into_iter().chain(flags.split(' ')));
 }
 
 fn create_objects(node: &Node) -> String {
@@ -138,7 +140,7 @@ fn create_objects(node: &Node) -> String {
         node.run(&node.kubectl(&format!("create -n shop {object}")));
     }
     eventually(STEP_TIMEOUT, "the pods", || {
-        let objects = node.run(&node.kubectl(OBJECTS));
+        let objects = node.run(&node.kubectl(LIST_OBJECTS));
         if objects.matches("Pod ").count() == 2 { Ok(objects) } else { Err(objects) }
     })
 }
@@ -146,13 +148,13 @@ fn create_objects(node: &Node) -> String {
 /// The first put creates the namespace, and the second one marks it as terminating.
 fn revision_before_deletion(node: &Node) -> i64 {
     let listed = eventually(STEP_TIMEOUT, "the audit record of the deletion", || {
-        let listed = shell(node, block_with("select(.key == \"/registry/namespaces/shop\")"));
+        let listed = shell(node, guide_snippet("select(.key == \"/registry/namespaces/shop\")"));
         if listed.trim_end().ends_with("delete") { Ok(listed) } else { Err(listed) }
     });
     assert!(listed.contains("kube-apiserver-etcd-client"), "{listed}");
-    let life: Vec<&str> =
+    let puts: Vec<&str> =
         listed.lines().rev().skip(1).take_while(|it| it.ends_with("put")).collect();
-    let marked = life[life.len() - 2].split(' ').next().and_then(|it| it.parse::<i64>().ok());
+    let marked = puts[puts.len() - 2].split(' ').next().and_then(|it| it.parse::<i64>().ok());
     marked.expect("a line starts with a revision") - 1
 }
 
@@ -162,13 +164,13 @@ fn wait_for_garbage_collection(node: &Node) {
     node.run(&node.kubectl("delete -n shop configmap probe --cascade=foreground"));
 }
 
-fn block_with(text: &str) -> &'static str {
+fn guide_snippet(text: &str) -> &'static str {
     let mut blocks = GUIDE.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     blocks.find(|block| block.contains(text)).expect("the guide has this command")
 }
 
 fn shell(node: &Node, script: &str) -> String {
     let script = format!("cd /run; etcdctl() {{ {}; }}\n{script}", etcdctl("\"$@\""));
-    finish(node.spawn(["bash", "-eo", "pipefail", "-c", &script]))
+    wait_for_output(node.spawn(["bash", "-eo", "pipefail", "-c", &script]))
         .unwrap_or_else(|error| panic!("{script}\n{error}"))
 }

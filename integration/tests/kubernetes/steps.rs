@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::kubelet::{API_SERVER, ETCD, Kubelet, REPOSITORY, manifest};
-use crate::node::{Network, Node, STEP_TIMEOUT, finish};
+use crate::node::{Network, Node, STEP_TIMEOUT, wait_for_output};
 
 /// The folder of kubeadm's certificates for etcd.
 pub(crate) const PKI: &str = "/etc/kubernetes/pki/etcd";
@@ -39,26 +39,26 @@ const SHARED_FILES: [&str; 9] = [
 pub(crate) struct ControlPlane {
     pub(crate) kubelets: Vec<Kubelet>,
     /// The image with which new members start, if it is not the one that kubeadm has written.
-    first_image: Option<&'static str>,
+    initial_image: Option<&'static str>,
     /// The names of the config maps that the cluster must have.
     written: Vec<&'static str>,
     _network: Network,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl ControlPlane {
     /// Creates the nodes, and lets kubeadm write the certificates and manifests of the first one.
     pub(crate) fn prepare(nodes: usize) -> Self {
-        let folder = TempDir::with_prefix("etcdd-kubernetes-").expect("a temporary folder");
+        let directory = TempDir::with_prefix("etcdd-kubernetes-").expect("a temporary folder");
         let network = Network::new();
-        let nodes = (1..=nodes).map(|number| network.node(number, folder.path()));
+        let nodes = (1..=nodes).map(|number| network.node(number, directory.path()));
         let kubelets = nodes.map(Kubelet::new).collect();
         let plane = Self {
             kubelets,
-            first_image: None,
+            initial_image: None,
             written: Vec::new(),
             _network: network,
-            _folder: folder,
+            _directory: directory,
         };
         plane.configure(TAG);
         let first = plane.node(0);
@@ -75,10 +75,10 @@ impl ControlPlane {
 
     /// Creates the nodes, and runs the phases of `kubeadm init` that need no kubelet. Members
     /// start with this image, if one is given.
-    pub(crate) fn init(first_image: Option<&'static str>) -> Self {
+    pub(crate) fn init(initial_image: Option<&'static str>) -> Self {
         let mut plane = Self::prepare(NODES);
-        plane.first_image = first_image;
-        plane.set_first_image(0);
+        plane.initial_image = initial_image;
+        plane.set_initial_image(0);
         let first = plane.first();
         for component in [ETCD, API_SERVER] {
             first.start(component);
@@ -111,10 +111,10 @@ impl ControlPlane {
         node.run(&format!("kubeadm join phase control-plane-prepare all --config={CONFIG}"));
         let joining = node.spawn(["kubeadm", "join", "phase", "etcd-join", "--config", CONFIG]);
         self.wait_for_image(position, TAG);
-        self.set_first_image(position);
+        self.set_initial_image(position);
         let kubelet = &mut self.kubelets[position];
         kubelet.start(ETCD);
-        finish(joining).expect("kubeadm adds the member");
+        wait_for_output(joining).expect("kubeadm adds the member");
         kubelet.wait_until_ready(ETCD);
         kubelet.start(API_SERVER);
         kubelet.wait_until_ready(API_SERVER);
@@ -146,7 +146,7 @@ impl ControlPlane {
     pub(crate) fn upgrade(&mut self) {
         const UPGRADE: &str =
             "kubeadm upgrade node phase control-plane --kubeconfig=/etc/kubernetes/admin.conf";
-        self.upload(NEXT_TAG);
+        self.upload_config(NEXT_TAG);
         for position in 0..NODES {
             let upgrading = self.node(position).spawn(UPGRADE.split(' '));
             self.wait_for_image(position, NEXT_TAG);
@@ -154,13 +154,13 @@ impl ControlPlane {
             kubelet.stop(ETCD, Signal::TERM);
             kubelet.start(ETCD);
             kubelet.wait_until_ready(ETCD);
-            kubelet.report(ETCD);
-            finish(upgrading).expect("kubeadm upgrades the node");
+            kubelet.update_mirror_pod(ETCD);
+            wait_for_output(upgrading).expect("kubeadm upgrades the node");
         }
         self.write(2, "upgraded");
         self.check();
         // kubeadm does not return to a lower tag.
-        self.upload(TAG);
+        self.upload_config(TAG);
         self.node(0).run(UPGRADE);
         assert!(self.node(0).read(&manifest(ETCD)).contains(NEXT_TAG));
 
@@ -187,15 +187,15 @@ impl ControlPlane {
         first.run(&etcdctl("backup restore /var/lib/backups /run/backup.db"));
         let file = fs::read(first.path("/run/backup.db")).expect("the file was written");
         let url = |node: &Node| format!("https://{}:2380", node.address);
-        let listing = self.nodes().map(|node| format!("{}={}", node.name, url(node)));
-        let listing = listing.collect::<Vec<_>>().join(",");
+        let initial_cluster = self.nodes().map(|node| format!("{}={}", node.name, url(node)));
+        let initial_cluster = initial_cluster.collect::<Vec<_>>().join(",");
         self.stop_all();
         for node in self.nodes() {
             node.write("/run/backup.db", &file);
             node.run("mv /var/lib/etcd /var/lib/etcd-damaged");
             node.run(&etcdutl(&format!(
                 "snapshot restore /run/backup.db --data-dir=/var/lib/etcd --name={} \
-                 --initial-advertise-peer-urls={} --initial-cluster={listing} \
+                 --initial-advertise-peer-urls={} --initial-cluster={initial_cluster} \
                  --initial-cluster-token=restored --bump-revision=1000000000 --mark-compacted",
                 node.name,
                 url(node)
@@ -232,10 +232,10 @@ impl ControlPlane {
         self.write(2, "moved");
         self.check();
         for node in self.nodes() {
-            let former = node.path("/var/lib/etcd/member/etcd-former");
-            assert!(former.exists());
+            let old = node.path("/var/lib/etcd/member/etcd-former");
+            assert!(old.exists());
             node.run(&etcdutl("cleanup --data-dir=/var/lib/etcd"));
-            assert!(!former.exists());
+            assert!(!old.exists());
         }
     }
 
@@ -249,12 +249,12 @@ impl ControlPlane {
     }
 
     /// Replaces a text in a component's manifest, on every node.
-    pub(crate) fn edit_manifests(&self, component: &str, former: &str, new: &str) {
-        self.kubelets.iter().for_each(|kubelet| kubelet.edit_manifest(component, former, new));
+    pub(crate) fn edit_manifests(&self, component: &str, old: &str, new: &str) {
+        self.kubelets.iter().for_each(|kubelet| kubelet.edit_manifest(component, old, new));
     }
 
     /// The answer of the first node's member to a command of `etcdctl`.
-    pub(crate) fn ask(&self, arguments: &str) -> Value {
+    pub(crate) fn etcdctl_json(&self, arguments: &str) -> Value {
         let command = etcdctl(&format!("--write-out=json {arguments}"));
         let text = eventually(STEP_TIMEOUT, arguments, || self.node(0).attempt(&command));
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
@@ -292,14 +292,14 @@ impl ControlPlane {
         node.write(CONFIG, format!("---\n{init}\n---\n{cluster}\n"));
     }
 
-    fn set_first_image(&self, position: usize) {
-        if let Some(image) = self.first_image {
+    fn set_initial_image(&self, position: usize) {
+        if let Some(image) = self.initial_image {
             self.kubelets[position].edit_manifest(ETCD, &format!("{REPOSITORY}/etcd:{TAG}"), image);
         }
     }
 
     /// Stores another tag in the cluster's configuration.
-    fn upload(&self, tag: &str) {
+    fn upload_config(&self, tag: &str) {
         self.configure(tag);
         self.node(0).run(&format!("kubeadm init phase upload-config kubeadm --config={CONFIG}"));
     }
@@ -353,14 +353,16 @@ impl ControlPlane {
     }
 
     fn voters(&self) -> usize {
-        let members = self.ask("member list")["members"].take();
+        let members = self.etcdctl_json("member list")["members"].take();
         let members = members.as_array().expect("etcdctl prints a list");
         assert!(members.iter().all(|member| member["isLearner"] != true), "{members:?}");
         members.len()
     }
 
     fn revision(&self) -> u64 {
-        self.ask("get absent")["header"]["revision"].as_u64().expect("a header has a revision")
+        self.etcdctl_json("get absent")["header"]["revision"]
+            .as_u64()
+            .expect("a header has a revision")
     }
 }
 
@@ -371,14 +373,14 @@ fn registration(node: &Node) -> Value {
 
 /// The command line of our `etcdctl` for a node's own member, with kubeadm's certificates.
 pub(crate) fn etcdctl(arguments: &str) -> String {
-    let program = Server::under_test().beside("etcdctl");
+    let binary = Server::under_test().sibling("etcdctl");
     format!(
         "{} --endpoints=https://127.0.0.1:2379 --cacert={PKI}/ca.crt \
          --cert={PKI}/healthcheck-client.crt --key={PKI}/healthcheck-client.key {arguments}",
-        program.display()
+        binary.display()
     )
 }
 
 pub(crate) fn etcdutl(arguments: &str) -> String {
-    format!("{} {arguments}", Server::under_test().beside("etcdutl").display())
+    format!("{} {arguments}", Server::under_test().sibling("etcdutl").display())
 }

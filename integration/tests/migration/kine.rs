@@ -4,16 +4,16 @@ use std::process::Command;
 
 use harness::installed;
 use integration::postgres::Postgres;
-use integration::{Cluster, Etcdctl, PATIENCE, Process, Server, free_address, succeed};
+use integration::{Cluster, Etcdctl, Process, Server, WAIT_MAX, free_address, succeed};
 
 #[test]
-fn keys_and_leases_move_from_kine_and_the_revision_does_not_fall() {
+fn keys_and_leases_migrate_from_kine_and_the_revision_does_not_decrease() {
     let (database, address) = (Postgres::start(), free_address());
     let mut command = Command::new(installed("kine-0.17.8/kine"));
     command.arg(format!("--endpoint={}?sslmode=disable", database.url()));
     command.args(["--metrics-bind-address=0", "--listen-address", &address]);
     let server = Process::spawn(&mut command, None);
-    server.wait_for_line("Kine available at", PATIENCE).expect("kine starts");
+    server.wait_for_line("Kine available at", WAIT_MAX).expect("kine starts");
     let interim = Cluster::start(1);
     let kine: Etcdctl = interim.own_etcdctl().to(&[format!("http://{address}")]);
     // kine accepts only the transactions of Kubernetes. The lease has a TTL of 0x258 seconds.
@@ -28,7 +28,7 @@ fn keys_and_leases_move_from_kine_and_the_revision_does_not_fall() {
     assert_eq!(kine.run(&["export", &format!("--rev={revision}")]), kine.run(&["export"]));
     interim.own_etcdctl().run(&["import", &path("keys")]);
     interim.own_etcdctl().run(&["snapshot", "save", &path("snapshot")]);
-    let mut restore = Command::new(Server::under_test().beside("etcdutl"));
+    let mut restore = Command::new(Server::under_test().sibling("etcdutl"));
     restore.args(["snapshot", "restore", &path("snapshot"), "--mark-compacted"]);
     restore.args(["--journal", &database.url(), "--journal-cluster=moved"]);
     succeed(restore.arg(format!("--bump-revision={revision}")));

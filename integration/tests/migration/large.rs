@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use integration::{Cluster, Joining, PATIENCE, Server, Tools, Workload, eventually};
+use integration::{Cluster, JoinMode, Server, Tools, WAIT_MAX, Workload, eventually};
 
 /// Together these are 2 GiB of values.
 const FILLERS: usize = 32;
@@ -62,7 +62,7 @@ fn fill(cluster: &Cluster) {
                 for number in 0..KEYS_PER_FILLER {
                     let from = random.usize(..text.len() - VALUE_LEN);
                     let (key, value) = (format!("large/{filler}/{number}"), &text[from..]);
-                    eventually(PATIENCE, "a put", || client.put(&key, &value[..VALUE_LEN]));
+                    eventually(WAIT_MAX, "a put", || client.put(&key, &value[..VALUE_LEN]));
                 }
             });
         }
@@ -71,10 +71,10 @@ fn fill(cluster: &Cluster) {
 
 /// Adds a learner that runs this program, and promotes it. Returns its position.
 fn join(cluster: &mut Cluster, server: &Server, workload: &Workload) -> usize {
-    let position = cluster.add(Joining::AsLearner);
+    let position = cluster.add(JoinMode::AsLearner);
     cluster.wait_until_listed(position);
     let member = &mut cluster.members[position];
-    member.replace_program(server);
+    member.replace_binary(server);
     let joining = workload.writes_during(|| {
         member.spawn();
         let ready = member.process().wait_for_line(server.ready_line(), JOIN_TIMEOUT);

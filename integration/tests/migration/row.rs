@@ -6,9 +6,10 @@ use std::fs;
 use std::process::Command;
 use std::thread;
 
-use harness::{client_tls_flags, member_tls_flags, own_host};
+use harness::{client_tls_flags, loopback_ip, member_tls_flags};
 use integration::{
-    Cluster, Dialer, Etcdctl, Joining, PATIENCE, Server, Tools, User, Workload, eventually, succeed,
+    Cluster, Dialer, Etcdctl, JoinMode, Server, Tools, User, WAIT_MAX, Workload, eventually,
+    succeed,
 };
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
@@ -20,113 +21,117 @@ const WRITERS: usize = 3;
 const USER: User = User("kube");
 
 /// The steps of the operator, and the cluster on which they are taken.
-struct Row {
+struct MigrationScenario {
     workload: Workload,
     cluster: Cluster,
     etcd: Server,
     /// A member that misses this many writes needs a snapshot.
     far_behind: usize,
-    step: Step,
+    step: CurrentStep,
     _certificates: TempDir,
 }
 
 /// The name of the current step. A failing test prints it after the logs of the members.
-struct Step(&'static str);
+struct CurrentStep(&'static str);
 
 /// Runs all steps with an installed release of etcd.
 pub(crate) fn run(release: &str) {
-    let mut row = Row::start(Server::at(Tools::installed().etcd(release)));
-    move_to_etcdd(&mut row);
-    close_and_reopen(&mut row);
-    move_to_etcd(&mut row);
-    row.step.begin("the keys of all members follow from the events");
-    row.workload.finish(&mut row.cluster);
+    let mut scenario = MigrationScenario::start(Server::at(Tools::installed().etcd(release)));
+    move_to_etcdd(&mut scenario);
+    finish_and_reopen(&mut scenario);
+    move_to_etcd(&mut scenario);
+    scenario.step.begin("the keys of all members follow from the events");
+    scenario.workload.finish(&mut scenario.cluster);
 }
 
 /// Afterwards the members 0, 1 and 3 run etcdd.
-fn move_to_etcdd(row: &mut Row) {
-    row.step("the operator checks the cluster", |row| {
-        row.workload.hurry(row.far_behind);
-        let report = row.migrate(&["check"]);
+fn move_to_etcdd(scenario: &mut MigrationScenario) {
+    scenario.step("the operator checks the cluster", |scenario| {
+        scenario.workload.write_burst(scenario.far_behind);
+        let report = scenario.migrate(&["check"]);
         assert_eq!(report.lines().last(), Some("ready to migrate"), "{report}");
-        row.check_status("cluster: only etcd");
+        scenario.check_status("cluster: only etcd");
     });
-    row.step("etcdd starts on the directory of a follower", |row| {
-        row.cluster.make_leader(0);
-        row.cluster.members[1].restart_as(Server::under_test());
-        row.cluster.members[1].wait_for_log(&["the cluster is open for etcd"]);
-        row.check_open();
+    scenario.step("etcdd starts on the directory of a follower", |scenario| {
+        scenario.cluster.make_leader(0);
+        scenario.cluster.members[1].restart_as(Server::under_test());
+        scenario.cluster.members[1].wait_for_log(&["the cluster is open for etcd"]);
+        scenario.check_open();
     });
     // etcd does not trim its log for 30 s after it has sent a snapshot, so each leader sends one.
-    row.step("etcd leads, and sends a snapshot to a killed etcdd", |row| row.catch_up(2, 1));
-    row.step("etcdd leads, and sends a snapshot to a killed etcd", |row| row.catch_up(1, 2));
-    row.step("etcdd is killed while it leads", |row| {
-        row.cluster.make_leader(1);
-        row.cluster.members[1].kill();
-        row.workload.wait_for_more(WRITERS);
-        row.cluster.members[1].start();
+    scenario.step("etcd leads, and sends a snapshot to a killed etcdd", |scenario| {
+        scenario.catch_up(2, 1)
     });
-    row.step("etcdd joins as a learner while etcd leads", |row| {
-        row.join(Server::under_test(), 0, 1);
+    scenario.step("etcdd leads, and sends a snapshot to a killed etcd", |scenario| {
+        scenario.catch_up(1, 2)
     });
-    row.step("etcd is removed", |row| {
-        row.cluster.remove(2);
-        row.check_open();
+    scenario.step("etcdd is killed while it leads", |scenario| {
+        scenario.cluster.make_leader(1);
+        scenario.cluster.members[1].kill();
+        scenario.workload.wait_for_more(WRITERS);
+        scenario.cluster.members[1].start();
     });
-    row.step("etcd is killed while it leads, and etcdd starts on its directory", |row| {
-        row.cluster.make_leader(0);
-        let member = &mut row.cluster.members[0];
+    scenario.step("etcdd joins as a learner while etcd leads", |scenario| {
+        scenario.join(Server::under_test(), 0, 1);
+    });
+    scenario.step("etcd is removed", |scenario| {
+        scenario.cluster.remove(2);
+        scenario.check_open();
+    });
+    scenario.step("etcd is killed while it leads, and etcdd starts on its directory", |scenario| {
+        scenario.cluster.make_leader(0);
+        let member = &mut scenario.cluster.members[0];
         member.kill();
-        member.replace_program(Server::under_test());
+        member.replace_binary(Server::under_test());
         member.start();
-        row.check_open();
+        scenario.check_open();
     });
 }
 
-fn close_and_reopen(row: &mut Row) {
-    row.step("the operator closes the cluster", |row| {
-        assert!(row.migrate(&["finish"]).contains("the cluster is closed"));
-        row.check_status("cluster: closed");
+fn finish_and_reopen(scenario: &mut MigrationScenario) {
+    scenario.step("the operator closes the cluster", |scenario| {
+        assert!(scenario.migrate(&["finish"]).contains("the cluster is closed"));
+        scenario.check_status("cluster: closed");
     });
-    row.step("the operator opens the cluster again", |row| {
-        let version = row.etcd.minor_version();
-        let answer = row.migrate(&["reopen", "--etcd-version", &version]);
-        assert!(answer.contains(&format!("the cluster is open for etcd {version}")), "{answer}");
-        row.check_open();
+    scenario.step("the operator opens the cluster again", |scenario| {
+        let version = scenario.etcd.minor_version();
+        let output = scenario.migrate(&["reopen", "--etcd-version", &version]);
+        assert!(output.contains(&format!("the cluster is open for etcd {version}")), "{output}");
+        scenario.check_open();
     });
 }
 
 /// Afterwards the members 0, 1 and 4 run etcd.
-fn move_to_etcd(row: &mut Row) {
-    row.step("etcd starts on the converted directory of a follower", |row| {
-        row.cluster.make_leader(1);
-        row.cluster.terminate(0);
-        row.start_as_etcd(0);
-        row.check_open();
+fn move_to_etcd(scenario: &mut MigrationScenario) {
+    scenario.step("etcd starts on the converted directory of a follower", |scenario| {
+        scenario.cluster.make_leader(1);
+        scenario.cluster.terminate(0);
+        scenario.start_as_etcd(0);
+        scenario.check_open();
     });
-    row.step("etcd joins as a learner while etcdd leads", |row| {
-        let etcd = row.etcd.clone();
-        row.join(&etcd, 1, 0);
+    scenario.step("etcd joins as a learner while etcdd leads", |scenario| {
+        let etcd = scenario.etcd.clone();
+        scenario.join(&etcd, 1, 0);
     });
-    row.step("etcdd is removed while etcd leads", |row| {
-        row.cluster.make_leader(4);
-        row.cluster.remove(3);
-        row.check_open();
+    scenario.step("etcdd is removed while etcd leads", |scenario| {
+        scenario.cluster.make_leader(4);
+        scenario.cluster.remove(3);
+        scenario.check_open();
     });
-    row.step("etcdd is killed while it leads, and etcd starts on its directory", |row| {
-        row.cluster.make_leader(1);
-        row.cluster.members[1].kill();
-        row.start_as_etcd(1);
-        row.check_status("cluster: only etcd");
+    scenario.step("etcdd is killed while it leads, and etcd starts on its directory", |scenario| {
+        scenario.cluster.make_leader(1);
+        scenario.cluster.members[1].kill();
+        scenario.start_as_etcd(1);
+        scenario.check_status("cluster: only etcd");
     });
 }
 
-impl Row {
+impl MigrationScenario {
     fn start(etcd: Server) -> Self {
-        let mut step = Step("");
+        let mut step = CurrentStep("");
         step.begin("etcd founds the cluster");
         let certificates = TempDir::with_prefix("etcdd-certificates-").expect("a temporary folder");
-        let dialer = certify(&certificates);
+        let dialer = write_certificates(&certificates);
         let mut flags = member_tls_flags(certificates.path(), "member");
         flags.extend(["--bcrypt-cost=4", "--snapshot-count=100"].map(str::to_owned));
         // Before 3.6, etcd keeps 5,000 entries, and has no stable flag for that number.
@@ -136,66 +141,66 @@ impl Row {
         let mut cluster = Cluster::prepare_secured(&etcd, 3, &flags);
         cluster.secure_clients(&dialer, client_tls_flags(certificates.path(), "root"));
         cluster.start_etcd();
-        if has_users(&etcd) {
-            enable_users(&cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]));
+        if supports_auth(&etcd) {
+            enable_auth(&cluster.etcdctl("3.5.1").to(&cluster.endpoints()[..1]));
         }
-        let workload = Workload::start(&mut cluster, has_users(&etcd).then_some(USER), WRITERS);
+        let workload = Workload::start(&mut cluster, supports_auth(&etcd).then_some(USER), WRITERS);
         let far_behind = if has_flag { 300 } else { 5_500 };
         Self { workload, cluster, etcd, far_behind, step, _certificates: certificates }
     }
 
     /// Takes a step, and checks the promises.
-    fn step(&mut self, name: &'static str, take: impl FnOnce(&mut Self)) {
+    fn step(&mut self, name: &'static str, action: impl FnOnce(&mut Self)) {
         self.step.begin(name);
-        take(self);
+        action(self);
         self.workload.check(&mut self.cluster);
     }
 
     /// Lets a leader revoke an expired lease, and send a snapshot to a member that has data.
     fn catch_up(&mut self, leader: usize, behind: usize) {
         // An election, or a leader that trims its log late, spoils an attempt.
-        eventually(3 * PATIENCE, "a snapshot", || {
+        eventually(3 * WAIT_MAX, "a snapshot", || {
             self.cluster.make_leader(leader);
             self.workload.let_a_lease_expire(&mut self.cluster);
             self.cluster.members[behind].kill();
-            self.workload.hurry(self.far_behind);
+            self.workload.write_burst(self.far_behind);
             // etcdd trims at most once a second, and a member can restart faster than that.
             let saved = self.cluster.members[leader].snapshots_saved();
             harness::until("the leader's next snapshot", || {
-                self.workload.hurry(WRITERS);
+                self.workload.write_burst(WRITERS);
                 self.cluster.members[leader].snapshots_saved() > saved
             });
             self.cluster.members[behind].start();
             self.workload.check(&mut self.cluster);
             let has_applied = self.cluster.members[behind].snapshots_applied() > 0;
-            let has_led = self.cluster.leader() == leader;
-            (has_applied && has_led).then_some(()).ok_or("the leader has not sent one")
+            let is_still_leader = self.cluster.leader() == leader;
+            (has_applied && is_still_leader).then_some(()).ok_or("the leader has not sent one")
         });
     }
 
     /// Adds a learner with an empty directory, and promotes it through a follower.
     fn join(&mut self, server: &Server, leader: usize, follower: usize) {
         self.cluster.make_leader(leader);
-        let position = self.cluster.add(Joining::AsLearner);
+        let position = self.cluster.add(JoinMode::AsLearner);
         self.cluster.wait_until_listed(position);
         let member = &mut self.cluster.members[position];
-        member.replace_program(server);
+        member.replace_binary(server);
         member.start();
         let what = "a snapshot, because the leader has trimmed its log";
         harness::until(what, || member.snapshots_applied() > 0);
         let through = [self.cluster.members[follower].client_url.clone()];
         let mut etcdctl = self.cluster.etcdctl("3.7").to(&through);
         // A follower can pass a token to the leader, but not a certificate.
-        etcdctl.flags.extend(has_users(&self.etcd).then(|| "--user=root:root".to_owned()));
-        self.cluster.promote_by(&etcdctl, position);
+        etcdctl.flags.extend(supports_auth(&self.etcd).then(|| "--user=root:root".to_owned()));
+        self.cluster.promote_with(&etcdctl, position);
     }
 
     /// Converts the directory of a stopped etcdd in place, and starts etcd on it.
     fn start_as_etcd(&mut self, position: usize) {
         let member = &mut self.cluster.members[position];
-        let mut etcdutl = Command::new(Server::under_test().beside("etcdutl"));
+        let mut etcdutl = Command::new(Server::under_test().sibling("etcdutl"));
         succeed(etcdutl.args(["convert", "--to", "etcd", "--data-dir"]).arg(&member.data_dir));
-        member.replace_program(&self.etcd);
+        member.replace_binary(&self.etcd);
         member.start();
     }
 
@@ -203,7 +208,7 @@ impl Row {
     fn migrate(&mut self, arguments: &[&str]) -> String {
         let etcdctl = self.cluster.own_etcdctl().to(&self.cluster.running_endpoints());
         let arguments = [&["migrate"], arguments].concat();
-        eventually(PATIENCE, &arguments.join(" "), || {
+        eventually(WAIT_MAX, &arguments.join(" "), || {
             let output = etcdctl.output(&arguments, "");
             let printed = String::from_utf8_lossy(&output.stdout).into_owned();
             assert!(!printed.contains("hashes: DIFFER"), "{printed}");
@@ -218,34 +223,37 @@ impl Row {
 
     /// Waits until `migrate status` prints this line, equal hashes and the program of each member.
     fn check_status(&mut self, line: &str) {
-        let mut programs = BTreeMap::new();
+        let mut releases = BTreeMap::new();
         for position in self.cluster.running() {
             let member = &self.cluster.members[position];
             let (major, minor, patch) = member.server().version;
             let etcd = format!("etcd {major}.{minor}.{patch}");
-            let program = if member.server().is_etcdd() { "etcdd".to_owned() } else { etcd };
-            programs.insert(member.name.clone(), program);
+            let release = if member.server().is_etcdd() { "etcdd".to_owned() } else { etcd };
+            releases.insert(member.name.clone(), release);
         }
-        eventually(PATIENCE, line, || {
+        eventually(WAIT_MAX, line, || {
             let status = self.migrate(&["status"]);
-            let has_row = |(name, program): (&String, &String)| {
-                status.lines().any(|row| row.contains(name) && row.contains(program))
+            let has_row = |(name, release): (&String, &String)| {
+                status
+                    .lines()
+                    .any(|status_line| status_line.contains(name) && status_line.contains(release))
             };
             let texts = [line, "hashes: equal at revision", "next: "];
-            let fits = programs.iter().all(has_row) && texts.iter().all(|it| status.contains(it));
-            if fits { Ok(()) } else { Err(status) }
+            let is_expected =
+                releases.iter().all(has_row) && texts.iter().all(|it| status.contains(it));
+            if is_expected { Ok(()) } else { Err(status) }
         });
     }
 }
 
-impl Step {
+impl CurrentStep {
     fn begin(&mut self, name: &'static str) {
         println!("step: {name}");
         self.0 = name;
     }
 }
 
-impl Drop for Step {
+impl Drop for CurrentStep {
     fn drop(&mut self) {
         if thread::panicking() {
             eprintln!("the step that has failed: {}", self.0);
@@ -254,18 +262,18 @@ impl Drop for Step {
 }
 
 /// A cluster with etcd 3.4 cannot have authentication while it is open.
-fn has_users(etcd: &Server) -> bool {
+fn supports_auth(etcd: &Server) -> bool {
     etcd.version >= (3, 5, 0)
 }
 
 /// Writes an authority, and certificates for `member` and `root`. Returns a dialer for root.
-fn certify(folder: &TempDir) -> Dialer {
-    let (authority, trusted) = (Authority::new("an authority"), folder.path().join("ca.pem"));
-    fs::write(&trusted, authority.certificate()).expect("the file can be written");
-    let host = own_host();
+fn write_certificates(directory: &TempDir) -> Dialer {
+    let (ca, trusted) = (Authority::new("an authority"), directory.path().join("ca.pem"));
+    fs::write(&trusted, ca.certificate()).expect("the file can be written");
+    let host = loopback_ip();
     let member = Subject { hosts: &["127.0.0.1", &host], ..Subject::here("member") };
-    authority.certify(member).write(folder.path(), "member");
-    let own = Some(authority.certify(Subject::here("root")).write(folder.path(), "root"));
+    ca.certify(member).write(directory.path(), "member");
+    let own = Some(ca.certify(Subject::here("root")).write(directory.path(), "root"));
     let settings = Settings { own, trusted: Some(trusted), ..Settings::default() };
     let connector = Connector::new(&settings, &[b"h2"]);
     Dialer::new(move |endpoint| {
@@ -274,7 +282,7 @@ fn certify(folder: &TempDir) -> Dialer {
     })
 }
 
-fn enable_users(etcdctl: &Etcdctl) {
+fn enable_auth(etcdctl: &Etcdctl) {
     let User(name) = USER;
     for command in [
         "user add root:root".to_owned(),
@@ -285,7 +293,7 @@ fn enable_users(etcdctl: &Etcdctl) {
         "auth enable".to_owned(),
     ] {
         let words: Vec<&str> = command.split(' ').collect();
-        eventually(PATIENCE, &command, || match etcdctl.attempt(&words) {
+        eventually(WAIT_MAX, &command, || match etcdctl.try_run(&words) {
             // An attempt that has timed out may have been executed.
             Err(error) if !error.contains("already exists") => Err(error),
             _ => Ok(()),

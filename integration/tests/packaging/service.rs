@@ -7,19 +7,19 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
-use integration::{PATIENCE, Process};
+use integration::{Process, WAIT_MAX};
 use rustix::process::Signal;
 
 /// The command of a unit, and the variables of the unit and its configuration.
 #[derive(Clone, Debug)]
 pub(crate) struct Unit {
     command: String,
-    variables: Vec<(String, String)>,
+    environment: Vec<(String, String)>,
 }
 
 /// The socket on which a service reports that it is ready.
 #[derive(Debug)]
-pub(crate) struct Notify {
+pub(crate) struct NotifySocket {
     socket: UnixDatagram,
     /// The value of `NOTIFY_SOCKET`.
     name: String,
@@ -29,7 +29,7 @@ pub(crate) struct Notify {
 #[derive(Debug)]
 pub(crate) struct Service {
     process: Process,
-    notify: Notify,
+    notify: NotifySocket,
 }
 
 impl Unit {
@@ -49,60 +49,60 @@ impl Unit {
         let settings = fs::read_to_string(configuration).expect("the configuration can be read");
         let settings = settings.lines().map(str::to_owned).filter(|line| !line.starts_with('#'));
         let settings = settings.filter(|line| !line.is_empty());
-        let variables = all("Environment").into_iter().chain(settings).map(|line| {
+        let environment = all("Environment").into_iter().chain(settings).map(|line| {
             let (name, value) = line.split_once('=').expect("a variable has a value");
             (name.to_owned(), value.to_owned())
         });
-        Self { command, variables: variables.collect() }
+        Self { command, environment: environment.collect() }
     }
 
     /// Replaces the value of a variable that the unit sets.
-    pub(crate) fn with(mut self, name: &str, value: &str) -> Self {
-        let variable = self.variables.iter_mut().find(|(known, _)| known == name);
+    pub(crate) fn override_env(mut self, name: &str, value: &str) -> Self {
+        let variable = self.environment.iter_mut().find(|(known, _)| known == name);
         value.clone_into(&mut variable.unwrap_or_else(|| panic!("the unit does not set {name}")).1);
         self
     }
 
     /// Adds a variable that the unit does not set.
-    pub(crate) fn and(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn add_env(mut self, name: &str, value: &str) -> Self {
         assert!(
-            self.variables.iter().all(|(known, _)| known != name),
+            self.environment.iter().all(|(known, _)| known != name),
             "the unit already sets {name}"
         );
-        self.variables.push((name.to_owned(), value.to_owned()));
+        self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// Starts the service without waiting until it is ready. Its program is taken from this folder
     /// instead of `/usr/local/bin`.
-    pub(crate) fn start(&self, programs: &Path, log: &Path, notify: Notify) -> Service {
+    pub(crate) fn start(&self, bin_dir: &Path, log: &Path, notify: NotifySocket) -> Service {
         let mut words = self.command.split(' ');
-        let program = words.next().and_then(|program| program.strip_prefix("/usr/local/bin/"));
-        let program = programs.join(program.expect("the program is in /usr/local/bin"));
-        let mut command = Command::new(program);
-        command.args(words).env_clear().envs(self.variables.iter().cloned());
+        let binary = words.next().and_then(|binary| binary.strip_prefix("/usr/local/bin/"));
+        let binary = bin_dir.join(binary.expect("the program is in /usr/local/bin"));
+        let mut command = Command::new(binary);
+        command.args(words).env_clear().envs(self.environment.iter().cloned());
         command.env("NOTIFY_SOCKET", &notify.name);
         Service { process: Process::spawn(&mut command, Some(log)), notify }
     }
 }
 
-impl Notify {
+impl NotifySocket {
     /// A socket with a path in the file system.
-    pub(crate) fn at(path: PathBuf) -> Self {
+    pub(crate) fn bind_path(path: PathBuf) -> Self {
         let socket = UnixDatagram::bind(&path).expect("the path is free");
         let name = path.to_str().expect("temporary paths are UTF-8").to_owned();
-        Self::of(socket, name)
+        Self::new(socket, name)
     }
 
     /// A socket with an abstract name, as newer releases of systemd use it.
-    pub(crate) fn abstracted(name: &str) -> Self {
+    pub(crate) fn bind_abstract(name: &str) -> Self {
         let address = SocketAddr::from_abstract_name(name).expect("the name is short enough");
         let socket = UnixDatagram::bind_addr(&address).expect("the name is free");
-        Self::of(socket, format!("@{name}"))
+        Self::new(socket, format!("@{name}"))
     }
 
-    fn of(socket: UnixDatagram, name: String) -> Self {
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout can be set");
+    fn new(socket: UnixDatagram, name: String) -> Self {
+        socket.set_read_timeout(Some(WAIT_MAX)).expect("a timeout can be set");
         Self { socket, name }
     }
 }
@@ -128,9 +128,9 @@ impl Service {
     }
 
     /// Stops the service with SIGTERM, as systemd does. Returns the socket for the next start.
-    pub(crate) fn stop(mut self) -> (ExitStatus, Notify) {
+    pub(crate) fn stop(mut self) -> (ExitStatus, NotifySocket) {
         self.process.signal(Signal::TERM);
-        let status = self.process.wait(PATIENCE).expect("the service exits");
+        let status = self.process.wait(WAIT_MAX).expect("the service exits");
         (status, self.notify)
     }
 }

@@ -48,73 +48,73 @@ const CALLS: [(&str, &[&str]); 2] = [
 ];
 
 /// Profiles the programs in this folder.
-pub(crate) fn run(programs: &Path, arguments: &[String]) -> Result<(), String> {
+pub(crate) fn run(bin_dir: &Path, arguments: &[String]) -> Result<(), String> {
     let load = arguments.first().map_or("put", String::as_str);
     let setup = MemberSetup::new("default");
-    let counts = setup.folder.path().join("counts");
-    let answered = measure(programs, &setup, &counts, load)?;
+    let counts = setup.dir.path().join("counts");
+    let requests = measure(bin_dir, &setup, &counts, load)?;
     // `callgrind` appends a number to the name of each dump.
     let counts = PathBuf::from(format!("{}.1", counts.display()));
-    report(&annotated(&counts)?, load, answered)?;
+    report(&inclusive_counts(&counts)?, load, requests)?;
     let calls = fs::read_to_string(&counts)
         .map_err(|error| format!("reading {}: {error}", counts.display()))?;
     for (what, functions) in CALLS {
-        println!("{what}: {:.1} each", count_calls(&calls, functions) as f64 / answered as f64);
+        println!("{what}: {:.1} each", count_calls(&calls, functions) as f64 / requests as f64);
     }
     Ok(())
 }
 
 /// Puts the load on a member while instructions are counted. Returns the number of answered
 /// requests.
-fn measure(programs: &Path, setup: &MemberSetup, counts: &Path, load: &str) -> Result<u64, String> {
+fn measure(bin_dir: &Path, setup: &MemberSetup, counts: &Path, load: &str) -> Result<u64, String> {
     output(Command::new("valgrind").arg("--version"))
         .map_err(|error| format!("valgrind (a package of that name) cannot be run: {error}"))?;
     let mut valgrind = Command::new("valgrind");
     valgrind.args(["--tool=callgrind", "--instr-atstart=no"]);
     valgrind.arg(format!("--callgrind-out-file={}", counts.display()));
-    valgrind.arg(programs.join("etcdd"));
+    valgrind.arg(bin_dir.join("etcdd"));
     // Avoids a warning for each request, because all requests are slow in valgrind.
     valgrind.arg("--warning-unary-request-duration=1h");
-    let member = start_filled(programs, setup, &mut valgrind)?;
+    let member = start_filled(bin_dir, setup, &mut valgrind)?;
     let control = |what: &[&str]| {
         output(Command::new("callgrind_control").args(what).arg(member.pid().to_string()))
     };
     control(&["--instr=on"])?;
-    let printed = output(generator(programs, setup, load).args(["--clients=1000", SECONDS]))?;
+    let printed = output(load_command(bin_dir, setup, load).args(["--clients=1000", SECONDS]))?;
     control(&["--instr=off"])?;
     control(&["--dump"])?;
-    answered(&printed)
+    parse_request_count(&printed)
 }
 
 /// Starts the only member of a cluster, and writes the keys of the loads.
 fn start_filled(
-    programs: &Path,
+    bin_dir: &Path,
     setup: &MemberSetup,
     server: &mut Command,
 ) -> Result<Process, String> {
     let member = setup.spawn(server);
     member.wait_for_line(READY_LINE, START_MAX)?;
-    output(&mut generator(programs, setup, "fill"))?;
+    output(&mut load_command(bin_dir, setup, "fill"))?;
     Ok(member)
 }
 
 /// The command that sends a load to the member.
-fn generator(programs: &Path, setup: &MemberSetup, load: &str) -> Command {
-    let mut command = Command::new(programs.join("etcdd-load"));
+fn load_command(bin_dir: &Path, setup: &MemberSetup, load: &str) -> Command {
+    let mut command = Command::new(bin_dir.join("etcdd-load"));
     command.args([load, &format!("--endpoints={}", setup.client_url), "--keys=20000"]);
     command
 }
 
 /// The number of requests in the output of the generator. It includes the warm-up, because the
 /// counted events do.
-fn answered(printed: &str) -> Result<u64, String> {
-    let number = |part: &str| part.strip_suffix(" in all")?.parse().ok();
+fn parse_request_count(printed: &str) -> Result<u64, String> {
+    let number = |field: &str| field.strip_suffix(" in all")?.parse().ok();
     printed.trim().split("; ").find_map(number).ok_or_else(|| printed.to_owned())
 }
 
 /// The instructions of each function, including those of the functions that it calls. The largest
 /// numbers come first.
-fn annotated(counts: &Path) -> Result<Vec<(u64, String)>, String> {
+fn inclusive_counts(counts: &Path) -> Result<Vec<(u64, String)>, String> {
     let mut annotate = Command::new("callgrind_annotate");
     let text =
         output(annotate.args(["--inclusive=yes", "--auto=no", "--threshold=100"]).arg(counts))?;
@@ -130,19 +130,19 @@ fn annotated(counts: &Path) -> Result<Vec<(u64, String)>, String> {
 /// The file contains the name of a function only where it occurs first, and refers to it by a
 /// number afterwards. The line after a called function contains the number of calls.
 fn count_calls(counts: &str, functions: &[&str]) -> u64 {
-    let mut wanted = HashMap::new();
-    let mut of = |number: &str| {
+    let mut is_counted = HashMap::new();
+    let mut lookup = |number: &str| {
         let (number, name) = number.split_once(") ").unwrap_or((number, ""));
         let number = number.trim_matches(['(', ')']).to_owned();
-        let fits = || functions.iter().any(|function| name.starts_with(function));
-        *wanted.entry(number).or_insert_with(fits)
+        let is_match = || functions.iter().any(|function| name.starts_with(function));
+        *is_counted.entry(number).or_insert_with(is_match)
     };
     let (mut caller, mut callee, mut calls) = (false, false, 0);
     for line in counts.lines() {
         if let Some(number) = line.strip_prefix("fn=") {
-            caller = of(number);
+            caller = lookup(number);
         } else if let Some(number) = line.strip_prefix("cfn=") {
-            callee = of(number);
+            callee = lookup(number);
         } else if let Some(times) = line.strip_prefix("calls=")
             && callee
             && !caller
@@ -154,15 +154,15 @@ fn count_calls(counts: &str, functions: &[&str]) -> u64 {
     calls
 }
 
-fn report(lines: &[(u64, String)], load: &str, answered: u64) -> Result<(), String> {
+fn report(lines: &[(u64, String)], load: &str, requests: u64) -> Result<(), String> {
     let total = lines.iter().find(|(_, name)| name.contains("PROGRAM TOTALS"));
     let (total, _) = total.ok_or("callgrind_annotate printed no total")?;
-    println!("{answered} requests ({load}), {} instructions each\n", total / answered);
+    println!("{requests} requests ({load}), {} instructions each\n", total / requests);
     println!("| where | of all | instructions |\n|---|---|---|");
     for (row, function) in ROWS {
         let found = lines.iter().find(|(_, name)| name.contains(function));
         if let Some((count, _)) = found {
-            let (share, each) = (*count as f64 * 100.0 / *total as f64, count / answered);
+            let (share, each) = (*count as f64 * 100.0 / *total as f64, count / requests);
             println!("| {} | {share:.1} % | {each} |", row.replace("  ", "· "));
         }
     }
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_are_counted_but_those_among_the_counted() {
+    fn calls_between_counted_functions_are_excluded() {
         let counts = "fn=(1) main\ncfn=(2) mi_malloc\ncalls=3 0\n0 9\ncfn=(3) other\ncalls=5 0\n\
                       fn=(2)\ncfn=(4) mi_malloc_generic\ncalls=7 0\n\
                       fn=(3)\ncfn=(2)\ncalls=11 0\n";

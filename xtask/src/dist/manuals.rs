@@ -2,47 +2,47 @@
 
 use harness::help;
 
+use super::binaries::BuiltBinaries;
 use super::options::VERSION;
-use super::programs::Programs;
 
 const SHELLS: [&str; 4] = ["bash", "fish", "powershell", "zsh"];
 
 /// Each shell with its script. The server has none.
 pub(crate) fn completions(
-    programs: &Programs,
-    program: &str,
+    binaries: &BuiltBinaries,
+    binary: &str,
 ) -> Result<Vec<(&'static str, String)>, String> {
-    let shells = SHELLS.into_iter().filter(|_| program != "etcdd");
-    let script = |shell| Ok((shell, programs.output(program, &format!("completion {shell}"))?));
+    let shells = SHELLS.into_iter().filter(|_| binary != "etcdd");
+    let script = |shell| Ok((shell, binaries.output(binary, &format!("completion {shell}"))?));
     shells.map(script).collect()
 }
 
 /// A page for `man`, with the help of each command.
-pub(crate) fn manual_page(programs: &Programs, program: &str) -> Result<String, String> {
-    let purpose = match program {
+pub(crate) fn manual_page(binaries: &BuiltBinaries, binary: &str) -> Result<String, String> {
+    let purpose = match binary {
         "etcdctl" => "the client of etcd and etcdd",
         "etcdutl" => "manages the data directories of stopped members of etcdd",
         _ => "a distributed key-value store that speaks etcd's API",
     };
     let mut page = format!(
-        ".TH {} 1 \"\" \"etcdd {VERSION}\"\n.SH NAME\n{program} \\- {purpose}\n.SH DESCRIPTION\n",
-        program.to_uppercase()
+        ".TH {} 1 \"\" \"etcdd {VERSION}\"\n.SH NAME\n{binary} \\- {purpose}\n.SH DESCRIPTION\n",
+        binary.to_uppercase()
     );
-    page += &verbatim(&programs.output(program, "--help")?);
+    page += &verbatim(&binaries.output(binary, "--help")?);
     page += ".SH COMMANDS\n";
-    let mut open: Vec<String> = match program {
+    let mut pending: Vec<String> = match binary {
         "etcdd" => ["grpc-proxy start", "gateway start", "verify", "move", "join", "init"]
             .map(str::to_owned)
             .into(),
-        _ => help::subcommands(&programs.output(program, "--help")?, "").rev().collect(),
+        _ => help::subcommands(&binaries.output(binary, "--help")?, "").rev().collect(),
     };
-    while let Some(command) = open.pop() {
+    while let Some(command) = pending.pop() {
         // The command `options` is the help of the flags that all commands accept.
-        let ending = if command == "options" { "" } else { " --help" };
-        let text = programs.output(program, &format!("{command}{ending}"))?;
-        open.extend(help::subcommands(&text, &command).rev());
+        let help_flag = if command == "options" { "" } else { " --help" };
+        let text = binaries.output(binary, &format!("{command}{help_flag}"))?;
+        pending.extend(help::subcommands(&text, &command).rev());
         let (text, _) = text.split_once("\nRun '").unwrap_or((&text, ""));
-        page += &format!(".SS \"{program} {command}\"\n{}", verbatim(text));
+        page += &format!(".SS \"{binary} {command}\"\n{}", verbatim(text));
     }
     Ok(page + ".SH SEE ALSO\nThe manual is in /usr/share/doc/etcdd, or beside the programs.\n")
 }
@@ -60,7 +60,7 @@ mod tests {
     use super::verbatim;
 
     #[test]
-    fn no_text_becomes_a_request() {
+    fn verbatim_text_is_never_interpreted_as_roff() {
         assert_eq!(verbatim(".so x\n'a\\n --b\n"), ".nf\n\\&.so x\n\\&\\(aqa\\en \\-\\-b\n.fi\n");
     }
 }

@@ -4,31 +4,31 @@ use std::collections::{BTreeSet, HashSet};
 
 use rustdoc_types::{Attribute, Id, Item, ItemEnum, StructKind, Trait, VariantKind};
 
-use super::index::{Definition, Index};
-use super::listing::{IMPLEMENTS, Listing, REQUIRES};
-use super::syntax::Writer;
+use super::index::{Definition, ItemIndex};
+use super::listing::{ApiListing, IMPLEMENTS, REQUIRES};
+use super::syntax::SignatureWriter;
 
 /// Traits of the compiler that stable Rust cannot name.
 const UNSTABLE_TRAITS: [&str; 4] = ["Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"];
 
 /// Describes the roots of the index, and all items of the workspace that they lead to. Also returns
 /// the libraries that the descriptions mention, each after the crate that uses it.
-pub(super) fn describe<'a>(index: &'a Index<'a>) -> (Listing, BTreeSet<(&'a str, &'a str)>) {
-    let (mut listing, mut libraries) = (Listing::default(), BTreeSet::new());
-    for (path, module, id) in &index.foreign {
-        let mut writer = Writer::new(index, *module);
+pub(super) fn describe<'a>(index: &'a ItemIndex<'a>) -> (ApiListing, BTreeSet<(&'a str, &'a str)>) {
+    let (mut listing, mut libraries) = (ApiListing::default(), BTreeSet::new());
+    for (path, module, id) in &index.foreign_reexports {
+        let mut writer = SignatureWriter::new(index, *module);
         listing.add(path, format!("= {}", writer.name(*id)));
         libraries.append(&mut writer.libraries);
     }
-    let (mut waiting, mut done) = (index.roots.clone(), HashSet::new());
+    let (mut pending, mut done) = (index.roots.clone(), HashSet::new());
     let mut implementations = Vec::new();
-    while let Some(definition) = waiting.pop() {
+    while let Some(definition) = pending.pop() {
         if !done.insert(definition.key()) {
             continue;
         }
         let paths = index.paths(definition);
         let name = &paths[0].path;
-        let mut writer = Writer::new(index, definition);
+        let mut writer = SignatureWriter::new(index, definition);
         facts(&mut writer, definition).into_iter().for_each(|fact| listing.add(name, fact));
         paths[1..].iter().for_each(|other| listing.add(&other.path, format!("= {name}")));
         let has_constructors = match &definition.item.inner {
@@ -38,7 +38,7 @@ pub(super) fn describe<'a>(index: &'a Index<'a>) -> (Listing, BTreeSet<(&'a str,
         for real in paths.iter().filter(|path| has_constructors && !path.is_type_alias) {
             listing.add(&real.path, "importable constructors".to_owned());
         }
-        waiting.append(&mut writer.mentioned);
+        pending.append(&mut writer.mentioned);
         libraries.append(&mut writer.libraries);
         implementations.append(&mut writer.implementations);
     }
@@ -52,7 +52,10 @@ pub(super) fn describe<'a>(index: &'a Index<'a>) -> (Listing, BTreeSet<(&'a str,
     (listing, libraries)
 }
 
-fn facts<'a>(writer: &mut Writer<'a>, Definition { item, .. }: Definition<'a>) -> Vec<String> {
+fn facts<'a>(
+    writer: &mut SignatureWriter<'a>,
+    Definition { item, .. }: Definition<'a>,
+) -> Vec<String> {
     let (mut facts, impls) = match &item.inner {
         ItemEnum::Struct(found) => {
             let mut facts = vec![format!("struct{}", writer.generics(&found.generics))];
@@ -98,7 +101,12 @@ enum Fields<'a> {
 }
 
 /// The type of each public field, and the list of all fields if a program can write a literal.
-fn field_facts(writer: &mut Writer<'_>, owner: &str, item: &Item, fields: &Fields) -> Vec<String> {
+fn field_facts(
+    writer: &mut SignatureWriter<'_>,
+    owner: &str,
+    item: &Item,
+    fields: &Fields,
+) -> Vec<String> {
     let (public, literal) = match fields {
         Fields::None => (Vec::new(), Some(owner.to_owned())),
         Fields::Numbered(ids) => {
@@ -118,7 +126,7 @@ fn field_facts(writer: &mut Writer<'_>, owner: &str, item: &Item, fields: &Field
     types.chain(literal.filter(|_| is_exhaustive(item))).collect()
 }
 
-fn variant_facts(writer: &mut Writer<'_>, item: &Item) -> Vec<String> {
+fn variant_facts(writer: &mut SignatureWriter<'_>, item: &Item) -> Vec<String> {
     let ItemEnum::Variant(variant) = &item.inner else { return Vec::new() };
     let fields = match &variant.kind {
         VariantKind::Plain => Fields::None,
@@ -133,7 +141,7 @@ fn variant_facts(writer: &mut Writer<'_>, item: &Item) -> Vec<String> {
     facts
 }
 
-fn trait_facts(writer: &mut Writer<'_>, found: &Trait) -> Vec<String> {
+fn trait_facts(writer: &mut SignatureWriter<'_>, found: &Trait) -> Vec<String> {
     let safety = if found.is_unsafe { "unsafe " } else { "" };
     let (generics, bounds) = (writer.generics(&found.generics), writer.bounds(&found.bounds));
     let mut facts = vec![format!("{safety}trait{generics}{bounds}")];
@@ -151,7 +159,7 @@ fn trait_facts(writer: &mut Writer<'_>, found: &Trait) -> Vec<String> {
 }
 
 /// The facts about the members of an inherent `impl`. Those of a trait's go to the writer.
-fn impl_facts(writer: &mut Writer<'_>, block: &Item) -> Vec<String> {
+fn impl_facts(writer: &mut SignatureWriter<'_>, block: &Item) -> Vec<String> {
     let ItemEnum::Impl(block) = &block.inner else { return Vec::new() };
     // An implementation for all types with a bound follows from the other facts.
     if block.blanket_impl.is_some() || block.is_negative {
@@ -178,7 +186,7 @@ fn impl_facts(writer: &mut Writer<'_>, block: &Item) -> Vec<String> {
 }
 
 /// The facts about an item that contains no other items.
-fn member_facts(writer: &mut Writer<'_>, prefix: &str, item: &Item) -> Vec<String> {
+fn member_facts(writer: &mut SignatureWriter<'_>, prefix: &str, item: &Item) -> Vec<String> {
     // The listing has the name of a free item already, and this name may be an alias.
     let name = if item.id == writer.subject.item.id { "_" } else { name(item) };
     let fact = match &item.inner {

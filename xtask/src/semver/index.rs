@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use rustdoc_types::{Crate, Id, Item, ItemEnum, ItemKind, Type};
 
-use super::listing::Listing;
+use super::listing::ApiListing;
 
 /// An item in the crate that defines it. IDs in the item are valid only in this crate.
 #[derive(Clone, Copy)]
@@ -31,20 +31,24 @@ pub(super) struct PublicPath {
     pub(super) is_type_alias: bool,
 }
 
-pub(super) struct Index<'a> {
-    offered: &'a [&'a str],
-    released: &'a Listing,
+pub(super) struct ItemIndex<'a> {
+    public_crates: &'a [&'a str],
+    released: &'a ApiListing,
     /// Other crates refer to an item by the path of its definition, which may be private.
     definitions: HashMap<(&'a [String], ItemKind), Definition<'a>>,
     paths: HashMap<(&'a str, Id), Vec<PublicPath>>,
     /// The items of the offered crates, and those that the release has described.
     pub(super) roots: Vec<Definition<'a>>,
     /// The offered crates' re-exports from libraries: the path, and the crate and ID that it uses.
-    pub(super) foreign: Vec<(String, Definition<'a>, Id)>,
+    pub(super) foreign_reexports: Vec<(String, Definition<'a>, Id)>,
 }
 
-impl<'a> Index<'a> {
-    pub(super) fn new(crates: &'a [Crate], offered: &'a [&str], released: &'a Listing) -> Self {
+impl<'a> ItemIndex<'a> {
+    pub(super) fn new(
+        crates: &'a [Crate],
+        public_crates: &'a [&str],
+        released: &'a ApiListing,
+    ) -> Self {
         let mut definitions = HashMap::new();
         for owner in crates {
             for (id, summary) in owner.paths.iter().filter(|(_, summary)| summary.crate_id == 0) {
@@ -54,8 +58,9 @@ impl<'a> Index<'a> {
                 }
             }
         }
-        let (paths, roots, foreign) = Default::default();
-        let mut index = Self { offered, released, definitions, paths, roots, foreign };
+        let (paths, roots, foreign_reexports) = Default::default();
+        let mut index =
+            Self { public_crates, released, definitions, paths, roots, foreign_reexports };
         for owner in crates {
             let root = Definition { owner, item: &owner.index[&owner.root] };
             index.add(root.crate_name(), root);
@@ -66,11 +71,11 @@ impl<'a> Index<'a> {
     /// Records the path of an item, or those of all items in a module.
     fn add(&mut self, path: &str, named: Definition<'a>) {
         let ItemEnum::Module(module) = &named.item.inner else {
-            let target = self.without_alias(named);
+            let target = self.resolve_alias(named);
             let is_type_alias = target.key() != named.key();
             let paths = self.paths.entry(target.key()).or_default();
             paths.push(PublicPath { path: path.to_owned(), is_type_alias });
-            if self.is_offered(path) || self.released.describes(path) {
+            if self.is_public(path) || self.released.describes(path) {
                 self.roots.push(target);
             }
             return;
@@ -86,7 +91,7 @@ impl<'a> Index<'a> {
             let Some(id) = id else { continue };
             match self.find(owner, id) {
                 Some(definition) => self.add(&path, definition),
-                None if self.is_offered(&path) => self.foreign.push((path, named, id)),
+                None if self.is_public(&path) => self.foreign_reexports.push((path, named, id)),
                 None => {}
             }
         }
@@ -102,13 +107,13 @@ impl<'a> Index<'a> {
     }
 
     /// Follows `type Old = New`.
-    pub(super) fn without_alias(&self, named: Definition<'a>) -> Definition<'a> {
+    pub(super) fn resolve_alias(&self, named: Definition<'a>) -> Definition<'a> {
         if let ItemEnum::TypeAlias(alias) = &named.item.inner
             && let Type::ResolvedPath(path) = &alias.type_
             && path.args.is_none()
             && let Some(target) = self.find(named.owner, path.id)
         {
-            return self.without_alias(target);
+            return self.resolve_alias(target);
         }
         named
     }
@@ -116,24 +121,24 @@ impl<'a> Index<'a> {
     /// The paths of an item that are promised. The first one is its name in the listing. That is
     /// the name of the release if possible, so that a rename with an alias changes no fact.
     pub(super) fn paths(&self, definition: Definition<'a>) -> Vec<PublicPath> {
-        let home = format!("{}::", definition.crate_name());
+        let own_prefix = format!("{}::", definition.crate_name());
         let mut paths = self.paths.get(&definition.key()).cloned().unwrap_or_default();
         paths.retain(|PublicPath { path, .. }| {
-            path.starts_with(&home) || self.is_offered(path) || self.released.has(path)
+            path.starts_with(&own_prefix) || self.is_public(path) || self.released.has(path)
         });
         paths.sort_by_key(|PublicPath { path, is_type_alias }| {
             let is_new = !self.released.describes(path);
-            (is_new, *is_type_alias, !path.starts_with(&home), path.clone())
+            (is_new, *is_type_alias, !path.starts_with(&own_prefix), path.clone())
         });
         if paths.is_empty() {
             // A signature can mention a type that no program can name.
-            let path = home + definition.item.name.as_deref().unwrap_or_default();
+            let path = own_prefix + definition.item.name.as_deref().unwrap_or_default();
             paths.push(PublicPath { path, is_type_alias: true });
         }
         paths
     }
 
-    fn is_offered(&self, path: &str) -> bool {
-        path.split("::").next().is_some_and(|first| self.offered.contains(&first))
+    fn is_public(&self, path: &str) -> bool {
+        path.split("::").next().is_some_and(|first| self.public_crates.contains(&first))
     }
 }

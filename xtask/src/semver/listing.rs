@@ -11,9 +11,9 @@ pub(super) const REQUIRES: &str = "requires ";
 
 /// The facts about each item, by the item's path.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Listing(BTreeMap<String, BTreeSet<String>>);
+pub(super) struct ApiListing(BTreeMap<String, BTreeSet<String>>);
 
-impl Listing {
+impl ApiListing {
     /// Reads the output of `Display`. Lines that begin with `#` are comments.
     pub(super) fn parse(text: &str) -> Self {
         let (mut listing, mut path) = (Self::default(), "");
@@ -52,7 +52,7 @@ impl Listing {
 
     /// One report for each item that programs cannot use as in `old`. It shows the lost facts with
     /// `-`, and the added ones with `+`.
-    pub(super) fn breaks(&self, old: &Self) -> Vec<String> {
+    pub(super) fn breaking_changes(&self, old: &Self) -> Vec<String> {
         let report = |(path, old): (&String, &BTreeSet<String>)| {
             let Some(new) = self.0.get(path) else { return Some(format!("{path} is removed")) };
             let lost = old.difference(new).filter(|fact| !fact.starts_with(REQUIRES));
@@ -64,14 +64,15 @@ impl Listing {
         old.0.iter().filter_map(report).collect()
     }
 
-    /// One report for each item that has gained facts since `old`, although no `offered` crate
+    /// One report for each item that has gained facts since `old`, although no `public_crates` crate
     /// exports it. Trait implementations do not count, because a `derive` cannot be hidden.
-    pub(super) fn leaks(&self, old: &Self, offered: &[&str]) -> Vec<String> {
+    pub(super) fn leaks(&self, old: &Self, public_crates: &[&str]) -> Vec<String> {
         // A path of one segment is a crate, with its features or its version.
-        let is_internal =
-            |path: &str| path.split_once("::").is_some_and(|(name, _)| !offered.contains(&name));
-        let of_offered = self.0.iter().filter(|(path, _)| !is_internal(path));
-        let exported: BTreeSet<&str> = of_offered
+        let is_internal = |path: &str| {
+            path.split_once("::").is_some_and(|(name, _)| !public_crates.contains(&name))
+        };
+        let public_items = self.0.iter().filter(|(path, _)| !is_internal(path));
+        let exported: BTreeSet<&str> = public_items
             .flat_map(|(_, facts)| facts.iter().filter_map(|fact| fact.strip_prefix("= ")))
             .collect();
         let report = |(path, facts): (&String, &BTreeSet<String>)| {
@@ -86,7 +87,7 @@ impl Listing {
     }
 }
 
-impl fmt::Display for Listing {
+impl fmt::Display for ApiListing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (path, facts) in &self.0 {
             writeln!(f, "{path}")?;

@@ -9,10 +9,10 @@ use rustdoc_types::{
     WherePredicate,
 };
 
-use super::index::{Definition, Index};
+use super::index::{Definition, ItemIndex};
 
-pub(super) struct Writer<'a> {
-    index: &'a Index<'a>,
+pub(super) struct SignatureWriter<'a> {
+    index: &'a ItemIndex<'a>,
     /// The item that is described.
     pub(super) subject: Definition<'a>,
     /// The item that is written as `Self`.
@@ -25,8 +25,8 @@ pub(super) struct Writer<'a> {
     pub(super) libraries: BTreeSet<(&'a str, &'a str)>,
 }
 
-impl<'a> Writer<'a> {
-    pub(super) fn new(index: &'a Index<'a>, subject: Definition<'a>) -> Self {
+impl<'a> SignatureWriter<'a> {
+    pub(super) fn new(index: &'a ItemIndex<'a>, subject: Definition<'a>) -> Self {
         let (mentioned, implementations, libraries) = Default::default();
         Self { index, subject, self_type: subject, mentioned, implementations, libraries }
     }
@@ -43,12 +43,12 @@ impl<'a> Writer<'a> {
             Type::ResolvedPath(path) => self.index.find(self.subject.owner, path.id),
             _ => None,
         };
-        self.self_type = found.map_or(self.subject, |named| self.index.without_alias(named));
+        self.self_type = found.map_or(self.subject, |named| self.index.resolve_alias(named));
     }
 
     pub(super) fn name(&mut self, id: Id) -> String {
         if let Some(named) = self.index.find(self.subject.owner, id) {
-            let definition = self.index.without_alias(named);
+            let definition = self.index.resolve_alias(named);
             if definition.key() == self.self_type.key() {
                 return "Self".to_owned();
             }
@@ -78,11 +78,13 @@ impl<'a> Writer<'a> {
             Type::Generic(name) | Type::Primitive(name) => name.clone(),
             Type::DynTrait(found) => {
                 let traits = found.traits.iter().map(|bound| self.path(&bound.trait_));
-                format!("dyn {}", sum(traits.chain(found.lifetime.clone())))
+                format!("dyn {}", join_bounds(traits.chain(found.lifetime.clone())))
             }
             Type::ImplTrait(bounds) => format!("impl{}", self.bounds(bounds).replacen(':', "", 1)),
             Type::FunctionPointer(pointer) => format!("fn{}", self.signature(&pointer.sig)),
-            Type::Tuple(types) => format!("({})", list(types.iter().map(|it| self.type_(it)))),
+            Type::Tuple(types) => {
+                format!("({})", join_commas(types.iter().map(|it| self.type_(it))))
+            }
             Type::Slice(element) => format!("[{}]", self.type_(element)),
             Type::Array { type_, len } => format!("[{}; {len}]", self.type_(type_)),
             Type::RawPointer { is_mutable, type_ } => {
@@ -111,7 +113,7 @@ impl<'a> Writer<'a> {
 
     /// The bounds after a colon, or nothing if there are none.
     pub(super) fn bounds(&mut self, bounds: &[GenericBound]) -> String {
-        let bounds = sum(bounds.iter().map(|bound| match bound {
+        let bounds = join_bounds(bounds.iter().map(|bound| match bound {
             GenericBound::TraitBound { trait_, modifier, .. } => {
                 keyword(*modifier == TraitBoundModifier::Maybe, "?").to_owned() + &self.path(trait_)
             }
@@ -138,14 +140,14 @@ impl<'a> Writer<'a> {
             };
             clauses.entry(subject).or_default().extend(bounds);
         }
-        let mut parts = Vec::new();
+        let mut items = Vec::new();
         for GenericParamDef { name, kind } in &generics.params {
             let (bounds, end) = match kind {
                 // An `impl Trait` in an argument, which the signature shows.
                 GenericParamDefKind::Type { is_synthetic: true, .. } => continue,
                 GenericParamDefKind::Type { bounds, default, .. } => (
                     bounds.clone(),
-                    list(default.iter().map(|it| format!(" = {}", self.type_(it)))),
+                    join_commas(default.iter().map(|it| format!(" = {}", self.type_(it)))),
                 ),
                 GenericParamDefKind::Lifetime { outlives } => (outliving(outlives), String::new()),
                 GenericParamDefKind::Const { type_, .. } => {
@@ -153,10 +155,10 @@ impl<'a> Writer<'a> {
                 }
             };
             let bounds = self.bounds(&[bounds, clauses.remove(name).unwrap_or_default()].concat());
-            parts.push(format!("{name}{bounds}{end}"));
+            items.push(format!("{name}{bounds}{end}"));
         }
-        parts.extend(clauses.into_iter().map(|(subject, bounds)| subject + &self.bounds(&bounds)));
-        enclose("<", &parts.join(", "), ">")
+        items.extend(clauses.into_iter().map(|(subject, bounds)| subject + &self.bounds(&bounds)));
+        enclose("<", &items.join(", "), ">")
     }
 
     fn signature(&mut self, signature: &FunctionSignature) -> String {
@@ -164,7 +166,7 @@ impl<'a> Writer<'a> {
             type_ if name == "self" => type_.replace("Self", "self"),
             type_ => type_,
         });
-        format!("({}){}", list(inputs), self.output(signature.output.as_ref()))
+        format!("({}){}", join_commas(inputs), self.output(signature.output.as_ref()))
     }
 
     fn output(&mut self, output: Option<&Type>) -> String {
@@ -174,8 +176,8 @@ impl<'a> Writer<'a> {
     fn arguments(&mut self, arguments: Option<&GenericArgs>) -> String {
         match arguments {
             Some(GenericArgs::AngleBracketed { args, constraints }) => {
-                let mut parts: Vec<String> = args.iter().map(|it| self.argument(it)).collect();
-                parts.extend(constraints.iter().map(|constraint| {
+                let mut items: Vec<String> = args.iter().map(|it| self.argument(it)).collect();
+                items.extend(constraints.iter().map(|constraint| {
                     let binding = match &constraint.binding {
                         AssocItemConstraintKind::Equality(Term::Type(type_)) => {
                             format!(" = {}", self.type_(type_))
@@ -185,10 +187,10 @@ impl<'a> Writer<'a> {
                     };
                     format!("{}{binding}", constraint.name)
                 }));
-                enclose("<", &parts.join(", "), ">")
+                enclose("<", &items.join(", "), ">")
             }
             Some(GenericArgs::Parenthesized { inputs, output }) => {
-                let inputs = list(inputs.iter().map(|input| self.type_(input)));
+                let inputs = join_commas(inputs.iter().map(|input| self.type_(input)));
                 format!("({inputs}){}", self.output(output.as_ref()))
             }
             Some(GenericArgs::ReturnTypeNotation) | None => String::new(),
@@ -214,11 +216,11 @@ fn enclose(open: &str, text: &str, close: &str) -> String {
     if text.is_empty() { String::new() } else { format!("{open}{text}{close}") }
 }
 
-fn list(parts: impl Iterator<Item = String>) -> String {
-    parts.collect::<Vec<_>>().join(", ")
+fn join_commas(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
 }
 
 /// Joins bounds. They are sorted, because their order has no meaning.
-fn sum(bounds: impl Iterator<Item = String>) -> String {
+fn join_bounds(bounds: impl Iterator<Item = String>) -> String {
     Vec::from_iter(bounds.collect::<BTreeSet<_>>()).join(" + ")
 }

@@ -49,39 +49,39 @@ const ADDITIONS: [(&str, &str, Option<&str>); 7] = [
 ];
 
 /// Lists a crate `offered` that mentions the `A` of each sample, which is a module of `internal`.
-fn list(samples: Vec<&str>, released: &Listing) -> Listing {
+fn list(samples: Vec<&str>, released: &ApiListing) -> ApiListing {
     let (mut internal, mut offered) = (String::new(), String::new());
     for (number, sample) in samples.iter().enumerate() {
         internal += &format!("pub mod m{number} {{ {} }}\n", sample.replace('^', "pub "));
         offered += &format!("pub fn f{number}(_: internal::m{number}::A) {{}}\n");
     }
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let run = |program: &Path, name: &str, text: &str, arguments: &[&str]| {
-        let source = folder.path().join(name).with_extension("rs");
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let run = |binary: &Path, name: &str, text: &str, arguments: &[&str]| {
+        let source = dir.path().join(name).with_extension("rs");
         fs::write(&source, text).expect("the sample is written");
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         command.arg(source).args(["--edition=2024", "--crate-type=lib", "--out-dir=."]);
-        let status = command.args(arguments).current_dir(&folder).status();
+        let status = command.args(arguments).current_dir(&dir).status();
         assert!(status.expect("the compiler runs").success());
     };
-    let rustdoc = top().join(".cargo/rustdoc-json");
+    let rustdoc = workspace_root().join(".cargo/rustdoc-json");
     run(Path::new("rustc"), "internal", &internal, &["--emit=metadata", "--cap-lints=allow"]);
     run(&rustdoc, "internal", &internal, &[]);
     run(&rustdoc, "offered", &offered, &["--extern=internal=libinternal.rmeta"]);
-    let crates = ["internal.json", "offered.json"].map(|name| read(&folder.path().join(name)));
+    let crates = ["internal.json", "offered.json"].map(|name| read(&dir.path().join(name)));
     let crates = crates.map(|json| json.expect("rustdoc's output"));
-    describe::describe(&Index::new(&crates, &["offered"], released)).0
+    describe::describe(&ItemIndex::new(&crates, &["offered"], released)).0
 }
 
 fn breaks(changes: &[(&str, &str)]) -> Vec<String> {
     let (old, new) = changes.iter().copied().unzip();
-    let old = list(old, &Listing::default());
-    assert_eq!(Listing::parse(&old.to_string()), old);
-    list(new, &old).breaks(&old)
+    let old = list(old, &ApiListing::default());
+    assert_eq!(ApiListing::parse(&old.to_string()), old);
+    list(new, &old).breaking_changes(&old)
 }
 
 #[test]
-fn each_break_is_found() {
+fn each_breaking_change_is_detected() {
     let found = breaks(&BREAKS);
     for (number, change) in BREAKS.iter().enumerate() {
         let module = format!("internal::m{number}::");
@@ -96,7 +96,7 @@ fn compatible_changes_pass() {
 
 #[test]
 fn only_a_visible_addition_to_an_internal_crate_leaks() {
-    let old = list(ADDITIONS.map(|(old, ..)| old).into(), &Listing::default());
+    let old = list(ADDITIONS.map(|(old, ..)| old).into(), &ApiListing::default());
     let leaks = list(ADDITIONS.map(|(_, new, _)| new).into(), &old).leaks(&old, &["offered"]);
     for (number, (_, new, expected)) in ADDITIONS.iter().enumerate() {
         let report = leaks.iter().find(|it| it.starts_with(&format!("internal::m{number}::")));
@@ -106,9 +106,9 @@ fn only_a_visible_addition_to_an_internal_crate_leaks() {
 }
 
 #[test]
-fn an_item_that_an_offered_crate_exports_may_grow() {
+fn an_internal_item_that_a_public_crate_exports_may_grow() {
     let listing =
-        |facts| Listing::parse(&format!("offered::A\n  = internal::A\ninternal::A\n{facts}"));
+        |facts| ApiListing::parse(&format!("offered::A\n  = internal::A\ninternal::A\n{facts}"));
     let leaks = listing("  struct\n  fn f()").leaks(&listing("  struct"), &["offered"]);
     assert_eq!(leaks, [""; 0]);
 }

@@ -4,10 +4,10 @@ use std::env;
 use std::process::Command;
 use std::thread::available_parallelism;
 
-use crate::build::{finish, output};
+use crate::build::{output, run_command};
 use crate::integration::{Artifacts, in_docker, with_emulator};
-use crate::scratch::Scratch;
-use crate::selection::{Binaries, Selection};
+use crate::scratch::ScratchDir;
+use crate::selection::{PackageSet, ServerBuild};
 
 pub(crate) enum Step {
     Tests(Tests),
@@ -18,12 +18,12 @@ pub(crate) enum Step {
 }
 
 pub(crate) struct Tests {
-    pub(crate) selection: Selection,
+    pub(crate) selection: PackageSet,
     /// The value of `--test`. Without it, Cargo runs the default targets of the packages.
     pub(crate) target: Option<&'static str>,
     pub(crate) filter: Filter,
     /// The binaries that the tests start, and what else they need.
-    pub(crate) server: Option<(Binaries, Environment)>,
+    pub(crate) server: Option<(ServerBuild, Environment)>,
 }
 
 /// Divides a target among suites, by substrings of the test names. `^` is the start of a name.
@@ -74,7 +74,7 @@ impl Step {
             Self::Check(title, _) | Self::Driver(title, _) => {
                 names.iter().any(|name| title.contains(name))
             }
-            Self::Tests(tests) => tests.list(arguments)?.iter().any(|it| tests.filter.admits(it)),
+            Self::Tests(tests) => tests.list(arguments)?.iter().any(|it| tests.filter.includes(it)),
         })
     }
 
@@ -83,7 +83,7 @@ impl Step {
         match self {
             Self::Tests(tests) => tests.run(tools, arguments),
             Self::Check(_, check) => check(),
-            Self::Driver(_, command) => finish(command()?.env(harness::SUITE_TOOLS, tools)),
+            Self::Driver(_, command) => run_command(command()?.env(harness::SUITE_TOOLS, tools)),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Tests {
         } else {
             self.filter.check(&self.list(&[])?)?;
             let mut tests = self.list(arguments)?;
-            tests.retain(|name| self.filter.admits(name));
+            tests.retain(|name| self.filter.includes(name));
             // Without names, the executable would run the tests of all suites.
             assert!(!tests.is_empty(), "a selected step has tests");
             command.args(arguments.iter().filter(|word| **word != "--exact"));
@@ -107,7 +107,7 @@ impl Tests {
         // Cargo runs the tests in another directory.
         let server = match env::var_os("ETCDD_BIN") {
             Some(server) => {
-                std::path::absolute(server).map_err(|why| format!("ETCDD_BIN: {why}"))?
+                std::path::absolute(server).map_err(|error| format!("ETCDD_BIN: {error}"))?
             }
             None => binaries.build()?.join("etcdd"),
         };
@@ -115,7 +115,7 @@ impl Tests {
         let directory = server.with_file_name("");
         match environment {
             Environment::Parallel => in_parallel(&mut command),
-            Environment::Serial => finish(command.env("RUST_TEST_THREADS", "1")),
+            Environment::Serial => run_command(command.env("RUST_TEST_THREADS", "1")),
             Environment::Docker(artifacts) => {
                 in_docker(command.env("RUST_TEST_THREADS", "1"), &directory, artifacts)
             }
@@ -140,7 +140,7 @@ impl Tests {
 }
 
 impl Filter {
-    pub(crate) fn admits(self, test: &str) -> bool {
+    pub(crate) fn includes(self, test: &str) -> bool {
         let matches = |patterns: &[&str]| patterns.iter().any(|pattern| is_match(test, pattern));
         match self {
             Self::All => true,
@@ -165,14 +165,14 @@ fn is_match(test: &str, pattern: &str) -> bool {
 }
 
 fn in_parallel(command: &mut Command) -> Result<(), String> {
-    let scratch = Scratch::new();
+    let scratch = ScratchDir::new();
     command.envs(scratch.iter().map(|scratch| ("TMPDIR", scratch.path())));
     if env::var_os("RUST_TEST_THREADS").is_none() {
         // The tests often wait for timers.
         let threads = available_parallelism().map_or(1, usize::from) + 2;
         command.env("RUST_TEST_THREADS", threads.to_string());
     }
-    finish(command)
+    run_command(command)
 }
 
 /// The test names among the arguments of a test executable.
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_leaves_out_a_check_and_an_option_does_not() {
+    fn a_check_is_filtered_by_test_names_but_not_by_options() {
         let check = Step::Check("nemesis", || Ok(()));
         assert_eq!(check.is_selected(&["--nocapture", "--test-threads", "1"]), Ok(true));
         assert_eq!(check.is_selected(&["nemesis"]), Ok(true));

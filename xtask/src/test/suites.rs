@@ -7,10 +7,10 @@ use super::step::Environment::{self, Arm64, Docker, Parallel, Serial};
 use super::step::Filter::{self, All, Except, Only, OnlyExcept};
 use super::step::Step::{self, Check, Driver};
 use super::step::Tests;
-use crate::build::{cargo, failed, finish, target, top};
+use crate::build::{cargo, io_error, run_command, target, workspace_root};
 use crate::integration::Artifacts::{Image, ImageAndPackages};
-use crate::selection::Binaries::{self, AllComponents, Debug, Release};
-use crate::selection::Selection;
+use crate::selection::PackageSet;
+use crate::selection::ServerBuild::{self, AllComponents, Debug, Release};
 use crate::{features, nemesis, sim};
 
 pub(crate) struct Suite {
@@ -76,7 +76,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "default",
         about: "plain `cargo test`: unit, contract and smoke tests of the default components",
         tools: "",
-        steps: &[crates(Selection::DEFAULT, None)],
+        steps: &[crates(PackageSet::DEFAULT, None)],
     },
     Suite {
         name: "ci",
@@ -86,9 +86,9 @@ pub(crate) const SUITES: &[Suite] = &[
             integration("differential", Except(&[NOT_IN_CI]), Debug, Parallel),
             integration("blackbox", OnlyExcept(CI_BLACKBOX, NOT_IN_CI), Debug, Parallel),
             integration("migration", Only(&["members_of_etcd_3_7"]), Debug, Parallel),
-            crates(Selection::DRIVERS, Some("sim")),
+            crates(PackageSet::DRIVERS, Some("sim")),
             Driver("nemesis", || nemesis(Debug, "108,374")),
-            crates(Selection::XTASK, None),
+            crates(PackageSet::XTASK, None),
         ],
     },
     Suite {
@@ -125,7 +125,7 @@ pub(crate) const SUITES: &[Suite] = &[
         steps: &[
             integration("differential", All, Release, Parallel),
             integration("etcdctl", All, Release, Parallel),
-            crates(Selection::DEFAULT, Some("genuine")),
+            crates(PackageSet::DEFAULT, Some("genuine")),
         ],
     },
     Suite {
@@ -136,7 +136,7 @@ pub(crate) const SUITES: &[Suite] = &[
             python python-for-s3 python-over-json seaweedfs",
         steps: &[
             integration("blackbox", OnlyExcept(ECOSYSTEM, COMPONENTS), Release, Parallel),
-            crates(Selection::DEFAULT, Some("postgres")),
+            crates(PackageSet::DEFAULT, Some("postgres")),
         ],
     },
     Suite {
@@ -144,7 +144,7 @@ pub(crate) const SUITES: &[Suite] = &[
         about: "power cuts, full disks, floods, the nemesis, and parity with etcd",
         tools: "client-nemesis etcd-3.5.1 etcd-3.6 etcd-3.7 iproute2 postgresql",
         steps: &[
-            crates(Selection::DEFAULT, Some("disk_faults")),
+            crates(PackageSet::DEFAULT, Some("disk_faults")),
             integration("blackbox", OnlyExcept(CHAOS, COMPONENTS), Release, Parallel),
             Driver("nemesis", || nemesis(Release, "9,108,237,282,374")),
             Driver("nemesis during catch-ups", || {
@@ -157,7 +157,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "simulator",
         about: "thousands of simulated clusters, and planted bugs",
         tools: "",
-        steps: &[crates(Selection::SIMULATOR, None), Check("simulations", simulations)],
+        steps: &[crates(PackageSet::SIMULATOR, None), Check("simulations", simulations)],
     },
     Suite {
         name: "components",
@@ -165,7 +165,7 @@ pub(crate) const SUITES: &[Suite] = &[
         tools: "client-nemesis compilers etcd-3.4.23 etcd-3.5.1 etcd-3.7 iproute2 postgresql \
             python-for-s3 x509",
         steps: &[
-            crates(Selection::COMPONENTS, None),
+            crates(PackageSet::COMPONENTS, None),
             integration("blackbox", Only(COMPONENTS), AllComponents, Parallel),
             Driver("nemesis", || nemesis(AllComponents, "7,221,239,274,375")),
         ],
@@ -176,7 +176,7 @@ pub(crate) const SUITES: &[Suite] = &[
         tools: "compilers",
         steps: &[
             Check("feature combinations", features::check_extremes),
-            Check("proto without std", || finish(&mut cargo("check --package=etcdd-proto"))),
+            Check("proto without std", || run_command(&mut cargo("check --package=etcdd-proto"))),
             Check("custom server", custom_server),
             Check("documentation", documentation),
         ],
@@ -186,7 +186,7 @@ pub(crate) const SUITES: &[Suite] = &[
         about: "the load generator, per-request budgets and a simulated Kubernetes load",
         tools: "etcd-3.5.1 strace",
         steps: &[
-            crates(Selection::TOOLS, None),
+            crates(PackageSet::TOOLS, None),
             Driver("budgets", || load(&["budgets"])),
             Driver("control plane", control_plane),
             Driver("PGO training", || load(&["train", "--quick"])),
@@ -238,7 +238,7 @@ pub(crate) const SUITES: &[Suite] = &[
 ];
 
 /// Tests that start no separately built server.
-const fn crates(selection: Selection, target: Option<&'static str>) -> Step {
+const fn crates(selection: PackageSet, target: Option<&'static str>) -> Step {
     Step::Tests(Tests { selection, target, filter: All, server: None })
 }
 
@@ -246,15 +246,15 @@ const fn crates(selection: Selection, target: Option<&'static str>) -> Step {
 const fn integration(
     target: &'static str,
     filter: Filter,
-    binaries: Binaries,
+    binaries: ServerBuild,
     environment: Environment,
 ) -> Step {
     let (target, server) = (Some(target), Some((binaries, environment)));
-    Step::Tests(Tests { selection: Selection::DRIVERS, target, filter, server })
+    Step::Tests(Tests { selection: PackageSet::DRIVERS, target, filter, server })
 }
 
 /// Together, the seeds of all suites have most kinds of setups, faults and operator steps.
-fn nemesis(binaries: Binaries, seeds: &str) -> Result<Command, String> {
+fn nemesis(binaries: ServerBuild, seeds: &str) -> Result<Command, String> {
     nemesis::command(binaries, &["--rounds=2", "--jobs=2", "--seeds", seeds])
 }
 
@@ -282,20 +282,20 @@ fn custom_server() -> Result<(), String> {
     for command in
         [format!("clippy {project} --all-targets -- -D warnings"), format!("test {project}")]
     {
-        finish(cargo(&command).env("CARGO_TARGET_DIR", target()?))?;
+        run_command(cargo(&command).env("CARGO_TARGET_DIR", target()?))?;
     }
     Ok(())
 }
 
 fn documentation() -> Result<(), String> {
     let command = "doc --config=.cargo/no-cxx.toml --workspace --no-deps --document-private-items";
-    finish(cargo(command).env("RUSTDOCFLAGS", "-D warnings"))
+    run_command(cargo(command).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// The load generator uses the unoptimized server, for which the budgets are recorded.
 fn load(arguments: &[&str]) -> Result<Command, String> {
     let directory = Debug.build()?;
-    finish(&mut Selection::TOOLS.cargo("build --bins --test=floor"))?;
+    run_command(&mut PackageSet::TOOLS.cargo("build --bins --test=floor"))?;
     let mut command = Command::new(directory.join("etcdd-load"));
     command.args(arguments);
     Ok(command)
@@ -308,12 +308,12 @@ fn control_plane() -> Result<Command, String> {
 }
 
 fn linters() -> Result<(), String> {
-    let tool = |path: &str| Command::new(harness::tools_folder().join(path));
+    let tool = |path: &str| Command::new(harness::tools_dir().join(path));
     let checks =
         ["--locked", "--workspace", "--log-level=error", "check", "bans", "licenses", "sources"];
-    finish(tool("cargo-deny/bin/cargo-deny").args(checks))?;
-    let directory = top().join(".github/workflows");
+    run_command(tool("cargo-deny/bin/cargo-deny").args(checks))?;
+    let directory = workspace_root().join(".github/workflows");
     let entries = directory.read_dir().and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let entries = entries.map_err(|error| failed("reading", &directory, &error))?;
-    finish(tool("actionlint/actionlint").args(entries.iter().map(|entry| entry.path())))
+    let entries = entries.map_err(|error| io_error("reading", &directory, &error))?;
+    run_command(tool("actionlint/actionlint").args(entries.iter().map(|entry| entry.path())))
 }

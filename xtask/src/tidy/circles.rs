@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use syn::{ItemMod, ItemUse, UseTree, Visibility, visit::Visit};
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 /// How many modules of each crate are on circles. A crate without a row has none.
-const RECORDED: &[(&str, usize)] = &[
+const BASELINE: &[(&str, usize)] = &[
     ("benches/load", 6),
     ("bins/etcdctl", 11),
     ("crates/backend/fjall", 2),
@@ -47,88 +47,92 @@ const RECORDED: &[(&str, usize)] = &[
 const HOPS_MAX: usize = 8;
 
 /// The segments of a path. That of the crate's root is empty.
-type Path = Vec<String>;
+type ModulePath = Vec<String>;
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
-    let complaint = |folder: &str| {
-        let recorded = RECORDED.iter().find(|(known, _)| *known == folder);
-        compare(folder, &circles(folder, &workspace.sources), recorded.map_or(0, |row| row.1))
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
+    let violation = |dir: &str| {
+        let recorded = BASELINE.iter().find(|(known, _)| *known == dir);
+        compare(dir, &find_cycles(dir, &workspace.sources), recorded.map_or(0, |row| row.1))
     };
     // A recorded folder that has no crate has no circles, so its row is reported, too.
-    let folders = workspace.packages.iter().map(|package| package.folder.as_str());
-    let folders: BTreeSet<&str> = folders.chain(RECORDED.iter().map(|row| row.0)).collect();
-    folders.into_iter().filter_map(complaint).collect()
+    let dirs = workspace.packages.iter().map(|package| package.dir.as_str());
+    let dirs: BTreeSet<&str> = dirs.chain(BASELINE.iter().map(|row| row.0)).collect();
+    dirs.into_iter().filter_map(violation).collect()
 }
 
 /// Prints all circles, one in each line.
 pub(super) fn print(workspace: &Workspace) {
     for package in &workspace.packages {
-        for circle in circles(&package.folder, &workspace.sources) {
-            println!("{}: {}", package.folder, circle.join(" "));
+        for cycle in find_cycles(&package.dir, &workspace.sources) {
+            println!("{}: {}", package.dir, cycle.join(" "));
         }
     }
 }
 
-fn compare(folder: &str, circles: &[Vec<String>], recorded: usize) -> Option<Complaint> {
-    let count = circles.iter().map(Vec::len).sum::<usize>();
-    let listed: Vec<String> = circles.iter().map(|circle| circle.join(" ")).collect();
+fn compare(dir: &str, cycles: &[Vec<String>], recorded: usize) -> Option<Violation> {
+    let count = cycles.iter().map(Vec::len).sum::<usize>();
+    let listed: Vec<String> = cycles.iter().map(|cycle| cycle.join(" ")).collect();
     let advice = if count > recorded { "remove an import" } else { "lower it in tidy/circles.rs" };
-    let what = format!(
+    let message = format!(
         "{count} modules are on circles of imports [{}], but the record is {recorded}: {advice}",
         listed.join("; ")
     );
-    (count != recorded).then(|| Complaint::new(folder, what))
+    (count != recorded).then(|| Violation::new(dir, message))
 }
 
 /// The names of the modules on each circle of the crate in this folder.
-fn circles(folder: &str, sources: &[Source]) -> Vec<Vec<String>> {
-    let modules: BTreeMap<Path, Imports<'_>> = sources
+fn find_cycles(dir: &str, sources: &[Source]) -> Vec<Vec<String>> {
+    let modules: BTreeMap<ModulePath, Imports<'_>> = sources
         .iter()
         .filter(|source| !source.is_test(0))
-        .filter_map(|source| Some((module_of(folder, &source.path)?, Imports::of(source))))
+        .filter_map(|source| Some((module_of(dir, &source.path)?, Imports::of(source))))
         .collect();
     // A node is a module, as it is seen among the children of the module at this depth.
     let mut graph: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for (from, imports) in &modules {
         for to in imports.used.iter().filter_map(|path| resolve(&modules, from, path, HOPS_MAX)) {
             let depth = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
-            let node = |path: &Path| (depth, path[..path.len().min(depth + 1)].join("::"));
+            let node = |path: &ModulePath| (depth, path[..path.len().min(depth + 1)].join("::"));
             graph.entry(node(from)).or_default().insert(node(&to));
         }
     }
-    let reached: BTreeMap<_, _> = graph.keys().map(|node| (node, reach(&graph, node))).collect();
-    let circle = |node| {
+    let reached: BTreeMap<_, _> =
+        graph.keys().map(|node| (node, reachable_from(&graph, node))).collect();
+    let cycle = |node| {
         let leads_back = |other: &&&_| reached.get(**other).is_some_and(|all| all.contains(node));
         let names = reached[node].iter().filter(leads_back).map(|(_, name)| name.as_str());
         names.map(|name| if name.is_empty() { "crate" } else { name }.to_owned()).collect()
     };
-    let circles: BTreeSet<Vec<String>> = graph.keys().map(circle).collect();
-    circles.into_iter().filter(|circle| circle.len() > 1).collect()
+    let cycles: BTreeSet<Vec<String>> = graph.keys().map(cycle).collect();
+    cycles.into_iter().filter(|cycle| cycle.len() > 1).collect()
 }
 
 /// All nodes that follow this one.
-fn reach<'a, N: Ord>(graph: &'a BTreeMap<N, BTreeSet<N>>, start: &'a N) -> BTreeSet<&'a N> {
-    let (mut reached, mut open) = (BTreeSet::new(), vec![start]);
-    while let Some(node) = open.pop() {
-        open.extend(graph.get(node).into_iter().flatten().filter(|next| reached.insert(*next)));
+fn reachable_from<'a, N: Ord>(
+    graph: &'a BTreeMap<N, BTreeSet<N>>,
+    start: &'a N,
+) -> BTreeSet<&'a N> {
+    let (mut reached, mut pending) = (BTreeSet::new(), vec![start]);
+    while let Some(node) = pending.pop() {
+        pending.extend(graph.get(node).into_iter().flatten().filter(|next| reached.insert(*next)));
     }
     reached
 }
 
 /// The module in a file; `None` if the file does not belong to the crate in this folder.
-fn module_of(folder: &str, file: &str) -> Option<Path> {
-    let file = file.strip_prefix(folder)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
+fn module_of(dir: &str, file: &str) -> Option<ModulePath> {
+    let file = file.strip_prefix(dir)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
     let segments = file.trim_end_matches("/mod").split('/').map(str::to_owned);
     Some(if ["lib", "main"].contains(&file) { Vec::new() } else { segments.collect() })
 }
 
 /// The module that defines what a path in `from` names; `None` if that is in another crate.
 fn resolve(
-    modules: &BTreeMap<Path, Imports<'_>>,
-    from: &Path,
-    path: &Path,
+    modules: &BTreeMap<ModulePath, Imports<'_>>,
+    from: &ModulePath,
+    path: &ModulePath,
     hops: usize,
-) -> Option<Path> {
+) -> Option<ModulePath> {
     let mut module = from.clone();
     for (index, segment) in path.iter().enumerate() {
         let child = [&module[..], std::slice::from_ref(segment)].concat();
@@ -156,9 +160,9 @@ fn resolve(
 struct Imports<'a> {
     source: &'a Source,
     /// The path of each name that the file imports or re-exports.
-    names: BTreeMap<String, Path>,
+    names: BTreeMap<String, ModulePath>,
     /// The paths that the file's own code needs.
-    used: Vec<Path>,
+    used: Vec<ModulePath>,
 }
 
 impl<'a> Imports<'a> {
@@ -168,7 +172,7 @@ impl<'a> Imports<'a> {
         imports
     }
 
-    fn add(&mut self, mut path: Path, tree: &UseTree, visibility: &Visibility) {
+    fn add(&mut self, mut path: ModulePath, tree: &UseTree, visibility: &Visibility) {
         let (item, name) = match tree {
             UseTree::Path(next) => {
                 path.push(next.ident.to_string());
@@ -214,18 +218,18 @@ impl Visit<'_> for Imports<'_> {
 mod tests {
     use super::*;
 
-    fn circles_in(files: &[(&str, &str)]) -> Vec<String> {
+    fn cycles_in(files: &[(&str, &str)]) -> Vec<String> {
         let parse = |(name, text): &(&str, &str)| {
             Source::parse(&format!("k/src/{name}.rs"), text).expect("the sample parses as Rust")
         };
         let sources: Vec<Source> = files.iter().map(parse).collect();
-        circles("k", &sources).iter().map(|circle| circle.join(" ")).collect()
+        find_cycles("k", &sources).iter().map(|cycle| cycle.join(" ")).collect()
     }
 
     #[test]
-    fn circles_are_found_through_paths_re_exports_and_submodules() {
+    fn cycles_are_found_through_paths_re_exports_and_submodules() {
         let root = ("lib", "pub use a::A as Alias; pub use b::B;");
-        let found = |b| circles_in(&[root, ("a", ""), ("a/inner", "use crate::B;"), ("b", b)]);
+        let found = |b| cycles_in(&[root, ("a", ""), ("a/inner", "use crate::B;"), ("b", b)]);
         for b in ["use crate::{Alias};", "use super::a::*;", "fn f() { crate::a::inner::g() }"] {
             assert_eq!(found(b), ["a b"], "{b}");
         }
@@ -235,18 +239,21 @@ mod tests {
     }
 
     #[test]
-    fn a_parent_is_on_a_circle_only_if_its_own_code_uses_the_child() {
-        let found = |a| circles_in(&[("lib", ""), ("a", a), ("a/b", "use super::A;")]);
+    fn a_parent_is_in_a_cycle_only_if_its_own_code_uses_the_child() {
+        let found = |a| cycles_in(&[("lib", ""), ("a", a), ("a/b", "use super::A;")]);
         assert_eq!(found("pub use b::B; struct A;"), [""; 0]);
         assert_eq!(found("pub use b::B; struct A(B);"), ["a a::b"]);
     }
 
     #[test]
-    fn the_record_must_be_neither_exceeded_nor_stale() {
-        let circles = [vec!["a".to_owned(), "b".to_owned()]];
-        let advice = |recorded| compare("k", &circles, recorded).map(|complaint| complaint.what);
-        assert!(advice(0).is_some_and(|what| what.contains("[a b]") && what.contains("remove")));
+    fn the_baseline_must_be_neither_exceeded_nor_stale() {
+        let cycles = [vec!["a".to_owned(), "b".to_owned()]];
+        let advice = |recorded| compare("k", &cycles, recorded).map(|violation| violation.message);
+        assert!(
+            advice(0)
+                .is_some_and(|message| message.contains("[a b]") && message.contains("remove"))
+        );
         assert_eq!(advice(2), None);
-        assert!(advice(3).is_some_and(|what| what.contains("lower")));
+        assert!(advice(3).is_some_and(|message| message.contains("lower")));
     }
 }

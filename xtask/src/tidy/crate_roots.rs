@@ -3,19 +3,19 @@
 
 use syn::{Item, spanned::Spanned};
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     let roots = workspace.sources.iter().filter(|source| source.path.ends_with("/src/lib.rs"));
     roots.flat_map(check_root).collect()
 }
 
-fn check_root(source: &Source) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+fn check_root(source: &Source) -> Vec<Violation> {
+    let mut violations = Vec::new();
     let documented = source.file.attrs.iter().any(|attribute| attribute.path().is_ident("doc"));
     if !documented {
-        let what = "no crate documentation: begin the file with `//!` and the crate's purpose";
-        complaints.push(Complaint::new(&source.path, what));
+        let message = "no crate documentation: begin the file with `//!` and the crate's purpose";
+        violations.push(Violation::new(&source.path, message));
     }
     for item in &source.file.items {
         let allowed = match item {
@@ -24,12 +24,12 @@ fn check_root(source: &Source) -> Vec<Complaint> {
             _ => false,
         };
         if !allowed {
-            let what = "lib.rs may contain documentation, `mod` and `use` only: move this item to \
+            let message = "lib.rs may contain documentation, `mod` and `use` only: move this item to \
                         a module";
-            complaints.push(Complaint::at(source, item.span().start().line, what));
+            violations.push(Violation::at(source, item.span().start().line, message));
         }
     }
-    complaints
+    violations
 }
 
 #[cfg(test)]
@@ -38,7 +38,7 @@ mod tests {
 
     use super::*;
 
-    fn complaints(text: &str) -> usize {
+    fn count_violations(text: &str) -> usize {
         let source = Source::parse("crates/a/src/lib.rs", text);
         check_root(&source.expect("the sample parses as Rust")).len()
     }
@@ -46,15 +46,15 @@ mod tests {
     #[test]
     fn definitions_are_found() {
         let root = "//! A crate.\n#![no_std]\nextern crate alloc;\nmod a;\npub use a::B;\n";
-        assert_eq!(complaints(root), 0);
+        assert_eq!(count_violations(root), 0);
         let more = ["fn a() {}", "struct A;", "mod b {}", "const A: u8 = 1;", "impl A {}", "a! {}"];
         for more in more {
-            assert_eq!(complaints(&format!("{root}{more}")), 1, "{more}");
+            assert_eq!(count_violations(&format!("{root}{more}")), 1, "{more}");
         }
     }
 
     #[test]
     fn missing_documentation_is_found() {
-        assert_eq!(complaints("#![no_std]\nmod a;"), 1);
+        assert_eq!(count_violations("#![no_std]\nmod a;"), 1);
     }
 }

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Complaint, workspace::Workspace};
+use super::{Violation, workspace::Workspace};
 use crate::build::{cargo, output};
 
-pub(super) fn check(_: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(_: &Workspace) -> Vec<Violation> {
     let problems = extra_builds().unwrap_or_else(|error| vec![error]);
-    problems.into_iter().map(|what| Complaint::new("Cargo.toml", what)).collect()
+    problems.into_iter().map(|message| Violation::new("Cargo.toml", message)).collect()
 }
 
 /// `suites` reports a missing member, because no suite runs its tests.

@@ -3,12 +3,12 @@
 use cargo_metadata::DependencyKind;
 
 use super::{
-    Complaint,
+    Violation,
     workspace::{Package, Workspace},
 };
 
 struct Layer {
-    folder: &'static str,
+    dir: &'static str,
     /// The crates that it may depend on. They stand in earlier rows.
     uses: &'static [&'static str],
     /// The crates that its tests may use in addition, from any row.
@@ -16,11 +16,11 @@ struct Layer {
 }
 
 const fn layer(
-    folder: &'static str,
+    dir: &'static str,
     uses: &'static [&'static str],
     tests: &'static [&'static str],
 ) -> Layer {
-    Layer { folder, uses, tests }
+    Layer { dir, uses, tests }
 }
 
 const UNITS: &str = "crates/core/units";
@@ -782,14 +782,14 @@ const LAYERS: &[Layer] = &[
     layer("xtask", &[HARNESS], &[]),
 ];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     workspace.packages.iter().flat_map(|package| check_package(package, LAYERS)).collect()
 }
 
-fn check_package(package: &Package, layers: &[Layer]) -> Vec<Complaint> {
-    let Some(layer) = layers.iter().find(|layer| layer.folder == package.folder) else {
-        let what = "missing in LAYERS: add a row for it to xtask/src/tidy/layers.rs";
-        return vec![Complaint::new(&package.folder, what)];
+fn check_package(package: &Package, layers: &[Layer]) -> Vec<Violation> {
+    let Some(layer) = layers.iter().find(|layer| layer.dir == package.dir) else {
+        let message = "missing in LAYERS: add a row for it to xtask/src/tidy/layers.rs";
+        return vec![Violation::new(&package.dir, message)];
     };
     let forbidden = package.dependencies.iter().filter(|dependency| {
         let name = dependency.name.as_str();
@@ -797,13 +797,11 @@ fn check_package(package: &Package, layers: &[Layer]) -> Vec<Complaint> {
         let known = layer.uses.contains(&name)
             || in_tests && (FOR_ALL_TESTS.contains(&name) || layer.tests.contains(&name));
         // A crate may be its own development dependency, which turns features on for its tests.
-        dependency.ours && !known && name != package.folder
+        dependency.is_member && !known && name != package.dir
     });
-    let complaint =
+    let describe =
         |name| format!("must not depend on {name}, according to xtask/src/tidy/layers.rs");
-    forbidden
-        .map(|dependency| Complaint::new(&package.folder, complaint(&dependency.name)))
-        .collect()
+    forbidden.map(|dependency| Violation::new(&package.dir, describe(&dependency.name))).collect()
 }
 
 #[cfg(test)]

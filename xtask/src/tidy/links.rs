@@ -5,43 +5,43 @@ use std::path::{Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use super::Complaint;
-use super::workspace::{Text, Workspace};
+use super::Violation;
+use super::workspace::{TextFile, Workspace};
 
 /// Inline code that starts with one of these is a path from the workspace's root.
 const ROOTS: [&str; 7] =
     ["benches/", "bins/", "crates/", "docs/", "integration/", "packaging/", "xtask/"];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     check_texts(&workspace.texts, |path| root.join(path).exists())
 }
 
-fn check_texts(texts: &[Text], exists: impl Fn(&Path) -> bool) -> Vec<Complaint> {
+fn check_texts(texts: &[TextFile], exists: impl Fn(&Path) -> bool) -> Vec<Violation> {
     let markdown = texts.iter().filter(|text| text.path.ends_with(".md"));
     let pages: Vec<MarkdownPage> = markdown.map(MarkdownPage::parse).collect();
     let find = |path: &Path| pages.iter().find(|page| page.path == path);
     let readme = find(Path::new("README.md"));
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for page in &pages {
-        let mut complain =
-            |what: String| complaints.push(Complaint::new(page.path.to_string_lossy(), what));
+        let mut report =
+            |message: String| violations.push(Violation::new(page.path.to_string_lossy(), message));
         for (file, anchor) in &page.links {
             if !exists(file) {
-                complain(format!("{} does not exist", file.display()));
+                report(format!("{} does not exist", file.display()));
             } else if !anchor.is_empty()
                 && !find(file).is_some_and(|page| page.anchors.contains(anchor))
             {
-                complain(format!("{} has no heading #{anchor}", file.display()));
+                report(format!("{} has no heading #{anchor}", file.display()));
             }
         }
         let is_listed =
             readme.is_some_and(|readme| readme.links.iter().any(|(file, _)| *file == page.path));
         if page.path.starts_with("docs") && !is_listed {
-            complain("README.md does not link to this page".to_owned());
+            report("README.md does not link to this page".to_owned());
         }
     }
-    complaints
+    violations
 }
 
 struct MarkdownPage {
@@ -52,7 +52,7 @@ struct MarkdownPage {
 }
 
 impl MarkdownPage {
-    fn parse(text: &Text) -> Self {
+    fn parse(text: &TextFile) -> Self {
         let mut page =
             Self { path: text.path.as_str().into(), anchors: Vec::new(), links: Vec::new() };
         let mut since_heading = String::new();
@@ -96,8 +96,8 @@ impl MarkdownPage {
 
 /// The anchor that GitHub gives a heading.
 fn anchor(heading: &str) -> String {
-    let is_kept = |c: &char| c.is_alphanumeric() || "-_".contains(*c);
-    heading.to_lowercase().replace(' ', "-").chars().filter(is_kept).collect()
+    let is_allowed = |c: &char| c.is_alphanumeric() || "-_".contains(*c);
+    heading.to_lowercase().replace(' ', "-").chars().filter(is_allowed).collect()
 }
 
 #[cfg(test)]
@@ -117,11 +117,11 @@ mod tests {
             ),
             ("docs/b.md", "`crates/gone.rs`\n```\n[code](ignored.md)\n```"),
         ]
-        .map(|(path, text)| Text { path: path.into(), text: text.into() });
-        let complaints =
+        .map(|(path, text)| TextFile { path: path.into(), text: text.into() });
+        let violations =
             check_texts(&texts, |path| texts.iter().any(|text| Path::new(&text.path) == path));
         assert_eq!(
-            complaints.iter().map(Complaint::to_string).collect::<Vec<_>>(),
+            violations.iter().map(Violation::to_string).collect::<Vec<_>>(),
             [
                 "README.md: docs/a.md has no heading #gone",
                 "docs/a.md: docs/c.png does not exist",

@@ -4,28 +4,28 @@
 use toml::{Table, Value};
 
 use super::{
-    Complaint,
-    workspace::{Text, Workspace},
+    Violation,
+    workspace::{TextFile, Workspace},
 };
 
 const SECTIONS: [&str; 3] = ["build-dependencies", "dependencies", "dev-dependencies"];
 /// The only manifests that may turn on the feature `planted`, which adds bugs on purpose.
-const PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/testing/sim/Cargo.toml"];
+const MAY_PLANT_BUGS: [&str; 2] = ["crates/server/api/Cargo.toml", "crates/testing/sim/Cargo.toml"];
 /// Keys that each package inherits from the workspace.
 const INHERITED: [&str; 5] = ["edition", "license", "publish", "rust-version", "version"];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     let text = |path: String| workspace.texts.iter().find(move |text| text.path == path);
     let root = text("Cargo.toml".into()).into_iter();
     let members = workspace.packages.iter();
-    let members = members.filter_map(|package| text(format!("{}/Cargo.toml", package.folder)));
+    let members = members.filter_map(|package| text(format!("{}/Cargo.toml", package.dir)));
     root.flat_map(check_root).chain(members.flat_map(check_member)).collect()
 }
 
 /// Checks that external crates are sorted by name, and that the comment above each of them contains
 /// its name.
-fn check_root(root: &Text) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+fn check_root(root: &TextFile) -> Vec<Violation> {
+    let mut violations = Vec::new();
     let mut comment = String::new();
     let mut comment_ended = true;
     let mut previous = "";
@@ -35,7 +35,7 @@ fn check_root(root: &Text) -> Vec<Complaint> {
         .skip(1)
         .take_while(|(_, line)| !line.starts_with('['));
     for (index, line) in section {
-        let place = || format!("{}:{}", root.path, index + 1);
+        let location = || format!("{}:{}", root.path, index + 1);
         if let Some(words) = line.strip_prefix('#') {
             // Several crates can follow one comment, so it is kept until the next one begins.
             if comment_ended {
@@ -52,48 +52,50 @@ fn check_root(root: &Text) -> Vec<Complaint> {
             continue;
         }
         if !comment.split(|c| !is_key(c)).any(|word| word == name) {
-            let what =
+            let message =
                 format!("write the purpose of {name} into a comment above it: `# {name}: …`");
-            complaints.push(Complaint::new(place(), what));
+            violations.push(Violation::new(location(), message));
         }
         if name < previous {
-            let what = format!("{name} must stand before {previous}: sort by name");
-            complaints.push(Complaint::new(place(), what));
+            let message = format!("{name} must stand before {previous}: sort by name");
+            violations.push(Violation::new(location(), message));
         }
         previous = name;
     }
-    complaints
+    violations
 }
 
-fn check_member(member: &Text) -> Vec<Complaint> {
+fn check_member(member: &TextFile) -> Vec<Violation> {
     let manifest: Table = match member.text.parse() {
         Ok(manifest) => manifest,
-        Err(error) => return vec![Complaint::new(&member.path, error.to_string())],
+        Err(error) => return vec![Violation::new(&member.path, error.to_string())],
     };
-    let mut complaints = Vec::new();
-    let complain = |what: String| Complaint::new(&member.path, what);
+    let mut violations = Vec::new();
+    let violation = |message: String| Violation::new(&member.path, message);
     for key in INHERITED {
         if !manifest.get("package").and_then(|package| package.get(key)).is_some_and(inherits) {
-            complaints.push(complain(format!("[package] must contain {key}.workspace = true")));
+            violations.push(violation(format!("[package] must contain {key}.workspace = true")));
         }
     }
     if !manifest.get("lints").is_some_and(inherits) {
-        complaints.push(complain("[lints] must contain workspace = true".into()));
+        violations.push(violation("[lints] must contain workspace = true".into()));
     }
     let plants = ["\"planted\"", "/planted\""].iter().any(|how| member.text.contains(how));
-    if plants && !PLANT_BUGS.contains(&member.path.as_str()) {
-        let what = format!("only {} may turn on the feature `planted`", PLANT_BUGS.join(" and "));
-        complaints.push(complain(what));
+    if plants && !MAY_PLANT_BUGS.contains(&member.path.as_str()) {
+        let message =
+            format!("only {} may turn on the feature `planted`", MAY_PLANT_BUGS.join(" and "));
+        violations.push(violation(message));
     }
     for dependencies in dependency_tables(&manifest) {
         for (name, value) in dependencies {
             if !inherits(value) {
-                let what = format!("{name} must have workspace = true: the root sets its version");
-                complaints.push(complain(what));
+                let message =
+                    format!("{name} must have workspace = true: the root sets its version");
+                violations.push(violation(message));
             }
         }
     }
-    complaints
+    violations
 }
 
 fn inherits(value: &Value) -> bool {

@@ -1,10 +1,10 @@
 //! Only the listed modules ask whether a cluster is open for etcd, or has a journal. Others use a
 //! policy that one of these has chosen.
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 /// The calls by which code asks.
-const QUESTIONS: [&[&str]; 5] = [
+const MODE_CHECKS: [&[&str]; 5] = [
     &[".", "has_journal", "("],
     &[".", "open_version", "("],
     &["Published", "::", "open_version"],
@@ -13,10 +13,10 @@ const QUESTIONS: [&[&str]; 5] = [
 ];
 
 /// The crates of a running member.
-const CHECKED: [&str; 3] = ["crates/core/", "crates/machine/", "crates/server/"];
+const CHECKED_DIRS: [&str; 3] = ["crates/core/", "crates/machine/", "crates/server/"];
 
 /// The files that may ask, with their reasons. `state` stores the answer, and does not ask.
-const ASKING: &[(&str, &str)] = &[
+const ALLOWED_FILES: &[(&str, &str)] = &[
     ("crates/core/lifecycle/src/facts.rs", "gives the life cycle its events"),
     ("crates/core/lifecycle/src/peer_versions.rs", "reads the answers of peers"),
     ("crates/core/node/src/policy.rs", "chooses the node's policy"),
@@ -35,28 +35,31 @@ const ASKING: &[(&str, &str)] = &[
     ("crates/server/member/src/plan.rs", "reads the flags"),
 ];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
-    let asking: Vec<(&str, usize)> =
-        workspace.sources.iter().filter_map(|one| Some((&*one.path, question(one)?))).collect();
-    let unlisted = asking
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
+    let found: Vec<(&str, usize)> = workspace
+        .sources
         .iter()
-        .filter(|(path, _)| !ASKING.iter().any(|(allowed, _)| path == allowed))
+        .filter_map(|one| Some((&*one.path, find_mode_check(one)?)))
+        .collect();
+    let unlisted = found
+        .iter()
+        .filter(|(path, _)| !ALLOWED_FILES.iter().any(|(allowed, _)| path == allowed))
         .map(|(path, line)| {
-            let what = "asks for the kind of cluster: use a policy, see tidy/policies.rs";
-            Complaint::new(format!("{path}:{line}"), what.to_owned())
+            let message = "asks for the kind of cluster: use a policy, see tidy/policies.rs";
+            Violation::new(format!("{path}:{line}"), message.to_owned())
         });
-    let stale = ASKING
+    let stale = ALLOWED_FILES
         .iter()
-        .filter(|(allowed, _)| !asking.iter().any(|(path, _)| path == allowed))
-        .map(|(path, _)| Complaint::new(*path, "remove it from tidy/policies.rs".to_owned()));
+        .filter(|(allowed, _)| !found.iter().any(|(path, _)| path == allowed))
+        .map(|(path, _)| Violation::new(*path, "remove it from tidy/policies.rs".to_owned()));
     unlisted.chain(stale).collect()
 }
 
 /// A line in which the product's code asks.
-fn question(source: &Source) -> Option<usize> {
-    let is_checked = CHECKED.iter().any(|folder| source.path.starts_with(folder));
-    let asks = |words| source.find(words).find(|line| !source.is_test(*line));
-    QUESTIONS.into_iter().filter(|_| is_checked).find_map(asks)
+fn find_mode_check(source: &Source) -> Option<usize> {
+    let is_checked = CHECKED_DIRS.iter().any(|dir| source.path.starts_with(dir));
+    let find_line = |words| source.find(words).find(|line| !source.is_test(*line));
+    MODE_CHECKS.into_iter().filter(|_| is_checked).find_map(find_line)
 }
 
 #[cfg(test)]
@@ -64,11 +67,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_listed_modules_may_ask() {
+    fn only_listed_modules_may_check_the_cluster_mode() {
         let is_reported = |path: &str| {
             let source = Source::parse(path, "fn a() { b.has_journal(); }").expect("it is Rust");
             let workspace = Workspace { packages: vec![], sources: vec![source], texts: vec![] };
-            check(&workspace).iter().any(|complaint| complaint.place == format!("{path}:1"))
+            check(&workspace).iter().any(|violation| violation.location == format!("{path}:1"))
         };
         assert!(is_reported("crates/core/node/src/node.rs"));
         assert!(!is_reported("crates/core/node/src/policy.rs"));

@@ -4,14 +4,14 @@
 
 use toml::{Table, Value};
 
-use super::{Complaint, workspace::Workspace};
+use super::{Violation, workspace::Workspace};
 use crate::dist::options::PROFILE;
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     let root = workspace.texts.iter().filter(|text| text.path == "Cargo.toml");
     let lowered = root.filter_map(|root| root.text.parse().ok()).flat_map(|root| lowered(&root));
     let advice = |name| format!("add `{name}.opt-level = 3` to [profile.{PROFILE}.package]");
-    lowered.map(|name| Complaint::new("Cargo.toml", advice(name))).collect()
+    lowered.map(|name| Violation::new("Cargo.toml", advice(name))).collect()
 }
 
 /// The crates that have another level than 3 in the profile for packages.
@@ -29,7 +29,7 @@ fn lowered(manifest: &Table) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn an_inherited_lower_level_is_found() {
+    fn an_inherited_lower_opt_level_is_reported() {
         let manifest = "[profile.release.package]\na.opt-level = 0\nb.opt-level = 3\n\
                         c.opt-level = \"s\"\nd.debug = false\n\
                         [profile.optimized.package]\na.opt-level = 3\n";

@@ -4,26 +4,26 @@
 use cargo_metadata::DependencyKind;
 
 use super::{
-    Complaint,
+    Violation,
     source::Source,
     workspace::{Package, Workspace},
 };
 
-struct Pure {
-    folder: &'static str,
+struct PureCrate {
+    dir: &'static str,
     /// The external crates that it may use.
-    foreign: &'static [&'static str],
+    external: &'static [&'static str],
 }
 
-const fn pure(folder: &'static str, foreign: &'static [&'static str]) -> Pure {
-    Pure { folder, foreign }
+const fn pure(dir: &'static str, external: &'static [&'static str]) -> PureCrate {
+    PureCrate { dir, external }
 }
 
 /// The external crate that every deterministic crate may use. It only derives traits.
 const DERIVES: &str = "thiserror";
 
 /// The contracts use `fastrand` and `parking_lot` only for their parts in memory and their suites.
-const PURE: &[Pure] = &[
+const PURE: &[PureCrate] = &[
     pure("crates/backend/contract", &["bytes", "fastrand", "parking_lot"]),
     pure("crates/consensus/contract", &["bytes"]),
     pure("crates/consensus/journal", &["bytes"]),
@@ -63,33 +63,33 @@ const PURE: &[Pure] = &[
     pure("crates/core/watch", &["bytes"]),
 ];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for pure in PURE {
-        let below = format!("{}/src/", pure.folder);
+        let below = format!("{}/src/", pure.dir);
         let sources = workspace.sources.iter().filter(|source| source.path.starts_with(&below));
-        complaints.extend(sources.flat_map(check_source));
-        let packages = workspace.packages.iter().filter(|package| package.folder == pure.folder);
-        complaints.extend(packages.flat_map(|package| check_package(package, pure)));
+        violations.extend(sources.flat_map(check_source));
+        let packages = workspace.packages.iter().filter(|package| package.dir == pure.dir);
+        violations.extend(packages.flat_map(|package| check_package(package, pure)));
     }
-    complaints
+    violations
 }
 
-fn check_source(source: &Source) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+fn check_source(source: &Source) -> Vec<Violation> {
+    let mut violations = Vec::new();
     if source.path.ends_with("/src/lib.rs") && !is_no_std(source) {
-        let what = "must contain #![no_std], because the crate is deterministic";
-        complaints.push(Complaint::new(&source.path, what));
+        let message = "must contain #![no_std], because the crate is deterministic";
+        violations.push(Violation::new(&source.path, message));
     }
     // The other names are the ways of `jiff` to the clock and to the machine's time zone.
     let paths: [&[&str]; 4] = [&["std"], &["Timestamp", "::", "now"], &["Zoned"], &["TimeZone"]];
     for line in paths.into_iter().flat_map(|path| source.find(path)) {
         if !source.is_test(line) {
-            let what = "must not use std or a clock, because the crate is deterministic";
-            complaints.push(Complaint::at(source, line, what));
+            let message = "must not use std or a clock, because the crate is deterministic";
+            violations.push(Violation::at(source, line, message));
         }
     }
-    complaints
+    violations
 }
 
 /// Whether the crate has the attribute `no_std`, also if only without certain features.
@@ -103,17 +103,15 @@ fn is_no_std(source: &Source) -> bool {
     })
 }
 
-fn check_package(package: &Package, pure: &Pure) -> Vec<Complaint> {
+fn check_package(package: &Package, pure: &PureCrate) -> Vec<Violation> {
     let forbidden = package.dependencies.iter().filter(|dependency| {
         dependency.kind == DependencyKind::Normal
-            && !dependency.ours
+            && !dependency.is_member
             && dependency.name != DERIVES
-            && !pure.foreign.contains(&dependency.name.as_str())
+            && !pure.external.contains(&dependency.name.as_str())
     });
-    let complaint = |name| format!("must not use {name}: PURE does not list it for this crate");
-    forbidden
-        .map(|dependency| Complaint::new(&package.folder, complaint(&dependency.name)))
-        .collect()
+    let describe = |name| format!("must not use {name}: PURE does not list it for this crate");
+    forbidden.map(|dependency| Violation::new(&package.dir, describe(&dependency.name))).collect()
 }
 
 #[cfg(test)]
@@ -122,48 +120,49 @@ mod tests {
 
     use super::{super::workspace::Dependency, *};
 
-    fn complaints(path: &str, text: &str) -> usize {
+    fn count_violations(path: &str, text: &str) -> usize {
         check_source(&Source::parse(path, text).expect("the sample parses as Rust")).len()
     }
 
     #[test]
-    fn lib_must_say_no_std() {
+    fn the_crate_root_must_be_no_std() {
         let lib = "crates/a/src/lib.rs";
-        assert_eq!(complaints(lib, "mod a;"), 1);
-        assert_eq!(complaints(lib, "#![no_std]\nmod a;"), 0);
-        assert_eq!(complaints(lib, "#![cfg_attr(not(feature = \"a\"), no_std)]\nmod a;"), 0);
-        assert_eq!(complaints(lib, "#![deny(no_std)]\nmod a;"), 1);
-        assert_eq!(complaints("crates/a/src/b.rs", "mod a;"), 0);
+        assert_eq!(count_violations(lib, "mod a;"), 1);
+        assert_eq!(count_violations(lib, "#![no_std]\nmod a;"), 0);
+        assert_eq!(count_violations(lib, "#![cfg_attr(not(feature = \"a\"), no_std)]\nmod a;"), 0);
+        assert_eq!(count_violations(lib, "#![deny(no_std)]\nmod a;"), 1);
+        assert_eq!(count_violations("crates/a/src/b.rs", "mod a;"), 0);
     }
 
     #[test]
-    fn std_is_for_tests_and_suites() {
-        let complaints = |text| complaints("crates/a/src/b.rs", text);
-        assert_eq!(complaints("use std::fs;"), 1);
-        assert_eq!(complaints("use {core::fmt, std::fs};"), 1);
-        assert_eq!(complaints("fn a() { ::std::process::exit(1) }"), 1);
-        assert_eq!(complaints("fn a() { b!(std::process::exit(1)) }"), 1);
-        assert_eq!(complaints("extern crate std;"), 1);
-        assert_eq!(complaints("fn a() { Timestamp::now(); }"), 1);
-        assert_eq!(complaints("use alloc::vec::Vec; // std::vec"), 0);
-        assert_eq!(complaints("#[cfg(feature = \"suite\")]\nextern crate std;"), 0);
-        assert_eq!(complaints("#[cfg(test)]\nmod tests { use std::fs; }"), 0);
-        assert_eq!(complaints("#[cfg(feature = \"std\")]\nuse std::fs;"), 1);
+    fn std_is_allowed_only_in_tests_and_suites() {
+        let count_violations = |text| count_violations("crates/a/src/b.rs", text);
+        assert_eq!(count_violations("use std::fs;"), 1);
+        assert_eq!(count_violations("use {core::fmt, std::fs};"), 1);
+        assert_eq!(count_violations("fn a() { ::std::process::exit(1) }"), 1);
+        assert_eq!(count_violations("fn a() { b!(std::process::exit(1)) }"), 1);
+        assert_eq!(count_violations("extern crate std;"), 1);
+        assert_eq!(count_violations("fn a() { Timestamp::now(); }"), 1);
+        assert_eq!(count_violations("use alloc::vec::Vec; // std::vec"), 0);
+        assert_eq!(count_violations("#[cfg(feature = \"suite\")]\nextern crate std;"), 0);
+        assert_eq!(count_violations("#[cfg(test)]\nmod tests { use std::fs; }"), 0);
+        assert_eq!(count_violations("#[cfg(feature = \"std\")]\nuse std::fs;"), 1);
     }
 
     #[test]
-    fn foreign_crates_are_listed() {
-        let dependency = |name: &str, kind| Dependency { name: name.into(), ours: false, kind };
+    fn an_unlisted_external_crate_is_reported() {
+        let dependency =
+            |name: &str, kind| Dependency { name: name.into(), is_member: false, kind };
         let package = Package {
-            folder: "a".into(),
+            dir: "a".into(),
             dependencies: vec![
                 dependency("bytes", DependencyKind::Normal),
                 dependency("rand", DependencyKind::Normal),
                 dependency("proptest", DependencyKind::Development),
             ],
         };
-        let complaints = check_package(&package, &pure("a", &["bytes"]));
-        let what = "must not use rand: PURE does not list it for this crate";
-        assert_eq!(complaints, [Complaint::new("a", what)]);
+        let violations = check_package(&package, &pure("a", &["bytes"]));
+        let message = "must not use rand: PURE does not list it for this crate";
+        assert_eq!(violations, [Violation::new("a", message)]);
     }
 }

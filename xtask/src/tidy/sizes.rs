@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use syn::{Block, ImplItemFn, ItemFn, Signature, TraitItemFn, visit::Visit};
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 const COLUMNS_MAX: usize = 100;
 const FILE_LINES_MAX: usize = 1000;
@@ -17,53 +17,53 @@ const LONG_FILES: &[(&str, &str)] = &[];
 /// Functions that may exceed the limit, as `<file>::<function>`, each with the reason.
 const LONG_FUNCTIONS: &[(&str, &str)] = &[];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for source in &workspace.sources {
-        complaints.extend(check_columns(&source.path, &source.text));
-        complaints.extend(check_file(source, LONG_FILES));
-        complaints.extend(check_functions(source, LONG_FUNCTIONS));
+        violations.extend(check_columns(&source.path, &source.text));
+        violations.extend(check_file(source, LONG_FILES));
+        violations.extend(check_functions(source, LONG_FUNCTIONS));
     }
     for text in workspace.texts.iter().filter(|text| text.path.ends_with(".proto")) {
-        complaints.extend(check_columns(&text.path, &text.text));
+        violations.extend(check_columns(&text.path, &text.text));
     }
-    complaints
+    violations
 }
 
-fn check_columns(path: &str, text: &str) -> Vec<Complaint> {
+fn check_columns(path: &str, text: &str) -> Vec<Violation> {
     let lines = text.lines().map(|line| line.chars().count()).enumerate();
     lines
         .filter(|(_, columns)| *columns > COLUMNS_MAX)
         .map(|(index, columns)| {
-            let what = format!("{columns} columns, more than {COLUMNS_MAX}");
-            Complaint::new(format!("{path}:{}", index + 1), what)
+            let message = format!("{columns} columns, more than {COLUMNS_MAX}");
+            Violation::new(format!("{path}:{}", index + 1), message)
         })
         .collect()
 }
 
-fn check_file(source: &Source, exceptions: &[(&str, &str)]) -> Option<Complaint> {
+fn check_file(source: &Source, exceptions: &[(&str, &str)]) -> Option<Violation> {
     let lines = source.text.lines().count();
     let listed = exceptions.iter().any(|(path, _)| *path == source.path);
-    let what = || format!("{lines} lines, more than {FILE_LINES_MAX}");
-    (lines > FILE_LINES_MAX && !listed).then(|| Complaint::new(&source.path, what()))
+    let message = || format!("{lines} lines, more than {FILE_LINES_MAX}");
+    (lines > FILE_LINES_MAX && !listed).then(|| Violation::new(&source.path, message()))
 }
 
-fn check_functions(source: &Source, exceptions: &[(&str, &str)]) -> Vec<Complaint> {
+fn check_functions(source: &Source, exceptions: &[(&str, &str)]) -> Vec<Violation> {
     let mut functions = Functions(Vec::new());
     functions.visit_file(&source.file);
     let with_code: BTreeSet<usize> =
         source.lexemes.iter().flat_map(|lexeme| lexeme.line..=lexeme.line_end).collect();
-    let mut complaints = Vec::new();
+    let mut violations = Vec::new();
     for Function { name, first, last } in functions.0 {
         let lines = with_code.range(first..=last).count();
         let full_name = format!("{}::{name}", source.path);
         let listed = exceptions.iter().any(|(name, _)| *name == full_name);
         if lines > FUNCTION_LINES_MAX && !listed {
-            let what = format!("`{name}` has {lines} lines, more than {FUNCTION_LINES_MAX}");
-            complaints.push(Complaint::at(source, first, what));
+            let message = format!("`{name}` has {lines} lines, more than {FUNCTION_LINES_MAX}");
+            violations.push(Violation::at(source, first, message));
         }
     }
-    complaints
+    violations
 }
 
 struct Function {

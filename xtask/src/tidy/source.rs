@@ -133,12 +133,12 @@ pub(super) fn mark_tests(sources: &mut [Source]) {
 
 /// The two possible paths of the file of `module`, which is declared in the file at `path`.
 fn module_paths(path: &str, module: &ItemMod) -> [String; 2] {
-    let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-    let folder = match name {
-        "lib.rs" | "main.rs" | "mod.rs" => folder.to_owned(),
-        name => format!("{folder}/{}", name.trim_end_matches(".rs")),
+    let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let dir = match name {
+        "lib.rs" | "main.rs" | "mod.rs" => dir.to_owned(),
+        name => format!("{dir}/{}", name.trim_end_matches(".rs")),
     };
-    [format!("{folder}/{}.rs", module.ident), format!("{folder}/{}/mod.rs", module.ident)]
+    [format!("{dir}/{}.rs", module.ident), format!("{dir}/{}/mod.rs", module.ident)]
 }
 
 /// Collects the lines of the items that are for tests only.

@@ -4,7 +4,7 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{GenericArgument, PathArguments, PathSegment, Type};
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 /// The files with released signatures that have a `String` error, and how many each has.
 const RELEASED: [(&str, usize); 6] = [
@@ -16,7 +16,7 @@ const RELEASED: [(&str, usize); 6] = [
     ("crates/server/member/src/entry_point.rs", 2),
 ];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     workspace
         .sources
         .iter()
@@ -29,7 +29,7 @@ fn is_library(path: &str) -> bool {
     path.starts_with("crates/") && path.contains("/src/") && !path.starts_with("crates/testing/")
 }
 
-fn check_file(source: &Source) -> Vec<Complaint> {
+fn check_file(source: &Source) -> Vec<Violation> {
     let mut found = StringErrorLines(Vec::new());
     found.visit_file(&source.file);
     found.0.retain(|line| !source.is_test(*line));
@@ -38,7 +38,7 @@ fn check_file(source: &Source) -> Vec<Complaint> {
         return Vec::new();
     }
     let advice = "a String error: define an error type with thiserror";
-    found.0.into_iter().map(|line| Complaint::at(source, line, advice)).collect()
+    found.0.into_iter().map(|line| Violation::at(source, line, advice)).collect()
 }
 
 struct StringErrorLines(Vec<usize>);
@@ -67,7 +67,7 @@ mod tests {
                     #[cfg(test)]\n\
                     fn c() -> Result<(), String> {}";
         let source = Source::parse("crates/a/src/lib.rs", text).expect("the sample is Rust");
-        let places = check_file(&source).into_iter().map(|complaint| complaint.place);
+        let places = check_file(&source).into_iter().map(|complaint| complaint.location);
         assert_eq!(Vec::from_iter(places), ["crates/a/src/lib.rs:2"]);
     }
 }

@@ -2,43 +2,45 @@
 
 use cargo_metadata::Target;
 
-use super::{Complaint, source::Source, workspace::Workspace};
-use crate::build::{metadata, read, top};
-use crate::selection::Selection;
+use super::{Violation, source::Source, workspace::Workspace};
+use crate::build::{metadata, read, workspace_root};
+use crate::selection::PackageSet;
 use crate::test::step::{Filter, Step};
 use crate::test::suites::SUITES;
 
 const WORKFLOW: &str = ".github/workflows/suites.yml";
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
-    complaints(workspace).unwrap_or_else(|error| vec![Complaint::new("Cargo.toml", error)])
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
+    find_violations(workspace).unwrap_or_else(|error| vec![Violation::new("Cargo.toml", error)])
 }
 
-fn complaints(workspace: &Workspace) -> Result<Vec<Complaint>, String> {
-    let (metadata, mut complaints) = (metadata()?, Vec::new());
+fn find_violations(workspace: &Workspace) -> Result<Vec<Violation>, String> {
+    let (metadata, mut violations) = (metadata()?, Vec::new());
     for package in &metadata.packages {
         for target in &package.targets {
             let sources = sources(workspace, target);
             let mut problems = check_flags(target, &sources);
-            let gets_parts = Selection::COMPONENTS.packages().any(|name| *package.name == *name);
-            if !gets_parts && sources.iter().any(|source| has_tests_for_parts(source)) {
+            let gets_components =
+                PackageSet::COMPONENTS.packages().any(|name| *package.name == *name);
+            if !gets_components && sources.iter().any(|source| has_component_tests(source)) {
                 problems.push("add it to COMPONENTS in xtask/src/selection.rs".into());
             }
             let has_tests = target.is_test() || target.test || target.doctest;
             if has_tests && !is_complete(&filters(&package.name, target)) {
                 problems.push("no suite runs all its tests: see xtask/src/test/suites.rs".into());
             }
-            let place = format!("{}, target {}", package.name, target.name);
-            complaints.extend(problems.into_iter().map(|what| Complaint::new(&place, what)));
+            let location = format!("{}, target {}", package.name, target.name);
+            violations
+                .extend(problems.into_iter().map(|message| Violation::new(&location, message)));
         }
     }
-    let workflow = read(&top().join(WORKFLOW))?;
+    let workflow = read(&workspace_root().join(WORKFLOW))?;
     for suite in SUITES {
         if !workflow.lines().any(|line| line.trim().strip_prefix("- ") == Some(suite.name)) {
-            complaints.push(Complaint::new(WORKFLOW, format!("add the {} suite", suite.name)));
+            violations.push(Violation::new(WORKFLOW, format!("add the {} suite", suite.name)));
         }
     }
-    Ok(complaints)
+    Ok(violations)
 }
 
 /// The filters of all steps that run a target.
@@ -77,7 +79,7 @@ fn is_complete(filters: &[Filter]) -> bool {
 
 /// The root file of a target, and the files of the modules that it declares.
 fn sources<'a>(workspace: &'a Workspace, target: &Target) -> Vec<&'a Source> {
-    let is_root = |source: &&Source| top().join(&source.path) == target.src_path;
+    let is_root = |source: &&Source| workspace_root().join(&source.path) == target.src_path;
     let Some(root) = workspace.sources.iter().find(is_root) else { return Vec::new() };
     let (directory, _) = root.path.rsplit_once('/').unwrap_or_default();
     let mut sources = vec![root];
@@ -106,7 +108,7 @@ fn check_flags(target: &Target, sources: &[&Source]) -> Vec<String> {
 }
 
 /// Whether a test is only compiled with the optional components.
-fn has_tests_for_parts(source: &Source) -> bool {
+fn has_component_tests(source: &Source) -> bool {
     let is_gate = |line: &str| line.trim().starts_with("#[cfg(feature = \"parts");
     source.text.lines().zip(1..).any(|(line, number)| is_gate(line) && source.is_test(number))
 }

@@ -1,6 +1,6 @@
 //! Only listed files may contain `unsafe`.
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 /// The files that may contain `unsafe`, each with the reason.
 const UNSAFE: &[(&str, &str)] = &[
@@ -16,16 +16,16 @@ const UNSAFE: &[(&str, &str)] = &[
     ("fuzz/src/memory.rs", "implements an allocator"),
 ];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     workspace.sources.iter().flat_map(|source| check_source(source, UNSAFE)).collect()
 }
 
-fn check_source(source: &Source, listed: &[(&str, &str)]) -> Vec<Complaint> {
+fn check_source(source: &Source, listed: &[(&str, &str)]) -> Vec<Violation> {
     if listed.iter().any(|(path, _)| *path == source.path) {
         return Vec::new();
     }
-    let what = "unsafe code: avoid it, or list this file in xtask/src/tidy/unsafety.rs";
-    source.find(&["unsafe"]).map(|line| Complaint::at(source, line, what)).collect()
+    let message = "unsafe code: avoid it, or list this file in xtask/src/tidy/unsafety.rs";
+    source.find(&["unsafe"]).map(|line| Violation::at(source, line, message)).collect()
 }
 
 #[cfg(test)]
@@ -34,7 +34,7 @@ mod tests {
 
     use super::*;
 
-    fn complaints(text: &str, listed: &[(&str, &str)]) -> usize {
+    fn count_violations(text: &str, listed: &[(&str, &str)]) -> usize {
         let source = Source::parse("a.rs", text).expect("the sample parses as Rust");
         check_source(&source, listed).len()
     }
@@ -49,16 +49,16 @@ mod tests {
             "fn a() { b!(unsafe { c() }) }",
         ];
         for sample in samples {
-            assert_eq!(complaints(sample, &[]), 1, "{sample}");
-            assert_eq!(complaints(sample, &[("b.rs", "another")]), 1, "{sample}");
-            assert_eq!(complaints(sample, &[("a.rs", "a reason")]), 0, "{sample}");
+            assert_eq!(count_violations(sample, &[]), 1, "{sample}");
+            assert_eq!(count_violations(sample, &[("b.rs", "another")]), 1, "{sample}");
+            assert_eq!(count_violations(sample, &[("a.rs", "a reason")]), 0, "{sample}");
         }
     }
 
     #[test]
     fn other_text_is_allowed() {
         assert_eq!(
-            complaints("#![deny(unsafe_code)] // unsafe\nconst A: &str = \"unsafe\";", &[]),
+            count_violations("#![deny(unsafe_code)] // unsafe\nconst A: &str = \"unsafe\";", &[]),
             0
         );
     }

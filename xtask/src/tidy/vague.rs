@@ -1,6 +1,6 @@
 //! Pronouns that hide the subject of a sentence are rare in comments, documentation and messages.
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 const WORDS: [&str; 5] = ["whoever", "nobody", "somebody", "anybody", "whatever"];
 
@@ -10,7 +10,7 @@ const LIMIT: usize = 1;
 /// This file is not counted, because it has to contain the words.
 const THIS_FILE: &str = "xtask/src/tidy/vague.rs";
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     let sources = workspace.sources.iter().filter(|source| source.path != THIS_FILE);
     let documents = workspace.texts.iter().filter(|text| text.path.ends_with(".md"));
     let in_documents = documents.flat_map(|document| find(&document.path, &document.text));
@@ -19,12 +19,12 @@ pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
         return Vec::new();
     }
     let count = places.len();
-    let complaint = |Occurrence { path, line, word }| {
-        let what =
+    let violation = |Occurrence { path, line, word }| {
+        let message =
             format!("name the subject instead of `{word}`: {count} such words, limit {LIMIT}");
-        Complaint::new(format!("{path}:{line}"), what)
+        Violation::new(format!("{path}:{line}"), message)
     };
-    places.into_iter().map(complaint).collect()
+    places.into_iter().map(violation).collect()
 }
 
 struct Occurrence<'a> {
@@ -55,20 +55,20 @@ mod tests {
     //! The words are counted in prose only, and reported only above the limit.
 
     use super::{
-        super::{CHECKS, workspace::Text},
+        super::{CHECKS, workspace::TextFile},
         *,
     };
 
     /// The places that all checks complain of, in a workspace of one Rust file and one document.
     fn places(source: &str, document: &str) -> Vec<String> {
         let source = Source::parse("a.rs", source).expect("the sample parses as Rust");
-        let document = Text { path: "b.md".into(), text: document.into() };
+        let document = TextFile { path: "b.md".into(), text: document.into() };
         let workspace =
             Workspace { packages: Vec::new(), sources: vec![source], texts: vec![document] };
-        let complaints = CHECKS.iter().flat_map(|check| check(&workspace));
+        let violations = CHECKS.iter().flat_map(|check| check(&workspace));
         // The other places are the recorded crates, which this workspace lacks.
         let is_file = |place: &String| place.starts_with("a.rs") || place.starts_with("b.md");
-        complaints.map(|complaint| complaint.place).filter(is_file).collect()
+        violations.map(|violation| violation.location).filter(is_file).collect()
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use syn::visit::{self, Visit};
 use syn::{Expr, ItemFn, spanned::Spanned};
 
-use super::{Complaint, source::Source, workspace::Workspace};
+use super::{Violation, source::Source, workspace::Workspace};
 
 /// Forbidden attributes, each with the alternative.
 const ATTRIBUTES: [(&str, &str); 3] = [
@@ -17,12 +17,12 @@ const UNFINISHED: [&str; 2] = ["todo", "unimplemented"];
 
 const SLEEPS: [&str; 4] = ["sleep", "sleep_ms", "sleep_until", "park_timeout"];
 
-pub(super) fn check(workspace: &Workspace) -> Vec<Complaint> {
+pub(super) fn check(workspace: &Workspace) -> Vec<Violation> {
     workspace.sources.iter().flat_map(check_source).collect()
 }
 
-fn check_source(source: &Source) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+fn check_source(source: &Source) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for attribute in source.attributes() {
         for (word, instead) in ATTRIBUTES {
             let names = |index: usize| attribute[index].text == word;
@@ -30,44 +30,45 @@ fn check_source(source: &Source) -> Vec<Complaint> {
             if let Some(hit) = (0..attribute.len()).find(|index| names(*index))
                 && (hit == 0 || inner)
             {
-                let what = format!("#[{word}]: {instead}");
-                complaints.push(Complaint::at(source, attribute[hit].line, what));
+                let message = format!("#[{word}]: {instead}");
+                violations.push(Violation::at(source, attribute[hit].line, message));
             }
         }
     }
     for word in UNFINISHED {
-        let what = format!("{word}!: finish this code, or return an error");
-        complaints.extend(source.find(&[word, "!"]).map(|line| Complaint::at(source, line, &what)));
+        let message = format!("{word}!: finish this code, or return an error");
+        violations
+            .extend(source.find(&[word, "!"]).map(|line| Violation::at(source, line, &message)));
     }
-    complaints.extend(check_sleeps(source));
+    violations.extend(check_sleeps(source));
     // Tokio's paused clock does not depend on the machine. The parts in memory are no tests.
     if source.find(&["start_paused"]).next().is_none() && !source.path.ends_with("/memory.rs") {
-        let what = "a test must not measure time: wait for a condition, or pause the clock";
+        let message = "a test must not measure time: wait for a condition, or pause the clock";
         let lines = source.find(&[".", "elapsed", "("]).filter(|line| source.is_test(*line));
-        complaints.extend(lines.map(|line| Complaint::at(source, line, what)));
+        violations.extend(lines.map(|line| Violation::at(source, line, message)));
     }
     let mut returns = EarlyReturns(Vec::new());
     returns.visit_file(&source.file);
-    let what = "a test that returns early passes unnoticed: fail it, or move it to a suite";
-    complaints.extend(returns.0.into_iter().map(|line| Complaint::at(source, line, what)));
-    complaints
+    let message = "a test that returns early passes unnoticed: fail it, or move it to a suite";
+    violations.extend(returns.0.into_iter().map(|line| Violation::at(source, line, message)));
+    violations
 }
 
 /// Finds calls and imports of the functions named in `SLEEPS`, in tests. Methods and definitions
 /// with these names are allowed.
-fn check_sleeps(source: &Source) -> Vec<Complaint> {
-    let mut complaints = Vec::new();
+fn check_sleeps(source: &Source) -> Vec<Violation> {
+    let mut violations = Vec::new();
     for window in source.lexemes.windows(3) {
         let [before, word, after] = window else { unreachable!("windows of three") };
         let called = before.text == "::" || after.text == "(";
         let other = [".", "fn"].contains(&before.text.as_str());
         let sleep = SLEEPS.contains(&word.text.as_str()) && called && !other;
         if sleep && source.is_test(word.line) {
-            let what = "a test must not sleep: wait for the event that it expects";
-            complaints.push(Complaint::at(source, word.line, what));
+            let message = "a test must not sleep: wait for the event that it expects";
+            violations.push(Violation::at(source, word.line, message));
         }
     }
-    complaints
+    violations
 }
 
 /// Collects the lines where a test function returns.
@@ -104,7 +105,7 @@ mod tests {
     fn lines(path: &str, text: &str) -> Vec<String> {
         let source = Source::parse(path, text).expect("the sample parses as Rust");
         let prefix = format!("{path}:");
-        let places = check_source(&source).into_iter().map(|complaint| complaint.place);
+        let places = check_source(&source).into_iter().map(|violation| violation.location);
         places.map(|place| place.replace(&prefix, "")).collect()
     }
 

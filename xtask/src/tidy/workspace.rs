@@ -18,13 +18,13 @@ pub(super) struct Workspace {
     /// The Rust files.
     pub(super) sources: Vec<Source>,
     /// Manifests and other `.toml` files, `.proto` files and Markdown.
-    pub(super) texts: Vec<Text>,
+    pub(super) texts: Vec<TextFile>,
 }
 
 /// A member of the workspace.
 pub(super) struct Package {
     /// Relative to the workspace's root, such as `crates/consensus/raft`.
-    pub(super) folder: String,
+    pub(super) dir: String,
     pub(super) dependencies: Vec<Dependency>,
 }
 
@@ -32,11 +32,11 @@ pub(super) struct Dependency {
     /// The folder if the crate is a member of the workspace, otherwise the package's name.
     pub(super) name: String,
     /// Whether the crate is a member of the workspace.
-    pub(super) ours: bool,
+    pub(super) is_member: bool,
     pub(super) kind: DependencyKind,
 }
 
-pub(super) struct Text {
+pub(super) struct TextFile {
     /// Relative to the workspace's root.
     pub(super) path: String,
     pub(super) text: String,
@@ -57,7 +57,7 @@ impl Workspace {
                     sources.push(source.map_err(|error| format!("{short}: {error}"))?);
                 }
                 Some("md" | "proto" | "toml") => {
-                    texts.push(Text { path: short, text: fs::read_to_string(&path)? });
+                    texts.push(TextFile { path: short, text: fs::read_to_string(&path)? });
                 }
                 _ => {}
             }
@@ -67,13 +67,13 @@ impl Workspace {
     }
 }
 
-/// All files below `folder`, sorted by path, except for hidden files, build output, npm's packages
+/// All files below `dir`, sorted by path, except for hidden files, build output, npm's packages
 /// and files larger than [`FILE_BYTES_MAX`].
-fn files_below(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
+fn files_below(dir: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in folder.read_dir()? {
+    let mut dirs = vec![dir.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in dir.read_dir()? {
             let entry = entry?;
             let name = entry.file_name();
             if name == "target" || name == "node_modules" || name.to_string_lossy().starts_with('.')
@@ -81,7 +81,7 @@ fn files_below(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
                 continue;
             }
             if entry.file_type()?.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             } else if entry.metadata()?.len() <= FILE_BYTES_MAX {
                 found.push(entry.path());
             }
@@ -94,7 +94,7 @@ fn files_below(folder: &Path) -> Result<Vec<PathBuf>, Box<dyn Error>> {
 fn packages(root: &Path) -> Result<Vec<Package>, Box<dyn Error>> {
     let metadata =
         MetadataCommand::new().manifest_path(root.join("Cargo.toml")).no_deps().exec()?;
-    let folder = |path: &Path| -> Result<String, Box<dyn Error>> {
+    let relative_dir = |path: &Path| -> Result<String, Box<dyn Error>> {
         Ok(path.strip_prefix(root)?.to_string_lossy().into_owned())
     };
     let mut packages = Vec::new();
@@ -103,17 +103,17 @@ fn packages(root: &Path) -> Result<Vec<Package>, Box<dyn Error>> {
         for dependency in &package.dependencies {
             dependencies.push(Dependency {
                 name: match &dependency.path {
-                    Some(path) => folder(path.as_std_path())?,
+                    Some(path) => relative_dir(path.as_std_path())?,
                     None => dependency.name.clone(),
                 },
-                ours: dependency.path.is_some(),
+                is_member: dependency.path.is_some(),
                 kind: dependency.kind,
             });
         }
         let manifest = package.manifest_path.as_std_path();
         let parent =
             manifest.parent().ok_or("cargo metadata reports a manifest without a folder")?;
-        packages.push(Package { folder: folder(parent)?, dependencies });
+        packages.push(Package { dir: relative_dir(parent)?, dependencies });
     }
     Ok(packages)
 }

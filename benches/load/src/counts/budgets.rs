@@ -14,13 +14,13 @@ use clap::{Args, ValueEnum};
 use integration::Cluster;
 
 use super::counter::Counter;
-use super::script::{Call, Script};
+use super::script::{RequestKind, RequestScript};
 use super::start_filled;
+use crate::contender::TestedServer;
 use crate::options::Choice;
 use crate::report::median;
-use crate::runner::attempt;
-use crate::side::Tested;
-use crate::wire::Broken;
+use crate::runner::catch_panic;
+use crate::wire::BenchError;
 
 /// The check fails after this number of runs above a budget. Usually the first run passes.
 const RUNS_MAX: usize = 12;
@@ -30,7 +30,7 @@ const RUNS_MAX: usize = 12;
 const RUN_TIME_MAX: Duration = Duration::from_millis(1_500);
 
 /// The check fails after this number of slow or failed runs.
-const SPOILED_RUNS_MAX: usize = 4;
+const INVALID_RUNS_MAX: usize = 4;
 
 /// The runs whose median is recorded.
 const RECORDED_RUNS: usize = 7;
@@ -39,9 +39,9 @@ const RECORDED_RUNS: usize = 7;
 ///
 /// The budgets are for an unoptimized etcdd. This needs strace, and the permission to trace.
 #[derive(Args, Debug)]
-pub struct Budgets {
+pub struct BudgetCheck {
     #[command(flatten)]
-    tested: Tested,
+    tested: TestedServer,
     /// The file with the budgets.
     #[arg(long, default_value = "benches/budgets.json")]
     file: PathBuf,
@@ -50,17 +50,18 @@ pub struct Budgets {
     record: bool,
 }
 
-impl Budgets {
+impl BudgetCheck {
     /// Prints each count with its budget. Returns whether none is exceeded.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         let mut budgets = if self.record { BTreeMap::new() } else { self.read()? };
-        let (cluster, leader) = start_filled(&self.tested.side()?, 1, |_| ())?;
-        let (mut subject, mut are_kept) = (Subject { cluster, leader, script: None }, true);
-        for &call in Call::value_variants() {
-            subject.script = None;
+        let (cluster, leader) = start_filled(&self.tested.contender()?, 1, |_| ())?;
+        let (mut member, mut within_budget) =
+            (TracedMember { cluster, leader, script: None }, true);
+        for &call in RequestKind::value_variants() {
+            member.script = None;
             for counter in [Counter::Allocations, Counter::IoCalls] {
                 let name = format!("{}: {}", call.name(), counter.name());
-                let mut run = |budget| attempt(|| subject.count(call, counter, budget));
+                let mut run = |budget| catch_panic(|| member.count(call, counter, budget));
                 if self.record {
                     let runs: Vec<f64> = (0..RECORDED_RUNS)
                         .map(|_| run(0.0).map(|(count, _)| count))
@@ -70,59 +71,61 @@ impl Budgets {
                     budgets.insert(name, (budget * 10.0).round() / 10.0);
                     continue;
                 }
-                let missing = || Broken(format!("{} lacks {name:?}", self.file.display()));
+                let missing = || BenchError(format!("{} lacks {name:?}", self.file.display()));
                 let budget = *budgets.get(&name).ok_or_else(missing)?;
-                let Some(count) = least_until(budget, || run(budget))? else {
+                let Some(count) = retry_until_within_budget(budget, || run(budget))? else {
                     let why = "cannot be checked, because this machine is too slow or too busy";
-                    return Err(Broken(format!("{name} {why}")));
+                    return Err(BenchError(format!("{name} {why}")));
                 };
                 let verdict = if count <= budget { "within" } else { "EXCEEDS" };
                 println!("{name}: {count:.1}, {verdict} the budget of {budget}");
-                are_kept &= count <= budget;
+                within_budget &= count <= budget;
             }
         }
         if self.record {
             fs::write(&self.file, format!("{:#}\n", serde_json::json!(budgets)))?;
-        } else if !are_kept {
+        } else if !within_budget {
             println!("If the work is necessary, run `cargo xtask bench budgets --record`.");
         }
-        Ok(are_kept)
+        Ok(within_budget)
     }
 
-    fn read(&self) -> Result<BTreeMap<String, f64>, Broken> {
+    fn read(&self) -> Result<BTreeMap<String, f64>, BenchError> {
         let read = fs::read(&self.file).and_then(|text| Ok(serde_json::from_slice(&text)?));
-        read.map_err(|error| Broken(format!("{}: {error}", self.file.display())))
+        read.map_err(|error| BenchError(format!("{}: {error}", self.file.display())))
     }
 }
 
 /// The member whose work is counted.
-struct Subject {
+struct TracedMember {
     cluster: Cluster,
     leader: String,
     /// The client of the last run, unless that run has failed.
-    script: Option<Script>,
+    script: Option<RequestScript>,
 }
 
-impl Subject {
+impl TracedMember {
     /// The events for each request of one run, and its duration. Above the budget, the events of
     /// timers are subtracted.
     fn count(
         &mut self,
-        call: Call,
+        call: RequestKind,
         counter: Counter,
         budget: f64,
-    ) -> Result<(f64, Duration), Broken> {
-        let mut script =
-            self.script.take().map_or_else(|| Script::warm(&self.leader, call, 1), Ok)?;
+    ) -> Result<(f64, Duration), BenchError> {
+        let mut script = self
+            .script
+            .take()
+            .map_or_else(|| RequestScript::open_and_warm_up(&self.leader, call, 1), Ok)?;
         let mut took = Duration::ZERO;
         let mut count = counter.count(&mut self.cluster, || {
             let began = Instant::now();
             script.run().map(|()| took = began.elapsed())
         })?;
         if count == 0.0 {
-            return Err(Broken(format!("no {} were counted", counter.name())));
+            return Err(BenchError(format!("no {} were counted", counter.name())));
         }
-        if count > budget * script.units() && took <= RUN_TIME_MAX {
+        if count > budget * script.operations_per_run() && took <= RUN_TIME_MAX {
             let wait = || {
                 thread::sleep(took);
                 Ok(())
@@ -131,35 +134,35 @@ impl Subject {
             let first = counter.count(&mut self.cluster, wait)?;
             count -= first.min(counter.count(&mut self.cluster, wait)?);
         }
-        Ok((count / self.script.insert(script).units(), took))
+        Ok((count / self.script.insert(script).operations_per_run(), took))
     }
 }
 
 /// The budget for a usual count.
-fn with_margin(call: Call, counter: Counter, count: f64) -> f64 {
+fn with_margin(call: RequestKind, counter: Counter, count: f64) -> f64 {
     match (call, counter) {
         // A run has few pages, so the lag of the counter weighs more.
-        (Call::Page, Counter::Allocations) => count * 1.25,
+        (RequestKind::Page, Counter::Allocations) => count * 1.25,
         (_, Counter::Allocations) => count * 1.03 + 2.0,
         // Races decide how many writes a page needs, and whether an event shares that of its put.
-        (Call::Page | Call::Event, _) => count + 2.6,
+        (RequestKind::Page | RequestKind::Event, _) => count + 2.6,
         _ => count + 0.6,
     }
 }
 
 /// Repeats a run until its count is within the budget. Returns the least count, or `None` if the
 /// runs are too slow. A failed run is repeated too, because requests time out when the disk stalls.
-fn least_until(
+fn retry_until_within_budget(
     budget: f64,
-    mut run: impl FnMut() -> Result<(f64, Duration), Broken>,
-) -> Result<Option<f64>, Broken> {
-    let (mut excesses, mut spoiled) = (Vec::new(), 0);
+    mut run: impl FnMut() -> Result<(f64, Duration), BenchError>,
+) -> Result<Option<f64>, BenchError> {
+    let (mut excesses, mut invalid_runs) = (Vec::new(), 0);
     while excesses.len() < RUNS_MAX {
         match run() {
             Ok((count, _)) if count <= budget => return Ok(Some(count)),
             Ok((count, took)) if took <= RUN_TIME_MAX => excesses.push(count),
-            last if spoiled + 1 == SPOILED_RUNS_MAX => return last.map(|_| None),
-            _ => spoiled += 1,
+            last if invalid_runs + 1 == INVALID_RUNS_MAX => return last.map(|_| None),
+            _ => invalid_runs += 1,
         }
     }
     Ok(excesses.into_iter().reduce(f64::min))
@@ -171,14 +174,15 @@ mod tests {
 
     #[test]
     fn a_budget_is_exceeded_only_if_many_fast_runs_exceed_it() {
-        let least = |runs: &[Option<f64>], took| {
+        let lowest = |runs: &[Option<f64>], took| {
             let mut runs = runs.iter().cycle().map(|count| count.zip(Some(took)));
-            least_until(5.0, || runs.next().unwrap().ok_or(Broken(String::new()))).ok()
+            retry_until_within_budget(5.0, || runs.next().unwrap().ok_or(BenchError(String::new())))
+                .ok()
         };
         let (fast, slow) = (RUN_TIME_MAX, 2 * RUN_TIME_MAX);
-        assert_eq!(least(&[None, Some(9.0), Some(5.0), Some(1.0)], slow), Some(Some(5.0)));
-        assert_eq!(least(&[Some(6.0), Some(9.0)], fast), Some(Some(6.0)));
-        assert_eq!(least(&[Some(6.0), Some(9.0)], slow), Some(None));
-        assert_eq!(least(&[None], fast), None);
+        assert_eq!(lowest(&[None, Some(9.0), Some(5.0), Some(1.0)], slow), Some(Some(5.0)));
+        assert_eq!(lowest(&[Some(6.0), Some(9.0)], fast), Some(Some(6.0)));
+        assert_eq!(lowest(&[Some(6.0), Some(9.0)], slow), Some(None));
+        assert_eq!(lowest(&[None], fast), None);
     }
 }

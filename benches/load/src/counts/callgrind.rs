@@ -7,9 +7,9 @@ use std::{fs, thread};
 use harness::succeed;
 use integration::{Cluster, Member};
 
+use crate::contender::pids;
 use crate::report::table;
-use crate::side::pids;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// A crate has its own row if it has this share of the instructions of some request. That includes
 /// the ten largest of a put.
@@ -44,14 +44,14 @@ impl Instructions {
         self.0.values().sum()
     }
 
-    fn of(&self, name: &str) -> f64 {
+    fn of_crate(&self, name: &str) -> f64 {
         self.0.get(name).copied().unwrap_or(0.0)
     }
 }
 
 /// Lets a member run in `callgrind`, which counts nothing before `instrumentation on`.
-pub(super) fn wrap(member: &mut Member) {
-    member.run_by(&[
+pub(super) fn run_under_callgrind(member: &mut Member) {
+    member.set_launcher(&[
         "valgrind",
         "--tool=callgrind",
         "--instr-atstart=no",
@@ -63,7 +63,7 @@ pub(super) fn wrap(member: &mut Member) {
 }
 
 /// Sends a monitor command of `callgrind` to all members.
-pub(super) fn control(cluster: &mut Cluster, command: &str) {
+pub(super) fn send_command(cluster: &mut Cluster, command: &str) {
     // An idle member needs a tenth of a second to respond.
     thread::scope(|scope| {
         for pid in pids(cluster) {
@@ -75,25 +75,25 @@ pub(super) fn control(cluster: &mut Cluster, command: &str) {
 }
 
 /// The profile of each member since `zero`, after this number of earlier dumps.
-pub(super) fn dump(cluster: &mut Cluster, earlier: usize) -> Result<Vec<String>, Broken> {
-    control(cluster, "dump");
-    let extension = format!("counts.{}", earlier + 1);
+pub(super) fn dump(cluster: &mut Cluster, earlier_dumps: usize) -> Result<Vec<String>, BenchError> {
+    send_command(cluster, "dump");
+    let extension = format!("counts.{}", earlier_dumps + 1);
     let read = |member: &Member| fs::read_to_string(member.data_dir.with_extension(&extension));
     Ok(cluster.members.iter().map(read).collect::<Result<_, _>>()?)
 }
 
 /// A table with a column for each request. The crates with the largest shares come first.
-pub(super) fn by_crate(title: &str, columns: &[(String, Instructions)]) -> String {
+pub(super) fn table_by_crate(title: &str, columns: &[(String, Instructions)]) -> String {
     let counts = || columns.iter().map(|(_, counted)| counted);
-    let shares = |name| counts().map(move |counted| counted.of(name) / counted.total());
+    let shares = |name| counts().map(move |counted| counted.of_crate(name) / counted.total());
     let mut names: Vec<&str> = counts().flat_map(|all| all.0.keys()).map(String::as_str).collect();
     names.sort_unstable();
     names.dedup();
     names.retain(|&name| name != OTHERS && shares(name).any(|share| share >= SHARE_MIN));
     names.sort_by(|&one, &next| shares(next).sum::<f64>().total_cmp(&shares(one).sum()));
     let cell = |name: &str, counted: &Instructions| match name {
-        OTHERS => counted.total() - names.iter().map(|name| counted.of(name)).sum::<f64>(),
-        _ => counted.of(name),
+        OTHERS => counted.total() - names.iter().map(|name| counted.of_crate(name)).sum::<f64>(),
+        _ => counted.of_crate(name),
     };
     let rows = names.iter().copied().chain([OTHERS]).map(|name| {
         let cells = counts().map(|counted| format!("{:.0}", cell(name, counted)));
@@ -132,7 +132,7 @@ mod tests {
             fn=core::ptr::drop_in_place<h2::Frame>\n1 60\nfn=<alloc::vec::Vec<T>>::push\n1 20\n";
         counted.add(profile, 2.0);
         assert_eq!(
-            by_crate("crate", &[("put".to_owned(), counted)]),
+            table_by_crate("crate", &[("put".to_owned(), counted)]),
             "| crate | put |\n|---|---|\n| h2 | 70 |\n| allocating | 20 |\n| std | 10 |\n\
              | others | 1 |\n"
         );

@@ -2,17 +2,17 @@
 
 use std::process::Command;
 
-use harness::{PATIENCE, Process};
+use harness::{Process, WAIT_MAX};
 use integration::Cluster;
 use serde_json::Value;
 
-use crate::side::pids;
+use crate::contender::pids;
 use crate::threads::ThreadUsage;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The calls that [`Counter::IoCalls`] leaves out. Waits depend on races between threads, mappings
 /// on the allocator's timers, and readings of clocks on the machine's hardware.
-const WITHOUT_UNSTEADY: &str = "--trace=!futex,sched_yield,/epoll_p?wait,%memory,%clock";
+const STABLE_CALLS_FILTER: &str = "--trace=!futex,sched_yield,/epoll_p?wait,%memory,%clock";
 
 /// A kind of event.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -40,8 +40,8 @@ impl Counter {
     pub(super) fn count(
         self,
         cluster: &mut Cluster,
-        work: impl FnOnce() -> Result<(), Broken>,
-    ) -> Result<f64, Broken> {
+        work: impl FnOnce() -> Result<(), BenchError>,
+    ) -> Result<f64, BenchError> {
         let pids = pids(cluster);
         match self {
             Self::Allocations => {
@@ -50,7 +50,7 @@ impl Counter {
                 Ok(allocations(cluster)? - before)
             }
             Self::SystemCalls => system_calls(&pids, "--trace=all", work),
-            Self::IoCalls => system_calls(&pids, WITHOUT_UNSTEADY, work),
+            Self::IoCalls => system_calls(&pids, STABLE_CALLS_FILTER, work),
             Self::WakeUps => {
                 let mut threads = ThreadUsage::start(&pids)?;
                 work()?;
@@ -61,12 +61,12 @@ impl Counter {
     }
 }
 
-fn allocations(cluster: &Cluster) -> Result<f64, Broken> {
+fn allocations(cluster: &Cluster) -> Result<f64, BenchError> {
     let mut sum = 0.0;
     for member in &cluster.members {
-        let (_, page) = member.client().page("debug/vars")?;
-        let variables: Value = serde_json::from_str(&page).unwrap_or_default();
-        let missing = || Broken("the server reports no allocations in /debug/vars".to_owned());
+        let (_, body) = member.client().http_get("debug/vars")?;
+        let variables: Value = serde_json::from_str(&body).unwrap_or_default();
+        let missing = || BenchError("the server reports no allocations in /debug/vars".to_owned());
         sum += variables["memstats"]["Mallocs"].as_f64().ok_or_else(missing)?;
     }
     Ok(sum)
@@ -75,18 +75,18 @@ fn allocations(cluster: &Cluster) -> Result<f64, Broken> {
 fn system_calls(
     pids: &[u32],
     filter: &str,
-    work: impl FnOnce() -> Result<(), Broken>,
-) -> Result<f64, Broken> {
+    work: impl FnOnce() -> Result<(), BenchError>,
+) -> Result<f64, BenchError> {
     let mut strace = Command::new("strace");
     strace.args(["--follow-forks", "--summary-only", "--summary-columns=calls,name", filter]);
     strace.args(pids.iter().map(|pid| format!("--attach={pid}")));
     let mut tracer = Process::spawn(&mut strace, None);
     for pid in pids {
-        tracer.wait_for_line(&format!("Process {pid} attached"), PATIENCE).map_err(Broken)?;
+        tracer.wait_for_line(&format!("Process {pid} attached"), WAIT_MAX).map_err(BenchError)?;
     }
     work()?;
     tracer.terminate();
-    tracer.wait(PATIENCE).map_err(Broken)?;
+    tracer.wait(WAIT_MAX).map_err(BenchError)?;
     let total = |line: &String| line.strip_suffix("total")?.trim().parse().ok();
     // Without any call, there is no summary.
     Ok(tracer.lines().iter().find_map(total).unwrap_or(0.0))

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use prost::Message;
 use proto::etcdserverpb::{PutRequest, RangeRequest, StatusRequest, StatusResponse};
 
-use super::history::History;
+use super::history::RequestHistory;
 use crate::pace::Pace;
 use crate::pool::Pool;
 use crate::request::{PUT, RANGE, STATUS, VALUE_BYTES};
-use crate::wire::{Broken, Event, framed};
+use crate::wire::{BenchError, Event, framed};
 
 /// The requests of all clients together. The clients take turns, and a client that waits for a
 /// response skips its turn.
@@ -20,10 +20,10 @@ pub(super) const PER_SECOND: u32 = 200;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member's writer has an even number, and its reader has the next one.
-const PER_MEMBER: usize = 2;
+const CLIENTS_PER_MEMBER: usize = 2;
 
 /// A surviving member is asked for its leader in every second turn, so each 10 ms.
-const TURNS_PER_STATUS: usize = 2;
+const TICKS_PER_STATUS: usize = 2;
 
 /// The token of a status request. Other tokens contain the numbers of the client and its request.
 const STATUS_TOKEN: u64 = u64::MAX;
@@ -37,29 +37,33 @@ pub(super) fn key(member: usize) -> String {
 }
 
 /// All clients, with one connection to each member.
-pub(super) struct Clients {
+pub(super) struct FailoverClients {
     pool: Pool,
     start: Instant,
-    turn: usize,
-    histories: Vec<History>,
+    tick: usize,
+    histories: Vec<RequestHistory>,
     /// The position of the member that the fault hits.
-    hit: usize,
+    victim: usize,
     /// The id of the leader before the fault.
     leader: u64,
-    awaits_status: bool,
+    status_in_flight: bool,
     new_leader: Option<Duration>,
 }
 
-impl Clients {
-    pub(super) fn connect(endpoints: &[String], hit: usize, leader: u64) -> Result<Self, Broken> {
+impl FailoverClients {
+    pub(super) fn connect(
+        endpoints: &[String],
+        victim: usize,
+        leader: u64,
+    ) -> Result<Self, BenchError> {
         Ok(Self {
             pool: Pool::open(endpoints, endpoints.len())?,
             start: Instant::now(),
-            turn: 0,
-            histories: vec![History::default(); PER_MEMBER * endpoints.len()],
-            hit,
+            tick: 0,
+            histories: vec![RequestHistory::default(); CLIENTS_PER_MEMBER * endpoints.len()],
+            victim,
             leader,
-            awaits_status: false,
+            status_in_flight: false,
             new_leader: None,
         })
     }
@@ -75,29 +79,29 @@ impl Clients {
     }
 
     /// The clients of the members that the fault does not hit.
-    pub(super) fn survivors(&self) -> impl Iterator<Item = &History> {
-        let members = self.histories.chunks(PER_MEMBER).enumerate();
-        members.filter(|(member, _)| *member != self.hit).flat_map(|(_, clients)| clients)
+    pub(super) fn survivors(&self) -> impl Iterator<Item = &RequestHistory> {
+        let members = self.histories.chunks(CLIENTS_PER_MEMBER).enumerate();
+        members.filter(|(member, _)| *member != self.victim).flat_map(|(_, clients)| clients)
     }
 
     /// The writer and the reader of a member.
-    pub(super) fn at(&self, member: usize) -> &[History] {
-        &self.histories[PER_MEMBER * member..][..PER_MEMBER]
+    pub(super) fn of_member(&self, member: usize) -> &[RequestHistory] {
+        &self.histories[CLIENTS_PER_MEMBER * member..][..CLIENTS_PER_MEMBER]
     }
 
     /// Sends the requests that are due. Then waits for a response or for the next turn.
-    pub(super) fn step(&mut self) -> Result<(), Broken> {
+    pub(super) fn step(&mut self) -> Result<(), BenchError> {
         let (pace, now) = (Pace::new(self.start, PER_SECOND), Instant::now());
-        while pace.due(self.turn as u64) <= now {
-            self.send(self.turn % self.histories.len());
-            if self.turn.is_multiple_of(TURNS_PER_STATUS) {
-                self.ask_for_leader();
+        while pace.due(self.tick as u64) <= now {
+            self.send(self.tick % self.histories.len());
+            if self.tick.is_multiple_of(TICKS_PER_STATUS) {
+                self.poll_leader();
             }
-            self.turn += 1;
+            self.tick += 1;
         }
         let (mut ended, mut statuses) = (Vec::new(), Vec::new());
-        let next = pace.due(self.turn as u64);
-        let losses = self.pool.turn_with_losses(next, &mut |event, _| match event {
+        let next = pace.due(self.tick as u64);
+        let disconnects = self.pool.poll_with_disconnects(next, &mut |event, _| match event {
             Event::Message { token: STATUS_TOKEN, body } => {
                 statuses.push(StatusResponse::decode(body));
             }
@@ -108,61 +112,70 @@ impl Clients {
         })?;
         let now = self.now();
         for status in statuses {
-            let status = status.map_err(|error| Broken(format!("malformed status: {error}")))?;
+            let status =
+                status.map_err(|error| BenchError(format!("malformed status: {error}")))?;
             if status.leader != 0 && status.leader != self.leader {
                 self.new_leader.get_or_insert(now);
             }
         }
-        let lost = losses.into_iter().flat_map(|loss| loss.tokens);
+        let lost = disconnects.into_iter().flat_map(|disconnect| disconnect.tokens);
         ended.extend(lost.map(|token| (token, Err(DISCONNECTED.to_owned()))));
         for (token, result) in ended {
             if token == STATUS_TOKEN {
                 // After an error, the next member is asked.
-                self.awaits_status = false;
+                self.status_in_flight = false;
             } else {
-                self.histories[(token >> 32) as usize].end(token as u32 as usize, now, result);
+                self.histories[(token >> 32) as usize].finish_request(
+                    token as u32 as usize,
+                    now,
+                    result,
+                );
             }
         }
         Ok(())
     }
 
     fn send(&mut self, client: usize) {
-        let (member, now) = (client / PER_MEMBER, self.now());
+        let (member, now) = (client / CLIENTS_PER_MEMBER, self.now());
         let history = &mut self.histories[client];
-        if let Some(began) = history.open_since() {
+        if let Some(began) = history.in_flight_since() {
             if now - began < TIMEOUT {
                 return;
             }
-            history.end(history.number(), now, Err(format!("no response within {TIMEOUT:?}")));
+            history.finish_request(
+                history.current_number(),
+                now,
+                Err(format!("no response within {TIMEOUT:?}")),
+            );
         }
         let is_open = self.pool.is_open(member);
         // The clients of a member that has ended stop.
-        if !is_open && member == self.hit {
+        if !is_open && member == self.victim {
             return;
         }
-        history.begin(now);
+        history.start_request(now);
         if !is_open && self.pool.reopen(member).is_err() {
-            history.end(history.number(), now, Err(DISCONNECTED.to_owned()));
+            history.finish_request(history.current_number(), now, Err(DISCONNECTED.to_owned()));
             return;
         }
         let key = key(member).into();
-        let (path, message) = if client.is_multiple_of(PER_MEMBER) {
+        let (path, message) = if client.is_multiple_of(CLIENTS_PER_MEMBER) {
             let value = vec![b'v'; VALUE_BYTES].into();
             (PUT, framed(&PutRequest { key, value, ..PutRequest::default() }))
         } else {
             (RANGE, framed(&RangeRequest { key, ..RangeRequest::default() }))
         };
-        let token = ((client as u64) << 32) | history.number() as u64;
+        let token = ((client as u64) << 32) | history.current_number() as u64;
         self.pool.streams(member).call(path, &message, token);
     }
 
-    fn ask_for_leader(&mut self) {
+    fn poll_leader(&mut self) {
         let members = self.pool.connections();
-        let member = (self.hit + 1 + self.turn / TURNS_PER_STATUS % (members - 1)) % members;
-        if self.new_leader.is_none() && !self.awaits_status && self.pool.is_open(member) {
+        let member = (self.victim + 1 + self.tick / TICKS_PER_STATUS % (members - 1)) % members;
+        if self.new_leader.is_none() && !self.status_in_flight && self.pool.is_open(member) {
             let message = framed(&StatusRequest::default());
             self.pool.streams(member).call(STATUS, &message, STATUS_TOKEN);
-            self.awaits_status = true;
+            self.status_in_flight = true;
         }
     }
 }

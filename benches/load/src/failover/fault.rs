@@ -3,12 +3,12 @@
 use std::process::Command;
 
 use clap::ValueEnum;
-use integration::{Member, PATIENCE, Process};
-use nemesis::{Link, Weather};
+use integration::{Member, Process, WAIT_MAX};
+use nemesis::{LinkQuality, SimulatedNetwork};
 use rustix::process::Signal;
 
 use crate::options::Choice;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// What `strace` prints when it traces all threads of a process.
 const ATTACHED: &str = "attached";
@@ -36,7 +36,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(super) fn hits_leader(self) -> bool {
+    pub(super) fn targets_leader(self) -> bool {
         !matches!(self, Self::FollowerFreeze | Self::FollowerStall)
     }
 
@@ -45,52 +45,65 @@ impl Fault {
     }
 
     /// Checks that this machine has the programs and the permissions for this fault.
-    pub(super) fn check_possible(self) -> Result<(), Broken> {
+    pub(super) fn check_prerequisites(self) -> Result<(), BenchError> {
         let (needs, result) = match self {
-            Self::Cut => ("root, the program ip and /dev/net/tun", self.networks(0, 1).map(drop)),
+            Self::Cut => {
+                ("root, the program ip and /dev/net/tun", self.create_networks(0, 1).map(drop))
+            }
             _ if self.is_stall() => ("strace, and permission to trace", try_strace()),
             _ => return Ok(()),
         };
         result.map_err(|why| {
             let name = self.name();
-            Broken(format!("the fault {name} needs {needs}: {why}; choose others with --faults"))
+            BenchError(format!(
+                "the fault {name} needs {needs}: {why}; choose others with --faults"
+            ))
         })
     }
 
     /// Creates the networks for the members, if this fault needs them. Clusters that run at the
     /// same time have the same size and different lanes.
-    pub(super) fn networks(self, lane: usize, members: usize) -> Result<Option<Link>, Broken> {
-        let make = || Link::make_from(lane * members, members, Weather::CALM);
+    pub(super) fn create_networks(
+        self,
+        slot: usize,
+        members: usize,
+    ) -> Result<Option<SimulatedNetwork>, BenchError> {
+        let make = || SimulatedNetwork::create_from(slot * members, members, LinkQuality::PERFECT);
         Ok((self == Self::Cut).then(make).transpose()?)
     }
 
     /// Hits the member at this position. It does not wait, because the clients share the thread.
-    pub(super) fn hit(self, member: &mut Member, position: usize, link: Option<&Link>) -> Hit {
+    pub(super) fn inject(
+        self,
+        member: &mut Member,
+        position: usize,
+        link: Option<&SimulatedNetwork>,
+    ) -> ActiveFault {
         match self {
             Self::Kill => member.process().signal(Signal::KILL),
             Self::Freeze | Self::FollowerFreeze => member.pause(),
-            Self::Cut => link.expect("a cut has its networks").cut_off(position),
+            Self::Cut => link.expect("a cut has its networks").isolate(position),
             Self::Term => member.process().terminate(),
             Self::Stall | Self::FollowerStall => {
-                return Hit { tracer: Some(stall(member.process().pid())) };
+                return ActiveFault { tracer: Some(stall(member.process().pid())) };
             }
         }
-        Hit { tracer: None }
+        ActiveFault { tracer: None }
     }
 }
 
 /// A fault that was caused. Dropping it ends a stall.
 #[derive(Debug)]
-pub(super) struct Hit {
+pub(super) struct ActiveFault {
     tracer: Option<Process>,
 }
 
-impl Hit {
+impl ActiveFault {
     /// Whether the fault is in effect. A stall begins some milliseconds after it was caused.
-    pub(super) fn has_begun(&mut self) -> Result<bool, Broken> {
+    pub(super) fn is_active(&mut self) -> Result<bool, BenchError> {
         let Some(tracer) = &mut self.tracer else { return Ok(true) };
-        if tracer.has_ended() {
-            return Err(Broken(format!("strace has ended: {}", tracer.lines().join("; "))));
+        if tracer.has_exited() {
+            return Err(BenchError(format!("strace has ended: {}", tracer.lines().join("; "))));
         }
         Ok(tracer.lines().iter().any(|line| line.contains(ATTACHED)))
     }
@@ -105,9 +118,9 @@ fn stall(pid: u32) -> Process {
 }
 
 /// Stalls a child process that only waits for its input.
-fn try_strace() -> Result<(), Broken> {
+fn try_strace() -> Result<(), BenchError> {
     Command::new("strace").arg("-V").output()?;
     let idle = Process::spawn(&mut Command::new("cat"), None);
     let tracer = stall(idle.pid());
-    tracer.wait_for_line(ATTACHED, PATIENCE).map(drop).map_err(Broken)
+    tracer.wait_for_line(ATTACHED, WAIT_MAX).map(drop).map_err(BenchError)
 }

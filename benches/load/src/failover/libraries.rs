@@ -1,28 +1,28 @@
 //! What an application sees of a fault through a client library, which chooses among the members,
 //! repeats calls and resumes watchers.
 
+mod impact;
 mod rust_client;
-mod seen;
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use integration::{Cluster, PATIENCE, Relay, eventually};
-use nemesis::{GoCall, GoClients, Weather};
+use integration::{Cluster, Relay, WAIT_MAX, eventually};
+use nemesis::{GoCall, GoClients, LinkQuality};
 use parking_lot::Mutex;
 use powercut::Disk;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use self::seen::{COUNTED, LAG_MAX, PER_SECOND, Seen, WATCHERS, now};
+use self::impact::{COUNTING_WINDOW, LAG_MAX, LibraryImpact, PER_SECOND, WATCHERS, now};
 use super::fault::Fault;
-use super::round::{Setup, check_signals, spread};
+use super::round::{RoundSetup, check_signals, run_staggered};
+use crate::contender::{Contender, names};
 use crate::options::Choice;
 use crate::report::Report;
-use crate::runner::{Runner, attempt, save};
-use crate::side::{Side, names};
-use crate::wire::Broken;
+use crate::runner::{Runner, catch_panic, save};
+use crate::wire::BenchError;
 
 const MEMBERS: usize = 3;
 
@@ -41,7 +41,7 @@ const PARTITION: Duration = Duration::from_secs(5);
 const LONG_DEADLINE: Duration = Duration::from_secs(30);
 
 /// How often a round looks for signals.
-const TICK: Duration = Duration::from_millis(100);
+const SIGNAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A fault with a client. The usual client is Go's, with all endpoints.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -69,9 +69,9 @@ pub(super) enum Scenario {
 }
 
 /// The rounds of several scenarios. All of them can overlap, because they mostly wait.
-pub(super) struct Comparison<'a> {
+pub(super) struct LibraryComparison<'a> {
     pub(super) scenarios: Vec<Scenario>,
-    pub(super) sides: &'a [Side],
+    pub(super) contenders: &'a [Contender],
     /// The position of etcdd, as in [`Report::tested`].
     pub(super) tested: usize,
     pub(super) rounds: usize,
@@ -79,30 +79,30 @@ pub(super) struct Comparison<'a> {
     pub(super) interrupted: &'a AtomicBool,
 }
 
-impl Comparison<'_> {
-    pub(super) fn run(&self) -> Result<Runner, Broken> {
+impl LibraryComparison<'_> {
+    pub(super) fn run(&self) -> Result<Runner, BenchError> {
         let mut cells = Vec::new();
         for &scenario in &self.scenarios {
-            scenario.fault().check_possible()?;
+            scenario.fault().check_prerequisites()?;
             for role in ROLES {
                 let cell = |server| (scenario, role, server, Mutex::new(Vec::new()));
-                cells.extend((0..self.sides.len()).map(cell));
+                cells.extend((0..self.contenders.len()).map(cell));
             }
         }
-        let mut runner = Runner::new(Report::new(names(self.sides), &self.settings()));
+        let mut runner = Runner::new(Report::new(names(self.contenders), &self.settings()));
         runner.report.tested = self.tested;
         let (count, interrupted) = (cells.len() * self.rounds, self.interrupted);
-        spread(count, self.overlap.min(count), interrupted, |number, lane| {
+        run_staggered(count, self.overlap.min(count), interrupted, |number, slot| {
             let &(scenario, (role, offset), server, ref results) = &cells[number % cells.len()];
-            let (side, fault) = (&self.sides[server], scenario.fault());
-            let setup = Setup { side, members: MEMBERS, fault, lane, interrupted };
-            let result = attempt(|| scenario.run(setup, offset));
-            let text = result.as_ref().map_or_else(Broken::to_string, Seen::to_string);
+            let (contender, fault) = (&self.contenders[server], scenario.fault());
+            let setup = RoundSetup { contender, members: MEMBERS, fault, slot, interrupted };
+            let result = catch_panic(|| scenario.run(setup, offset));
+            let text = result.as_ref().map_or_else(BenchError::to_string, LibraryImpact::to_string);
             eprintln!(
                 "[{}/{count}] {}, {role}, {}: {text}",
                 number + 1,
                 scenario.name(),
-                side.name
+                contender.name
             );
             results.lock().push(result);
         });
@@ -111,14 +111,14 @@ impl Comparison<'_> {
             runner.server = server;
             let (load, mut rounds) = (format!("{}, {role}", scenario.name()), Vec::new());
             for result in results.into_inner() {
-                runner.step(&load, |_| result.map(|seen| rounds.push(seen)));
+                runner.run_step(&load, |_| result.map(|impact| rounds.push(impact)));
             }
             if scenario == Scenario::OneEndpoint {
-                runner.add(&load, &seen::figures_of_one_endpoint(&rounds));
+                runner.add(&load, &impact::one_endpoint_metrics(&rounds));
             } else {
-                runner.add(&load, &seen::figures(&rounds));
+                runner.add(&load, &impact::metrics(&rounds));
             }
-            seen::report_errors(&rounds, &load, &mut runner);
+            impact::report_errors(&rounds, &load, &mut runner);
         }
         Ok(runner)
     }
@@ -128,7 +128,7 @@ impl Comparison<'_> {
             "{MEMBERS} members with default timers; a new cluster in each round, and up to {} at \
              once. A client begins {PER_SECOND} calls a second, with a deadline of {DEADLINE:?}, \
              or {LONG_DEADLINE:?} with one endpoint. Calls count if they end after the fault, and \
-             begin at most {COUNTED:?} after it. Counts are sums of {} rounds. A round ends at the \
+             begin at most {COUNTING_WINDOW:?} after it. Counts are sums of {} rounds. A round ends at the \
              last deadline. Each of {WATCHERS} watchers has its own stream, and watches again \
              after an error; half of them require a leader. A watcher is current while it has a \
              write that began within the last {LAG_MAX:?}",
@@ -153,9 +153,9 @@ impl Scenario {
     }
 
     /// Runs a round that hits the member at this distance from the leader's position.
-    fn run(self, setup: Setup<'_>, offset: usize) -> Result<Seen, Broken> {
+    fn run(self, setup: RoundSetup<'_>, offset: usize) -> Result<LibraryImpact, BenchError> {
         // Variables are dropped in reverse order, so the members end before their disks.
-        let (link, mut disks) = (setup.fault.networks(setup.lane, MEMBERS)?, Vec::new());
+        let (link, mut disks) = (setup.fault.create_networks(setup.slot, MEMBERS)?, Vec::new());
         let mut cluster = setup.prepare(link.as_ref());
         for member in cluster.members.iter_mut().filter(|_| self == Self::Full) {
             let disk = Disk::temporary();
@@ -168,56 +168,56 @@ impl Scenario {
         let (endpoints, _proxy) = self.endpoints(&cluster, position);
 
         let (runtime, mut go) = (Builder::new_current_thread().enable_all().build()?, None);
-        let rust = rust_client::Calls::default();
+        let rust = rust_client::CallRecorder::default();
         if self == Self::FreezeRust {
             let _context = runtime.enter();
-            rust.start(endpoints, DEADLINE).map_err(|error| Broken(error.to_string()))?;
+            rust.start(endpoints, DEADLINE).map_err(|error| BenchError(error.to_string()))?;
         } else {
             go = Some(self.start_go(&cluster, &endpoints)?);
         }
         let load_until = |end: Duration| {
             while let Some(left) = end.checked_sub(now()) {
                 check_signals(setup.interrupted)?;
-                runtime.block_on(async { sleep(left.min(TICK)).await });
+                runtime.block_on(async { sleep(left.min(SIGNAL_POLL_INTERVAL)).await });
             }
-            Ok::<_, Broken>(())
+            Ok::<_, BenchError>(())
         };
         load_until(now() + WARMUP.mul_f64(1.0 + fastrand::f64()))?;
         if cluster.leader() != leader {
-            return Err(Broken("the leader changed before the fault".to_owned()));
+            return Err(BenchError("the leader changed before the fault".to_owned()));
         }
 
-        let (member, mut fault, mut hit) = (&mut cluster.members[position], now(), None);
+        let (member, mut fault, mut active_fault) = (&mut cluster.members[position], now(), None);
         let router = || link.as_ref().expect("a cut has its networks");
         match self {
-            Self::CutIncoming => router().set(Weather::CUT, |_, to| to == position),
-            Self::CutOutgoing => router().set(Weather::CUT, |from, _| from == position),
+            Self::CutIncoming => router().set(LinkQuality::DOWN, |_, to| to == position),
+            Self::CutOutgoing => router().set(LinkQuality::DOWN, |from, _| from == position),
             Self::Full => disks[position].fill(0),
-            Self::Restart => member.restart_as(&setup.side.server),
+            Self::Restart => member.restart_as(&setup.contender.server),
             Self::OneEndpoint => {
-                router().cut_off(position);
+                router().isolate(position);
                 load_until(fault + PARTITION)?;
-                router().set(Weather::CALM, |_, _| true);
+                router().set(LinkQuality::PERFECT, |_, _| true);
             }
-            _ => hit = Some(setup.fault.hit(member, position, link.as_ref())),
+            _ => active_fault = Some(setup.fault.inject(member, position, link.as_ref())),
         }
-        if let Some(hit) = &mut hit {
-            eventually(PATIENCE, "the fault", || match hit.has_begun() {
+        if let Some(active_fault) = &mut active_fault {
+            eventually(WAIT_MAX, "the fault", || match active_fault.is_active() {
                 Ok(false) => Err("strace has not attached"),
                 other => Ok(other),
             })?;
             fault = now();
         }
-        let end = fault + COUNTED + self.deadline();
-        load_until(end + TICK)?;
+        let end = fault + COUNTING_WINDOW + self.deadline();
+        load_until(end + SIGNAL_POLL_INTERVAL)?;
 
         let calls = if go.is_some() { GoCall::read_all(cluster.path()) } else { rust.take() };
-        let mut seen = Seen::new(&calls, fault, end);
-        seen.violation = go.and_then(|mut go| go.ask("revision").err());
+        let mut impact = LibraryImpact::new(&calls, fault, end);
+        impact.violation = go.and_then(|mut go| go.run_command("revision").err());
         // `ETCDD_KEEP` keeps this file beside the logs.
         let name = &cluster.members[position].name;
-        save(cluster.path(), "fault", &format!("{} {name} at {fault:?}: {seen}\n", self.name()))?;
-        Ok(seen)
+        save(cluster.path(), "fault", &format!("{} {name} at {fault:?}: {impact}\n", self.name()))?;
+        Ok(impact)
     }
 
     /// The client's endpoints, and its proxy. The hit member is the first, so that it is in use.
@@ -234,7 +234,7 @@ impl Scenario {
         }
     }
 
-    fn start_go(self, cluster: &Cluster, endpoints: &[String]) -> Result<GoClients, Broken> {
+    fn start_go(self, cluster: &Cluster, endpoints: &[String]) -> Result<GoClients, BenchError> {
         let flags = [
             format!("--rate={PER_SECOND}"),
             format!("--watchers={WATCHERS}"),
@@ -242,8 +242,8 @@ impl Scenario {
             "--lease-holders=0".to_owned(),
         ];
         let mut clients = GoClients::spawn(cluster.path(), &flags);
-        clients.ask(&format!("begin {}", endpoints.join(","))).map_err(Broken)?;
-        clients.ask("served").map_err(Broken)?;
+        clients.run_command(&format!("begin {}", endpoints.join(","))).map_err(BenchError)?;
+        clients.run_command("served").map_err(BenchError)?;
         Ok(clients)
     }
 }

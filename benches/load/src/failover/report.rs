@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use super::clients::{PER_SECOND, TIMEOUT};
 use super::fault::Fault;
-use super::history::{Errors, Experience};
-use super::round::{RECOVERY_MAX, Round};
-use crate::figure::{Figure, Goal};
+use super::history::{ClientImpact, ErrorCounts};
+use super::round::{RECOVERY_MAX, RoundResult};
+use crate::metric::{Goal, Metric};
 use crate::options::Choice;
 use crate::plot::chart::{Dot, Scatter, scatters};
-use crate::report::{Case, Report, median};
+use crate::report::{LoadCase, Report, median};
 use crate::runner::Runner;
 
 /// The plot has at most one dot of each kind in a field of a grid, so that its file stays small.
@@ -23,7 +23,7 @@ const ROWS_PER_DECADE: f64 = 8.0;
 
 /// The rounds with one server, one size of cluster and one fault.
 #[derive(Clone, Debug)]
-pub(super) struct Cell {
+pub(super) struct FailoverCell {
     /// The position of the server in the report.
     pub(super) server: usize,
     /// Whether the targets apply to the server.
@@ -32,14 +32,14 @@ pub(super) struct Cell {
     pub(super) fault: Fault,
     /// How many rounds ran at the same time.
     pub(super) overlap: usize,
-    pub(super) rounds: Vec<Round>,
+    pub(super) rounds: Vec<RoundResult>,
     /// For each round without a result, the reason.
     pub(super) failures: Vec<String>,
 }
 
 /// The report as JSON, with the numbers of every round. Times are in seconds.
-pub(super) fn json(report: &Report, cells: &[Cell]) -> Value {
-    let cell = |cell: &Cell| {
+pub(super) fn json(report: &Report, cells: &[FailoverCell]) -> Value {
+    let cell = |cell: &FailoverCell| {
         json!({
             "server": report.servers[cell.server],
             "members": cell.members,
@@ -57,7 +57,7 @@ pub(super) fn json(report: &Report, cells: &[Cell]) -> Value {
 }
 
 /// A panel for each fault, with the requests of all rounds and sizes. `None` without requests.
-pub(super) fn plot(report: &Report, cells: &[Cell]) -> Option<String> {
+pub(super) fn plot(report: &Report, cells: &[FailoverCell]) -> Option<String> {
     let panel = |fault: Fault| Scatter { title: fault.name(), dots: dots(cells, fault) };
     let panels = Fault::value_variants().iter().copied().map(panel);
     let panels = panels.filter(|panel| !panel.dots.is_empty());
@@ -66,7 +66,7 @@ pub(super) fn plot(report: &Report, cells: &[Cell]) -> Option<String> {
     scatters(title, &report.servers, &panels.collect::<Vec<_>>())
 }
 
-fn dots(cells: &[Cell], fault: Fault) -> Vec<Dot> {
+fn dots(cells: &[FailoverCell], fault: Fault) -> Vec<Dot> {
     let mut dots = Vec::new();
     for cell in cells.iter().filter(|cell| cell.fault == fault) {
         dots.extend(cell.rounds.iter().flat_map(|round| &round.latencies).map(|latency| Dot {
@@ -77,10 +77,10 @@ fn dots(cells: &[Cell], fault: Fault) -> Vec<Dot> {
         }));
     }
     let width = dots.iter().map(|dot| dot.x).fold(1.0, f64::max);
-    let mut taken = BTreeSet::new();
+    let mut occupied = BTreeSet::new();
     dots.retain(|dot| {
-        let field = [dot.x / width * COLUMNS, dot.y.log10() * ROWS_PER_DECADE];
-        taken.insert((dot.server, dot.is_cross, field.map(|place| place.floor() as i64)))
+        let square = [dot.x / width * COLUMNS, dot.y.log10() * ROWS_PER_DECADE];
+        occupied.insert((dot.server, dot.is_cross, square.map(|place| place.floor() as i64)))
     });
     dots
 }
@@ -102,40 +102,40 @@ pub(super) fn settings() -> String {
     )
 }
 
-impl Cell {
+impl FailoverCell {
     /// Adds the figures, the errors of clients, and the failures.
     pub(super) fn report(&self, runner: &mut Runner) {
         let load = &self.fault.name();
-        runner.add(load, &self.figures());
+        runner.add(load, &self.metrics());
         for (text, count) in self.errors(|round| &round.survivors) {
-            runner.note(load, &format!("{count} × {text}"));
+            runner.add_note(load, &format!("{count} × {text}"));
         }
-        for (text, count) in self.errors(|round| &round.hit) {
-            runner.note(load, &format!("at the hit member, {count} × {text}"));
+        for (text, count) in self.errors(|round| &round.victim) {
+            runner.add_note(load, &format!("at the hit member, {count} × {text}"));
         }
-        let add = if self.is_clean() { Runner::note } else { Runner::fail };
+        let add = if self.has_passed() { Runner::add_note } else { Runner::add_failure };
         self.problems().iter().for_each(|problem| add(runner, load, problem));
     }
 
-    fn figures(&self) -> Vec<Figure> {
-        let [usual, longest, none] = self.goals();
-        let mut figures: Vec<_> =
-            self.pauses().map(|time| Figure("pause, s", time, usual)).collect();
-        figures.extend(self.longest_pause().map(|time| Figure("longest pause, s", time, longest)));
+    fn metrics(&self) -> Vec<Metric> {
+        let [median, longest, none] = self.goals();
+        let mut metrics: Vec<_> =
+            self.pauses().map(|time| Metric("pause, s", time, median)).collect();
+        metrics.extend(self.longest_pause().map(|time| Metric("longest pause, s", time, longest)));
         let times = self.rounds.iter().filter_map(|round| round.new_leader);
-        figures.extend(times.map(|time| Figure("new leader, s", time.as_secs_f64(), Goal::Cost)));
-        let sum = |of: fn(&Round) -> usize| self.rounds.iter().map(of).sum::<usize>() as f64;
-        let count = |name, of| Figure(name, sum(of), Goal::Neutral);
-        figures.extend([
-            Figure("errors", sum(|round| round.survivors.errors.values().sum()), none),
-            Figure("wrong versions and failed rounds", self.problems().len() as f64, none),
+        metrics.extend(times.map(|time| Metric("new leader, s", time.as_secs_f64(), Goal::Cost)));
+        let sum = |of: fn(&RoundResult) -> usize| self.rounds.iter().map(of).sum::<usize>() as f64;
+        let count = |name, of| Metric(name, sum(of), Goal::Neutral);
+        metrics.extend([
+            Metric("errors", sum(|round| round.survivors.errors.values().sum()), none),
+            Metric("wrong versions and failed rounds", self.problems().len() as f64, none),
             count("rounds", |_| 1),
             count("rounds with a new leader", |round| round.new_leader.iter().len()),
-            Figure("rounds at once", self.overlap as f64, Goal::Neutral),
-            count("successes at the hit member", |round| round.hit.successes),
-            count("hanging there at the end", |round| round.hit.hanging),
+            Metric("rounds at once", self.overlap as f64, Goal::Neutral),
+            count("successes at the hit member", |round| round.victim.successes),
+            count("hanging there at the end", |round| round.victim.hanging),
         ]);
-        figures
+        metrics
     }
 
     fn pauses(&self) -> impl Iterator<Item = f64> {
@@ -151,8 +151,8 @@ impl Cell {
     }
 
     /// The errors of a group of clients in all rounds.
-    fn errors(&self, group: fn(&Round) -> &Experience) -> Errors {
-        let mut errors = Errors::new();
+    fn errors(&self, group: fn(&RoundResult) -> &ClientImpact) -> ErrorCounts {
+        let mut errors = ErrorCounts::new();
         for (text, count) in self.rounds.iter().flat_map(|round| &group(round).errors) {
             *errors.entry(text.clone()).or_default() += count;
         }
@@ -170,8 +170,8 @@ impl Cell {
         problems
     }
 
-    fn is_clean(&self) -> bool {
-        let is_bad = |round: &Round| {
+    fn has_passed(&self) -> bool {
+        let is_bad = |round: &RoundResult| {
             !round.violations.is_empty() || (self.is_candidate && round.is_unrecovered)
         };
         self.failures.is_empty() && !self.rounds.iter().any(is_bad)
@@ -192,24 +192,24 @@ impl Cell {
     /// Whether all goals are met. `None` if none applies.
     fn meets_target(&self) -> Option<bool> {
         let mut alone = Report::new(vec![String::new()], "");
-        alone.add(0, &Case::new("", None), &self.figures());
+        alone.add(0, &LoadCase::new("", None), &self.metrics());
         let is_met = !self.rounds.is_empty() && alone.meets_targets();
-        (self.is_candidate && self.fault.hits_leader()).then_some(is_met)
+        (self.is_candidate && self.fault.targets_leader()).then_some(is_met)
     }
 }
 
-fn round_json(round: &Round) -> Value {
-    let group = |seen: &Experience| {
+fn round_json(round: &RoundResult) -> Value {
+    let group = |impact: &ClientImpact| {
         json!({
-            "pause": seen.pause.as_secs_f64(),
-            "successes": seen.successes,
-            "errors": seen.errors,
-            "hanging": seen.hanging,
+            "pause": impact.pause.as_secs_f64(),
+            "successes": impact.successes,
+            "errors": impact.errors,
+            "hanging": impact.hanging,
         })
     };
     json!({
         "survivors": group(&round.survivors),
-        "hit": group(&round.hit),
+        "hit": group(&round.victim),
         "new_leader": round.new_leader.as_ref().map(Duration::as_secs_f64),
         "recovered": !round.is_unrecovered,
         "violations": round.violations,

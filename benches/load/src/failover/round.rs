@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use integration::{Client, Cluster, Consistency, PATIENCE, eventually};
-use nemesis::Link;
+use integration::{Client, Cluster, Consistency, WAIT_MAX, eventually};
+use nemesis::SimulatedNetwork;
 
-use super::clients::{Clients, TIMEOUT, key};
+use super::clients::{FailoverClients, TIMEOUT, key};
 use super::fault::Fault;
-use super::history::{Experience, Latency};
-use crate::side::Side;
-use crate::wire::Broken;
+use super::history::{ClientImpact, LatencyPoint};
+use crate::contender::Contender;
+use crate::wire::BenchError;
 
 /// How long the load runs before the fault, at least.
 const WARMUP: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ const WARMUP: Duration = Duration::from_millis(500);
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// How long a round waits for a new leader, if the fault need not cause an election.
-const OBSERVED: Duration = Duration::from_secs(5);
+const OBSERVATION_PERIOD: Duration = Duration::from_secs(5);
 
 /// How long a round lasts after the fault, at most. It exceeds an election and a client's timeout.
 pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(15);
@@ -31,22 +31,22 @@ const SLOW_ROUND: Duration = Duration::from_secs(9);
 
 /// What a round needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Setup<'a> {
-    pub(super) side: &'a Side,
+pub(super) struct RoundSetup<'a> {
+    pub(super) contender: &'a Contender,
     pub(super) members: usize,
     pub(super) fault: Fault,
     /// Rounds that run at the same time have different lanes.
-    pub(super) lane: usize,
+    pub(super) slot: usize,
     pub(super) interrupted: &'a AtomicBool,
 }
 
 /// The result of a round.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Round {
+pub(super) struct RoundResult {
     /// The clients of the members that were not hit.
-    pub(super) survivors: Experience,
+    pub(super) survivors: ClientImpact,
     /// The clients of the member that was hit.
-    pub(super) hit: Experience,
+    pub(super) victim: ClientImpact,
     /// The time from the fault until a surviving member reported another leader.
     pub(super) new_leader: Option<Duration>,
     /// Whether the round was ended at [`RECOVERY_MAX`].
@@ -54,47 +54,52 @@ pub(super) struct Round {
     /// The keys whose versions are wrong or cannot be read.
     pub(super) violations: Vec<String>,
     /// The requests of the surviving clients.
-    pub(super) latencies: Vec<Latency>,
+    pub(super) latencies: Vec<LatencyPoint>,
 }
 
-impl Setup<'_> {
+impl RoundSetup<'_> {
     /// Runs the round. Its processes, data and networks are gone afterwards, also after a panic.
-    pub(super) fn run(self) -> Result<Round, Broken> {
+    pub(super) fn run(self) -> Result<RoundResult, BenchError> {
         // Variables are dropped in reverse order: the tracer, the members, and their networks.
-        let link = self.fault.networks(self.lane, self.members)?;
+        let link = self.fault.create_networks(self.slot, self.members)?;
         let mut cluster = self.prepare(link.as_ref());
         cluster.start_all();
         let (leader, leader_id) = self.wait_until_connected(&mut cluster)?;
-        let offset = if self.fault.hits_leader() { 0 } else { fastrand::usize(1..self.members) };
+        let offset = if self.fault.targets_leader() { 0 } else { fastrand::usize(1..self.members) };
         let position = (leader + offset) % self.members;
 
-        let mut clients = Clients::connect(&cluster.endpoints(), position, leader_id)?;
+        let mut clients = FailoverClients::connect(&cluster.endpoints(), position, leader_id)?;
         let due = WARMUP + HEARTBEAT.mul_f64(fastrand::f64());
         self.load_until(&mut clients, due, |_| Ok(false))?;
         if clients.new_leader().is_some() {
-            return Err(Broken("the leader changed before the fault".to_owned()));
+            return Err(BenchError("the leader changed before the fault".to_owned()));
         }
         let mut fault = clients.now();
-        let mut hit = self.fault.hit(&mut cluster.members[position], position, link.as_ref());
+        let mut active_fault =
+            self.fault.inject(&mut cluster.members[position], position, link.as_ref());
         if self.fault.is_stall() {
-            if !self.load_until(&mut clients, fault + OBSERVED, |_| hit.has_begun())? {
-                return Err(Broken(format!("strace has not attached within {OBSERVED:?}")));
+            if !self.load_until(&mut clients, fault + OBSERVATION_PERIOD, |_| {
+                active_fault.is_active()
+            })? {
+                return Err(BenchError(format!(
+                    "strace has not attached within {OBSERVATION_PERIOD:?}"
+                )));
             }
             fault = clients.now();
         }
         let has_recovered = self.load_until(&mut clients, fault + RECOVERY_MAX, |clients| {
-            let may_stay = self.fault.is_stall() || !self.fault.hits_leader();
-            let recovered = clients.new_leader().or(may_stay.then_some(fault + OBSERVED));
-            Ok(recovered.is_some_and(|at| clients.survivors().all(|client| client.is_steady(at))))
+            let may_stay = self.fault.is_stall() || !self.fault.targets_leader();
+            let recovered = clients.new_leader().or(may_stay.then_some(fault + OBSERVATION_PERIOD));
+            Ok(recovered.is_some_and(|at| clients.survivors().all(|client| client.is_stable(at))))
         })?;
 
-        let (end, mut round) = (clients.now(), Round::default());
+        let (end, mut round) = (clients.now(), RoundResult::default());
         for history in clients.survivors() {
             round.survivors.add(history, fault, end);
             round.latencies.extend(history.latencies(fault));
         }
-        for history in clients.at(position) {
-            round.hit.add(history, fault, end);
+        for history in clients.of_member(position) {
+            round.victim.add(history, fault, end);
         }
         round.new_leader = clients.new_leader().map(|at| at.saturating_sub(fault));
         round.is_unrecovered = !has_recovered;
@@ -104,10 +109,10 @@ impl Setup<'_> {
     }
 
     /// A cluster in these networks that has not started.
-    pub(super) fn prepare(self, link: Option<&Link>) -> Cluster {
-        let places = link.map_or(&[][..], Link::places);
-        let flags: Vec<&str> = self.side.flags.iter().map(String::as_str).collect();
-        Cluster::prepare_at(places, &self.side.server, self.members, &flags)
+    pub(super) fn prepare(self, link: Option<&SimulatedNetwork>) -> Cluster {
+        let networks = link.map_or(&[][..], SimulatedNetwork::namespaces);
+        let flags: Vec<&str> = self.contender.flags.iter().map(String::as_str).collect();
+        Cluster::prepare_in_networks(networks, &self.contender.server, self.members, &flags)
     }
 
     /// Waits until all members agree on a leader and are connected to each other. Returns the
@@ -115,14 +120,15 @@ impl Setup<'_> {
     pub(super) fn wait_until_connected(
         self,
         cluster: &mut Cluster,
-    ) -> Result<(usize, u64), Broken> {
-        eventually(PATIENCE, "connections between all members", || {
+    ) -> Result<(usize, u64), BenchError> {
+        eventually(WAIT_MAX, "connections between all members", || {
             if let Err(interrupted) = check_signals(self.interrupted) {
                 return Ok(Err(interrupted));
             }
             for member in &cluster.members {
-                let (_, page) = member.client().page("metrics").map_err(|why| why.to_string())?;
-                if active_peers(&page) < self.members - 1 {
+                let (_, metrics_text) =
+                    member.client().http_get("metrics").map_err(|why| why.to_string())?;
+                if active_peers(&metrics_text) < self.members - 1 {
                     return Err(format!("{} lacks a connection", member.name));
                 }
             }
@@ -134,13 +140,13 @@ impl Setup<'_> {
     /// Runs the load until a condition holds or a time has come. Returns whether it holds.
     fn load_until(
         self,
-        clients: &mut Clients,
+        clients: &mut FailoverClients,
         limit: Duration,
-        mut holds: impl FnMut(&Clients) -> Result<bool, Broken>,
-    ) -> Result<bool, Broken> {
+        mut condition: impl FnMut(&FailoverClients) -> Result<bool, BenchError>,
+    ) -> Result<bool, BenchError> {
         while clients.now() < limit {
             check_signals(self.interrupted)?;
-            if holds(clients)? {
+            if condition(clients)? {
                 return Ok(true);
             }
             clients.step()?;
@@ -149,11 +155,11 @@ impl Setup<'_> {
     }
 
     /// Finds the writers of which a put was lost or applied twice, by reading at this URL.
-    fn check_versions(self, clients: &Clients, url: &str) -> Vec<String> {
+    fn check_versions(self, clients: &FailoverClients, url: &str) -> Vec<String> {
         let mut reader = Client::with_timeout(vec![url.to_owned()], TIMEOUT);
         let mut violations = Vec::new();
         for member in 0..self.members {
-            let (key, possible) = (key(member), clients.at(member)[0].versions());
+            let (key, possible) = (key(member), clients.of_member(member)[0].possible_versions());
             let version = match reader.get(&key, Consistency::Linearizable) {
                 Ok(record) => record.map_or(0, |record| record.version),
                 Err(failure) => {
@@ -170,41 +176,41 @@ impl Setup<'_> {
 }
 
 /// Calls `run` with the number and the lane of each round. Each lane has a thread.
-pub(super) fn spread(
+pub(super) fn run_staggered(
     rounds: usize,
-    lanes: usize,
+    slots: usize,
     interrupted: &AtomicBool,
     run: impl Fn(usize, usize) + Sync,
 ) {
-    let begun = AtomicUsize::new(0);
-    let work = |lane: usize| {
-        thread::sleep(SLOW_ROUND.mul_f64(lane as f64 / lanes as f64));
+    let started = AtomicUsize::new(0);
+    let work = |slot: usize| {
+        thread::sleep(SLOW_ROUND.mul_f64(slot as f64 / slots as f64));
         while !interrupted.load(Ordering::Relaxed) {
-            let number = begun.fetch_add(1, Ordering::Relaxed);
+            let number = started.fetch_add(1, Ordering::Relaxed);
             if number >= rounds {
                 break;
             }
-            run(number, lane);
+            run(number, slot);
         }
     };
     thread::scope(|scope| {
         let work = &work;
-        for lane in 0..lanes {
-            scope.spawn(move || work(lane));
+        for slot in 0..slots {
+            scope.spawn(move || work(slot));
         }
     });
 }
 
-pub(super) fn check_signals(interrupted: &AtomicBool) -> Result<(), Broken> {
+pub(super) fn check_signals(interrupted: &AtomicBool) -> Result<(), BenchError> {
     if interrupted.load(Ordering::Relaxed) {
-        return Err(Broken("interrupted by a signal".to_owned()));
+        return Err(BenchError("interrupted by a signal".to_owned()));
     }
     Ok(())
 }
 
 /// To how many peers a member is connected, according to its page of metrics.
-fn active_peers(page: &str) -> usize {
-    let lines = page.lines().filter(|line| line.starts_with("etcd_network_active_peers{"));
+fn active_peers(metrics_text: &str) -> usize {
+    let lines = metrics_text.lines().filter(|line| line.starts_with("etcd_network_active_peers{"));
     let values = lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
     values.filter(|value| *value > 0.0).count()
 }
@@ -215,10 +221,10 @@ mod tests {
 
     #[test]
     fn only_connected_peers_are_counted() {
-        let page = "# TYPE etcd_network_active_peers gauge\n\
+        let metrics_text = "# TYPE etcd_network_active_peers gauge\n\
             etcd_network_active_peers{Local=\"a\",Remote=\"b\"} 1\n\
             etcd_network_active_peers{Local=\"a\",Remote=\"c\"} 0\n\
             etcd_network_known_peers{Local=\"a\",Remote=\"c\"} 1\n";
-        assert_eq!((active_peers(page), active_peers("")), (1, 0));
+        assert_eq!((active_peers(metrics_text), active_peers("")), (1, 0));
     }
 }

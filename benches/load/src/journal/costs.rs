@@ -8,13 +8,13 @@ use fastrand::Rng;
 
 use super::database::Database;
 use super::rows::RowResult;
-use super::servers::{CLUSTER, Program, Servers};
-use crate::figure::{Figure, Goal};
-use crate::ordinary::Stub;
-use crate::pace::Stop;
-use crate::paced;
-use crate::report::readable;
-use crate::wire::Broken;
+use super::servers::{CLUSTER, ServerBinary, ServerProcesses};
+use crate::metric::{Goal, Metric};
+use crate::open_loop;
+use crate::pace::StopSignal;
+use crate::report::format_value;
+use crate::tonic_client::Stub;
+use crate::wire::BenchError;
 
 /// The sizes to which the cluster grows.
 const SIZES: [usize; 4] = [1, 3, 5, 9];
@@ -38,13 +38,13 @@ const FOLLOWER_LAG: Duration = Duration::from_secs(5);
 
 /// The idle clusters, and how many of them start at once.
 const CLUSTERS: usize = 100;
-const STARTS_MAX: usize = 10;
+const CONCURRENT_STARTS: usize = 10;
 
 /// The transactions per second that all idle clusters together may cause.
 const IDLE_TRANSACTIONS_MAX: f64 = 300.0;
 
 /// The figures of [`members`], in the order of the work of one size.
-const GROWTH_NAMES: [&str; 3] = [
+const GROWTH_METRIC_NAMES: [&str; 3] = [
     "transactions: most with 3 to 9 members / with 1",
     "rows: the same",
     "primary's CPU time: the same",
@@ -52,21 +52,21 @@ const GROWTH_NAMES: [&str; 3] = [
 
 /// Sends the same load to a growing cluster, spread over all its members.
 pub(super) fn members(
-    program: &Program,
+    binary: &ServerBinary,
     database: &Database,
     measured: Duration,
-) -> Result<RowResult, Broken> {
-    let (mut servers, objects) = Servers::filled(program, database, KEYS)?;
+) -> Result<RowResult, BenchError> {
+    let (mut servers, objects) = ServerProcesses::start_filled(binary, database, KEYS)?;
     let (mut result, mut work) = (RowResult::default(), Vec::new());
     result.details = format!(
         "\nThe database's work for each of {RATE} requests a second:\n\n\
          | members | transactions | rows | primary's CPU µs | connections | p99, ms |\n\
          |---|---|---|---|---|---|\n"
     );
-    let ask = |mut stub: Stub, number: usize| {
+    let send = |mut stub: Stub, number: usize| {
         let objects = Arc::clone(&objects);
         async move {
-            let (key, mut rng) = (objects.nth(number), Rng::with_seed(number as u64));
+            let (key, mut rng) = (objects.key_for_request(number), Rng::with_seed(number as u64));
             if number.is_multiple_of(2) {
                 objects.update(&mut stub, key, &mut rng).await
             } else {
@@ -76,62 +76,63 @@ pub(super) fn members(
     };
     for size in SIZES {
         servers.start(&vec![CLUSTER; size - servers.pids().len()], &[]);
-        servers.rest()?;
+        servers.wait_until_idle()?;
         thread::sleep(FOLLOWER_LAG + COUNTER_LAG);
-        let (before, cpu_before) = (database.counters()?, database.cpu_seconds()?);
-        let requests = paced::run(&servers.destination(size), RATE, &Stop::after(measured), ask)?;
+        let (before, cpu_before) = (database.stats()?, database.cpu_seconds()?);
+        let requests =
+            open_loop::run(&servers.destination(size), RATE, &StopSignal::after(measured), send)?;
         let cpu_us = (database.cpu_seconds()? - cpu_before) * 1e6;
         thread::sleep(COUNTER_LAG);
-        let (after, outcome) = (database.counters()?, paced::outcome(&requests, ..));
+        let (after, outcome) = (database.stats()?, open_loop::outcome(&requests, ..));
         result.count_failures(&outcome);
         let all = [after.transactions - before.transactions, after.rows - before.rows, cpu_us];
         let each = all.map(|sum| sum / requests.len() as f64);
-        let cells = each.map(|value| readable(Some(value))).join(" | ");
-        let p99 = readable(Some(outcome.latencies.quantile_ms(0.99)));
+        let cells = each.map(|value| format_value(Some(value))).join(" | ");
+        let p99 = format_value(Some(outcome.latencies.quantile_ms(0.99)));
         result.details += &format!("| {size} | {cells} | {} | {p99} |\n", after.connections);
         work.push(each);
     }
-    result.figures = growth(&work);
+    result.metrics = growth(&work);
     Ok(result)
 }
 
 /// Counts the transactions of clusters with one member each and without clients.
 pub(super) fn idle(
-    program: &Program,
+    binary: &ServerBinary,
     database: &Database,
     measured: Duration,
-) -> Result<RowResult, Broken> {
-    let mut servers = Servers::new(program, database);
+) -> Result<RowResult, BenchError> {
+    let mut servers = ServerProcesses::new(binary, database);
     let names: Vec<String> = (0..CLUSTERS).map(|number| format!("idle-{number}")).collect();
-    for names in names.chunks(STARTS_MAX) {
+    for names in names.chunks(CONCURRENT_STARTS) {
         servers.start(&names.iter().map(String::as_str).collect::<Vec<_>>(), &[]);
     }
     rustix::fs::sync();
     // Afterwards the counters lag equally at both ends of the measured time.
     thread::sleep(COUNTER_LAG * 2);
-    let (before, began) = (database.counters()?, Instant::now());
+    let (before, began) = (database.stats()?, Instant::now());
     let cpu_before = database.cpu_seconds()?;
     thread::sleep(measured * 2);
     let cpu_seconds = database.cpu_seconds()? - cpu_before;
-    let (after, seconds) = (database.counters()?, began.elapsed().as_secs_f64());
+    let (after, seconds) = (database.stats()?, began.elapsed().as_secs_f64());
     // Clusters that have stopped would also cause few transactions.
     servers.check()?;
     let transactions = (after.transactions - before.transactions) / seconds;
-    let figures = vec![
-        Figure("transactions a second", transactions, Goal::AtMost(IDLE_TRANSACTIONS_MAX)),
-        Figure("connections", after.connections, Goal::Cost),
-        Figure("primary's CPU, % of a core", cpu_seconds * 100.0 / seconds, Goal::Cost),
+    let metrics = vec![
+        Metric("transactions a second", transactions, Goal::AtMost(IDLE_TRANSACTIONS_MAX)),
+        Metric("connections", after.connections, Goal::Cost),
+        Metric("primary's CPU, % of a core", cpu_seconds * 100.0 / seconds, Goal::Cost),
     ];
-    Ok(RowResult { figures, ..RowResult::default() })
+    Ok(RowResult { metrics, ..RowResult::default() })
 }
 
 /// For each kind of work, the most of all later sizes relative to the first size.
-fn growth(work: &[[f64; 3]]) -> Vec<Figure> {
-    let figure = |(kind, name): (usize, &'static str)| {
+fn growth(work: &[[f64; 3]]) -> Vec<Metric> {
+    let metric = |(kind, name): (usize, &'static str)| {
         let most = work[1..].iter().map(|each| each[kind]).fold(0.0, f64::max);
-        Figure(name, most / work[0][kind], Goal::AtMost(GROWTH_MAX))
+        Metric(name, most / work[0][kind], Goal::AtMost(GROWTH_MAX))
     };
-    GROWTH_NAMES.into_iter().enumerate().map(figure).collect()
+    GROWTH_METRIC_NAMES.into_iter().enumerate().map(metric).collect()
 }
 
 #[cfg(test)]
@@ -139,8 +140,8 @@ mod tests {
     use super::growth;
 
     #[test]
-    fn the_size_with_the_most_work_is_compared_with_one_member() {
-        let figures = growth(&[[1.0, 2.0, 8.0], [1.0, 6.0, 4.0], [2.0, 2.0, 2.0]]);
-        assert_eq!(figures.iter().map(|figure| figure.1).collect::<Vec<_>>(), [2.0, 3.0, 0.5]);
+    fn the_cluster_size_with_the_most_work_is_compared_with_one_member() {
+        let metrics = growth(&[[1.0, 2.0, 8.0], [1.0, 6.0, 4.0], [2.0, 2.0, 2.0]]);
+        assert_eq!(metrics.iter().map(|metric| metric.1).collect::<Vec<_>>(), [2.0, 3.0, 0.5]);
     }
 }

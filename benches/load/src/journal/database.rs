@@ -4,7 +4,7 @@ use harness::postgres::{PASSWORD, Postgres, ServerTls, USER};
 
 use crate::report::median;
 use crate::usage::cpu_with_children;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// Both servers sync. kine's table fits into the buffers, no short load forces a checkpoint, and
 /// there are connections for the idle clusters.
@@ -18,13 +18,13 @@ const SETTINGS: [&str; 5] = [
 ];
 
 /// The database that kine and etcdd use.
-const NAME: &str = "bench";
+const DATABASE_NAME: &str = "bench";
 
 /// The commits that [`Database::commit_ms`] times.
 const COMMITS: usize = 500;
 
-/// The fields of [`Counters`], in their order.
-const COUNTERS: &str = "
+/// The fields of [`DatabaseStats`], in their order.
+const STATS_QUERY: &str = "
     select xact_commit + xact_rollback, tables.touched, numbackends - 1, tables.size
     from pg_stat_database, (
         select
@@ -44,7 +44,7 @@ pub(super) struct Database {
 
 /// What the primary reports about the database.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Counters {
+pub(super) struct DatabaseStats {
     pub(super) transactions: f64,
     /// The rows of tables that were read, inserted, updated or deleted.
     pub(super) rows: f64,
@@ -66,53 +66,54 @@ impl Database {
     /// Replaces the database by an empty one.
     pub(super) fn reset(&self) {
         self.primary.sql(&format!(
-            "drop database if exists {NAME} with (force); create database {NAME} owner {USER}"
+            "drop database if exists {DATABASE_NAME} with (force); create database {DATABASE_NAME} owner {USER}"
         ));
     }
 
     pub(super) fn url(&self) -> String {
-        format!("postgres://{USER}:{PASSWORD}@{}/{NAME}", self.primary.address())
+        format!("postgres://{USER}:{PASSWORD}@{}/{DATABASE_NAME}", self.primary.address())
     }
 
     /// Runs statements in the database.
     pub(super) fn sql(&self, text: &str) -> String {
-        self.primary.sql(&format!("\\connect {NAME}\n{text}"))
+        self.primary.sql(&format!("\\connect {DATABASE_NAME}\n{text}"))
     }
 
-    pub(super) fn counters(&self) -> Result<Counters, Broken> {
-        Counters::parse(&self.sql(COUNTERS))
+    pub(super) fn stats(&self) -> Result<DatabaseStats, BenchError> {
+        DatabaseStats::parse(&self.sql(STATS_QUERY))
     }
 
     /// The result of a query for one number.
-    pub(super) fn number(&self, query: &str) -> Result<f64, Broken> {
+    pub(super) fn query_number(&self, query: &str) -> Result<f64, BenchError> {
         let text = self.sql(query);
-        text.parse().map_err(|_| Broken(format!("`{query}` returned no number: {text:?}")))
+        text.parse().map_err(|_| BenchError(format!("`{query}` returned no number: {text:?}")))
     }
 
     /// The median time in which one client of the database inserts a number and commits.
-    pub(super) fn commit_ms(&self) -> Result<f64, Broken> {
+    pub(super) fn commit_ms(&self) -> Result<f64, BenchError> {
         let inserts = "insert into commits values (1);\n".repeat(COMMITS);
         let output = self.sql(&format!(
             "create table commits (number integer);\n\\timing on\n{inserts}\\timing off\n\
              drop table commits;"
         ));
-        median_time(&output).ok_or_else(|| Broken(format!("psql has printed no times: {output:?}")))
+        median_time(&output)
+            .ok_or_else(|| BenchError(format!("psql has printed no times: {output:?}")))
     }
 
     /// The CPU time of all processes of the primary since its start.
-    pub(super) fn cpu_seconds(&self) -> Result<f64, Broken> {
+    pub(super) fn cpu_seconds(&self) -> Result<f64, BenchError> {
         Ok(cpu_with_children(self.primary.pids()[0])?)
     }
 }
 
-impl Counters {
-    fn parse(row: &str) -> Result<Self, Broken> {
+impl DatabaseStats {
+    fn parse(row: &str) -> Result<Self, BenchError> {
         let numbers: Result<Vec<f64>, _> = row.split('|').map(str::parse).collect();
         match numbers.as_deref() {
             Ok(&[transactions, rows, connections, bytes]) => {
                 Ok(Self { transactions, rows, connections, bytes })
             }
-            _ => Err(Broken(format!("the database's counters are not four numbers: {row:?}"))),
+            _ => Err(BenchError(format!("the database's counters are not four numbers: {row:?}"))),
         }
     }
 }
@@ -125,10 +126,10 @@ fn median_time(output: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Counters, median_time};
+    use super::{DatabaseStats, median_time};
 
     #[test]
-    fn every_line_must_be_a_time() {
+    fn every_line_of_psql_output_must_be_a_timing() {
         let output = "Time: 1200.5 ms (00:01.200)\nTime: 0.25 ms\nTime: 0.5 ms";
         assert_eq!(median_time(output), Some(0.5));
         assert_eq!(median_time("Time: 0.25 ms\nINSERT 0 1"), None);
@@ -136,11 +137,11 @@ mod tests {
     }
 
     #[test]
-    fn counters_are_exactly_four_numbers() {
-        let expected = Counters { transactions: 1.0, rows: 2.0, connections: 3.0, bytes: 4.0 };
-        assert_eq!(Counters::parse("1|2|3|4"), Ok(expected));
+    fn stats_must_be_exactly_four_numbers() {
+        let expected = DatabaseStats { transactions: 1.0, rows: 2.0, connections: 3.0, bytes: 4.0 };
+        assert_eq!(DatabaseStats::parse("1|2|3|4"), Ok(expected));
         for wrong in ["", "1|2|3", "1||3|4", "1|2|3|4|5"] {
-            assert!(Counters::parse(wrong).is_err(), "{wrong}");
+            assert!(DatabaseStats::parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -10,99 +10,101 @@ use tokio::time::timeout_at;
 use tonic::Streaming;
 
 use super::database::Database;
-use super::objects::{NEW_PREFIX, new_key};
+use super::objects::{NEW_PREFIX, put_new_key};
 use super::rows::RowResult;
-use super::servers::{CLUSTER, Program, Servers};
-use crate::figure::{Figure, Goal};
-use crate::message::number_in;
-use crate::ordinary::{Stub, block_on};
-use crate::outcome::Outcome;
-use crate::pace::Stop;
-use crate::paced;
+use super::servers::{CLUSTER, ServerBinary, ServerProcesses};
+use crate::message::key_number;
+use crate::metric::{Goal, Metric};
+use crate::open_loop;
+use crate::outcome::LoadOutcome;
+use crate::pace::StopSignal;
 use crate::targets::loads::WARMUP;
-use crate::watch::watch_of;
-use crate::wire::Broken;
+use crate::tonic_client::{Stub, block_on};
+use crate::watch::prefix_watch;
+use crate::wire::BenchError;
 
 /// Puts per second. Eight seconds give sixteen events above the p99.
 const RATE: u32 = 200;
 
 /// How long the watcher waits after the last put: three of kine's default intervals.
-const LATE_MAX: Duration = Duration::from_secs(3);
+const LAST_EVENT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// kine finds the writes of other servers by polling, by default once a second.
 const FAST_POLL: &str = "--datastore-poll-interval=10ms";
 
 pub(super) fn measure(
-    program: &Program,
+    binary: &ServerBinary,
     database: &Database,
     measured: Duration,
-) -> Result<RowResult, Broken> {
+) -> Result<RowResult, BenchError> {
     let mut result = RowResult::default();
-    let usual = run(program, database, &[], measured)?;
-    result.count_failures(&usual);
-    let mut fast_p99 = usual.latencies.quantile_ms(0.99);
-    if let Program::Kine { .. } = program {
-        let fast = run(program, database, &[FAST_POLL], measured)?;
+    let with_defaults = run(binary, database, &[], measured)?;
+    result.count_failures(&with_defaults);
+    let mut fast_p99 = with_defaults.latencies.quantile_ms(0.99);
+    if let ServerBinary::Kine { .. } = binary {
+        let fast = run(binary, database, &[FAST_POLL], measured)?;
         result.count_failures(&fast);
         fast_p99 = fast.latencies.quantile_ms(0.99);
     }
-    result.figures = vec![
-        Figure("p99, ms", usual.latencies.quantile_ms(0.99), Goal::Lower(5.0)),
-        Figure("p50, ms", usual.latencies.quantile_ms(0.5), Goal::Cost),
-        Figure("p99 if kine polls every 10 ms", fast_p99, Goal::Cost),
+    result.metrics = vec![
+        Metric("p99, ms", with_defaults.latencies.quantile_ms(0.99), Goal::Lower(5.0)),
+        Metric("p50, ms", with_defaults.latencies.quantile_ms(0.5), Goal::Cost),
+        Metric("p99 if kine polls every 10 ms", fast_p99, Goal::Cost),
     ];
     Ok(result)
 }
 
 /// Writes to the first of two servers, which leads if they are members, and watches the second.
 fn run(
-    program: &Program,
+    binary: &ServerBinary,
     database: &Database,
     flags: &[&str],
     measured: Duration,
-) -> Result<Outcome, Broken> {
-    let mut servers = Servers::new(program, database);
+) -> Result<LoadOutcome, BenchError> {
+    let mut servers = ServerProcesses::new(binary, database);
     servers.start(&[CLUSTER], flags);
     servers.start(&[CLUSTER], flags);
-    servers.rest()?;
+    servers.wait_until_idle()?;
     // The puts use the connection 0, and the watcher opens the next one.
     let destination = &servers.destination(1);
     let put = |mut stub: Stub, number: usize| async move {
-        stub.put(new_key(number, &mut Rng::with_seed(number as u64))).await
+        stub.put(put_new_key(number, &mut Rng::with_seed(number as u64))).await
     };
-    let (begin, puts, arrivals) = thread::scope(|scope| {
+    let (window_start, puts, arrivals) = thread::scope(|scope| {
         block_on(async move {
             let stub = destination.connect(1).await?;
-            let responses = stub.watch(watch_of(NEW_PREFIX, 0)).await.map_err(Broken)?;
-            let (begin, stop) = (Instant::now() + WARMUP, Stop::after(WARMUP + measured));
-            let puts = scope.spawn(move || paced::run(destination, RATE, &stop, put));
-            let arrivals = receive(responses, begin + measured + LATE_MAX).await?;
-            Ok((begin, puts.join().expect("the puts do not panic")?, arrivals))
+            let responses = stub.watch(prefix_watch(NEW_PREFIX, 0)).await.map_err(BenchError)?;
+            let (window_start, stop) =
+                (Instant::now() + WARMUP, StopSignal::after(WARMUP + measured));
+            let puts = scope.spawn(move || open_loop::run(destination, RATE, &stop, put));
+            let arrivals = receive(responses, window_start + measured + LAST_EVENT_TIMEOUT).await?;
+            Ok((window_start, puts.join().expect("the puts do not panic")?, arrivals))
         })
     })?;
-    let done = puts.iter().filter(|put| put.failure.is_none() && put.due >= begin);
+    let done = puts.iter().filter(|put| put.failure.is_none() && put.due >= window_start);
     let mut outcome = delays(done.map(|put| (put.number, put.due)), &arrivals);
     for reason in puts.into_iter().filter_map(|put| put.failure) {
-        outcome.fail(reason);
+        outcome.record_failure(reason);
     }
-    outcome.require_answers()
+    outcome.require_responses()
 }
 
 /// Receives events until an instant. Returns the number of each one's key, and when it arrived.
 async fn receive(
     mut responses: Streaming<WatchResponse>,
     until: Instant,
-) -> Result<Vec<(usize, Instant)>, Broken> {
+) -> Result<Vec<(usize, Instant)>, BenchError> {
     let mut arrivals = Vec::new();
     while let Ok(response) = timeout_at(until.into(), responses.message()).await {
         let now = Instant::now();
         let response = match response {
             Ok(Some(response)) if !response.canceled => response,
-            other => return Err(Broken(format!("the watcher has ended: {other:?}"))),
+            other => return Err(BenchError(format!("the watcher has ended: {other:?}"))),
         };
         for event in response.events {
-            let number = event.kv.and_then(|record| number_in(&record.key));
-            let number = number.ok_or_else(|| Broken("an event has an unknown key".to_owned()))?;
+            let number = event.kv.and_then(|record| key_number(&record.key));
+            let number =
+                number.ok_or_else(|| BenchError("an event has an unknown key".to_owned()))?;
             arrivals.push((number, now));
         }
     }
@@ -111,17 +113,20 @@ async fn receive(
 
 /// The times from the planned starts of acknowledged puts to their events. A missing or a repeated
 /// event is a failure.
-fn delays(puts: impl Iterator<Item = (usize, Instant)>, arrivals: &[(usize, Instant)]) -> Outcome {
-    let (mut outcome, mut arrived) = (Outcome::default(), BTreeMap::new());
+fn delays(
+    puts: impl Iterator<Item = (usize, Instant)>,
+    arrivals: &[(usize, Instant)],
+) -> LoadOutcome {
+    let (mut outcome, mut arrived) = (LoadOutcome::default(), BTreeMap::new());
     for &(number, at) in arrivals {
         if arrived.insert(number, at).is_some() {
-            outcome.fail(format!("the put {number} has a second event"));
+            outcome.record_failure(format!("the put {number} has a second event"));
         }
     }
     for (number, due) in puts {
         match arrived.get(&number) {
-            Some(&at) => outcome.note(at - due),
-            None => outcome.fail(format!("the put {number} has no event")),
+            Some(&at) => outcome.record(at - due),
+            None => outcome.record_failure(format!("the put {number} has no event")),
         }
     }
     outcome
@@ -137,7 +142,7 @@ mod tests {
         let puts = || [(1, start), (2, start + second)].into_iter();
         let arrivals = [(0, start), (1, start + second * 2), (2, start + second * 2), (0, start)];
         let all = delays(puts(), &arrivals[..3]);
-        assert_eq!((all.answered, all.failed, all.latencies.quantile(1.0)), (2, 0, second * 2));
+        assert_eq!((all.responses, all.failed, all.latencies.quantile(1.0)), (2, 0, second * 2));
         assert_eq!(delays(puts(), &arrivals[..2]).failed, 1);
         assert_eq!(delays(puts(), &arrivals).failed, 1);
     }

@@ -9,10 +9,10 @@ use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, TxnResponse};
 use proto::mvccpb::KeyValue;
 
-use crate::message::{key, number_in};
-use crate::ordinary::{Asker, Destination, Stub, block_on, random_value};
+use crate::message::{key, key_number};
 use crate::request::{PAGE_LEN, PREFIX, VALUE_BYTES, range_from, write_if_unchanged};
-use crate::wire::Broken;
+use crate::tonic_client::{Destination, LoadClient, Stub, block_on, random_value};
+use crate::wire::BenchError;
 
 /// The prefix of keys that puts create. It is outside the range of the objects.
 pub(super) const NEW_PREFIX: &str = "new/";
@@ -22,31 +22,31 @@ const STRIDE: usize = 7_919;
 
 /// The last revision of each key. Only one request at a time may use a key that is updated.
 #[derive(Debug)]
-pub(super) struct Objects {
+pub(super) struct KeyRevisions {
     revisions: Vec<AtomicI64>,
     /// The revision at which the keys were read.
-    listed: i64,
+    list_revision: i64,
 }
 
-impl Objects {
+impl KeyRevisions {
     /// Reads all keys of a filled store, and checks them.
-    pub(super) fn read(destination: &Destination, keys: usize) -> Result<Self, Broken> {
+    pub(super) fn read(destination: &Destination, keys: usize) -> Result<Self, BenchError> {
         let all = block_on(async {
-            destination.connect(0).await?.range(range_from(0, 0, 0)).await.map_err(Broken)
+            destination.connect(0).await?.range(range_from(0, 0, 0)).await.map_err(BenchError)
         })?;
-        let is_whole = |(number, record): (usize, &KeyValue)| is_object(record, number);
-        if all.kvs.len() != keys || !all.kvs.iter().enumerate().all(is_whole) {
+        let is_intact = |(number, record): (usize, &KeyValue)| is_expected_record(record, number);
+        if all.kvs.len() != keys || !all.kvs.iter().enumerate().all(is_intact) {
             let found = all.kvs.len();
-            return Err(Broken(format!(
+            return Err(BenchError(format!(
                 "the store's {found} keys are not the {keys} written ones"
             )));
         }
         let revisions = all.kvs.iter().map(|record| AtomicI64::new(record.mod_revision)).collect();
-        Ok(Self { revisions, listed: all.header.map_or(0, |header| header.revision) })
+        Ok(Self { revisions, list_revision: all.header.map_or(0, |header| header.revision) })
     }
 
     /// The key for the n-th request of an open loop. It recurs only after all other keys.
-    pub(super) fn nth(&self, request: usize) -> usize {
+    pub(super) fn key_for_request(&self, request: usize) -> usize {
         request * STRIDE % self.revisions.len()
     }
 
@@ -67,24 +67,25 @@ impl Objects {
     ) -> Result<(), String> {
         let (key, value) = (Bytes::from(key(PREFIX, number)), random_value(VALUE_BYTES, rng));
         let txn = write_if_unchanged(&key, self.revision(number), Some(value), 0);
-        self.note_update(number, &stub.txn(txn).await?)
+        self.check_update(number, &stub.txn(txn).await?)
     }
 
     /// Reads a page at the revision of the first list, as the continuation of a list does.
     async fn page(&self, stub: &mut Stub, from: usize) -> Result<(), String> {
-        let page = stub.range(range_from(from, PAGE_LEN, self.listed.unsigned_abs())).await?;
-        if self.is_page(&page, from) { Ok(()) } else { Err("a page is wrong".to_owned()) }
+        let page =
+            stub.range(range_from(from, PAGE_LEN, self.list_revision.unsigned_abs())).await?;
+        if self.is_expected_page(&page, from) { Ok(()) } else { Err("a page is wrong".to_owned()) }
     }
 
-    fn is_page(&self, page: &RangeResponse, from: usize) -> bool {
-        let rest = self.revisions.len() - from;
-        page.kvs.len() == rest.min(PAGE_LEN)
-            && usize::try_from(page.count) == Ok(rest)
-            && page.more == (rest > PAGE_LEN)
+    fn is_expected_page(&self, page: &RangeResponse, from: usize) -> bool {
+        let remaining = self.revisions.len() - from;
+        page.kvs.len() == remaining.min(PAGE_LEN)
+            && usize::try_from(page.count) == Ok(remaining)
+            && page.more == (remaining > PAGE_LEN)
             && page.kvs.iter().zip(from..).all(|(record, number)| self.is_current(record, number))
     }
 
-    fn note_update(&self, number: usize, response: &TxnResponse) -> Result<(), String> {
+    fn check_update(&self, number: usize, response: &TxnResponse) -> Result<(), String> {
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         if response.succeeded && revision > self.revision(number) {
             self.revisions[number].store(revision, Ordering::Relaxed);
@@ -101,7 +102,7 @@ impl Objects {
     }
 
     fn is_current(&self, record: &KeyValue, number: usize) -> bool {
-        is_object(record, number) && record.mod_revision == self.revision(number)
+        is_expected_record(record, number) && record.mod_revision == self.revision(number)
     }
 
     fn revision(&self, number: usize) -> i64 {
@@ -111,7 +112,7 @@ impl Objects {
 
 /// What the clients of a closed loop send.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Verb {
+pub(super) enum Operation {
     /// A random page. kine counts the keys behind a page, so early pages alone would be unfair.
     Page,
     Get,
@@ -123,8 +124,8 @@ pub(super) enum Verb {
 /// A client of a closed loop.
 #[derive(Debug)]
 pub(super) struct ObjectClient {
-    objects: Arc<Objects>,
-    verb: Verb,
+    objects: Arc<KeyRevisions>,
+    operation: Operation,
     /// The client's number, and the number of clients.
     position: (usize, usize),
     created: usize,
@@ -132,9 +133,14 @@ pub(super) struct ObjectClient {
 }
 
 impl ObjectClient {
-    pub(super) fn new(objects: &Arc<Objects>, verb: Verb, number: usize, clients: usize) -> Self {
+    pub(super) fn new(
+        objects: &Arc<KeyRevisions>,
+        operation: Operation,
+        number: usize,
+        clients: usize,
+    ) -> Self {
         let (objects, rng) = (Arc::clone(objects), Rng::with_seed(number as u64));
-        Self { objects, verb, position: (number, clients), created: 0, rng }
+        Self { objects, operation, position: (number, clients), created: 0, rng }
     }
 
     /// A random key that no other client uses, so that updates do not conflict.
@@ -144,29 +150,29 @@ impl ObjectClient {
     }
 }
 
-impl Asker for ObjectClient {
-    async fn ask(&mut self, stub: &mut Stub) -> Result<(), String> {
+impl LoadClient for ObjectClient {
+    async fn send_next(&mut self, stub: &mut Stub) -> Result<(), String> {
         let number = self.own_key();
-        match self.verb {
-            Verb::Page => self.objects.page(stub, number - number % PAGE_LEN).await,
-            Verb::Get => self.objects.get(stub, number).await,
-            Verb::Update => self.objects.update(stub, number, &mut self.rng).await,
-            Verb::Create => {
+        match self.operation {
+            Operation::Page => self.objects.page(stub, number - number % PAGE_LEN).await,
+            Operation::Get => self.objects.get(stub, number).await,
+            Operation::Update => self.objects.update(stub, number, &mut self.rng).await,
+            Operation::Create => {
                 self.created += 1;
-                stub.put(new_key(self.created, &mut self.rng)).await
+                stub.put(put_new_key(self.created, &mut self.rng)).await
             }
         }
     }
 }
 
 /// A put of the key with this number below [`NEW_PREFIX`].
-pub(super) fn new_key(number: usize, rng: &mut Rng) -> PutRequest {
+pub(super) fn put_new_key(number: usize, rng: &mut Rng) -> PutRequest {
     let (key, value) = (key(NEW_PREFIX, number).into(), random_value(VALUE_BYTES, rng));
     PutRequest { key, value, ..PutRequest::default() }
 }
 
-fn is_object(record: &KeyValue, number: usize) -> bool {
-    number_in(&record.key) == Some(number) && record.value.len() == VALUE_BYTES
+fn is_expected_record(record: &KeyValue, number: usize) -> bool {
+    key_number(&record.key) == Some(number) && record.value.len() == VALUE_BYTES
 }
 
 #[cfg(test)]
@@ -177,8 +183,8 @@ mod tests {
 
     use super::*;
 
-    fn objects(keys: usize) -> Objects {
-        Objects { revisions: (0..keys).map(|_| AtomicI64::new(5)).collect(), listed: 5 }
+    fn objects(keys: usize) -> KeyRevisions {
+        KeyRevisions { revisions: (0..keys).map(|_| AtomicI64::new(5)).collect(), list_revision: 5 }
     }
 
     fn record(number: usize, mod_revision: i64) -> KeyValue {
@@ -187,38 +193,41 @@ mod tests {
     }
 
     #[test]
-    fn a_page_needs_its_keys_their_revisions_and_the_count_of_the_rest() {
+    fn a_page_must_have_the_expected_keys_revisions_and_count() {
         let objects = objects(1_500);
         let kvs = (500..1_000).map(|number| record(number, 5)).collect();
         let mut page = RangeResponse { kvs, count: 1_000, more: true, ..RangeResponse::default() };
-        assert!(objects.is_page(&page, 500));
-        assert!(!objects.is_page(&RangeResponse { count: 500, ..page.clone() }, 500));
-        assert!(!objects.is_page(&RangeResponse { more: false, ..page.clone() }, 500));
+        assert!(objects.is_expected_page(&page, 500));
+        assert!(!objects.is_expected_page(&RangeResponse { count: 500, ..page.clone() }, 500));
+        assert!(!objects.is_expected_page(&RangeResponse { more: false, ..page.clone() }, 500));
         for wrong in [record(508, 5), record(507, 4)] {
             page.kvs[7] = wrong;
-            assert!(!objects.is_page(&page, 500));
+            assert!(!objects.is_expected_page(&page, 500));
         }
     }
 
     #[test]
-    fn an_update_needs_a_new_revision_and_a_conflict_corrects_the_known_one() {
+    fn an_update_must_advance_the_revision_and_a_conflict_refreshes_it() {
         let objects = objects(1);
         let header = Some(ResponseHeader { revision: 8, ..ResponseHeader::default() });
         let done = TxnResponse { header, succeeded: true, responses: Vec::new() };
-        assert_eq!(objects.note_update(0, &done), Ok(()));
-        assert!(objects.note_update(0, &done).is_err());
+        assert_eq!(objects.check_update(0, &done), Ok(()));
+        assert!(objects.check_update(0, &done).is_err());
         let read = RangeResponse { kvs: vec![record(0, 9)], ..RangeResponse::default() };
         let responses = vec![ResponseOp { response: Some(Response::ResponseRange(read)) }];
         let conflict = TxnResponse { responses, ..TxnResponse::default() };
-        assert!(objects.note_update(0, &conflict).is_err());
+        assert!(objects.check_update(0, &conflict).is_err());
         assert_eq!(objects.revision(0), 9);
     }
 
     #[test]
     fn concurrent_requests_have_different_keys() {
         let objects = Arc::new(objects(1_000));
-        assert_eq!((0..1_000).map(|n| objects.nth(n)).collect::<BTreeSet<_>>().len(), 1_000);
-        let mut client = ObjectClient::new(&objects, Verb::Update, 3, 7);
+        assert_eq!(
+            (0..1_000).map(|n| objects.key_for_request(n)).collect::<BTreeSet<_>>().len(),
+            1_000
+        );
+        let mut client = ObjectClient::new(&objects, Operation::Update, 3, 7);
         assert!((0..1_000).map(|_| client.own_key()).all(|key| key % 7 == 3 && key < 1_000));
     }
 }

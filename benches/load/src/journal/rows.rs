@@ -2,9 +2,9 @@
 
 use clap::ValueEnum;
 
-use crate::figure::{Figure, Goal};
+use crate::metric::{Goal, Metric};
 use crate::options::Choice;
-use crate::outcome::Outcome;
+use crate::outcome::LoadOutcome;
 use crate::runner::Runner;
 
 /// A measurement on PostgreSQL that can be chosen by name. The rows run in this order. Reads come
@@ -31,7 +31,7 @@ pub(crate) enum JournalRow {
 
 impl JournalRow {
     /// Whether kine is measured too.
-    pub(super) fn is_compared(self) -> bool {
+    pub(super) fn includes_kine(self) -> bool {
         self.shares_store() || self == Self::Events
     }
 
@@ -44,31 +44,35 @@ impl JournalRow {
 /// What a row has found for one server.
 #[derive(Debug, Default)]
 pub(super) struct RowResult {
-    pub(super) figures: Vec<Figure>,
+    pub(super) metrics: Vec<Metric>,
     /// Markdown that follows the table.
     pub(super) details: String,
     pub(super) failed: u64,
     /// The reason of the last failed request.
-    pub(super) failure: Option<String>,
+    pub(super) last_failure: Option<String>,
 }
 
 impl RowResult {
     /// Adds the result of the current server. Failed requests of kine are only shown.
     pub(super) fn report(self, row: JournalRow, runner: &mut Runner) {
         let load = &row.name();
-        runner.add(load, &self.figures);
+        runner.add(load, &self.metrics);
         runner.report.notes.extend(Some(self.details).filter(|text| !text.is_empty()));
-        if let Some(reason) = self.failure {
-            runner.add(load, &[Figure("failed requests", self.failed as f64, Goal::AtMost(0.0))]);
+        if let Some(reason) = self.last_failure {
+            runner.add(load, &[Metric("failed requests", self.failed as f64, Goal::AtMost(0.0))]);
             let text = format!("the last failed request: {reason}");
-            if runner.is_tested() { runner.fail(load, &text) } else { runner.note(load, &text) }
+            if runner.is_tested() {
+                runner.add_failure(load, &text)
+            } else {
+                runner.add_note(load, &text)
+            }
         }
     }
 
     /// Adds the failed requests of a load.
-    pub(super) fn count_failures(&mut self, outcome: &Outcome) {
+    pub(super) fn count_failures(&mut self, outcome: &LoadOutcome) {
         self.failed += outcome.failed;
-        self.failure = outcome.failure.clone().or(self.failure.take());
+        self.last_failure = outcome.last_failure.clone().or(self.last_failure.take());
     }
 }
 
@@ -80,9 +84,10 @@ mod tests {
     #[test]
     fn failed_requests_of_both_servers_are_shown_and_only_those_of_etcdd_fail_the_run() {
         let mut runner = Runner::new(Report::new(vec!["kine".into(), "etcdd".into()], "here"));
-        runner.turns("", &[200, 100], 1, |runner, &failed| {
-            let failure = Some("refused".to_owned());
-            RowResult { failed, failure, ..RowResult::default() }.report(JournalRow::Gets, runner);
+        runner.run_rounds("", &[200, 100], 1, |runner, &failed| {
+            let last_failure = Some("refused".to_owned());
+            RowResult { failed, last_failure, ..RowResult::default() }
+                .report(JournalRow::Gets, runner);
             Ok(())
         });
         assert_eq!(runner.report.notes, ["gets, kine: the last failed request: refused"]);

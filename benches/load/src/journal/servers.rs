@@ -5,20 +5,20 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use harness::{MemberSetup, PATIENCE, Process, READY_LINE, eventually, member_flags, tools_folder};
-use integration::{Client, Consistency, Failure};
+use harness::{MemberSetup, Process, READY_LINE, WAIT_MAX, eventually, member_flags, tools_dir};
+use integration::{Client, Consistency, RequestError};
 
 use super::database::Database;
-use super::objects::Objects;
+use super::objects::KeyRevisions;
+use crate::contender::FLAGS;
 use crate::fill::fill;
 use crate::message::DIGITS;
-use crate::ordinary::Destination;
 use crate::pool::Pool;
 use crate::request::{PREFIX, VALUE_BYTES};
-use crate::side::FLAGS;
-use crate::targets::loads::rest_within;
+use crate::targets::loads::wait_for_idle_within;
+use crate::tonic_client::Destination;
 use crate::usage::Usage;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The name of the cluster in rows that have only one.
 pub(super) const CLUSTER: &str = "bench";
@@ -30,26 +30,32 @@ const INSTALLED_KINE: &str = "kine-0.17.8/kine";
 const KINE_READY_LINE: &str = "Kine available at";
 
 /// The longest wait for earlier work to end. kine lists all keys after its start.
-const REST_MAX: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server that keeps its data in PostgreSQL.
 #[derive(Clone, Debug)]
-pub(super) enum Program {
+pub(super) enum ServerBinary {
     Etcdd(PathBuf),
     Kine { path: PathBuf, connections: usize },
 }
 
-impl Program {
+impl ServerBinary {
     /// kine at a path, or the installed one. Also returns its name for the table.
-    pub(super) fn kine(path: Option<&Path>, connections: usize) -> Result<(String, Self), Broken> {
-        let path = path.map_or_else(|| tools_folder().join(INSTALLED_KINE), Path::to_owned);
+    pub(super) fn kine(
+        path: Option<&Path>,
+        connections: usize,
+    ) -> Result<(String, Self), BenchError> {
+        let path = path.map_or_else(|| tools_dir().join(INSTALLED_KINE), Path::to_owned);
         let printed = Command::new(&path).arg("--version").output().map_err(|error| {
-            Broken(format!("{}: {error}; run integration/setup kine", path.display()))
+            BenchError(format!("{}: {error}; run integration/setup kine", path.display()))
         })?;
         let text = String::from_utf8_lossy(&printed.stdout);
         let Some(version) = text.split_whitespace().nth(2).filter(|_| text.starts_with("kine "))
         else {
-            return Err(Broken(format!("{} is not kine: its version is {text:?}", path.display())));
+            return Err(BenchError(format!(
+                "{} is not kine: its version is {text:?}",
+                path.display()
+            )));
         };
         Ok((format!("kine {version}"), Self::Kine { path, connections }))
     }
@@ -57,9 +63,9 @@ impl Program {
     fn command(&self, setup: &MemberSetup, database: &str, cluster: &str) -> Command {
         match self {
             Self::Etcdd(path) => {
-                let (name, folder) = (&setup.name, setup.data_dir());
+                let (name, directory) = (&setup.name, setup.data_dir());
                 let mut command = Command::new(path);
-                command.args(member_flags(name, &folder, &setup.client_url, &setup.peer_url));
+                command.args(member_flags(name, &directory, &setup.client_url, &setup.peer_url));
                 command.args(FLAGS).arg("--consensus=journal");
                 command.arg(format!("--journal={database}"));
                 command.arg(format!("--journal-cluster={cluster}"));
@@ -88,38 +94,38 @@ impl Program {
 
 /// The processes of one program, in the order of their starts. Dropping it kills them.
 #[derive(Debug)]
-pub(super) struct Servers<'a> {
-    program: &'a Program,
+pub(super) struct ServerProcesses<'a> {
+    binary: &'a ServerBinary,
     pub(super) database: &'a Database,
     running: Vec<(Process, MemberSetup)>,
 }
 
-impl<'a> Servers<'a> {
+impl<'a> ServerProcesses<'a> {
     /// Empties the database. No other servers may be running.
-    pub(super) fn new(program: &'a Program, database: &'a Database) -> Self {
+    pub(super) fn new(binary: &'a ServerBinary, database: &'a Database) -> Self {
         database.reset();
-        Self { program, database, running: Vec::new() }
+        Self { binary, database, running: Vec::new() }
     }
 
     /// One server with this number of keys, which are read back and checked.
-    pub(super) fn filled(
-        program: &'a Program,
+    pub(super) fn start_filled(
+        binary: &'a ServerBinary,
         database: &'a Database,
         keys: usize,
-    ) -> Result<(Self, Arc<Objects>), Broken> {
-        let mut servers = Self::new(program, database);
+    ) -> Result<(Self, Arc<KeyRevisions>), BenchError> {
+        let mut servers = Self::new(binary, database);
         servers.start(&[CLUSTER], &[]);
-        if let Program::Kine { .. } = program {
+        if let ServerBinary::Kine { .. } = binary {
             // kine has created its table. It is stopped, so that it keeps no plans for few rows.
             servers.running.clear();
-            database.sql(&kine_rows(keys));
+            database.sql(&kine_insert_sql(keys));
             servers.start(&[CLUSTER], &[]);
         } else {
             let mut pool = Pool::open(&servers.destination(1).endpoints, 1)?;
             fill(&mut pool, 0, keys, VALUE_BYTES, &[])?;
             database.sql("vacuum analyze");
         }
-        let objects = Objects::read(&servers.destination(1), keys)?;
+        let objects = KeyRevisions::read(&servers.destination(1), keys)?;
         Ok((servers, Arc::new(objects)))
     }
 
@@ -129,21 +135,21 @@ impl<'a> Servers<'a> {
         let (first, url) = (self.running.len(), self.database.url());
         for cluster in clusters {
             let setup = MemberSetup::new(&format!("member-{}", self.running.len()));
-            let mut command = self.program.command(&setup, &url, cluster);
+            let mut command = self.binary.command(&setup, &url, cluster);
             self.running.push((Process::spawn(command.args(flags), None), setup));
         }
         for (process, setup) in &self.running[first..] {
-            let ready = process.wait_for_line(self.program.ready_line(), PATIENCE);
+            let ready = process.wait_for_line(self.binary.ready_line(), WAIT_MAX);
             ready.unwrap_or_else(|error| panic!("{}: {error}", setup.name));
-            eventually(PATIENCE, "the first get", || get(setup));
+            eventually(WAIT_MAX, "the first get", || get(setup));
         }
     }
 
     /// Checks that each server answers a linearizable get at once.
-    pub(super) fn check(&self) -> Result<(), Broken> {
+    pub(super) fn check(&self) -> Result<(), BenchError> {
         self.running.iter().try_for_each(|(process, setup)| {
             let failed =
-                |failure| Broken(format!("{}: {failure}\n{}", setup.name, process.tail(5)));
+                |failure| BenchError(format!("{}: {failure}\n{}", setup.name, process.tail(5)));
             get(setup).map_err(failed)
         })
     }
@@ -158,19 +164,21 @@ impl<'a> Servers<'a> {
     }
 
     /// Waits until the servers, the database and the disk have finished earlier work.
-    pub(super) fn rest(&self) -> Result<(), Broken> {
+    pub(super) fn wait_until_idle(&self) -> Result<(), BenchError> {
         let pids = self.pids();
-        rest_within(REST_MAX, || Ok(Usage::of(&pids)?.cpu_seconds + self.database.cpu_seconds()?))
+        wait_for_idle_within(IDLE_TIMEOUT, || {
+            Ok(Usage::of(&pids)?.cpu_seconds + self.database.cpu_seconds()?)
+        })
     }
 }
 
-fn get(setup: &MemberSetup) -> Result<(), Failure> {
+fn get(setup: &MemberSetup) -> Result<(), RequestError> {
     Client::new(vec![setup.client_url.clone()]).get(PREFIX, Consistency::Linearizable).map(drop)
 }
 
 /// Statements that store the same rows as kine does when it creates these keys. kine accepts only
 /// one key in a transaction, so its API would need a commit for each row.
-fn kine_rows(keys: usize) -> String {
+fn kine_insert_sql(keys: usize) -> String {
     format!(
         "insert into kine (name, created, deleted, create_revision, prev_revision, lease, value)
          select '{PREFIX}' || lpad(n::text, {DIGITS}, '0'), 1, 0, 0, 0, 0,

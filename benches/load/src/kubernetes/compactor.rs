@@ -12,11 +12,11 @@ use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{CompactionRequest, PutRequest, TxnResponse};
 
 use super::findings::Findings;
-use super::history::Histories;
+use super::history::WatchHistories;
 use super::objects::COMPACTION_KEY;
-use super::requests::{Call, Outbox, Role};
+use super::requests::{ConnectionRole, Outbox, RequestPurpose};
+use crate::maintenance::COMPACT;
 use crate::request::{TXN, write_or_read};
-use crate::upkeep::COMPACT;
 use crate::wire::framed;
 
 /// The compactor of one system.
@@ -29,27 +29,27 @@ pub(super) struct Compactor {
     /// The revisions of the last intervals, oldest first.
     revisions: VecDeque<i64>,
     /// How many intervals of history are kept.
-    intervals_kept: usize,
+    intervals_retained: usize,
 }
 
 impl Compactor {
-    pub(super) fn new(interval: Duration, intervals_kept: usize) -> Self {
+    pub(super) fn new(interval: Duration, intervals_retained: usize) -> Self {
         Self {
             interval,
             next_due: Instant::now() + interval,
             version: 0,
             revisions: VecDeque::new(),
-            intervals_kept,
+            intervals_retained,
         }
     }
 
     /// Sets the start of the first interval.
-    pub(super) fn begin(&mut self, start: Instant) {
+    pub(super) fn start_at(&mut self, start: Instant) {
         self.next_due = start + self.interval;
     }
 
     /// Tries to update the key if the next compaction is due.
-    pub(super) fn maintain(&mut self, outbox: &mut Outbox) {
+    pub(super) fn tick(&mut self, outbox: &mut Outbox) {
         if Instant::now() < self.next_due {
             return;
         }
@@ -59,40 +59,45 @@ impl Compactor {
         let is_next = (CompareTarget::Version, CompareResult::Equal, version);
         let value = self.revisions.front().copied().unwrap_or(0).to_string().into();
         let put = PutRequest { key: key.clone(), value, ..PutRequest::default() };
-        let turn = write_or_read(key, is_next, Operation::RequestPut(put));
-        outbox.ask(Role::Updates, TXN, framed(&turn), Call::CompactionTurn);
+        let claim = write_or_read(key, is_next, Operation::RequestPut(put));
+        outbox.push(ConnectionRole::Updates, TXN, framed(&claim), RequestPurpose::CompactionClaim);
     }
 
     /// Handles the response to that update. Compacts if it succeeded, otherwise reads the key's
     /// current version.
-    pub(super) fn answer(
+    pub(super) fn handle_response(
         &mut self,
-        answer: &[u8],
-        histories: &mut Histories,
+        response: &[u8],
+        histories: &mut WatchHistories,
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
-        let Some(answer) = findings.decode::<TxnResponse>("a compactor's turn", answer) else {
+        let Some(response) = findings.decode::<TxnResponse>("a compactor's turn", response) else {
             return;
         };
-        if !answer.succeeded {
+        if !response.succeeded {
             // An earlier update has succeeded, although its response was lost.
             if let Some(Response::ResponseRange(range)) =
-                answer.responses.first().and_then(|answer| answer.response.as_ref())
+                response.responses.first().and_then(|response| response.response.as_ref())
             {
                 self.version = range.kvs.first().map_or(0, |kv| kv.version);
             }
             return;
         }
-        let revision = answer.header.unwrap_or_default().revision;
+        let revision = response.header.unwrap_or_default().revision;
         histories.acknowledge(revision, &COMPACTION_KEY.into(), findings);
         self.version += 1;
         self.revisions.push_back(revision);
-        if self.revisions.len() > self.intervals_kept
+        if self.revisions.len() > self.intervals_retained
             && let Some(revision) = self.revisions.pop_front()
         {
             let compaction = CompactionRequest { revision, physical: false };
-            outbox.ask(Role::Updates, COMPACT, framed(&compaction), Call::Compaction);
+            outbox.push(
+                ConnectionRole::Updates,
+                COMPACT,
+                framed(&compaction),
+                RequestPurpose::Compaction,
+            );
         }
     }
 }

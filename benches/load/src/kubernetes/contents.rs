@@ -1,7 +1,7 @@
 //! The contents of objects. Like those of Kubernetes, they consist of field names that repeat, and
 //! of data that differs between objects. LZ4 compresses them to about half.
 
-use crate::message::Noise;
+use crate::message::RandomText;
 
 /// Field names of a pod, from the `managedFields` of its metadata.
 const FIELDS: &[u8] = br#"{"f:metadata":{"f:annotations":{".":{}},"f:labels":{".":{},"f:app":{}},
@@ -12,14 +12,14 @@ const FIELDS: &[u8] = br#"{"f:metadata":{"f:annotations":{".":{}},"f:labels":{".
 "f:containerStatuses":{},"f:hostIP":{},"f:phase":{},"f:podIPs":{},"f:startTime":{}}}"#;
 
 /// Values alternate between this many bytes of field names, and this many random bytes.
-const PIECE: (usize, usize) = (40, 24);
+const CHUNK_LAYOUT: (usize, usize) = (40, 24);
 
 /// Fills a value with such contents.
-pub(super) fn fill(value: &mut [u8], noise: &mut Noise) {
+pub(super) fn fill(value: &mut [u8], noise: &mut RandomText) {
     let mut fields = FIELDS.iter().cycle();
-    for piece in value.chunks_mut(PIECE.0 + PIECE.1) {
-        let (names, rest) = piece.split_at_mut(PIECE.0.min(piece.len()));
+    for chunk in value.chunks_mut(CHUNK_LAYOUT.0 + CHUNK_LAYOUT.1) {
+        let (names, random) = chunk.split_at_mut(CHUNK_LAYOUT.0.min(chunk.len()));
         names.iter_mut().zip(&mut fields).for_each(|(byte, field)| *byte = *field);
-        noise.fill(rest);
+        noise.fill(random);
     }
 }

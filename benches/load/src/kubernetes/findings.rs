@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 /// The texts of further violations are dropped. The first ones usually explain the others.
-const TEXTS_MAX: usize = 20;
+const DESCRIPTIONS_MAX: usize = 20;
 
 /// Errors and violations of one system.
 #[derive(Clone, Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct Findings {
     /// The number of failed requests for each reason. Failures are normal while a member restarts.
     pub(super) errors: BTreeMap<String, u64>,
     /// Descriptions of the first violations.
-    pub(super) texts: Vec<String>,
+    pub(super) descriptions: Vec<String>,
     /// How many violations there are.
     pub(super) violations: u64,
 }
@@ -26,22 +26,22 @@ impl Findings {
         bytes: &[u8],
     ) -> Option<M> {
         let text = |error| format!("cannot decode the response to {request}: {error}");
-        M::decode(bytes).map_err(|error| self.violation(|| text(error))).ok()
+        M::decode(bytes).map_err(|error| self.add_violation(|| text(error))).ok()
     }
 
-    pub(super) fn error(&mut self, reason: impl Into<String>) {
+    pub(super) fn add_error(&mut self, reason: impl Into<String>) {
         *self.errors.entry(reason.into()).or_default() += 1;
     }
 
-    pub(super) fn violation(&mut self, text: impl FnOnce() -> String) {
+    pub(super) fn add_violation(&mut self, text: impl FnOnce() -> String) {
         self.violations += 1;
-        if self.texts.len() < TEXTS_MAX {
-            self.texts.push(text());
+        if self.descriptions.len() < DESCRIPTIONS_MAX {
+            self.descriptions.push(text());
         }
     }
 
     /// How many requests failed, for any reason.
-    pub(super) fn errors_all(&self) -> u64 {
+    pub(super) fn total_errors(&self) -> u64 {
         self.errors.values().sum()
     }
 }

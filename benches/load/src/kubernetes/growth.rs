@@ -27,13 +27,13 @@ pub(super) fn find(samples: &[Sample], system: usize, duration: Duration) -> Vec
         return Vec::new();
     }
     let third = duration / 3;
-    let grown = ALLOWANCES.iter().filter_map(|&(series, words, allowance)| {
+    let grown = ALLOWANCES.iter().filter_map(|&(series, label, allowance)| {
         let middle = mean(values(samples, system, series, third..third * 2))?;
         // The last samples are taken a moment after the end.
         let last = mean(values(samples, system, series, third * 2..duration * 2))?;
         let grows = last > middle * FACTOR_MAX + allowance;
         let text =
-            || format!("a member has {middle:.0} {words} in the middle, {last:.0} at the end");
+            || format!("a member has {middle:.0} {label} in the middle, {last:.0} at the end");
         grows.then(text)
     });
     grown.collect()

@@ -21,7 +21,7 @@ pub(super) struct Change {
 
 /// The changes below one prefix.
 #[derive(Debug, Default)]
-struct History {
+struct PrefixHistory {
     /// The position of the first change in `changes`. Earlier ones were trimmed.
     first: usize,
     /// The changes since the last trim. They include all changes that a watcher must still receive.
@@ -30,32 +30,32 @@ struct History {
 
 /// The histories of all prefixes.
 #[derive(Debug)]
-pub(super) struct Histories {
-    of: Vec<History>,
+pub(super) struct WatchHistories {
+    by_prefix: Vec<PrefixHistory>,
     /// The keys that exist, with the revision of their last change.
     pub(super) keys: BTreeMap<Bytes, i64>,
     /// Acknowledged writes that no watcher has received, by revision.
-    acknowledged: BTreeMap<i64, Bytes>,
+    awaiting_event: BTreeMap<i64, Bytes>,
     /// Changes whose write has not been acknowledged, by revision.
-    received: BTreeMap<i64, Bytes>,
+    awaiting_ack: BTreeMap<i64, Bytes>,
     /// The histories contain all revisions up to this one.
     complete_up_to: i64,
     /// The later revisions that the histories contain.
-    beyond: BTreeSet<i64>,
+    later_revisions: BTreeSet<i64>,
 }
 
 /// The revision of an empty store. No event belongs to it.
 const FIRST_REVISION: i64 = 1;
 
-impl Histories {
+impl WatchHistories {
     pub(super) fn new(prefixes: usize) -> Self {
         Self {
-            of: (0..prefixes).map(|_| History::default()).collect(),
+            by_prefix: (0..prefixes).map(|_| PrefixHistory::default()).collect(),
             keys: BTreeMap::new(),
-            acknowledged: BTreeMap::new(),
-            received: BTreeMap::new(),
+            awaiting_event: BTreeMap::new(),
+            awaiting_ack: BTreeMap::new(),
             complete_up_to: FIRST_REVISION,
-            beyond: BTreeSet::new(),
+            later_revisions: BTreeSet::new(),
         }
     }
 
@@ -72,7 +72,7 @@ impl Histories {
         change: Change,
         findings: &mut Findings,
     ) -> Result<bool, String> {
-        let history = &mut self.of[prefix];
+        let history = &mut self.by_prefix[prefix];
         // No watcher is before `first`, because only changes that all watchers have received are
         // trimmed.
         if let Some(expected) = history.changes.get(position - history.first) {
@@ -86,80 +86,81 @@ impl Histories {
         } else {
             self.keys.insert(change.key.clone(), change.revision);
         }
-        self.note_revision(change.revision);
-        match self.acknowledged.remove(&change.revision) {
-            Some(key) => check_same(change.revision, &key, &change.key, findings),
-            None => drop(self.received.insert(change.revision, change.key.clone())),
+        self.mark_received(change.revision);
+        match self.awaiting_event.remove(&change.revision) {
+            Some(key) => check_same_key(change.revision, &key, &change.key, findings),
+            None => drop(self.awaiting_ack.insert(change.revision, change.key.clone())),
         }
-        self.of[prefix].changes.push_back(change);
+        self.by_prefix[prefix].changes.push_back(change);
         Ok(true)
     }
 
-    fn note_revision(&mut self, revision: i64) {
-        self.beyond.insert(revision);
-        while self.beyond.remove(&(self.complete_up_to + 1)) {
+    fn mark_received(&mut self, revision: i64) {
+        self.later_revisions.insert(revision);
+        while self.later_revisions.remove(&(self.complete_up_to + 1)) {
             self.complete_up_to += 1;
         }
     }
 
     /// Adds a write that a member has acknowledged.
     pub(super) fn acknowledge(&mut self, revision: i64, key: &Bytes, findings: &mut Findings) {
-        match self.received.remove(&revision) {
-            Some(received) => check_same(revision, key, &received, findings),
-            None => drop(self.acknowledged.insert(revision, key.clone())),
+        match self.awaiting_ack.remove(&revision) {
+            Some(received) => check_same_key(revision, key, &received, findings),
+            None => drop(self.awaiting_event.insert(revision, key.clone())),
         }
     }
 
     /// The revision of the change at this position. `None` if no watcher has received it.
     pub(super) fn next_revision(&self, prefix: usize, position: usize) -> Option<i64> {
-        let history = &self.of[prefix];
+        let history = &self.by_prefix[prefix];
         history.changes.get(position - history.first).map(|change| change.revision)
     }
 
     /// How many changes the history of a prefix has, including those that were trimmed.
     pub(super) fn len(&self, prefix: usize) -> usize {
-        let history = &self.of[prefix];
+        let history = &self.by_prefix[prefix];
         history.first + history.changes.len()
     }
 
     /// The position after the last change up to a revision. A watcher that has missed changes
     /// continues there.
     pub(super) fn position_after(&self, prefix: usize, revision: i64) -> usize {
-        let history = &self.of[prefix];
+        let history = &self.by_prefix[prefix];
         history.first + history.changes.partition_point(|change| change.revision <= revision)
     }
 
     /// Removes the changes before a position. All watchers must have received them.
     pub(super) fn trim(&mut self, prefix: usize, position: usize) {
-        let history = &mut self.of[prefix];
+        let history = &mut self.by_prefix[prefix];
         history.changes.drain(..position - history.first);
         history.first = position;
     }
 
     /// Whether the histories contain all revisions up to this one, and all acknowledged writes.
     pub(super) fn is_complete(&self, revision: i64) -> bool {
-        self.complete_up_to >= revision && self.acknowledged.is_empty()
+        self.complete_up_to >= revision && self.awaiting_event.is_empty()
     }
 
     /// Reports acknowledged writes and revisions that the histories do not contain.
     pub(super) fn report_missing(&self, revision: i64, findings: &mut Findings) {
-        for (revision, key) in &self.acknowledged {
-            findings.violation(|| {
+        for (revision, key) in &self.awaiting_event {
+            findings.add_violation(|| {
                 format!(
                     "no watcher received revision {revision}, the acknowledged write of {key:?}"
                 )
             });
         }
-        if self.complete_up_to < revision && self.acknowledged.is_empty() {
+        if self.complete_up_to < revision && self.awaiting_event.is_empty() {
             let missing = self.complete_up_to + 1;
-            findings.violation(|| format!("no watcher received revision {missing} of {revision}"));
+            findings
+                .add_violation(|| format!("no watcher received revision {missing} of {revision}"));
         }
     }
 }
 
-fn check_same(revision: i64, acknowledged: &Bytes, received: &Bytes, findings: &mut Findings) {
+fn check_same_key(revision: i64, acknowledged: &Bytes, received: &Bytes, findings: &mut Findings) {
     if acknowledged != received {
-        findings.violation(|| {
+        findings.add_violation(|| {
             format!("revision {revision} wrote {acknowledged:?}, watchers received {received:?}")
         });
     }
@@ -167,7 +168,7 @@ fn check_same(revision: i64, acknowledged: &Bytes, received: &Bytes, findings: &
 
 #[cfg(test)]
 mod tests {
-    use super::{Change, Findings, Histories};
+    use super::{Change, Findings, WatchHistories};
 
     fn change(revision: i64, key: &'static str) -> Change {
         Change { revision, key: key.into(), is_deletion: false }
@@ -175,7 +176,7 @@ mod tests {
 
     #[test]
     fn watchers_must_receive_the_same_changes() {
-        let (mut histories, mut findings) = (Histories::new(1), Findings::default());
+        let (mut histories, mut findings) = (WatchHistories::new(1), Findings::default());
         let mut receive = |position, change| {
             histories.receive(0, position, change, &mut findings).map_err(|_| ())
         };
@@ -191,8 +192,8 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_write_without_an_event_is_found() {
-        let (mut histories, mut findings) = (Histories::new(1), Findings::default());
+    fn an_acknowledged_write_without_an_event_is_detected() {
+        let (mut histories, mut findings) = (WatchHistories::new(1), Findings::default());
         histories.acknowledge(2, &"a".into(), &mut findings);
         histories.acknowledge(3, &"b".into(), &mut findings);
         histories.receive(0, 0, change(2, "a"), &mut findings).expect("the first");
@@ -205,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_without_an_event_is_found() {
-        let (mut histories, mut findings) = (Histories::new(2), Findings::default());
+    fn a_revision_without_an_event_is_detected() {
+        let (mut histories, mut findings) = (WatchHistories::new(2), Findings::default());
         histories.receive(0, 0, change(2, "a"), &mut findings).expect("the first");
         histories.receive(1, 0, change(4, "b"), &mut findings).expect("the second");
         assert!(histories.is_complete(2) && !histories.is_complete(4));
         histories.report_missing(4, &mut findings);
-        assert_eq!(findings.texts, ["no watcher received revision 3 of 4"]);
+        assert_eq!(findings.descriptions, ["no watcher received revision 3 of 4"]);
     }
 }

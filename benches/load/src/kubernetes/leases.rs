@@ -16,36 +16,36 @@ const KEYS_MAX: u32 = 1_000;
 
 /// A lease that was granted.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lease {
+pub(super) struct SharedLease {
     pub(super) id: i64,
     /// The lease must not expire before.
-    pub(super) lives_until: Instant,
+    pub(super) earliest_expiry: Instant,
     /// No further key is attached after this time.
-    used_until: Instant,
+    reusable_until: Instant,
     keys: u32,
 }
 
 /// The leases of keys with one lifetime, and the writes that wait for the next lease.
 #[derive(Debug)]
-pub(super) struct Leases<W> {
+pub(super) struct LeasePool<W> {
     lifetime: Duration,
     /// How long a lease is attached to further keys. Its TTL is longer by this time.
-    shared_for: Duration,
-    current: Option<Lease>,
+    reuse_period: Duration,
+    current: Option<SharedLease>,
     /// When the next lease was requested.
     requested: Option<Instant>,
     waiting: Vec<W>,
 }
 
-impl<W> Leases<W> {
-    pub(super) fn new(lifetime: Duration, shared_for: Duration) -> Self {
-        Self { lifetime, shared_for, current: None, requested: None, waiting: Vec::new() }
+impl<W> LeasePool<W> {
+    pub(super) fn new(lifetime: Duration, reuse_period: Duration) -> Self {
+        Self { lifetime, reuse_period, current: None, requested: None, waiting: Vec::new() }
     }
 
     /// The lease for a key that is written at this time. `None` if a new one is needed.
-    pub(super) fn attach(&mut self, now: Instant) -> Option<Lease> {
+    pub(super) fn attach(&mut self, now: Instant) -> Option<SharedLease> {
         let lease = self.current.as_mut()?;
-        if now >= lease.used_until || lease.keys >= KEYS_MAX {
+        if now >= lease.reusable_until || lease.keys >= KEYS_MAX {
             return None;
         }
         lease.keys += 1;
@@ -54,13 +54,13 @@ impl<W> Leases<W> {
 
     /// Stores a write until the next lease is granted. Returns the request for that lease, unless
     /// it was already sent.
-    pub(super) fn wait(&mut self, write: W, now: Instant) -> Option<Vec<u8>> {
+    pub(super) fn enqueue(&mut self, write: W, now: Instant) -> Option<Vec<u8>> {
         self.waiting.push(write);
         if self.requested.is_some() {
             return None;
         }
         self.requested = Some(now);
-        let ttl = (self.lifetime + self.shared_for).as_secs() as i64;
+        let ttl = (self.lifetime + self.reuse_period).as_secs() as i64;
         Some(framed(&LeaseGrantRequest { ttl, id: 0 }))
     }
 
@@ -69,25 +69,25 @@ impl<W> Leases<W> {
     /// # Errors
     ///
     /// If the response grants no lease.
-    pub(super) fn grant(&mut self, answer: &[u8], now: Instant) -> Result<Vec<W>, String> {
-        let answer = LeaseGrantResponse::decode(answer).map_err(|error| error.to_string())?;
+    pub(super) fn handle_grant(&mut self, response: &[u8], now: Instant) -> Result<Vec<W>, String> {
+        let response = LeaseGrantResponse::decode(response).map_err(|error| error.to_string())?;
         let requested = self.requested.take().ok_or("a lease was granted without a request")?;
-        if answer.id == 0 || !answer.error.is_empty() {
-            return Err(format!("no lease was granted: {}", answer.error));
+        if response.id == 0 || !response.error.is_empty() {
+            return Err(format!("no lease was granted: {}", response.error));
         }
-        self.current = Some(Lease {
-            id: answer.id,
+        self.current = Some(SharedLease {
+            id: response.id,
             // The TTL begins after the request was sent, so the lease exists at least until this
             // time.
-            lives_until: requested + self.lifetime + self.shared_for,
-            used_until: now + self.shared_for,
+            earliest_expiry: requested + self.lifetime + self.reuse_period,
+            reusable_until: now + self.reuse_period,
             keys: 0,
         });
         Ok(mem::take(&mut self.waiting))
     }
 
     /// Handles the failure of the request. Returns the writes that waited for the lease.
-    pub(super) fn fail(&mut self) -> Vec<W> {
+    pub(super) fn handle_failure(&mut self) -> Vec<W> {
         self.requested = None;
         mem::take(&mut self.waiting)
     }
@@ -100,20 +100,20 @@ mod tests {
     use prost::Message;
     use proto::etcdserverpb::LeaseGrantResponse;
 
-    use super::Leases;
+    use super::LeasePool;
 
     #[test]
     fn keys_share_a_lease_for_a_while() {
-        let (lifetime, shared_for) = (Duration::from_secs(60), Duration::from_secs(5));
-        let (mut leases, now) = (Leases::new(lifetime, shared_for), Instant::now());
+        let (lifetime, reuse_period) = (Duration::from_secs(60), Duration::from_secs(5));
+        let (mut leases, now) = (LeasePool::new(lifetime, reuse_period), Instant::now());
         assert!(leases.attach(now).is_none());
-        assert!(leases.wait("a", now).is_some(), "the lease must be requested");
-        assert!(leases.wait("b", now).is_none(), "the lease was requested before");
-        let answer = LeaseGrantResponse { id: 7, ttl: 65, ..LeaseGrantResponse::default() };
-        assert_eq!(leases.grant(&answer.encode_to_vec(), now), Ok(vec!["a", "b"]));
+        assert!(leases.enqueue("a", now).is_some(), "the lease must be requested");
+        assert!(leases.enqueue("b", now).is_none(), "the lease was requested before");
+        let response = LeaseGrantResponse { id: 7, ttl: 65, ..LeaseGrantResponse::default() };
+        assert_eq!(leases.handle_grant(&response.encode_to_vec(), now), Ok(vec!["a", "b"]));
         let lease = leases.attach(now).expect("the lease was granted");
-        assert_eq!((lease.id, lease.lives_until), (7, now + lifetime + shared_for));
-        assert!(leases.attach(now + shared_for).is_none(), "another one is needed");
+        assert_eq!((lease.id, lease.earliest_expiry), (7, now + lifetime + reuse_period));
+        assert!(leases.attach(now + reuse_period).is_none(), "another one is needed");
         assert!((1..1_000).all(|_| leases.attach(now).is_some()));
         assert!(leases.attach(now).is_none(), "the lease has the maximum of keys");
     }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 
 use super::findings::Findings;
-use super::requests::{Call, Outbox, Role};
+use super::requests::{ConnectionRole, Outbox, RequestPurpose};
 use crate::histogram::Histogram;
 use crate::request::RANGE;
-use crate::watch::behind;
+use crate::watch::prefix_end;
 use crate::wire::framed;
 
 /// Objects on a page.
@@ -20,11 +20,11 @@ pub(super) const PAGE_LEN: i64 = 500;
 const PAGE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The resources that controllers list most often.
-const LISTED: [&str; 3] = ["/registry/pods/", "/registry/events/", "/registry/leases/"];
+const LISTED_PREFIXES: [&str; 3] = ["/registry/pods/", "/registry/events/", "/registry/leases/"];
 
 /// One client that lists the resources in turn.
 #[derive(Debug)]
-pub(super) struct Lists {
+pub(super) struct PagedLister {
     resource: usize,
     /// The first key that the next page may contain.
     from: Bytes,
@@ -34,22 +34,22 @@ pub(super) struct Lists {
     /// contain it.
     revision_min: i64,
     /// The number of objects according to the first page, minus those received.
-    left: i64,
+    remaining: i64,
     /// When the current page was requested. `None` if there is no open request.
-    asked: Option<Instant>,
+    sent_at: Option<Instant>,
     next_due: Instant,
     pub(super) latencies: Histogram,
 }
 
-impl Lists {
+impl PagedLister {
     pub(super) fn new() -> Self {
         Self {
             resource: 0,
-            from: LISTED[0].into(),
+            from: LISTED_PREFIXES[0].into(),
             revision: 0,
             revision_min: 0,
-            left: 0,
-            asked: None,
+            remaining: 0,
+            sent_at: None,
             next_due: Instant::now(),
             latencies: Histogram::default(),
         }
@@ -57,9 +57,9 @@ impl Lists {
 
     /// Requests the next page if it is due. `acknowledged` is the highest revision of an
     /// acknowledged write.
-    pub(super) fn maintain(&mut self, acknowledged: i64, outbox: &mut Outbox) {
+    pub(super) fn tick(&mut self, acknowledged: i64, outbox: &mut Outbox) {
         let now = Instant::now();
-        if self.asked.is_some() || now < self.next_due {
+        if self.sent_at.is_some() || now < self.next_due {
             return;
         }
         if self.revision == 0 {
@@ -67,27 +67,27 @@ impl Lists {
         }
         let request = RangeRequest {
             key: self.from.clone(),
-            range_end: behind(LISTED[self.resource]).into(),
+            range_end: prefix_end(LISTED_PREFIXES[self.resource]).into(),
             limit: PAGE_LEN,
             revision: self.revision,
             ..RangeRequest::default()
         };
-        self.asked = Some(now);
+        self.sent_at = Some(now);
         self.next_due = now + PAGE_INTERVAL;
-        outbox.ask(Role::Lists, RANGE, framed(&request), Call::Page);
+        outbox.push(ConnectionRole::Lists, RANGE, framed(&request), RequestPurpose::Page);
     }
 
     /// Checks a page, and begins the next list after the last page.
-    pub(super) fn answer(&mut self, answer: &[u8], findings: &mut Findings) {
-        let took = self.asked.take().map_or(Duration::ZERO, |asked| asked.elapsed());
-        self.latencies.note(took);
-        let Some(page) = findings.decode::<RangeResponse>("a list", answer) else { return };
+    pub(super) fn handle_response(&mut self, response: &[u8], findings: &mut Findings) {
+        let took = self.sent_at.take().map_or(Duration::ZERO, |sent_at| sent_at.elapsed());
+        self.latencies.record(took);
+        let Some(page) = findings.decode::<RangeResponse>("a list", response) else { return };
         if self.revision == 0 {
             self.revision = page.header.unwrap_or_default().revision;
-            self.left = page.count;
+            self.remaining = page.count;
             if self.revision < self.revision_min {
                 let (revision, acknowledged) = (self.revision, self.revision_min);
-                findings.violation(|| {
+                findings.add_violation(|| {
                     format!("a list has revision {revision}, but {acknowledged} was acknowledged")
                 });
             }
@@ -95,7 +95,7 @@ impl Lists {
         for kv in &page.kvs {
             if kv.key < self.from || kv.mod_revision > self.revision {
                 let revision = self.revision;
-                findings.violation(|| {
+                findings.add_violation(|| {
                     let (key, changed) = (&kv.key, kv.mod_revision);
                     format!("a list of revision {revision} has {key:?} of {changed} out of order")
                 });
@@ -103,26 +103,26 @@ impl Lists {
             // This is the first possible key after the current one.
             self.from = [&kv.key[..], b"\0"].concat().into();
         }
-        self.left -= page.kvs.len() as i64;
+        self.remaining -= page.kvs.len() as i64;
         if page.more {
             return;
         }
-        if self.left != 0 {
-            let (left, resource) = (self.left, LISTED[self.resource]);
-            findings.violation(|| format!("a list of {resource} lacks {left} objects"));
+        if self.remaining != 0 {
+            let (remaining, resource) = (self.remaining, LISTED_PREFIXES[self.resource]);
+            findings.add_violation(|| format!("a list of {resource} lacks {remaining} objects"));
         }
-        self.begin_next();
+        self.start_next_list();
     }
 
     /// Abandons the list, because the request for a page failed.
-    pub(super) fn fail(&mut self) {
-        self.asked = None;
-        self.begin_next();
+    pub(super) fn handle_failure(&mut self) {
+        self.sent_at = None;
+        self.start_next_list();
     }
 
-    fn begin_next(&mut self) {
-        self.resource = (self.resource + 1) % LISTED.len();
-        self.from = LISTED[self.resource].into();
+    fn start_next_list(&mut self) {
+        self.resource = (self.resource + 1) % LISTED_PREFIXES.len();
+        self.from = LISTED_PREFIXES[self.resource].into();
         self.revision = 0;
     }
 }
@@ -133,7 +133,7 @@ mod tests {
     use proto::etcdserverpb::{RangeResponse, ResponseHeader};
     use proto::mvccpb::KeyValue;
 
-    use super::{Findings, Lists};
+    use super::{Findings, PagedLister};
 
     fn page(keys: &[&str], count: i64, more: bool) -> Vec<u8> {
         let kv = |key: &&str| {
@@ -146,15 +146,15 @@ mod tests {
     }
 
     #[test]
-    fn a_list_must_be_whole_and_in_order() {
-        let (mut lists, mut findings) = (Lists::new(), Findings::default());
-        lists.answer(&page(&["a", "b"], 3, true), &mut findings);
-        lists.answer(&page(&["c"], 1, false), &mut findings);
+    fn a_list_must_be_complete_and_in_order() {
+        let (mut lists, mut findings) = (PagedLister::new(), Findings::default());
+        lists.handle_response(&page(&["a", "b"], 3, true), &mut findings);
+        lists.handle_response(&page(&["c"], 1, false), &mut findings);
         assert_eq!((findings.violations, lists.resource), (0, 1));
 
-        lists = Lists::new();
-        lists.answer(&page(&["a", "b"], 4, true), &mut findings);
-        lists.answer(&page(&["b"], 2, false), &mut findings);
+        lists = PagedLister::new();
+        lists.handle_response(&page(&["a", "b"], 4, true), &mut findings);
+        lists.handle_response(&page(&["b"], 2, false), &mut findings);
         assert_eq!(findings.violations, 2, "b is repeated, and one is missing: {findings:?}");
     }
 }

@@ -8,60 +8,65 @@ use std::time::{Duration, Instant};
 use integration::Cluster;
 
 use super::samples::{Sample, series};
-use super::{News, Scenario};
-use crate::usage::{Usage, bytes_below, descriptors, engine_bytes};
+use super::{Scenario, ThreadMessage};
+use crate::usage::{Usage, directory_bytes, engine_bytes, open_descriptors};
 
 /// The member to restart.
 #[derive(Clone, Copy, Debug)]
-enum Restarted {
+enum RestartTarget {
     Leader,
     Follower,
 }
 
 /// How the process of a member is ended.
 #[derive(Clone, Copy, Debug)]
-enum End {
+enum StopMethod {
     /// By SIGTERM.
-    Terminated,
+    Terminate,
     /// By SIGKILL.
-    Killed,
+    Kill,
 }
 
 /// The restarts of a run. They repeat from the start, and are the same for all systems.
-const RESTARTS: [(Restarted, End); 4] = [
-    (Restarted::Leader, End::Terminated),
-    (Restarted::Follower, End::Killed),
-    (Restarted::Follower, End::Terminated),
-    (Restarted::Leader, End::Killed),
+const RESTARTS: [(RestartTarget, StopMethod); 4] = [
+    (RestartTarget::Leader, StopMethod::Terminate),
+    (RestartTarget::Follower, StopMethod::Kill),
+    (RestartTarget::Follower, StopMethod::Terminate),
+    (RestartTarget::Leader, StopMethod::Kill),
 ];
 
 /// Measures and restarts members from the start of the measurement until its end.
-pub(super) fn look_after(
+pub(super) fn sample_and_restart(
     system: usize,
     cluster: &mut Cluster,
     scenario: Scenario,
-    news: &Sender<News>,
+    messages: &Sender<ThreadMessage>,
     start: &Receiver<Instant>,
 ) -> io::Result<()> {
     // The channel is closed if the measurement is canceled before its start.
     let Ok(start) = start.recv() else { return Ok(()) };
     let members = cluster.members.len();
-    let mut meter =
-        Meter { system, start, news, cpu_seconds: vec![(0.0, 0.0); members], starting: None };
-    let mut restarts = scenario.restarts().into_iter().enumerate().peekable();
+    let mut monitor = MemberMonitor {
+        system,
+        start,
+        messages,
+        cpu_seconds: vec![(0.0, 0.0); members],
+        starting: None,
+    };
+    let mut restarts = scenario.restart_times().into_iter().enumerate().peekable();
     let mut next_sample = Duration::ZERO;
     while next_sample <= scenario.duration {
         if let Some((number, at)) = restarts.next_if(|(_, at)| *at <= next_sample) {
             wait_until(start + at);
-            meter.restart(cluster, number)?;
+            monitor.restart(cluster, number)?;
         }
         wait_until(start + next_sample);
         for position in 0..members {
-            meter.measure(cluster, position)?;
+            monitor.measure(cluster, position)?;
         }
         next_sample += scenario.sample_interval();
     }
-    meter.wait_until_ready(cluster);
+    monitor.wait_until_ready(cluster);
     Ok(())
 }
 
@@ -69,37 +74,37 @@ fn wait_until(instant: Instant) {
     thread::sleep(instant.saturating_duration_since(Instant::now()));
 }
 
-struct Meter<'a> {
+struct MemberMonitor<'a> {
     system: usize,
     start: Instant,
-    news: &'a Sender<News>,
+    messages: &'a Sender<ThreadMessage>,
     /// The CPU time of each member: that of its earlier processes, and that of the current one.
     cpu_seconds: Vec<(f64, f64)>,
     /// The member that was restarted and may not serve clients yet.
     starting: Option<usize>,
 }
 
-impl Meter<'_> {
+impl MemberMonitor<'_> {
     /// Restarts a member, without waiting until it serves clients.
     fn restart(&mut self, cluster: &mut Cluster, number: usize) -> io::Result<()> {
         // Without this member and the next one, the cluster would have no quorum.
         self.wait_until_ready(cluster);
-        let (member, end) = RESTARTS[number % RESTARTS.len()];
+        let (member, method) = RESTARTS[number % RESTARTS.len()];
         let leader = cluster.leader();
         let position = match member {
-            Restarted::Leader => leader,
-            Restarted::Follower => (leader + 1) % cluster.members.len(),
+            RestartTarget::Leader => leader,
+            RestartTarget::Follower => (leader + 1) % cluster.members.len(),
         };
         // The CPU time of a process can only be read while the process exists.
         self.measure(cluster, position)?;
-        self.tell(position, series::RESTART, number as f64);
-        let (former, current) = &mut self.cpu_seconds[position];
-        *former += std::mem::take(current);
-        match end {
-            End::Terminated => {
+        self.send_sample(position, series::RESTART, number as f64);
+        let (earlier, current) = &mut self.cpu_seconds[position];
+        *earlier += std::mem::take(current);
+        match method {
+            StopMethod::Terminate => {
                 cluster.members[position].terminate();
             }
-            End::Killed => cluster.members[position].kill(),
+            StopMethod::Kill => cluster.members[position].kill(),
         }
         cluster.members[position].spawn();
         self.starting = Some(position);
@@ -117,24 +122,24 @@ impl Meter<'_> {
         let member = &mut cluster.members[position];
         let pid = member.process().pid();
         let usage = Usage::of(&[pid])?;
-        let (former, current) = &mut self.cpu_seconds[position];
+        let (earlier, current) = &mut self.cpu_seconds[position];
         *current = usage.cpu_seconds;
-        let cpu_seconds = *former + *current;
-        let data_bytes = bytes_below(&member.data_dir)?;
+        let cpu_seconds = *earlier + *current;
+        let data_bytes = directory_bytes(&member.data_dir)?;
         let engine_bytes = engine_bytes(&member.data_dir.join("member"))?;
-        self.tell(position, series::CPU_SECONDS, cpu_seconds);
-        self.tell(position, series::RESIDENT_BYTES, usage.resident_bytes as f64);
-        self.tell(position, series::ANONYMOUS_BYTES, usage.anonymous_bytes as f64);
-        self.tell(position, series::DESCRIPTORS, descriptors(pid)? as f64);
-        self.tell(position, series::DATA_BYTES, data_bytes as f64);
-        self.tell(position, series::ENGINE_BYTES, engine_bytes as f64);
+        self.send_sample(position, series::CPU_SECONDS, cpu_seconds);
+        self.send_sample(position, series::RESIDENT_BYTES, usage.resident_bytes as f64);
+        self.send_sample(position, series::ANONYMOUS_BYTES, usage.anonymous_bytes as f64);
+        self.send_sample(position, series::DESCRIPTORS, open_descriptors(pid)? as f64);
+        self.send_sample(position, series::DATA_BYTES, data_bytes as f64);
+        self.send_sample(position, series::ENGINE_BYTES, engine_bytes as f64);
         Ok(())
     }
 
-    fn tell(&self, member: usize, series: &str, value: f64) {
+    fn send_sample(&self, member: usize, series: &str, value: f64) {
         let (at, series) = (self.start.elapsed(), series.to_owned());
         let sample = Sample { at, system: self.system, member: Some(member), series, value };
         // The receiver is dropped only if the whole run fails. `run` returns that error.
-        drop(self.news.send(News::Sample(sample)));
+        drop(self.messages.send(ThreadMessage::Sample(sample)));
     }
 }

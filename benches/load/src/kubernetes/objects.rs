@@ -6,7 +6,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 /// Resources whose objects are written rarely.
-const OTHERS: [&str; 45] = [
+const OTHER_RESOURCES: [&str; 45] = [
     "apiregistration.k8s.io/apiservices",
     "apiextensions.k8s.io/customresourcedefinitions",
     "certificatesigningrequests",
@@ -57,8 +57,8 @@ const OTHERS: [&str; 45] = [
 /// The key that the compactors of the API servers update to agree on which of them compacts.
 pub(super) const COMPACTION_KEY: &str = "compact_rev_key";
 
-/// Objects of each of the [`OTHERS`].
-const OTHERS_EACH: usize = 50;
+/// Objects of each of the [`OTHER_RESOURCES`].
+const OBJECTS_PER_OTHER_RESOURCE: usize = 50;
 
 /// Pods: ten pages of a list.
 const PODS: usize = 5_000;
@@ -69,7 +69,7 @@ pub(super) const API_SERVERS: usize = 4;
 /// How often a node lease and an API server's key are rewritten.
 const RENEWAL_SECONDS: u64 = 10;
 
-/// The share of updates that delete a pod or one of the [`OTHERS`]. The next update creates it.
+/// The share of updates that delete a pod or one of the [`OTHER_RESOURCES`]. The next update creates it.
 const DELETED_PERCENT: u32 = 5;
 
 /// The kind of an object. It determines the size and the lifetime.
@@ -110,9 +110,9 @@ pub(super) struct Object {
     /// The revision of the last acknowledged update. 0 if the object does not exist.
     pub(super) revision: i64,
     /// The revision before that one. 0 if there is none.
-    pub(super) former: i64,
+    pub(super) previous_revision: i64,
     /// Whether an update of the object waits for its response.
-    pub(super) is_busy: bool,
+    pub(super) is_in_flight: bool,
     /// Whether the outcome of an update since the last acknowledged one is unknown.
     pub(super) is_uncertain: bool,
 }
@@ -148,8 +148,8 @@ impl Objects {
         objects.node_leases = objects.add(ObjectKind::NodeLease, nodes);
         let pods = (0..PODS).map(|n| format!("/registry/pods/team-{:02}/pod-{n:05}", n % 50));
         objects.pods = objects.add(ObjectKind::Pod, pods);
-        let others = (0..OTHERS.len() * OTHERS_EACH).map(|n| {
-            let (name, n) = (OTHERS[n % OTHERS.len()], n / OTHERS.len());
+        let others = (0..OTHER_RESOURCES.len() * OBJECTS_PER_OTHER_RESOURCE).map(|n| {
+            let (name, n) = (OTHER_RESOURCES[n % OTHER_RESOURCES.len()], n / OTHER_RESOURCES.len());
             format!("/registry/{name}/team-{n:02}/object")
         });
         objects.others = objects.add(ObjectKind::Other, others);
@@ -162,8 +162,8 @@ impl Objects {
             key: key.into(),
             kind,
             revision: 0,
-            former: 0,
-            is_busy: false,
+            previous_revision: 0,
+            is_in_flight: false,
             is_uncertain: false,
         }));
         first..self.all.len()
@@ -175,15 +175,15 @@ impl Objects {
         let chosen = match digit {
             0..=3 => {
                 let leases = self.node_leases.clone();
-                let turn = (tens * 4 + digit) as usize % leases.len();
-                self.first_idle(leases, turn)
+                let next = (tens * 4 + digit) as usize % leases.len();
+                self.first_idle(leases, next)
             }
             4..=6 => self.any_idle(self.pods.clone()),
             7 => None,
             // The API servers' keys are written one after the other at the start of each interval.
             9 if ((tens % self.updates_per_second) as usize) < API_SERVERS => {
                 let master = (tens % self.updates_per_second) as usize;
-                (!self.all[master].is_busy).then_some(master)
+                (!self.all[master].is_in_flight).then_some(master)
             }
             _ => self.any_idle(self.others.clone()),
         };
@@ -200,12 +200,12 @@ impl Objects {
 
     fn first_idle(&self, among: Range<usize>, from: usize) -> Option<usize> {
         let len = among.len();
-        let in_turn = (0..len).map(|step| among.start + (from + step) % len);
-        in_turn.into_iter().find(|&object| !self.all[object].is_busy)
+        let candidates = (0..len).map(|step| among.start + (from + step) % len);
+        candidates.into_iter().find(|&object| !self.all[object].is_in_flight)
     }
 
     /// The size of the next value of an object. `None` if the update deletes the object.
-    pub(super) fn value_bytes(&mut self, object: usize) -> Option<usize> {
+    pub(super) fn next_value_bytes(&mut self, object: usize) -> Option<usize> {
         let Object { kind, revision, .. } = self.all[object];
         let can_be_deleted = kind.is_deleted_by_updates() && revision > 0;
         let is_deleted = can_be_deleted && self.rng.u32(..100) < DELETED_PERCENT;
@@ -214,8 +214,8 @@ impl Objects {
 }
 
 /// The 50 prefixes that an API server watches. The last one is the key of the compactors.
-pub(super) fn watched() -> Vec<String> {
-    let names = ["masterleases", "leases", "pods", "events"].into_iter().chain(OTHERS);
+pub(super) fn watched_prefixes() -> Vec<String> {
+    let names = ["masterleases", "leases", "pods", "events"].into_iter().chain(OTHER_RESOURCES);
     let prefixes = names.map(|name| format!("/registry/{name}/"));
     prefixes.chain([COMPACTION_KEY.to_owned()]).collect()
 }
@@ -224,7 +224,7 @@ pub(super) fn watched() -> Vec<String> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::{API_SERVERS, ObjectKind, Objects, watched};
+    use super::{API_SERVERS, ObjectKind, Objects, watched_prefixes};
 
     #[test]
     fn leases_are_renewed_every_ten_seconds() {
@@ -248,10 +248,10 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_object_is_not_chosen() {
+    fn an_object_with_an_update_in_flight_is_not_chosen() {
         let mut objects = Objects::new(100);
         let first = objects.choose(0);
-        objects.all[first].is_busy = true;
+        objects.all[first].is_in_flight = true;
         assert_ne!(objects.choose(0), first);
     }
 
@@ -259,11 +259,11 @@ mod tests {
     fn every_object_is_watched_once() {
         let mut objects = Objects::new(10);
         objects.choose(7);
-        let watched = watched();
-        assert_eq!(watched.len(), 50);
+        let watched_prefixes = watched_prefixes();
+        assert_eq!(watched_prefixes.len(), 50);
         for object in &objects.all {
             let watchers =
-                watched.iter().filter(|prefix| object.key.starts_with(prefix.as_bytes()));
+                watched_prefixes.iter().filter(|prefix| object.key.starts_with(prefix.as_bytes()));
             assert_eq!(watchers.count(), 1, "{:?}", object.key);
         }
     }

@@ -8,20 +8,20 @@ use super::updates::Update;
 /// The purpose of a connection. Separate connections prevent that large responses delay small ones.
 /// API servers also have a connection for each resource.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Role {
+pub(super) enum ConnectionRole {
     Updates,
     Lists,
     Watches,
 }
 
-impl Role {
+impl ConnectionRole {
     /// How many roles there are.
     pub(super) const COUNT: usize = 3;
 }
 
 /// The purpose of a request. It determines which component handles the response.
 #[derive(Debug)]
-pub(super) enum Call {
+pub(super) enum RequestPurpose {
     /// An update of an object.
     Update(Update),
     /// A lease for keys of this kind.
@@ -29,7 +29,7 @@ pub(super) enum Call {
     /// The next page of a list.
     Page,
     /// The transaction by which API servers agree on which of them compacts.
-    CompactionTurn,
+    CompactionClaim,
     /// A compaction.
     Compaction,
     /// The status of the member with this position.
@@ -40,34 +40,40 @@ pub(super) enum Call {
 
 /// A request that has not been sent.
 #[derive(Debug)]
-pub(super) struct Request {
-    pub(super) role: Role,
+pub(super) struct QueuedRequest {
+    pub(super) role: ConnectionRole,
     /// The member that receives the request. `None` for any.
     pub(super) member: Option<usize>,
     pub(super) path: &'static str,
     pub(super) message: Vec<u8>,
-    pub(super) call: Call,
+    pub(super) call: RequestPurpose,
 }
 
 /// A queue of requests to send.
 #[derive(Debug, Default)]
-pub(super) struct Outbox(pub(super) VecDeque<Request>);
+pub(super) struct Outbox(pub(super) VecDeque<QueuedRequest>);
 
 impl Outbox {
     /// Adds a request to any member.
-    pub(super) fn ask(&mut self, role: Role, path: &'static str, message: Vec<u8>, call: Call) {
-        self.0.push_back(Request { role, member: None, path, message, call });
+    pub(super) fn push(
+        &mut self,
+        role: ConnectionRole,
+        path: &'static str,
+        message: Vec<u8>,
+        call: RequestPurpose,
+    ) {
+        self.0.push_back(QueuedRequest { role, member: None, path, message, call });
     }
 
     /// Adds a request to a certain member.
-    pub(super) fn ask_member(
+    pub(super) fn push_to_member(
         &mut self,
         member: usize,
         path: &'static str,
         message: Vec<u8>,
-        call: Call,
+        call: RequestPurpose,
     ) {
-        let role = Role::Lists;
-        self.0.push_back(Request { role, member: Some(member), path, message, call });
+        let role = ConnectionRole::Lists;
+        self.0.push_back(QueuedRequest { role, member: Some(member), path, message, call });
     }
 }

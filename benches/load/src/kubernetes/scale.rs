@@ -8,9 +8,9 @@
 //! ```
 
 mod comparison;
+mod deployment;
 mod endurance;
 mod ledger;
-mod site;
 mod traffic;
 mod values;
 
@@ -21,11 +21,11 @@ use clap::{Args, ValueEnum};
 use self::comparison::CpuPriority;
 use self::traffic::Workload;
 use self::values::{ValueKind, Values};
+use crate::contender::{Contender, names};
 use crate::options::{Choice, within};
 use crate::report::Report;
 use crate::runner::Runner;
-use crate::side::{Side, names};
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The options for a large store.
 #[derive(Args, Debug)]
@@ -65,12 +65,12 @@ impl ScaleOptions {
     pub(super) fn run(
         &self,
         run: ScaleRun,
-        sides: &[Side],
+        contenders: &[Contender],
         updates_per_second: u32,
         duration: Duration,
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, BenchError> {
         let values = match self.values {
-            ValueKind::Pods => Values::of_api_server(&sides[0])?,
+            ValueKind::Pods => Values::from_api_server(&contenders[0])?,
             ValueKind::Incompressible => Values::random(self.value_bytes),
         };
         let pods = self.pods.unwrap_or(match run {
@@ -87,15 +87,15 @@ impl ScaleOptions {
         let workload = Workload { pods, values, updates_per_second };
         // etcd has no scheduled backups, and does not support a store of that size.
         let is_compared = matches!(run, ScaleRun::Cluster | ScaleRun::Memory);
-        let sides = if is_compared { sides } else { &sides[sides.len() - 1..] };
-        let mut runner = Runner::new(Report::new(names(sides), &settings));
-        runner.turns(&run.name(), sides, 1, |runner, side| match run {
+        let contenders = if is_compared { contenders } else { &contenders[contenders.len() - 1..] };
+        let mut runner = Runner::new(Report::new(names(contenders), &settings));
+        runner.run_rounds(&run.name(), contenders, 1, |runner, contender| match run {
             ScaleRun::Cluster => {
-                comparison::cluster(runner, side, &workload, self.catch_up_priority)
+                comparison::run_cluster(runner, contender, &workload, self.catch_up_priority)
             }
-            ScaleRun::Memory => comparison::memory(runner, side, &workload),
-            ScaleRun::Long => endurance::long(runner, side, &workload, duration),
-            ScaleRun::Large => endurance::large(runner, side, &workload),
+            ScaleRun::Memory => comparison::run_memory(runner, contender, &workload),
+            ScaleRun::Long => endurance::run_long(runner, contender, &workload, duration),
+            ScaleRun::Large => endurance::run_large(runner, contender, &workload),
         });
         Ok(runner.finish())
     }

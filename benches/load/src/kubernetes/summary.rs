@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::clients::Measured;
+use super::clients::ClientResults;
 use super::lists::PAGE_LEN;
 use super::samples::{Sample, mean, series, values};
 use super::{MEMBERS, Scenario, growth};
-use crate::figure::{Figure, Goal};
-use crate::report::{Case, Report, clock};
+use crate::metric::{Goal, Metric};
+use crate::report::{LoadCase, Report, format_clock};
 use crate::usage::MIB;
 
 /// The figures, errors and violations of all systems. The only target is that the candidate has
@@ -17,36 +17,43 @@ pub(super) fn report(
     servers: Vec<String>,
     scenario: Scenario,
     samples: &[Sample],
-    measured: &[Measured],
+    measured: &[ClientResults],
 ) -> Report {
     let (seconds, rate) = (scenario.duration.as_secs_f64(), scenario.updates_per_second);
     let settings =
         format!("{} minutes, {rate} updates a second, {MEMBERS} members", seconds / 60.0);
     let mut report = Report::new(servers, &settings);
-    for (system, Measured { updates, pages, delays, findings, .. }) in measured.iter().enumerate() {
-        let mut add = |load: &str, all: &[Figure]| report.add(system, &Case::new(load, None), all);
-        add("updates", &[Figure("per second", updates.len() as f64 / seconds, Goal::Rate)]);
-        add("updates", &Figure::latencies(updates));
-        add(&format!("pages of {PAGE_LEN} objects"), &Figure::latencies(pages));
-        add("watch events", &Figure::latencies(delays));
-        add("all requests", &[Figure("errors", findings.errors_all() as f64, Goal::Cost)]);
+    for (system, ClientResults { updates, pages, watch_delays, findings, .. }) in
+        measured.iter().enumerate()
+    {
+        let mut add =
+            |load: &str, all: &[Metric]| report.add(system, &LoadCase::new(load, None), all);
+        add("updates", &[Metric("per second", updates.len() as f64 / seconds, Goal::Rate)]);
+        add("updates", &Metric::latencies(updates));
+        add(&format!("pages of {PAGE_LEN} objects"), &Metric::latencies(pages));
+        add("watch events", &Metric::latencies(watch_delays));
+        add("all requests", &[Metric("errors", findings.total_errors() as f64, Goal::Cost)]);
         let grown = growth::find(samples, system, scenario.duration);
         let violations = findings.violations as f64 + grown.len() as f64;
-        add("the whole run", &[Figure("violations", violations, Goal::AtMost(0.0))]);
-        note_members(system, samples, |load, name, cost| {
-            add(load, &[Figure(name, cost, Goal::Cost)])
+        add("the whole run", &[Metric("violations", violations, Goal::AtMost(0.0))]);
+        summarize_members(system, samples, |load, name, cost| {
+            add(load, &[Metric(name, cost, Goal::Cost)])
         });
         let name = &report.servers[system];
         let errors = findings.errors.iter();
         report.notes.extend(errors.map(|(reason, count)| format!("{name}: {count} × {reason}")));
-        let texts = findings.texts.iter().chain(&grown);
+        let texts = findings.descriptions.iter().chain(&grown);
         report.notes.extend(texts.map(|text| format!("{name}: VIOLATION: {text}")));
     }
     report
 }
 
-/// Passes the resources of a system's members to `note`, each with its load and its name.
-fn note_members(system: usize, samples: &[Sample], mut note: impl FnMut(&str, &'static str, f64)) {
+/// Passes the resources of a system's members to `add_metric`, each with its load and its name.
+fn summarize_members(
+    system: usize,
+    samples: &[Sample],
+    mut add_metric: impl FnMut(&str, &'static str, f64),
+) {
     let always = || Duration::ZERO..Duration::MAX;
     let numbers = [
         ("each member, mean", "resident MiB", series::RESIDENT_BYTES, MIB),
@@ -59,14 +66,14 @@ fn note_members(system: usize, samples: &[Sample], mut note: impl FnMut(&str, &'
     ];
     for (load, measure, series, unit) in numbers {
         if let Some(mean) = mean(values(samples, system, series, always())) {
-            note(load, measure, mean / unit);
+            add_metric(load, measure, mean / unit);
         }
     }
     let highest = |series| values(samples, system, series, always()).fold(0.0, f64::max) / MIB;
     let resident = highest(series::RESIDENT_BYTES);
-    note("largest member", "resident MiB", resident);
+    add_metric("largest member", "resident MiB", resident);
     let disk = highest(series::DATA_BYTES);
-    note("largest data directory", "disk MiB", disk);
+    add_metric("largest data directory", "disk MiB", disk);
     let of_member = |member| {
         let cpu = |sample: &&Sample| {
             (sample.system, sample.member) == (system, Some(member))
@@ -75,26 +82,26 @@ fn note_members(system: usize, samples: &[Sample], mut note: impl FnMut(&str, &'
         samples.iter().filter(cpu).map(|sample| sample.value).fold(0.0, f64::max)
     };
     let cpu_seconds = (0..MEMBERS).map(of_member).sum();
-    note("all members", "CPU s", cpu_seconds);
+    add_metric("all members", "CPU s", cpu_seconds);
 }
 
 /// A line for the log: the progress of the run, and the recent measurements of each system.
-pub(super) fn progress(
+pub(super) fn progress_line(
     names: &[String],
     samples: &[Sample],
     scenario: Scenario,
-    lately: Range<Duration>,
+    recent: Range<Duration>,
 ) -> String {
-    let mut line = format!("[{} of {}]", clock(lately.end), clock(scenario.duration));
+    let mut line = format!("[{} of {}]", format_clock(recent.end), format_clock(scenario.duration));
     for (system, name) in names.iter().enumerate() {
-        let lately = |series| mean(values(samples, system, series, lately.clone())).unwrap_or(0.0);
-        let violations = lately("violations").ceil();
+        let recent = |series| mean(values(samples, system, series, recent.clone())).unwrap_or(0.0);
+        let violations = recent("violations").ceil();
         line += &format!(
             " {name}: updates p99 {:.1} ms, {:.0} MiB on disk, {:.0} MiB resident, {violations} \
              violations;",
-            lately(series::UPDATE_P99),
-            lately(series::DATA_BYTES) / MIB,
-            lately(series::RESIDENT_BYTES) / MIB,
+            recent(series::UPDATE_P99),
+            recent(series::DATA_BYTES) / MIB,
+            recent(series::RESIDENT_BYTES) / MIB,
         );
     }
     line

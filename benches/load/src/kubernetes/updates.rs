@@ -12,12 +12,12 @@ use proto::etcdserverpb::response_op::Response;
 
 use super::contents;
 use super::findings::Findings;
-use super::history::{Change, Histories};
-use super::leases::{GRANT, Leases};
+use super::history::{Change, WatchHistories};
+use super::leases::{GRANT, LeasePool};
 use super::objects::{ObjectKind, Objects};
-use super::requests::{Call, Outbox, Role};
+use super::requests::{ConnectionRole, Outbox, RequestPurpose};
 use crate::histogram::Histogram;
-use crate::message::Noise;
+use crate::message::RandomText;
 use crate::request::{TXN, write_if_unchanged};
 use crate::wire::framed;
 
@@ -45,21 +45,21 @@ pub(super) struct Update {
     /// The size of the new value; `None` to delete the object.
     value_bytes: Option<usize>,
     /// The revision that the object must still have.
-    compared: i64,
+    expected_revision: i64,
     /// When the lease attached to the new value may expire.
-    lives_until: Option<Instant>,
+    earliest_expiry: Option<Instant>,
 }
 
 /// All updates of one system.
 #[derive(Debug)]
-pub(super) struct Updates {
+pub(super) struct Updater {
     objects: Objects,
-    noise: Noise,
+    noise: RandomText,
     rng: Rng,
-    event_leases: Leases<Update>,
-    master_leases: Leases<Update>,
+    event_leases: LeasePool<Update>,
+    master_leases: LeasePool<Update>,
     /// Keys with a lease: the revision of the last write, and how long the key must exist.
-    kept: BTreeMap<Bytes, (i64, Instant)>,
+    leased_keys: BTreeMap<Bytes, (i64, Instant)>,
     /// The time from when each update was due until its response.
     pub(super) latencies: Histogram,
     /// Updates that have not ended.
@@ -68,16 +68,16 @@ pub(super) struct Updates {
     pub(super) acknowledged: i64,
 }
 
-impl Updates {
+impl Updater {
     /// Prepares updates at this rate, with this lifetime of Kubernetes events.
     pub(super) fn new(per_second: u32, event_lifetime: Duration) -> Self {
         Self {
             objects: Objects::new(per_second),
-            noise: Noise::new(5),
+            noise: RandomText::new(5),
             rng: Rng::with_seed(6),
-            event_leases: Leases::new(event_lifetime, event_lifetime / 5),
-            master_leases: Leases::new(MASTER_LEASE.0, MASTER_LEASE.1),
-            kept: BTreeMap::new(),
+            event_leases: LeasePool::new(event_lifetime, event_lifetime / 5),
+            master_leases: LeasePool::new(MASTER_LEASE.0, MASTER_LEASE.1),
+            leased_keys: BTreeMap::new(),
             latencies: Histogram::default(),
             in_flight: 0,
             acknowledged: 0,
@@ -91,23 +91,28 @@ impl Updates {
 
     /// Creates an object before the measurement.
     pub(super) fn create(&mut self, object: usize, outbox: &mut Outbox) {
-        self.begin(UNMEASURED, Instant::now(), object, outbox);
+        self.start_update(UNMEASURED, Instant::now(), object, outbox);
     }
 
     /// Sends the update with this number, which was due at this time.
     pub(super) fn update(&mut self, number: u64, due: Instant, outbox: &mut Outbox) {
         let object = self.objects.choose(number);
-        self.begin(number, due, object, outbox);
+        self.start_update(number, due, object, outbox);
     }
 
-    fn begin(&mut self, number: u64, due: Instant, object: usize, outbox: &mut Outbox) {
-        let value_bytes = self.objects.value_bytes(object);
+    fn start_update(&mut self, number: u64, due: Instant, object: usize, outbox: &mut Outbox) {
+        let value_bytes = self.objects.next_value_bytes(object);
         let is_stale = self.rng.u32(..STALE_ONE_IN) == 0;
         let known = &mut self.objects.all[object];
-        known.is_busy = true;
-        let compared = if is_stale && known.former > 0 { known.former } else { known.revision };
+        known.is_in_flight = true;
+        let expected_revision = if is_stale && known.previous_revision > 0 {
+            known.previous_revision
+        } else {
+            known.revision
+        };
         self.in_flight += 1;
-        let update = Update { number, due, object, value_bytes, compared, lives_until: None };
+        let update =
+            Update { number, due, object, value_bytes, expected_revision, earliest_expiry: None };
         self.send(update, outbox);
     }
 
@@ -123,13 +128,18 @@ impl Updates {
         if let Some(leases) = leases {
             let (kind, now) = (object.kind, Instant::now());
             let Some(lease) = leases.attach(now) else {
-                if let Some(request) = leases.wait(update, now) {
-                    outbox.ask(Role::Updates, GRANT, request, Call::Lease(kind));
+                if let Some(request) = leases.enqueue(update, now) {
+                    outbox.push(
+                        ConnectionRole::Updates,
+                        GRANT,
+                        request,
+                        RequestPurpose::Lease(kind),
+                    );
                 }
                 return;
             };
             lease_id = lease.id;
-            update.lives_until = Some(lease.lives_until);
+            update.earliest_expiry = Some(lease.earliest_expiry);
         }
         let value = update.value_bytes.map(|len| {
             let mut value = format!("{:0NUMBER_DIGITS$}", update.number).into_bytes();
@@ -137,114 +147,117 @@ impl Updates {
             contents::fill(&mut value[NUMBER_DIGITS..], &mut self.noise);
             Bytes::from(value)
         });
-        let request = write_if_unchanged(&object.key, update.compared, value, lease_id);
-        outbox.ask(Role::Updates, TXN, framed(&request), Call::Update(update));
+        let request = write_if_unchanged(&object.key, update.expected_revision, value, lease_id);
+        outbox.push(ConnectionRole::Updates, TXN, framed(&request), RequestPurpose::Update(update));
     }
 
     /// Handles the response to an update.
-    pub(super) fn answer(
+    pub(super) fn handle_response(
         &mut self,
         update: Update,
-        answer: &[u8],
-        histories: &mut Histories,
+        response: &[u8],
+        histories: &mut WatchHistories,
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
-        let Some(answer) = findings.decode::<TxnResponse>("an update", answer) else {
-            return self.end(&update, true);
+        let Some(response) = findings.decode::<TxnResponse>("an update", response) else {
+            return self.finish_update(&update, true);
         };
-        if !answer.succeeded {
-            return self.try_again(update, &answer, findings, outbox);
+        if !response.succeeded {
+            return self.retry_after_conflict(update, &response, findings, outbox);
         }
         let object = &mut self.objects.all[update.object];
         let key = object.key.clone();
-        if update.compared != object.revision && !object.is_uncertain {
-            let (known, compared) = (object.revision, update.compared);
-            findings.violation(|| {
-                format!("{key:?} has revision {known}, but an update that expected {compared} won")
+        if update.expected_revision != object.revision && !object.is_uncertain {
+            let (known, expected) = (object.revision, update.expected_revision);
+            findings.add_violation(|| {
+                format!("{key:?} has revision {known}, but an update that expected {expected} won")
             });
         }
-        let revision = answer.header.unwrap_or_default().revision;
+        let revision = response.header.unwrap_or_default().revision;
         let now_known = if update.value_bytes.is_some() { revision } else { 0 };
-        object.former = object.revision;
+        object.previous_revision = object.revision;
         object.revision = now_known;
         self.acknowledged = self.acknowledged.max(revision);
         histories.acknowledge(revision, &key, findings);
-        if let Some(lives_until) = update.lives_until {
-            self.kept.insert(key, (revision, lives_until));
+        if let Some(earliest_expiry) = update.earliest_expiry {
+            self.leased_keys.insert(key, (revision, earliest_expiry));
         }
         if update.number != UNMEASURED {
-            self.latencies.note(update.due.elapsed());
+            self.latencies.record(update.due.elapsed());
         }
-        self.end(&update, false);
+        self.finish_update(&update, false);
     }
 
     /// Handles a conflict: the object has another revision than the update expected. Sends the
     /// update again.
-    fn try_again(
+    fn retry_after_conflict(
         &mut self,
         mut update: Update,
-        answer: &TxnResponse,
+        response: &TxnResponse,
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
-        let current = match answer.responses.first().and_then(|answer| answer.response.as_ref()) {
-            Some(Response::ResponseRange(found)) => {
-                found.kvs.first().map_or(0, |kv| kv.mod_revision)
-            }
-            other => {
-                findings.violation(|| format!("a conflict response without the object: {other:?}"));
-                return self.end(&update, true);
-            }
-        };
+        let current =
+            match response.responses.first().and_then(|response| response.response.as_ref()) {
+                Some(Response::ResponseRange(found)) => {
+                    found.kvs.first().map_or(0, |kv| kv.mod_revision)
+                }
+                other => {
+                    findings.add_violation(|| {
+                        format!("a conflict response without the object: {other:?}")
+                    });
+                    return self.finish_update(&update, true);
+                }
+            };
         let object = &mut self.objects.all[update.object];
-        let has_expired = current == 0 && update.lives_until.is_some();
+        let has_expired = current == 0 && update.earliest_expiry.is_some();
         let is_explained = object.is_uncertain || has_expired;
         // If the object still has the compared revision, the update should have succeeded.
-        if (current != object.revision && !is_explained) || current == update.compared {
-            let (key, known, compared) = (&object.key, object.revision, update.compared);
-            findings.violation(|| {
+        if (current != object.revision && !is_explained) || current == update.expected_revision {
+            let (key, known, expected) = (&object.key, object.revision, update.expected_revision);
+            findings.add_violation(|| {
                 format!(
                     "{key:?}: the last acknowledged write has revision {known}, the update \
-                     compared with {compared}, and the conflict response has {current}"
+                     compared with {expected}, and the conflict response has {current}"
                 )
             });
         }
         object.revision = current;
-        update.compared = current;
+        update.expected_revision = current;
         if current == 0 && update.value_bytes.is_none() {
             // The object to delete does not exist.
-            return self.end(&update, false);
+            return self.finish_update(&update, false);
         }
         self.send(update, outbox);
     }
 
     /// Handles an update that failed or has no response. The server may still have applied it.
-    pub(super) fn fail(&mut self, update: &Update) {
-        self.end(update, true);
+    pub(super) fn handle_failure(&mut self, update: &Update) {
+        self.finish_update(update, true);
     }
 
-    fn end(&mut self, update: &Update, is_uncertain: bool) {
+    fn finish_update(&mut self, update: &Update, is_uncertain: bool) {
         let object = &mut self.objects.all[update.object];
-        (object.is_busy, object.is_uncertain) = (false, is_uncertain);
+        (object.is_in_flight, object.is_uncertain) = (false, is_uncertain);
         self.in_flight -= 1;
     }
 
     /// Handles the response to the request for a lease. `None` if the request failed.
-    pub(super) fn lease(
+    pub(super) fn handle_lease_grant(
         &mut self,
         kind: ObjectKind,
-        answer: Option<&[u8]>,
+        response: Option<&[u8]>,
         findings: &mut Findings,
         outbox: &mut Outbox,
     ) {
         let is_event = kind == ObjectKind::Event;
         let leases = if is_event { &mut self.event_leases } else { &mut self.master_leases };
-        let granted = answer.map(|answer| leases.grant(answer, Instant::now()));
+        let granted = response.map(|response| leases.handle_grant(response, Instant::now()));
         match granted {
             Some(Ok(waiting)) => waiting.into_iter().for_each(|update| self.send(update, outbox)),
             Some(Err(reason)) => {
-                findings.violation(|| reason);
+                findings.add_violation(|| reason);
                 self.fail_waiting(kind);
             }
             None => self.fail_waiting(kind),
@@ -254,26 +267,26 @@ impl Updates {
     fn fail_waiting(&mut self, kind: ObjectKind) {
         let is_event = kind == ObjectKind::Event;
         let leases = if is_event { &mut self.event_leases } else { &mut self.master_leases };
-        let waiting = leases.fail();
+        let waiting = leases.handle_failure();
         // These updates were never sent, so they cannot have changed the object.
         waiting.iter().for_each(|update| {
             let was_uncertain = self.objects.all[update.object].is_uncertain;
-            self.end(update, was_uncertain);
+            self.finish_update(update, was_uncertain);
         });
     }
 
     /// Checks the deletion of a key. Keys with a lease are only deleted when the lease expires, and
     /// this must not be too early.
-    pub(super) fn note_deletion(&mut self, deletion: &Change, findings: &mut Findings) {
-        let Some(&(revision, until)) = self.kept.get(&deletion.key) else { return };
+    pub(super) fn check_deletion(&mut self, deletion: &Change, findings: &mut Findings) {
+        let Some(&(revision, until)) = self.leased_keys.get(&deletion.key) else { return };
         // This deletion came before the last write, so it is about an earlier lease.
         if deletion.revision < revision {
             return;
         }
-        self.kept.remove(&deletion.key);
+        self.leased_keys.remove(&deletion.key);
         let early = until.saturating_duration_since(Instant::now());
         if !early.is_zero() {
-            findings.violation(|| {
+            findings.add_violation(|| {
                 format!("the lease of {:?} expired too early by {early:?}", deletion.key)
             });
         }
@@ -281,7 +294,7 @@ impl Updates {
 }
 
 /// The number of the update that wrote a value. `None` if it was written before the measurement.
-pub(super) fn number_in(value: &[u8]) -> Option<u64> {
+pub(super) fn update_number_in(value: &[u8]) -> Option<u64> {
     let digits = std::str::from_utf8(value.get(..NUMBER_DIGITS)?).ok()?;
     digits.parse().ok().filter(|&number| number != UNMEASURED)
 }

@@ -13,18 +13,18 @@ use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 
 use super::findings::Findings;
-use super::history::{Change, Histories};
-use super::objects::{API_SERVERS, COMPACTION_KEY, watched};
-use super::updates::{Updates, number_in};
+use super::history::{Change, WatchHistories};
+use super::objects::{API_SERVERS, COMPACTION_KEY, watched_prefixes};
+use super::updates::{Updater, update_number_in};
 use crate::histogram::Histogram;
 use crate::pace::Pace;
 use crate::pool::Pool;
-use crate::watch::{WATCH, behind};
+use crate::watch::{WATCH, prefix_end};
 use crate::wire::{StreamId, framed};
 
 /// This bit is set in the tokens of watch streams. The other bits are the position of the API
 /// server.
-pub(super) const STREAM: u64 = 1 << 63;
+pub(super) const WATCH_STREAM_BIT: u64 = 1 << 63;
 
 /// How often an API server asks for the progress of its stream. Kubernetes does so while clients
 /// wait for a consistent list.
@@ -34,7 +34,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const TRIM_EVERY: usize = 256;
 
 #[derive(Debug)]
-struct Watch {
+struct WatchState {
     /// All events before this revision have been received. None of them may be received again.
     next_revision: i64,
     /// How many events the watch has received.
@@ -47,7 +47,7 @@ struct Watch {
 struct ApiServer {
     /// The connection, and the stream on it. `None` while there is no stream.
     stream: Option<(usize, StreamId)>,
-    watches: Vec<Watch>,
+    watches: Vec<WatchState>,
 }
 
 /// All watches of one system.
@@ -55,7 +55,7 @@ struct ApiServer {
 pub(super) struct Watches {
     prefixes: Vec<String>,
     servers: Vec<ApiServer>,
-    pub(super) histories: Histories,
+    pub(super) histories: WatchHistories,
     progress_due: Instant,
     /// When the measured updates are due. `None` before the measurement.
     pub(super) pace: Option<Pace>,
@@ -65,13 +65,13 @@ pub(super) struct Watches {
 
 impl Watches {
     pub(super) fn new() -> Self {
-        let prefixes = watched();
-        let watch = || Watch { next_revision: 1, position: 0, is_requested: false };
+        let prefixes = watched_prefixes();
+        let watch = || WatchState { next_revision: 1, position: 0, is_requested: false };
         let server =
             || ApiServer { stream: None, watches: prefixes.iter().map(|_| watch()).collect() };
         Self {
             servers: (0..API_SERVERS).map(|_| server()).collect(),
-            histories: Histories::new(prefixes.len()),
+            histories: WatchHistories::new(prefixes.len()),
             prefixes,
             progress_due: Instant::now(),
             pace: None,
@@ -81,20 +81,24 @@ impl Watches {
 
     /// Creates the missing watches. New streams use the connection from `connections` that has the
     /// fewest. Requests progress notifications when they are due.
-    pub(super) fn maintain(&mut self, pool: &mut Pool, connections: &[usize]) {
-        let asks_progress = Instant::now() >= self.progress_due;
-        if asks_progress {
+    pub(super) fn tick(&mut self, pool: &mut Pool, connections: &[usize]) {
+        let is_progress_due = Instant::now() >= self.progress_due;
+        if is_progress_due {
             self.progress_due = Instant::now() + PROGRESS_INTERVAL;
         }
         for position in 0..self.servers.len() {
             let mut requests = Vec::new();
             for (prefix, watch) in self.servers[position].watches.iter_mut().enumerate() {
                 if !watch.is_requested {
-                    requests.push(creation(&self.prefixes[prefix], prefix, watch.next_revision));
+                    requests.push(create_request(
+                        &self.prefixes[prefix],
+                        prefix,
+                        watch.next_revision,
+                    ));
                 }
             }
             if let Some((connection, stream)) = self.servers[position].stream {
-                if asks_progress {
+                if is_progress_due {
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                     requests.push(framed(&WatchRequest { request_union: Some(progress) }));
                 }
@@ -110,7 +114,7 @@ impl Watches {
                     continue;
                 };
                 let streams = pool.streams(connection);
-                let stream = streams.open(WATCH, first, STREAM | position as u64);
+                let stream = streams.open(WATCH, first, WATCH_STREAM_BIT | position as u64);
                 rest.iter().for_each(|request| streams.send(stream, request));
                 self.servers[position].stream = Some((connection, stream));
             }
@@ -119,9 +123,9 @@ impl Watches {
         }
     }
 
-    /// Handles the end of a stream. [`Watches::maintain`] opens another one.
-    pub(super) fn end(&mut self, token: u64) {
-        let server = &mut self.servers[(token & !STREAM) as usize];
+    /// Handles the end of a stream. [`Watches::tick`] opens another one.
+    pub(super) fn handle_stream_end(&mut self, token: u64) {
+        let server = &mut self.servers[(token & !WATCH_STREAM_BIT) as usize];
         server.stream = None;
         server.watches.iter_mut().for_each(|watch| watch.is_requested = false);
     }
@@ -131,31 +135,32 @@ impl Watches {
         &mut self,
         token: u64,
         message: &[u8],
-        updates: &mut Updates,
+        updates: &mut Updater,
         findings: &mut Findings,
     ) {
-        let server = (token & !STREAM) as usize;
+        let server = (token & !WATCH_STREAM_BIT) as usize;
         let Some(response) = findings.decode::<WatchResponse>("a watch", message) else { return };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         // The ID -1 stands for all watches of the stream.
         if response.watch_id == -1 && !response.canceled {
             for prefix in 0..self.prefixes.len() {
-                self.progress(server, prefix, revision, findings);
+                self.handle_progress(server, prefix, revision, findings);
             }
             return;
         }
         let prefix = usize::try_from(response.watch_id - 1).unwrap_or(usize::MAX);
         if prefix >= self.prefixes.len() {
-            return findings.violation(|| format!("a response for an unknown watch: {response:?}"));
+            return findings
+                .add_violation(|| format!("a response for an unknown watch: {response:?}"));
         }
         if response.canceled {
             self.servers[server].watches[prefix].is_requested = false;
-            self.cancel(server, prefix, &response, findings);
+            self.handle_cancel(server, prefix, &response, findings);
         } else if !response.events.is_empty() {
             let last = response.events.iter().filter_map(|event| event.kv.as_ref()).next_back();
             let next_revision = last.map_or(0, |kv| kv.mod_revision + 1);
             for event in response.events {
-                self.event(server, prefix, event, updates, findings);
+                self.handle_event(server, prefix, event, updates, findings);
             }
             let watch = &mut self.servers[server].watches[prefix];
             // This follows the loop, because several events of a response can have the same
@@ -166,13 +171,13 @@ impl Watches {
                 self.histories.trim(prefix, positions.min().unwrap_or(0));
             }
         } else if !response.created {
-            self.progress(server, prefix, revision, findings);
+            self.handle_progress(server, prefix, revision, findings);
         }
     }
 
     /// Handles a watch that the member has canceled. It is created again and continues after its
     /// last event. This fails if that revision is compacted, and then events are lost.
-    fn cancel(
+    fn handle_cancel(
         &mut self,
         server: usize,
         prefix: usize,
@@ -181,10 +186,10 @@ impl Watches {
     ) {
         let watch = &mut self.servers[server].watches[prefix];
         if response.compact_revision == 0 {
-            return findings.error(format!("watch canceled: {}", response.cancel_reason));
+            return findings.add_error(format!("watch canceled: {}", response.cancel_reason));
         }
         let (from, compacted) = (watch.next_revision, response.compact_revision);
-        findings.violation(|| {
+        findings.add_violation(|| {
             let prefix = &self.prefixes[prefix];
             format!("{prefix}: cannot watch from revision {from}: compacted up to {compacted}")
         });
@@ -194,11 +199,17 @@ impl Watches {
 
     /// Handles a progress notification: the member says that it has sent all events up to a
     /// revision.
-    fn progress(&mut self, server: usize, prefix: usize, revision: i64, findings: &mut Findings) {
+    fn handle_progress(
+        &mut self,
+        server: usize,
+        prefix: usize,
+        revision: i64,
+        findings: &mut Findings,
+    ) {
         let watch = &mut self.servers[server].watches[prefix];
         let missing = self.histories.next_revision(prefix, watch.position);
         if let Some(missing) = missing.filter(|&missing| missing <= revision) {
-            findings.violation(|| {
+            findings.add_violation(|| {
                 let prefix = &self.prefixes[prefix];
                 format!("{prefix}: progress up to {revision} without the event of {missing}")
             });
@@ -206,52 +217,52 @@ impl Watches {
         watch.next_revision = watch.next_revision.max(revision + 1);
     }
 
-    fn event(
+    fn handle_event(
         &mut self,
         server: usize,
         prefix: usize,
         event: Event,
-        updates: &mut Updates,
+        updates: &mut Updater,
         findings: &mut Findings,
     ) {
         let is_deletion = event.r#type() == EventType::Delete;
         let Some(kv) = event.kv else {
-            return findings.violation(|| "received an event without a key".to_owned());
+            return findings.add_violation(|| "received an event without a key".to_owned());
         };
         let watch = &mut self.servers[server].watches[prefix];
         let revision = kv.mod_revision;
         if revision < watch.next_revision {
             let expected = watch.next_revision;
-            return findings.violation(|| {
+            return findings.add_violation(|| {
                 let key = &kv.key;
                 format!("{key:?}: event of revision {revision}, expected {expected} or later")
             });
         }
-        let former = self.histories.keys.get(&kv.key).copied();
+        let previous = self.histories.keys.get(&kv.key).copied();
         let change = Change { revision, key: kv.key, is_deletion };
         let received = self.histories.receive(prefix, watch.position, change.clone(), findings);
         match received {
             Ok(is_first) => {
                 watch.position += 1;
                 if is_first {
-                    check_former(
+                    check_previous_revision(
                         &change,
-                        former,
+                        previous,
                         event.prev_kv.map(|kv| kv.mod_revision),
                         findings,
                     );
                 }
                 if is_first && is_deletion {
-                    updates.note_deletion(&change, findings);
+                    updates.check_deletion(&change, findings);
                 }
             }
             Err(reason) => {
-                findings.violation(|| format!("API server {server} {reason}"));
+                findings.add_violation(|| format!("API server {server} {reason}"));
                 watch.position = self.histories.position_after(prefix, revision);
             }
         }
-        if let (Some(pace), Some(number)) = (self.pace, number_in(&kv.value)) {
-            self.delays.note(pace.due(number).elapsed());
+        if let (Some(pace), Some(number)) = (self.pace, update_number_in(&kv.value)) {
+            self.delays.record(pace.due(number).elapsed());
         }
     }
 
@@ -271,7 +282,7 @@ impl Watches {
             for (prefix, watch) in server.watches.iter().enumerate() {
                 let missing = self.histories.len(prefix) - watch.position;
                 if missing > 0 {
-                    findings.violation(|| {
+                    findings.add_violation(|| {
                         let prefix = &self.prefixes[prefix];
                         format!("API server {position} lacks {missing} events of {prefix}")
                     });
@@ -282,17 +293,22 @@ impl Watches {
 }
 
 /// Checks the previous revision of the key in an event. It is missing if it is compacted.
-fn check_former(change: &Change, known: Option<i64>, told: Option<i64>, findings: &mut Findings) {
-    if told.is_some() && told != known {
-        findings.violation(|| {
-            format!("{change:?} has the previous revision {told:?}, expected {known:?}")
+fn check_previous_revision(
+    change: &Change,
+    known: Option<i64>,
+    reported: Option<i64>,
+    findings: &mut Findings,
+) {
+    if reported.is_some() && reported != known {
+        findings.add_violation(|| {
+            format!("{change:?} has the previous revision {reported:?}, expected {known:?}")
         });
     }
 }
 
 /// The request for a watch. Its ID is the position of the prefix, counted from 1.
-fn creation(prefix: &str, position: usize, start_revision: i64) -> Vec<u8> {
-    let range_end = if prefix == COMPACTION_KEY { Vec::new() } else { behind(prefix) };
+fn create_request(prefix: &str, position: usize, start_revision: i64) -> Vec<u8> {
+    let range_end = if prefix == COMPACTION_KEY { Vec::new() } else { prefix_end(prefix) };
     let create = WatchCreateRequest {
         key: prefix.to_owned().into(),
         range_end: range_end.into(),

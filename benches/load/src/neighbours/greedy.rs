@@ -10,13 +10,13 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{PutRequest, RangeRequest, WatchProgressRequest, WatchRequest};
 
-use crate::message::{Noise, Template, blank, fields, key, number_of};
-use crate::pace::Stop;
+use crate::message::{RandomText, RequestTemplate, fields, key, placeholder, varint_field};
+use crate::pace::StopSignal;
 use crate::pool::Pool;
-use crate::request::{PREFIX, PUT, RANGE, put_of, range_from};
-use crate::users::{AUTHENTICATE, CLIENT, login};
-use crate::watch::{WATCH, WATCHED, creation};
-use crate::wire::{Broken, Event, StreamId, Streams, Token, framed};
+use crate::request::{PREFIX, PUT, RANGE, range_from, template_put};
+use crate::users::{AUTHENTICATE, CLIENT, authenticate_request};
+use crate::watch::{WATCH, WATCHED_PREFIX, encoded_watch};
+use crate::wire::{AuthToken, BenchError, Event, StreamId, Streams, framed};
 
 /// The keys of the store. A range of all of them has 29 MB.
 pub(super) const KEYS: usize = 100_000;
@@ -40,15 +40,15 @@ const BURST_EVERY: Duration = Duration::from_secs(1);
 const BURST_WATCHERS: usize = 100;
 
 /// The longest time for which a client does not check whether it must stop.
-const TURN_MAX: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The numbers of two fields of a `WatchResponse`.
-const CANCELED: u64 = 4;
-const EVENTS: u64 = 11;
+const CANCELED_FIELD: u64 = 4;
+const EVENTS_FIELD: u64 = 11;
 
 /// A kind of greedy client. The kinds run in this order.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum GreedyKind {
     /// No greedy client, for comparison.
     #[value(name = "none")]
     Absent,
@@ -72,15 +72,18 @@ pub(crate) enum Kind {
     Shared,
 }
 
-impl Kind {
+impl GreedyKind {
     /// The clients of this kind. Each one gets a thread.
     pub(super) fn clients(self) -> Vec<Self> {
-        let single = Self::value_variants().iter().copied().filter(|kind| kind.shape().0 > 0);
+        let single = Self::value_variants()
+            .iter()
+            .copied()
+            .filter(|kind| kind.connections_and_calls().0 > 0);
         single.filter(|kind| self == Self::Together || self == *kind).collect()
     }
 
-    /// What [`Tally::done`] counts.
-    pub(super) fn unit(self) -> &'static str {
+    /// What [`GreedyStats::done`] counts.
+    pub(super) fn metric_name(self) -> &'static str {
         match self {
             Self::Absent | Self::Together | Self::Shared => "greedy requests",
             Self::Ranges => "greedy ranges",
@@ -94,7 +97,7 @@ impl Kind {
     }
 
     /// The connections of a single client, and the open calls of each.
-    fn shape(self) -> (usize, usize) {
+    fn connections_and_calls(self) -> (usize, usize) {
         match self {
             Self::Absent | Self::Together | Self::Shared => (0, 0),
             Self::Ranges => (4, 8),
@@ -109,52 +112,54 @@ impl Kind {
 
 /// What a greedy client has achieved.
 #[derive(Clone, Debug)]
-pub(super) struct Tally {
-    pub(super) kind: Kind,
+pub(super) struct GreedyStats {
+    pub(super) kind: GreedyKind,
     pub(super) done: usize,
     /// Calls that have failed, watchers that were canceled, and connections that were closed.
-    pub(super) refused: usize,
+    pub(super) rejected: usize,
     /// The reason of the last of them.
-    pub(super) refusal: Option<String>,
+    pub(super) last_rejection: Option<String>,
 }
 
 /// Runs a single greedy client on this thread until `stop`.
 pub(super) fn run(
-    kind: Kind,
+    kind: GreedyKind,
     endpoint: &str,
     token: Option<&str>,
-    stop: &Stop,
-) -> Result<Tally, Broken> {
-    let (connections, _) = kind.shape();
+    stop: &StopSignal,
+) -> Result<GreedyStats, BenchError> {
+    let (connections, _) = kind.connections_and_calls();
     let mut pool = Pool::open_from(Some(SOURCE), &[endpoint.to_owned()], connections)?;
-    let mut client = Greedy::new(kind);
+    let mut client = GreedyClient::new(kind);
     for number in 0..connections {
-        client.begin_all(number, token, pool.streams(number));
+        client.start_calls(number, token, pool.streams(number));
         pool.flush(number)?;
     }
     let mut next_burst = Instant::now();
     while !stop.is_reached() {
-        if kind == Kind::Unread {
-            thread::sleep(TURN_MAX);
+        if kind == GreedyKind::Unread {
+            thread::sleep(POLL_INTERVAL);
             continue;
         }
-        if kind == Kind::Progress && Instant::now() >= next_burst {
-            client.burst(pool.streams(0));
+        if kind == GreedyKind::Progress && Instant::now() >= next_burst {
+            client.send_progress_burst(pool.streams(0));
             next_burst += BURST_EVERY;
         }
-        let until = Instant::now() + TURN_MAX;
-        let losses = pool.turn_with_losses(until, &mut |event, streams| client.on(event, streams));
-        for loss in losses? {
-            client.refuse(loss.reason.to_string());
+        let until = Instant::now() + POLL_INTERVAL;
+        let disconnects = pool.poll_with_disconnects(until, &mut |event, streams| {
+            client.handle_event(event, streams)
+        });
+        for disconnect in disconnects? {
+            client.record_rejection(disconnect.reason.to_string());
         }
         for number in 0..connections {
             // Connecting fails if the member was killed, and `stop` is then reached.
             if !pool.is_open(number) && pool.reopen(number).is_ok() {
-                client.begin_all(number, token, pool.streams(number));
+                client.start_calls(number, token, pool.streams(number));
             }
         }
     }
-    Ok(client.tally)
+    Ok(client.stats)
 }
 
 /// A range of `keys` keys that begins at the key with the number `from`.
@@ -163,46 +168,46 @@ pub(super) fn range_of(from: usize, keys: usize) -> RangeRequest {
 }
 
 /// The calls of a client. The token of a call is its position among all of them.
-struct Greedy {
-    tally: Tally,
-    put: Template,
-    noise: Noise,
+struct GreedyClient {
+    stats: GreedyStats,
+    put: RequestTemplate,
+    noise: RandomText,
     /// For each call that is a watch: its stream, and the events of its newest watcher.
     watches: Vec<Option<(StreamId, usize)>>,
 }
 
-impl Greedy {
-    fn new(kind: Kind) -> Self {
-        let (connections, calls) = kind.shape();
+impl GreedyClient {
+    fn new(kind: GreedyKind) -> Self {
+        let (connections, calls) = kind.connections_and_calls();
         // The puts have their own keys, so that the other clients' ranges keep their size.
-        let value = blank(FLOOD_VALUE_BYTES).into();
-        let put = PutRequest { key: key(WATCHED, 0).into(), value, ..put_of(0) };
+        let value = placeholder(FLOOD_VALUE_BYTES).into();
+        let put = PutRequest { key: key(WATCHED_PREFIX, 0).into(), value, ..template_put(0) };
         Self {
-            tally: Tally { kind, done: 0, refused: 0, refusal: None },
-            put: Template::new(PUT, &put, WATCHED),
-            noise: Noise::new(3),
+            stats: GreedyStats { kind, done: 0, rejected: 0, last_rejection: None },
+            put: RequestTemplate::new(PUT, &put, WATCHED_PREFIX),
+            noise: RandomText::new(3),
             watches: vec![None; connections * calls],
         }
     }
 
     /// Begins all calls of a new connection.
-    fn begin_all(&mut self, connection: usize, token: Option<&str>, streams: &mut Streams) {
+    fn start_calls(&mut self, connection: usize, token: Option<&str>, streams: &mut Streams) {
         // A client that logs in has no token yet.
-        if let Some(token) = token.filter(|_| self.tally.kind != Kind::Logins) {
-            streams.set_token(Token(token.to_owned()));
+        if let Some(token) = token.filter(|_| self.stats.kind != GreedyKind::Logins) {
+            streams.set_token(AuthToken(token.to_owned()));
         }
-        let (_, calls) = self.tally.kind.shape();
+        let (_, calls) = self.stats.kind.connections_and_calls();
         for call in connection * calls..(connection + 1) * calls {
-            self.begin(call, streams);
+            self.start_call(call, streams);
         }
     }
 
-    fn begin(&mut self, call: usize, streams: &mut Streams) {
+    fn start_call(&mut self, call: usize, streams: &mut Streams) {
         let token = call as u64;
-        match self.tally.kind {
-            Kind::Absent | Kind::Together | Kind::Shared => {}
-            Kind::Ranges => streams.call(RANGE, &framed(&range_of(0, KEYS)), token),
-            Kind::Sorted => {
+        match self.stats.kind {
+            GreedyKind::Absent | GreedyKind::Together | GreedyKind::Shared => {}
+            GreedyKind::Ranges => streams.call(RANGE, &framed(&range_of(0, KEYS)), token),
+            GreedyKind::Sorted => {
                 let range = RangeRequest {
                     sort_order: SortOrder::Descend.into(),
                     sort_target: SortTarget::Value.into(),
@@ -210,68 +215,71 @@ impl Greedy {
                 };
                 streams.call(RANGE, &framed(&range), token);
             }
-            Kind::Watchers => {
-                self.watches[call] = Some((streams.open(WATCH, &creation(PREFIX, 1), token), 0));
+            GreedyKind::Watchers => {
+                self.watches[call] =
+                    Some((streams.open(WATCH, &encoded_watch(PREFIX, 1), token), 0));
             }
-            Kind::Progress => {
-                let watchers = creation(PREFIX, 0).repeat(BURST_WATCHERS);
+            GreedyKind::Progress => {
+                let watchers = encoded_watch(PREFIX, 0).repeat(BURST_WATCHERS);
                 self.watches[call] = Some((streams.open(WATCH, &watchers, token), 0));
             }
-            Kind::Puts => {
-                let number = (self.tally.done + call) % KEYS;
+            GreedyKind::Puts => {
+                let number = (self.stats.done + call) % KEYS;
                 streams.call(PUT, self.put.fill([number], &mut self.noise), token);
             }
-            Kind::Logins => streams.call(AUTHENTICATE, &framed(&login(CLIENT)), token),
-            Kind::Unread => {
+            GreedyKind::Logins => {
+                streams.call(AUTHENTICATE, &framed(&authenticate_request(CLIENT)), token)
+            }
+            GreedyKind::Unread => {
                 streams.call(RANGE, &framed(&range_of(0, UNREAD_KEYS)), token);
-                self.tally.done += 1;
+                self.stats.done += 1;
             }
         }
     }
 
-    fn burst(&self, streams: &mut Streams) {
+    fn send_progress_burst(&self, streams: &mut Streams) {
         let request_union = Some(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         if let Some((stream, _)) = self.watches[0] {
             streams.send(stream, &framed(&WatchRequest { request_union }).repeat(BURST));
         }
     }
 
-    fn on(&mut self, event: Event<'_>, streams: &mut Streams) {
+    fn handle_event(&mut self, event: Event<'_>, streams: &mut Streams) {
         match event {
             Event::Message { token, body } => self.on_message(token as usize, body, streams),
             Event::Ended { token, result } => {
                 match result {
-                    Ok(()) => self.tally.done += 1,
-                    Err(failure) => self.refuse(failure.to_string()),
+                    Ok(()) => self.stats.done += 1,
+                    Err(failure) => self.record_rejection(failure.to_string()),
                 }
-                self.begin(token as usize, streams);
+                self.start_call(token as usize, streams);
             }
         }
     }
 
     fn on_message(&mut self, call: usize, body: &[u8], streams: &mut Streams) {
         let Some((stream, received)) = &mut self.watches[call] else { return };
-        let is_canceled = number_of(body, CANCELED) == 1;
-        if self.tally.kind == Kind::Watchers {
-            let events = fields(body).filter(|(number, _)| *number == EVENTS).count();
-            self.tally.done += events;
+        let is_canceled = varint_field(body, CANCELED_FIELD) == 1;
+        if self.stats.kind == GreedyKind::Watchers {
+            let events = fields(body).filter(|(number, _)| *number == EVENTS_FIELD).count();
+            self.stats.done += events;
             *received += events;
             if is_canceled || *received >= KEYS {
                 *received = 0;
-                streams.send(*stream, &creation(PREFIX, 1));
+                streams.send(*stream, &encoded_watch(PREFIX, 1));
             }
         } else if fields(body).all(|(number, _)| number <= 2) {
             // A progress response has only a header and an ID.
-            self.tally.done += 1;
+            self.stats.done += 1;
         }
         if is_canceled {
-            self.refuse("the server has canceled a watcher".to_owned());
+            self.record_rejection("the server has canceled a watcher".to_owned());
         }
     }
 
-    fn refuse(&mut self, reason: String) {
-        self.tally.refused += 1;
-        self.tally.refusal = Some(reason);
+    fn record_rejection(&mut self, reason: String) {
+        self.stats.rejected += 1;
+        self.stats.last_rejection = Some(reason);
     }
 }
 
@@ -281,43 +289,43 @@ mod tests {
     use proto::etcdserverpb::WatchResponse;
 
     use super::*;
-    use crate::wire::{Connection, Failure};
+    use crate::wire::{CallFailure, Connection};
 
-    fn begun(kind: Kind) -> (Greedy, Streams) {
+    fn started_client(kind: GreedyKind) -> (GreedyClient, Streams) {
         let mut streams = Connection::new("member".to_owned()).streams;
-        let mut client = Greedy::new(kind);
-        client.begin_all(0, None, &mut streams);
+        let mut client = GreedyClient::new(kind);
+        client.start_calls(0, None, &mut streams);
         streams.unsent().clear();
         (client, streams)
     }
 
     #[test]
     fn together_has_each_greedy_client_once() {
-        assert_eq!(Kind::Together.clients(), Kind::value_variants()[1..8]);
-        assert_eq!(Kind::Sorted.clients(), [Kind::Sorted]);
-        assert!(Kind::Absent.clients().is_empty());
+        assert_eq!(GreedyKind::Together.clients(), GreedyKind::value_variants()[1..8]);
+        assert_eq!(GreedyKind::Sorted.clients(), [GreedyKind::Sorted]);
+        assert!(GreedyKind::Absent.clients().is_empty());
     }
 
     #[test]
-    fn a_refused_call_is_counted_and_repeated() {
-        let (mut client, mut streams) = begun(Kind::Sorted);
+    fn a_rejected_call_is_counted_and_retried() {
+        let (mut client, mut streams) = started_client(GreedyKind::Sorted);
         assert_eq!(streams.tokens().len(), 64);
-        let result = Err(Failure { code: Some(8), message: "no memory".to_owned() });
-        client.on(Event::Ended { token: 3, result }, &mut streams);
-        assert_eq!((client.tally.done, client.tally.refused), (0, 1));
+        let result = Err(CallFailure { code: Some(8), message: "no memory".to_owned() });
+        client.handle_event(Event::Ended { token: 3, result }, &mut streams);
+        assert_eq!((client.stats.done, client.stats.rejected), (0, 1));
         assert_eq!(streams.tokens().last(), Some(&3));
     }
 
     #[test]
     fn a_new_watcher_follows_one_that_has_caught_up() {
-        let (mut client, mut streams) = begun(Kind::Watchers);
+        let (mut client, mut streams) = started_client(GreedyKind::Watchers);
         let mut half = WatchResponse::default();
         half.events.resize(KEYS / 2, Default::default());
         let body = half.encode_to_vec();
-        client.on(Event::Message { token: 0, body: &body }, &mut streams);
+        client.handle_event(Event::Message { token: 0, body: &body }, &mut streams);
         assert!(streams.unsent().is_empty());
-        client.on(Event::Message { token: 0, body: &body }, &mut streams);
-        assert!(streams.unsent().ends_with(&creation(PREFIX, 1)));
-        assert_eq!(client.tally.done, KEYS);
+        client.handle_event(Event::Message { token: 0, body: &body }, &mut streams);
+        assert!(streams.unsent().ends_with(&encoded_watch(PREFIX, 1)));
+        assert_eq!(client.stats.done, KEYS);
     }
 }

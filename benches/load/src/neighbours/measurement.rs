@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::greedy::{Kind, Tally};
-use crate::figure::{Figure, Goal};
+use super::greedy::{GreedyKind, GreedyStats};
+use crate::metric::{Goal, Metric};
 use crate::options::Choice;
-use crate::outcome::Outcome;
+use crate::outcome::LoadOutcome;
 use crate::runner::Runner;
 use crate::usage::MIB;
 
@@ -21,11 +21,11 @@ const P99_MAX_MS: f64 = 50.0;
 
 /// The result of one server beside one kind of greedy client.
 #[derive(Debug, Default)]
-pub(super) struct Measurement {
-    pub(super) quiet: Outcome,
+pub(super) struct NeighbourResult {
+    pub(super) quiet: LoadOutcome,
     /// The same requests, divided into the [`QUIET_REQUESTS`].
-    pub(super) of_each: [Outcome; QUIET_REQUESTS.len()],
-    pub(super) greedy: Vec<Tally>,
+    pub(super) by_request_kind: [LoadOutcome; QUIET_REQUESTS.len()],
+    pub(super) greedy: Vec<GreedyStats>,
     /// How long the greedy clients have run.
     pub(super) measured: Duration,
     /// The most resident memory of one member since its start.
@@ -34,45 +34,48 @@ pub(super) struct Measurement {
     pub(super) was_killed: bool,
 }
 
-impl Measurement {
-    pub(super) fn report(&self, kind: Kind, runner: &mut Runner) {
+impl NeighbourResult {
+    pub(super) fn report(&self, kind: GreedyKind, runner: &mut Runner) {
         let load = &kind.name();
-        runner.add(load, &self.figures(kind));
+        runner.add(load, &self.metrics(kind));
         if self.was_killed {
             let text = format!("killed for its memory after {:.1?}", self.measured);
-            runner.note(load, &format!("{text}, which ended all waits"));
+            runner.add_note(load, &format!("{text}, which ended all waits"));
         }
-        if let Some(reason) = &self.quiet.failure {
-            runner.note(load, &format!("the quiet client's last error: {reason}"));
+        if let Some(reason) = &self.quiet.last_failure {
+            runner.add_note(load, &format!("the quiet client's last error: {reason}"));
         }
-        for Tally { kind, refused, refusal, .. } in &self.greedy {
-            let (kind, Some(reason)) = (kind.name(), refusal) else { continue };
-            runner.note(load, &format!("{refused} refusals of {kind}, the last one: {reason}"));
+        for GreedyStats { kind, rejected, last_rejection, .. } in &self.greedy {
+            let (kind, Some(reason)) = (kind.name(), last_rejection) else { continue };
+            runner
+                .add_note(load, &format!("{rejected} refusals of {kind}, the last one: {reason}"));
         }
     }
 
-    fn figures(&self, kind: Kind) -> Vec<Figure> {
-        let [p50, Figure(name, p99, _), longest] = Figure::latencies(&self.quiet.latencies);
-        let p99 = if self.quiet.answered > 0 { p99 } else { f64::INFINITY };
+    fn metrics(&self, kind: GreedyKind) -> Vec<Metric> {
+        let [p50, Metric(name, p99, _), longest] = Metric::latencies(&self.quiet.latencies);
+        let p99 = if self.quiet.responses > 0 { p99 } else { f64::INFINITY };
         // No time is promised beside all kinds together.
-        let goal = if kind == Kind::Together { Goal::Cost } else { Goal::Below(P99_MAX_MS) };
-        let mut figures = vec![p50, Figure(name, p99, goal), longest];
+        let goal = if kind == GreedyKind::Together { Goal::Cost } else { Goal::Below(P99_MAX_MS) };
+        let mut metrics = vec![p50, Metric(name, p99, goal), longest];
         // Without a greedy client, the order of two short latencies says nothing.
-        if kind != Kind::Absent {
-            figures.push(Figure("p99 beside the reference's, ms", p99, Goal::BelowReference));
+        if kind != GreedyKind::Absent {
+            metrics.push(Metric("p99 beside the reference's, ms", p99, Goal::BelowReference));
         }
-        for (name, own) in QUIET_REQUESTS.into_iter().zip(&self.of_each) {
-            let p99 = Figure(name, own.latencies.quantile_ms(0.99), Goal::Cost);
-            figures.extend((own.answered > 0).then_some(p99));
+        for (name, own) in QUIET_REQUESTS.into_iter().zip(&self.by_request_kind) {
+            let p99 = Metric(name, own.latencies.quantile_ms(0.99), Goal::Cost);
+            metrics.extend((own.responses > 0).then_some(p99));
         }
-        figures.push(Figure("errors", self.quiet.failed as f64, Goal::AtMost(0.0)));
-        let done = |tally: &Tally| Figure(tally.kind.unit(), tally.done as f64, Goal::Neutral);
-        figures.extend(self.greedy.iter().map(done));
-        let refused = self.greedy.iter().map(|tally| tally.refused).sum::<usize>();
-        figures.push(Figure("greedy requests refused", refused as f64, Goal::Neutral));
+        metrics.push(Metric("errors", self.quiet.failed as f64, Goal::AtMost(0.0)));
+        let done = |stats: &GreedyStats| {
+            Metric(stats.kind.metric_name(), stats.done as f64, Goal::Neutral)
+        };
+        metrics.extend(self.greedy.iter().map(done));
+        let rejected = self.greedy.iter().map(|stats| stats.rejected).sum::<usize>();
+        metrics.push(Metric("greedy requests refused", rejected as f64, Goal::Neutral));
         let peak = self.peak_bytes as f64 / MIB;
-        figures.push(Figure("peak MiB", peak, Goal::AtMost(LIMIT_MIB as f64)));
-        figures
+        metrics.push(Metric("peak MiB", peak, Goal::AtMost(LIMIT_MIB as f64)));
+        metrics
     }
 }
 
@@ -80,36 +83,36 @@ impl Measurement {
 mod tests {
     use super::*;
 
-    fn measurement(wait_ms: u64, peak_bytes: u64) -> Measurement {
-        let mut measurement = Measurement { peak_bytes, ..Measurement::default() };
-        measurement.quiet.note(Duration::from_millis(wait_ms));
+    fn measurement(wait_ms: u64, peak_bytes: u64) -> NeighbourResult {
+        let mut measurement = NeighbourResult { peak_bytes, ..NeighbourResult::default() };
+        measurement.quiet.record(Duration::from_millis(wait_ms));
         measurement
     }
 
     #[test]
-    fn each_goal_is_judged_alone() {
+    fn each_goal_is_evaluated_independently() {
         let (good, bad) = (measurement(49, 512 << 20), measurement(50, (512 << 20) + 1));
-        let missed = |own: &Measurement, kind, reference| {
+        let missed = |own: &NeighbourResult, kind, reference| {
             let is_missed =
-                |figure: &Figure| figure.2.is_met(reference, Some(figure.1)) == Some(false);
-            own.figures(kind)
+                |metric: &Metric| metric.2.is_met(reference, Some(metric.1)) == Some(false);
+            own.metrics(kind)
                 .into_iter()
                 .filter(is_missed)
-                .map(|figure| figure.0)
+                .map(|metric| metric.0)
                 .collect::<Vec<_>>()
         };
-        assert!(missed(&good, Kind::Puts, Some(50.0)).is_empty());
-        assert_eq!(missed(&bad, Kind::Puts, Some(49.0)).len(), 3);
-        assert_eq!(missed(&Measurement::default(), Kind::Puts, None), ["p99 ms"]);
-        assert_eq!(missed(&bad, Kind::Together, None), ["peak MiB"]);
+        assert!(missed(&good, GreedyKind::Puts, Some(50.0)).is_empty());
+        assert_eq!(missed(&bad, GreedyKind::Puts, Some(49.0)).len(), 3);
+        assert_eq!(missed(&NeighbourResult::default(), GreedyKind::Puts, None), ["p99 ms"]);
+        assert_eq!(missed(&bad, GreedyKind::Together, None), ["peak MiB"]);
     }
 
     #[test]
     fn each_kind_of_request_has_its_own_p99() {
-        let mut measurement = Measurement::default();
-        measurement.of_each[2].note(Duration::from_millis(200));
-        let mut figures = measurement.figures(Kind::Puts);
-        figures.retain(|figure| QUIET_REQUESTS.contains(&figure.0));
-        assert_eq!(figures, [Figure("p99 of puts, ms", 200.0, Goal::Cost)]);
+        let mut measurement = NeighbourResult::default();
+        measurement.by_request_kind[2].record(Duration::from_millis(200));
+        let mut metrics = measurement.metrics(GreedyKind::Puts);
+        metrics.retain(|metric| QUIET_REQUESTS.contains(&metric.0));
+        assert_eq!(metrics, [Metric("p99 of puts, ms", 200.0, Goal::Cost)]);
     }
 }

@@ -10,20 +10,20 @@ use plotters::prelude::*;
 /// The colours of the servers. The candidate, the last server, has the first colour.
 pub(crate) const COLOURS: [RGBColor; 4] =
     [RGBColor(194, 65, 12), RGBColor(29, 78, 216), RGBColor(15, 118, 110), RGBColor(124, 58, 237)];
-pub(crate) const FAINT: RGBColor = RGBColor(212, 212, 212);
+pub(crate) const LIGHT_GREY: RGBColor = RGBColor(212, 212, 212);
 const FONT: (&str, u32) = ("sans-serif", 13);
 
 const PANEL_SIZE: (u32, u32) = (320, 220);
 const PANELS_ACROSS: usize = 3;
 /// The height of a chart's title, with the names of the servers.
-const TOP: u32 = 44;
+const HEADER_HEIGHT: u32 = 44;
 const BAR_HEIGHT: u32 = 15;
 
 /// Smaller values are drawn as this one on a logarithmic axis, which has no zero.
 const LOGARITHMIC_MIN: f64 = 0.001;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
-type Drawn = Result<(), Box<dyn Error>>;
+type DrawResult = Result<(), Box<dyn Error>>;
 
 /// The scales of a panel's axes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -83,8 +83,8 @@ pub(crate) fn panels(title: &str, servers: &[String], panels: &[Panel]) -> Optio
         let (x, y) = (span(points().map(|point| point.0)), span(points().map(|point| point.1)));
         match panel.scale {
             Scale::Linear => panel.draw(area, servers, 0.0..x.end, 0.0..y.end),
-            Scale::BothLogarithmic => panel.draw(area, servers, decades(x), decades(y)),
-            _ => panel.draw(area, servers, x, decades(y)),
+            Scale::BothLogarithmic => panel.draw(area, servers, log_axis(x), log_axis(y)),
+            _ => panel.draw(area, servers, x, log_axis(y)),
         }
     })
 }
@@ -95,10 +95,10 @@ pub(crate) fn scatters(title: &str, servers: &[String], panels: &[Scatter]) -> O
     grid(title, servers, panels, |area, panel| {
         let x = || panel.dots.iter().map(|dot| dot.x);
         let x = x().fold(0.0, f64::min)..span(x()).end;
-        let mut chart = builder(area, &panel.title).build_cartesian_2d(x, decades(y.clone()))?;
+        let mut chart = builder(area, &panel.title).build_cartesian_2d(x, log_axis(y.clone()))?;
         let mut mesh = chart.configure_mesh();
-        mesh.max_light_lines(0).x_labels(6).x_label_formatter(&short);
-        mesh.y_label_formatter(&short).draw()?;
+        mesh.max_light_lines(0).x_labels(6).x_label_formatter(&tick_label);
+        mesh.y_label_formatter(&tick_label).draw()?;
         for dot in &panel.dots {
             let (at, colour) = ((dot.x, dot.y.max(y.start)), colour(servers, dot.server));
             if dot.is_cross {
@@ -128,7 +128,7 @@ where
             .disable_y_mesh()
             .max_light_lines(0)
             .x_labels(6)
-            .x_label_formatter(&short)
+            .x_label_formatter(&tick_label)
             .draw()?;
         for (row, Bar { name, span, label, colour }) in (0..).zip(bars) {
             area.draw_text(name, &FONT.into(), (10, row * BAR_HEIGHT as i32 + 3))?;
@@ -143,19 +143,19 @@ where
 }
 
 impl Panel {
-    fn draw<X, Y>(&self, area: &Area<'_>, servers: &[String], x: X, y: Y) -> Drawn
+    fn draw<X, Y>(&self, area: &Area<'_>, servers: &[String], x: X, y: Y) -> DrawResult
     where
         X: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
         Y: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
     {
         let mut chart = builder(area, &self.title).build_cartesian_2d(x, y)?;
         let x_label = |x: &f64| match self.scale {
-            Scale::Quantiles => format!("{} %", short(&(100.0 - 10_f64.powf(2.0 - x)))),
-            _ => short(x),
+            Scale::Quantiles => format!("{} %", tick_label(&(100.0 - 10_f64.powf(2.0 - x)))),
+            _ => tick_label(x),
         };
         let mut mesh = chart.configure_mesh();
         mesh.max_light_lines(0).x_labels(6).x_label_formatter(&x_label);
-        mesh.y_label_formatter(&short).draw()?;
+        mesh.y_label_formatter(&tick_label).draw()?;
         let Range { start: bottom, end: top } = chart.y_range();
         for (x, name, colour) in &self.marks {
             chart.draw_series(LineSeries::new([(*x, bottom), (*x, top)], colour))?;
@@ -185,7 +185,7 @@ fn grid<P>(
     title: &str,
     servers: &[String],
     panels: &[P],
-    draw: impl Fn(&Area<'_>, &P) -> Drawn,
+    draw: impl Fn(&Area<'_>, &P) -> DrawResult,
 ) -> Option<String> {
     let rows = Some(panels.len().div_ceil(PANELS_ACROSS)).filter(|rows| *rows > 0)?;
     let size = (PANEL_SIZE.0 * PANELS_ACROSS as u32, PANEL_SIZE.1 * rows as u32);
@@ -202,20 +202,21 @@ fn svg(
     title: &str,
     servers: &[String],
     (width, height): (u32, u32),
-    draw: impl FnOnce(&Area<'_>) -> Drawn,
+    draw: impl FnOnce(&Area<'_>) -> DrawResult,
 ) -> String {
     let mut text = String::new();
-    let write = |page: Area<'_>| -> Drawn {
+    let write = |page: Area<'_>| -> DrawResult {
         page.fill(&WHITE)?;
         page.draw_text(title, &FONT.into(), (10, 8))?;
         for (server, name) in servers.iter().enumerate() {
             let style = FONT.into_font().color(&colour(servers, server));
             page.draw_text(name, &style, (20 + 200 * server as i32, 26))?;
         }
-        draw(&page.margin(TOP, 0, 0, 0))?;
+        draw(&page.margin(HEADER_HEIGHT, 0, 0, 0))?;
         Ok(page.present()?)
     };
-    let page = SVGBackend::with_string(&mut text, (width, TOP + height)).into_drawing_area();
+    let page =
+        SVGBackend::with_string(&mut text, (width, HEADER_HEIGHT + height)).into_drawing_area();
     write(page).expect("drawing into a String does not fail");
     text
 }
@@ -227,11 +228,11 @@ fn span(values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
 }
 
 /// A logarithmic axis that ends at powers of ten, because only those are sure to have labels.
-fn decades(Range { start, end }: Range<f64>) -> LogCoord<f64> {
+fn log_axis(Range { start, end }: Range<f64>) -> LogCoord<f64> {
     (10_f64.powf(start.log10().floor())..10_f64.powf(end.log10().ceil())).log_scale().into()
 }
 
 /// The label of a tick, without the errors of rounding.
-fn short(value: &f64) -> String {
+fn tick_label(value: &f64) -> String {
     (*value as f32).to_string()
 }

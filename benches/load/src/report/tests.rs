@@ -5,8 +5,8 @@ fn report(goal: Goal, rounds: &[&[f64]]) -> Report {
     let names = ["old", "new", "floor"].map(str::to_owned);
     let mut report = Report::new(names[..rounds.len()].to_vec(), "here");
     for (server, values) in rounds.iter().enumerate() {
-        let figures: Vec<_> = values.iter().map(|value| Figure("x", *value, goal)).collect();
-        report.add(server, &Case::new("put", Some(3)), &figures);
+        let metrics: Vec<_> = values.iter().map(|value| Metric("x", *value, goal)).collect();
+        report.add(server, &LoadCase::new("put", Some(3)), &metrics);
     }
     report
 }
@@ -47,7 +47,7 @@ fn an_absolute_target_ignores_the_reference_and_a_ratio_needs_it() {
 }
 
 #[test]
-fn a_line_says_when_the_floor_misses_the_target() {
+fn a_row_says_when_the_floor_server_misses_the_target() {
     for (tested, floor, cells) in [
         (2.0, &[4.0][..], "1 | 2 = 2.00× | 4 = 4.00× | ratio ≥ 3 | NO"),
         (2.0, &[2.0], "1 | 2 = 2.00× | 2 = 2.00× | ratio ≥ 3 | NO, nor by the floor"),
@@ -60,30 +60,30 @@ fn a_line_says_when_the_floor_misses_the_target() {
 }
 
 #[test]
-fn figures_of_one_case_stay_together_and_keep_their_place() {
+fn metrics_of_one_case_stay_together_and_in_order() {
     let mut report = report(Goal::Cost, &[&[], &[]]);
     for (server, load, names) in [(0, "x", "a c"), (0, "y", "e"), (1, "x", "a b c"), (1, "x", "d")]
     {
-        let figures: Vec<_> = names.split(' ').map(|name| Figure(name, 1.0, Goal::Cost)).collect();
-        report.add(server, &Case::new(load, None), &figures);
+        let metrics: Vec<_> = names.split(' ').map(|name| Metric(name, 1.0, Goal::Cost)).collect();
+        report.add(server, &LoadCase::new(load, None), &metrics);
     }
     assert_eq!(report.lines.iter().map(|line| line.name).collect::<String>(), "abcde");
 }
 
 #[test]
-fn clocks_have_minutes() {
-    assert_eq!(clock(Duration::from_secs(1_505)), "25:05");
+fn durations_are_formatted_as_minutes_and_seconds() {
+    assert_eq!(format_clock(Duration::from_secs(1_505)), "25:05");
 }
 
 #[test]
-fn the_median_is_in_the_middle() {
+fn the_median_handles_odd_even_and_empty_input() {
     assert_eq!(median(vec![]), None);
     assert_eq!(median(vec![3.0, 1.0, 2.0]), Some(2.0));
     assert_eq!(median(vec![4.0, 1.0, 2.0, 3.0]), Some(2.5));
 }
 
 #[test]
-fn numbers_have_the_digits_that_mean_something() {
-    let texts = [None, Some(0.012_34), Some(1.234), Some(12.34), Some(1_234.5)].map(readable);
+fn values_are_formatted_with_three_significant_digits() {
+    let texts = [None, Some(0.012_34), Some(1.234), Some(12.34), Some(1_234.5)].map(format_value);
     assert_eq!(texts, ["–", "0.0123", "1.23", "12.3", "1234"]);
 }

@@ -13,7 +13,7 @@ pub(super) enum Layout {
 
 /// The chosen parts of reports that have the same first servers.
 #[derive(Debug, Default)]
-pub(super) struct Printed {
+pub(super) struct ParsedReports {
     servers: Vec<String>,
     /// Each row has a load, a figure, and a cell for each server.
     rows: Vec<Vec<String>>,
@@ -21,9 +21,9 @@ pub(super) struct Printed {
     verbatim: String,
 }
 
-impl Printed {
+impl ParsedReports {
     /// Adds these figures of a report. Returns whether it has any, or a table of another shape.
-    pub(super) fn add(&mut self, report: &str, figures: &[String]) -> bool {
+    pub(super) fn add(&mut self, report: &str, metrics: &[String]) -> bool {
         let (known, mut has_table) = (self.rows.len(), false);
         let cells = |line: &str| -> Vec<String> {
             line.trim_matches('|').split('|').map(|cell| cell.trim().to_owned()).collect()
@@ -33,7 +33,7 @@ impl Printed {
                 let mut lines = rest.lines().map(cells);
                 let headings = lines.next().into_iter().flatten();
                 let servers: Vec<_> = headings.take_while(|name| name != "target").collect();
-                let chosen = lines.filter(|row| figures.contains(&row[1]));
+                let chosen = lines.filter(|row| metrics.contains(&row[1]));
                 self.rows.extend(chosen.map(|row| row[..2 + servers.len()].to_vec()));
                 if servers.len() > self.servers.len() {
                     self.servers = servers;
@@ -47,12 +47,12 @@ impl Printed {
     }
 
     /// The tables, with empty lines around them.
-    pub(super) fn markdown(&self, layout: Layout, figures: &[String]) -> String {
+    pub(super) fn markdown(&self, layout: Layout, metrics: &[String]) -> String {
         let first = match layout {
             _ if self.rows.is_empty() => String::new(),
-            Layout::Rows => self.in_rows() + "\n",
-            Layout::Summary => self.in_summary() + "\n",
-            Layout::Columns => self.in_columns(figures) + "\n",
+            Layout::Rows => self.rows_table() + "\n",
+            Layout::Summary => self.summary_table() + "\n",
+            Layout::Columns => self.columns_table(metrics) + "\n",
         };
         format!("\n{first}{}", self.verbatim)
     }
@@ -60,18 +60,18 @@ impl Printed {
     /// The second server's gain in the first figure of each load.
     pub(super) fn chart(&self) -> Option<String> {
         let gain = |rows: &[Vec<String>]| {
-            let [load, figure, _, cell, ..] = &rows[0][..] else { return None };
+            let [load, metric, _, cell, ..] = &rows[0][..] else { return None };
             let gain = cell.split_once(" = ")?.1.strip_suffix('×')?.parse().ok()?;
-            Some((format!("{load}: {figure}"), 0, gain))
+            Some((format!("{load}: {metric}"), 0, gain))
         };
-        plot::gains(self.servers.get(..2)?, self.loads().filter_map(gain))
+        plot::draw_gains(self.servers.get(..2)?, self.loads().filter_map(gain))
     }
 
     fn loads(&self) -> impl Iterator<Item = &[Vec<String>]> {
         self.rows.chunk_by(|one, next| one[0] == next[0])
     }
 
-    fn in_rows(&self) -> String {
+    fn rows_table(&self) -> String {
         let mut headings = vec!["load", "figure"];
         headings.extend(self.servers.iter().map(String::as_str));
         let rows = self.loads().flat_map(|rows| rows.iter().cloned().enumerate());
@@ -85,7 +85,7 @@ impl Printed {
         table(&headings, rows)
     }
 
-    fn in_summary(&self) -> String {
+    fn summary_table(&self) -> String {
         let servers = self.servers.iter().map(String::as_str);
         let headings: Vec<&str> =
             ["Workload", "Measure"].into_iter().chain(servers).chain(["Times better"]).collect();
@@ -101,15 +101,15 @@ impl Printed {
     }
 
     /// A cell has the median of each server, without the range of the rounds and the ratio.
-    fn in_columns(&self, figures: &[String]) -> String {
+    fn columns_table(&self, metrics: &[String]) -> String {
         let corner = self.servers.join(" → ");
-        let headings: Vec<&str> = [&corner].into_iter().chain(figures).map(|s| &**s).collect();
+        let headings: Vec<&str> = [&corner].into_iter().chain(metrics).map(|s| &**s).collect();
         let rows = self.loads().map(|rows| {
-            let cell = |figure: &String| {
-                let cells = rows.iter().filter(|row| row[1] == *figure).flat_map(|row| &row[2..]);
+            let cell = |metric: &String| {
+                let cells = rows.iter().filter(|row| row[1] == *metric).flat_map(|row| &row[2..]);
                 cells.filter_map(|cell| cell.split(' ').next()).collect::<Vec<_>>().join(" → ")
             };
-            [rows[0][0].clone()].into_iter().chain(figures.iter().map(cell)).collect()
+            [rows[0][0].clone()].into_iter().chain(metrics.iter().map(cell)).collect()
         });
         table(&headings, rows)
     }
@@ -118,28 +118,28 @@ impl Printed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::figure::{Figure, Goal};
-    use crate::report::{Case, Report};
+    use crate::metric::{Goal, Metric};
+    use crate::report::{LoadCase, Report};
 
     #[test]
-    fn a_page_gets_the_chosen_figures_and_all_failures() {
+    fn a_page_gets_the_selected_metrics_and_all_failures() {
         let mut report = Report::new(vec!["a".into(), "b".into()], "here");
         for (server, value) in [(0, 6.0), (1, 2.0)] {
-            let figures = ["ms", "MiB"].map(|name| Figure(name, value, Goal::Lower(1.0)));
-            report.add(server, &Case::new("put", None), &figures);
+            let metrics = ["ms", "MiB"].map(|name| Metric(name, value, Goal::Lower(1.0)));
+            report.add(server, &LoadCase::new("put", None), &metrics);
         }
         report.failures.push("get".into());
-        let (mut printed, figures) = (Printed::default(), ["ms".to_owned()]);
-        assert!(!Printed::default().add(&report.markdown(), &["seconds".to_owned()]));
-        assert!(printed.add(&report.markdown(), &figures));
+        let (mut parsed, metrics) = (ParsedReports::default(), ["ms".to_owned()]);
+        assert!(!ParsedReports::default().add(&report.markdown(), &["seconds".to_owned()]));
+        assert!(parsed.add(&report.markdown(), &metrics));
         assert_eq!(
-            printed.markdown(Layout::Columns, &figures),
+            parsed.markdown(Layout::Columns, &metrics),
             "\n| a → b | ms |\n|---|---|\n| put | 6 → 2 |\n\nFAILED: get\n\n"
         );
-        let rows = printed.markdown(Layout::Rows, &figures);
+        let rows = parsed.markdown(Layout::Rows, &metrics);
         assert!(rows.contains("---|\n| put | ms | 6 | 2 = 3.00× |\n\n"), "{rows}");
-        let summary = printed.markdown(Layout::Summary, &figures);
+        let summary = parsed.markdown(Layout::Summary, &metrics);
         assert!(summary.contains("| put | ms | 6 | 2 | 3.00× |\n"), "{summary}");
-        assert!(printed.chart().unwrap().contains("3.00"));
+        assert!(parsed.chart().unwrap().contains("3.00"));
     }
 }

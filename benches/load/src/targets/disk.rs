@@ -7,17 +7,17 @@ use std::time::Instant;
 use rustix::fs::{Advice, fadvise};
 
 /// The size of one write.
-const PIECE_BYTES: u64 = 1 << 20;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// The seconds in which a new temporary file of this size is written in order, and synced once.
 pub(super) fn seconds_to_write(bytes: u64) -> io::Result<f64> {
-    let (mut file, mut piece) = (tempfile::tempfile()?, vec![0; PIECE_BYTES as usize]);
-    fastrand::Rng::with_seed(1).fill(&mut piece);
+    let (mut file, mut chunk) = (tempfile::tempfile()?, vec![0; CHUNK_BYTES as usize]);
+    fastrand::Rng::with_seed(1).fill(&mut chunk);
     let began = Instant::now();
-    for offset in (0..bytes).step_by(piece.len()) {
-        file.write_all(&piece)?;
+    for offset in (0..bytes).step_by(chunk.len()) {
+        file.write_all(&chunk)?;
         // This starts the disk, which would otherwise be idle until the sync.
-        fadvise(&file, offset, NonZeroU64::new(PIECE_BYTES), Advice::DontNeed)?;
+        fadvise(&file, offset, NonZeroU64::new(CHUNK_BYTES), Advice::DontNeed)?;
     }
     file.sync_data()?;
     Ok(began.elapsed().as_secs_f64())

@@ -16,10 +16,10 @@ use std::process::Command;
 use std::sync::mpsc;
 
 use clap::Args;
-use integration::{PATIENCE, Process};
+use integration::{Process, WAIT_MAX};
 use tempfile::TempDir;
 
-use crate::wire::Broken;
+use crate::wire::BenchError;
 use replica::{FloorMember, LogFile, ThreadGroup};
 
 /// The size of a member's file, as that of a segment of etcd's log. It is many times the bytes of
@@ -32,7 +32,7 @@ const CLIENTS_AT: &str = "clients at ";
 
 /// Runs a member of the floor for `targets`, on free ports of the loopback interface.
 #[derive(Args, Debug)]
-pub struct Floor {
+pub struct FloorOptions {
     /// A file that does not exist yet.
     #[arg(long)]
     file: PathBuf,
@@ -44,9 +44,9 @@ pub struct Floor {
     leader: Option<SocketAddr>,
 }
 
-impl Floor {
+impl FloorOptions {
     /// Prints the member's addresses, and serves until the file or a connection to a peer fails.
-    pub fn run(&self) -> Result<bool, Broken> {
+    pub fn run(&self) -> Result<bool, BenchError> {
         let file = LogFile::create(&self.file, FILE_BYTES)?;
         let (failures, failed) = mpsc::channel();
         let threads = ThreadGroup { failures };
@@ -54,14 +54,14 @@ impl Floor {
             None => {
                 let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
                 println!("{PEERS_AT}{}", listener.local_addr()?);
-                FloorMember::lead(file, &listener, self.followers, &threads)?
+                FloorMember::start_leader(file, &listener, self.followers, &threads)?
             }
-            Some(leader) => FloorMember::follow(file, leader, &threads)?,
+            Some(leader) => FloorMember::start_follower(file, leader, &threads)?,
         };
         threads.spawn("accept", move || {
             service::serve(replica, |address| println!("{CLIENTS_AT}http://{address}"))
         })?;
-        Err(failed.recv().map_or_else(|error| Broken(error.to_string()), Broken::from))
+        Err(failed.recv().map_or_else(|error| BenchError(error.to_string()), BenchError::from))
     }
 }
 
@@ -69,30 +69,30 @@ impl Floor {
 pub(super) struct FloorCluster {
     /// The leader comes first.
     members: Vec<Process>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl FloorCluster {
-    pub(super) fn start(size: usize) -> Result<Self, Broken> {
-        let (program, folder) = (env::current_exe()?, TempDir::with_prefix("etcdd-floor-")?);
+    pub(super) fn start(size: usize) -> Result<Self, BenchError> {
+        let (binary, directory) = (env::current_exe()?, TempDir::with_prefix("etcdd-floor-")?);
         let spawn = |number: usize, role: String| {
-            let file = format!("--file={}", folder.path().join(number.to_string()).display());
-            Process::spawn(Command::new(&program).arg("floor").arg(file).arg(role), None)
+            let file = format!("--file={}", directory.path().join(number.to_string()).display());
+            Process::spawn(Command::new(&binary).arg("floor").arg(file).arg(role), None)
         };
         let leader = spawn(0, format!("--followers={}", size - 1));
-        let address = printed(&leader, PEERS_AT)?;
+        let address = wait_for_address(&leader, PEERS_AT)?;
         let mut members = vec![leader];
         for number in 1..size {
             let follower = spawn(number, format!("--leader={address}"));
-            printed(&follower, CLIENTS_AT)?;
+            wait_for_address(&follower, CLIENTS_AT)?;
             members.push(follower);
         }
-        Ok(Self { members, _folder: folder })
+        Ok(Self { members, _directory: directory })
     }
 
     /// The URLs for clients, with the leader's first.
-    pub(super) fn endpoints(&self) -> Result<Vec<String>, Broken> {
-        self.members.iter().map(|member| printed(member, CLIENTS_AT)).collect()
+    pub(super) fn endpoints(&self) -> Result<Vec<String>, BenchError> {
+        self.members.iter().map(|member| wait_for_address(member, CLIENTS_AT)).collect()
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {
@@ -101,7 +101,7 @@ impl FloorCluster {
 }
 
 /// Waits for the line that begins with these words, and returns its rest.
-fn printed(member: &Process, words: &str) -> Result<String, Broken> {
-    let line = member.wait_for_line(words, PATIENCE).map_err(Broken)?;
-    Ok(line.trim_start_matches(words).to_owned())
+fn wait_for_address(member: &Process, prefix: &str) -> Result<String, BenchError> {
+    let line = member.wait_for_line(prefix, WAIT_MAX).map_err(BenchError)?;
+    Ok(line.trim_start_matches(prefix).to_owned())
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::figure::{Figure, Goal};
-use crate::wire::Broken;
+use crate::metric::{Goal, Metric};
+use crate::wire::BenchError;
 
 /// Samples per second of each running thread. A prime number does not coincide with timers.
 const FREQUENCY: u32 = 997;
@@ -29,13 +29,13 @@ const LIBRARIES: [(&str, &[&str]); 3] = [
 
 /// The part of each sample.
 #[derive(Debug)]
-pub(super) struct Profile(Vec<&'static str>);
+pub(super) struct CpuProfile(Vec<&'static str>);
 
-impl Profile {
+impl CpuProfile {
     /// Samples these processes for a while. This needs the permission to trace them and the kernel.
-    pub(super) fn record(pids: &[u32], duration: Duration) -> Result<Self, Broken> {
-        let folder = TempDir::with_prefix("etcdd-profile-")?;
-        let file = folder.path().join("samples").display().to_string();
+    pub(super) fn record(pids: &[u32], duration: Duration) -> Result<Self, BenchError> {
+        let directory = TempDir::with_prefix("etcdd-profile-")?;
+        let file = directory.path().join("samples").display().to_string();
         let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
         perf(&[
             "record",
@@ -53,44 +53,48 @@ impl Profile {
     }
 
     /// Divides a CPU time in proportion to the samples. Parts without samples have no figure.
-    pub(super) fn divide(&self, time: f64) -> Vec<Figure> {
+    pub(super) fn break_down(&self, time: f64) -> Vec<Metric> {
         let Self(samples) = self;
-        let figure = |part: &'static str| {
-            let count = samples.iter().filter(|sample| **sample == part).count();
+        let metric = |category: &'static str| {
+            let count = samples.iter().filter(|sample| **sample == category).count();
             let share = count as f64 / samples.len() as f64;
-            (count > 0).then_some(Figure(part, time * share, Goal::Cost))
+            (count > 0).then_some(Metric(category, time * share, Goal::Cost))
         };
-        let libraries = LIBRARIES.iter().map(|(part, _)| *part);
-        [KERNEL].into_iter().chain(libraries).chain([OTHER]).filter_map(figure).collect()
+        let libraries = LIBRARIES.iter().map(|(category, _)| *category);
+        [KERNEL].into_iter().chain(libraries).chain([OTHER]).filter_map(metric).collect()
     }
 
     /// Each line has an address, a function, and its file in parentheses.
-    fn parse(lines: &str) -> Result<Self, Broken> {
+    fn parse(lines: &str) -> Result<Self, BenchError> {
         let samples = lines.lines().filter_map(|line| line.trim().split_once(' '));
-        let samples: Vec<_> = samples.map(|(_, function)| part_of(function)).collect();
+        let samples: Vec<_> = samples.map(|(_, function)| category_of(function)).collect();
         if samples.is_empty() {
-            return Err(Broken("perf has taken no samples".to_owned()));
+            return Err(BenchError("perf has taken no samples".to_owned()));
         }
         Ok(Self(samples))
     }
 }
 
-fn part_of(function: &str) -> &'static str {
+fn category_of(function: &str) -> &'static str {
     if function.ends_with("([kernel.kallsyms])") {
         return KERNEL;
     }
     // The method of a trait counts for the crate of its type: `<type as trait>::method`.
     let function = function.trim_start_matches('<');
-    let contains = |beginnings: &[&str]| beginnings.iter().any(|name| function.starts_with(name));
-    LIBRARIES.iter().find(|(_, beginnings)| contains(beginnings)).map_or(OTHER, |(part, _)| part)
+    let contains = |prefixes: &[&str]| prefixes.iter().any(|name| function.starts_with(name));
+    LIBRARIES
+        .iter()
+        .find(|(_, prefixes)| contains(prefixes))
+        .map_or(OTHER, |(category, _)| category)
 }
 
 /// Runs `perf`, and returns its output.
-fn perf(arguments: &[&str]) -> Result<String, Broken> {
+fn perf(arguments: &[&str]) -> Result<String, BenchError> {
     let done = Command::new("perf").args(arguments).output();
-    let done = done.map_err(|error| Broken(format!("perf (linux-perf) cannot be run: {error}")))?;
+    let done =
+        done.map_err(|error| BenchError(format!("perf (linux-perf) cannot be run: {error}")))?;
     if !done.status.success() {
-        return Err(Broken(format!("perf: {}", String::from_utf8_lossy(&done.stderr))));
+        return Err(BenchError(format!("perf: {}", String::from_utf8_lossy(&done.stderr))));
     }
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
 }
@@ -100,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_is_divided_by_the_crates_of_the_sampled_functions() {
+    fn cpu_time_is_attributed_to_the_crates_of_the_sampled_functions() {
         let lines = "\
             ffffffff821e6e37 tcp_ack ([kernel.kallsyms])
             ffffffff821e6e38 __memcpy ([kernel.kallsyms])
@@ -110,14 +114,15 @@ mod tests {
                 55f4dcd92894 <listen::Metered<S> as tokio::io::AsyncRead>::poll_read (/bin/etcdd)
                 55f4dcd92895 mvcc::record::write_bytes (/bin/etcdd)
                 55f4dcd92896 [unknown] ([unknown])\n";
-        let figures = Profile::parse(lines).unwrap().divide(80.0);
-        let times: Vec<_> = figures.iter().map(|Figure(part, time, _)| (*part, *time)).collect();
+        let metrics = CpuProfile::parse(lines).unwrap().break_down(80.0);
+        let times: Vec<_> =
+            metrics.iter().map(|Metric(category, time, _)| (*category, *time)).collect();
         let [(copying, _), (http, _), _] = LIBRARIES;
         assert_eq!(times, [(KERNEL, 20.0), (copying, 10.0), (http, 20.0), (OTHER, 30.0)]);
     }
 
     #[test]
     fn a_profile_without_samples_is_an_error() {
-        assert!(Profile::parse("\n").is_err());
+        assert!(CpuProfile::parse("\n").is_err());
     }
 }

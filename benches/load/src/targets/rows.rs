@@ -5,7 +5,7 @@ use clap::ValueEnum;
 /// A measurement that can be chosen by name. The rows run in this order. On each store the light
 /// loads come first, because a heavy one leaves more data on a faster server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Row {
+pub(crate) enum TargetRow {
     /// `etcdctl snapshot save` of 0.8 GB, under 500 puts a second.
     Snapshot,
     /// A physical compaction of 200,000 versions of 4 kB, under that load.
@@ -43,7 +43,7 @@ pub(crate) enum Row {
 
 /// A new cluster with certain data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Store {
+pub(super) enum DataSet {
     /// One member with many large versions.
     History,
     /// This number of members with small values.
@@ -54,7 +54,7 @@ pub(super) enum Store {
     Overwritten,
 }
 
-impl Row {
+impl TargetRow {
     /// The name in reports.
     pub(super) fn title(self) -> &'static str {
         match self {
@@ -75,14 +75,14 @@ impl Row {
         }
     }
 
-    pub(super) fn store(self) -> Store {
+    pub(super) fn data_set(self) -> DataSet {
         match self {
-            Self::Snapshot | Self::Compact | Self::Restore => Store::History,
-            Self::Single1 | Self::Gets1 | Self::Puts1 => Store::Small(1),
-            Self::Pages => Store::Shuffled,
-            Self::Overwritten => Store::Overwritten,
+            Self::Snapshot | Self::Compact | Self::Restore => DataSet::History,
+            Self::Single1 | Self::Gets1 | Self::Puts1 => DataSet::Small(1),
+            Self::Pages => DataSet::Shuffled,
+            Self::Overwritten => DataSet::Overwritten,
             Self::Single3 | Self::Sixteen | Self::Steady | Self::Gets | Self::Puts3 | Self::Txn => {
-                Store::Small(3)
+                DataSet::Small(3)
             }
         }
     }
@@ -93,8 +93,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_of_the_five_stores_is_filled_once() {
-        let rows = Row::value_variants();
-        assert_eq!(rows.chunk_by(|one, next| one.store() == next.store()).count(), 5);
+    fn rows_are_ordered_so_that_each_data_set_is_written_once() {
+        let rows = TargetRow::value_variants();
+        assert_eq!(rows.chunk_by(|one, next| one.data_set() == next.data_set()).count(), 5);
     }
 }

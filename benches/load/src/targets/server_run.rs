@@ -11,27 +11,28 @@ use proto::etcdserverpb::{CompactionRequest, RangeRequest};
 
 use super::disk::seconds_to_write;
 use super::loads::{
-    KEYS, LARGE_VALUE_BYTES, LoadRunner, Measurement, WORK_MAX, failures, rest, throughput,
+    KEYS, LARGE_VALUE_BYTES, LoadRunner, MeasureOptions, OPERATION_TIMEOUT, failure_metric,
+    throughput_metrics, wait_for_idle,
 };
-use super::rows::{Row, Store};
-use crate::figure::{Figure, Goal};
+use super::rows::{DataSet, TargetRow};
+use crate::contender::{Contender, leader_first, pids};
 use crate::fill::{fill, fill_others, fill_shuffled};
-use crate::message::number_of;
+use crate::maintenance::COMPACT;
+use crate::message::varint_field;
+use crate::metric::{Goal, Metric};
 use crate::options::Choice;
 use crate::pool::Pool;
 use crate::request::{Load, PAGE_CLIENTS, PAGE_LEN, RANGE, VALUE_BYTES, range_from};
-use crate::side::{Side, leader_first, pids};
-use crate::upkeep::COMPACT;
-use crate::usage::{MIB, bytes_below, cpu_with_children, engine_bytes};
-use crate::wire::{Broken, framed};
+use crate::usage::{MIB, cpu_with_children, directory_bytes, engine_bytes};
+use crate::wire::{BenchError, framed};
 
-/// The keys of [`Store::Shuffled`].
+/// The keys of [`DataSet::Shuffled`].
 const SHUFFLED_KEYS: usize = 400_000;
 
-/// The keys of [`Store::Overwritten`] that no page reads.
+/// The keys of [`DataSet::Overwritten`] that no page reads.
 const OTHER_KEYS: usize = 100_000;
 
-/// [`Store::History`] has 200,000 versions of 4 kB, which are 0.8 GB.
+/// [`DataSet::History`] has 200,000 versions of 4 kB, which are 0.8 GB.
 const HISTORY_KEYS: usize = 20_000;
 const VERSIONS: usize = 10;
 
@@ -42,179 +43,184 @@ const STEP_KEYS: usize = 2_000;
 const DISK_TRANSACTIONS: usize = 20_000;
 
 /// Puts per second during a snapshot or a compaction.
-const UPKEEP_PUTS: u32 = 500;
+const MAINTENANCE_PUTS: u32 = 500;
 
 /// A server and its tools.
 #[derive(Clone, Debug)]
-pub(super) struct Programs {
+pub(super) struct ServerBinaries {
     /// The server.
-    side: Side,
+    contender: Contender,
     /// The program that saves a snapshot.
     etcdctl: PathBuf,
     /// The program that restores a snapshot.
     etcdutl: PathBuf,
 }
 
-impl Programs {
+impl ServerBinaries {
     /// Uses the given `etcdctl` and `etcdutl`, or those beside the server. Checks that the tools of
     /// these rows exist.
     pub(super) fn find(
-        side: &Side,
-        given: [&Option<PathBuf>; 2],
-        rows: &[Row],
-    ) -> Result<Self, Broken> {
-        let etcdctl = given[0].clone().unwrap_or_else(|| side.tool("etcdctl"));
-        let etcdutl = given[1].clone().unwrap_or_else(|| side.tool("etcdutl"));
-        let needs = [(Row::Snapshot, &etcdctl), (Row::Restore, &etcdctl), (Row::Restore, &etcdutl)];
+        contender: &Contender,
+        overrides: [&Option<PathBuf>; 2],
+        rows: &[TargetRow],
+    ) -> Result<Self, BenchError> {
+        let etcdctl = overrides[0].clone().unwrap_or_else(|| contender.tool("etcdctl"));
+        let etcdutl = overrides[1].clone().unwrap_or_else(|| contender.tool("etcdutl"));
+        let needs = [
+            (TargetRow::Snapshot, &etcdctl),
+            (TargetRow::Restore, &etcdctl),
+            (TargetRow::Restore, &etcdutl),
+        ];
         for (row, tool) in needs {
             if rows.contains(&row) && !tool.is_file() {
-                return Err(Broken(format!("the row {} needs {}", row.name(), tool.display())));
+                return Err(BenchError(format!("the row {} needs {}", row.name(), tool.display())));
             }
         }
-        Ok(Self { side: side.clone(), etcdctl, etcdutl })
+        Ok(Self { contender: contender.clone(), etcdctl, etcdutl })
     }
 }
 
 /// A running cluster with the data of a store.
 pub(super) struct ServerRun<'a> {
-    programs: &'a Programs,
+    binaries: &'a ServerBinaries,
     cluster: Cluster,
     pids: Vec<u32>,
     keys: usize,
-    measurement: Measurement,
+    options: MeasureOptions,
 }
 
 impl<'a> ServerRun<'a> {
     /// Starts and fills the store that these rows share.
     pub(super) fn start(
-        programs: &'a Programs,
-        rows: &[Row],
-        measurement: Measurement,
-    ) -> Result<Self, Broken> {
-        let store = rows[0].store();
-        let (members, keys) = match store {
-            Store::History => (1, HISTORY_KEYS),
-            Store::Small(members) => (members, KEYS),
-            Store::Shuffled | Store::Overwritten => (1, SHUFFLED_KEYS),
+        binaries: &'a ServerBinaries,
+        rows: &[TargetRow],
+        options: MeasureOptions,
+    ) -> Result<Self, BenchError> {
+        let data_set = rows[0].data_set();
+        let (members, keys) = match data_set {
+            DataSet::History => (1, HISTORY_KEYS),
+            DataSet::Small(members) => (members, KEYS),
+            DataSet::Shuffled | DataSet::Overwritten => (1, SHUFFLED_KEYS),
         };
-        let mut cluster = programs.side.start(members);
+        let mut cluster = binaries.contender.start(members);
         let endpoints = leader_first(&mut cluster);
         let pool = || Pool::open(&endpoints, 1);
-        match store {
-            Store::History => {
+        match data_set {
+            DataSet::History => {
                 for from in (0..HISTORY_KEYS * VERSIONS).step_by(STEP_KEYS).map(|n| n % keys) {
                     let step =
                         || fill(&mut pool()?, from, from + STEP_KEYS, LARGE_VALUE_BYTES, &[]);
                     // Requests time out when the disk stalls.
-                    eventually(WORK_MAX, "writing keys", step);
+                    eventually(OPERATION_TIMEOUT, "writing keys", step);
                 }
             }
-            Store::Small(_) => {
+            DataSet::Small(_) => {
                 fill(&mut pool()?, 0, keys, VALUE_BYTES, &[])?;
             }
-            Store::Overwritten => {
+            DataSet::Overwritten => {
                 fill_others(&mut pool()?, OTHER_KEYS, VALUE_BYTES)?;
                 fill(&mut pool()?, 0, keys, VALUE_BYTES, &[])?;
                 fill_shuffled(&mut pool()?, keys, VALUE_BYTES)?;
             }
-            Store::Shuffled => {
+            DataSet::Shuffled => {
                 fill_shuffled(&mut pool()?, keys, VALUE_BYTES)?;
             }
         }
         let pids = pids(&mut cluster);
-        let turn = Self { programs, cluster, pids, keys, measurement };
+        let run = Self { binaries, cluster, pids, keys, options };
         // The file must be saved before a compaction, so that it has all versions.
-        if rows.contains(&Row::Restore) && !rows.contains(&Row::Snapshot) {
-            turn.save()?;
+        if rows.contains(&TargetRow::Restore) && !rows.contains(&TargetRow::Snapshot) {
+            run.save_snapshot()?;
         }
-        Ok(turn)
+        Ok(run)
     }
 
-    /// Measures a row. [`Row::Restore`] replaces the member, so no other row may follow it.
-    pub(super) fn measure(&mut self, row: Row) -> Result<Vec<Figure>, Broken> {
-        rest(&self.pids)?;
+    /// Measures a row. [`TargetRow::Restore`] replaces the member, so no other row may follow it.
+    pub(super) fn measure(&mut self, row: TargetRow) -> Result<Vec<Metric>, BenchError> {
+        wait_for_idle(&self.pids)?;
         Ok(match row {
-            Row::Snapshot => {
-                let mut figures = self.upkeep(1.2, Self::save)?;
-                figures.push(Figure(
+            TargetRow::Snapshot => {
+                let mut metrics = self.measure_maintenance(1.2, Self::save_snapshot)?;
+                metrics.push(Metric(
                     "file, MiB",
-                    self.file().metadata()?.len() as f64 / MIB,
+                    self.snapshot_path().metadata()?.len() as f64 / MIB,
                     Goal::Cost,
                 ));
-                figures
+                metrics
             }
-            Row::Compact => self.upkeep(1.5, Self::compact)?,
-            Row::Restore => self.restore()?,
-            Row::Pages | Row::Overwritten => self.pages()?,
-            Row::Txn => self.transactions()?,
+            TargetRow::Compact => self.measure_maintenance(1.5, Self::compact)?,
+            TargetRow::Restore => self.measure_restore()?,
+            TargetRow::Pages | TargetRow::Overwritten => self.measure_pages()?,
+            TargetRow::Txn => self.measure_transactions()?,
             _ => self.runner().measure(row)?,
         })
     }
 
     fn runner(&mut self) -> LoadRunner {
         let (endpoints, pids) = (leader_first(&mut self.cluster), self.pids.clone());
-        LoadRunner { endpoints, pids, keys: self.keys, measurement: self.measurement }
+        LoadRunner { endpoints, pids, keys: self.keys, options: self.options }
     }
 
-    fn transactions(&mut self) -> Result<Vec<Figure>, Broken> {
-        let mut figures = self.runner().measure(Row::Txn)?;
-        rest(&self.pids)?;
+    fn measure_transactions(&mut self) -> Result<Vec<Metric>, BenchError> {
+        let mut metrics = self.runner().measure(TargetRow::Txn)?;
+        wait_for_idle(&self.pids)?;
         // Each member writes a value to its log and to its engine.
         let bytes = DISK_TRANSACTIONS * self.pids.len() * 2 * LARGE_VALUE_BYTES;
         let micros = seconds_to_write(bytes as u64)? * 1e6 / DISK_TRANSACTIONS as f64;
-        figures.push(Figure("the disk alone, µs for the values of each", micros, Goal::Cost));
-        Ok(figures)
+        metrics.push(Metric("the disk alone, µs for the values of each", micros, Goal::Cost));
+        Ok(metrics)
     }
 
-    fn pages(&mut self) -> Result<Vec<Figure>, Broken> {
+    fn measure_pages(&mut self) -> Result<Vec<Metric>, BenchError> {
         let page = Load::Page { keys: self.keys, limit: PAGE_LEN };
         let outcome = self.runner().run(page, PAGE_CLIENTS)?;
-        let mut figures = throughput(&outcome, 30.0, Goal::Cost);
-        let folder = &self.cluster.members[0].data_dir;
-        let (all, engine) = (bytes_below(folder)?, engine_bytes(&folder.join("member"))?);
-        figures.push(Figure("data directory, MiB", all as f64 / MIB, Goal::Lower(1.0)));
-        figures.push(Figure("engine's files, MiB", engine as f64 / MIB, Goal::Lower(1.0)));
-        Ok(figures)
+        let mut metrics = throughput_metrics(&outcome, 30.0, Goal::Cost);
+        let directory = &self.cluster.members[0].data_dir;
+        let (all, engine) = (directory_bytes(directory)?, engine_bytes(&directory.join("member"))?);
+        metrics.push(Metric("data directory, MiB", all as f64 / MIB, Goal::Lower(1.0)));
+        metrics.push(Metric("engine's files, MiB", engine as f64 / MIB, Goal::Lower(1.0)));
+        Ok(metrics)
     }
 
     /// Measures some work and the puts beside it. `target` is the goal for the ratio of its speed.
-    fn upkeep(
+    fn measure_maintenance(
         &mut self,
         target: f64,
-        work: fn(&Self) -> Result<(), Broken>,
-    ) -> Result<Vec<Figure>, Broken> {
+        work: fn(&Self) -> Result<(), BenchError>,
+    ) -> Result<Vec<Metric>, BenchError> {
         let runner = self.runner();
-        let (calm, busy) = runner.beside_puts(UPKEEP_PUTS, self.measurement.time, || work(self))?;
-        let [calm_p99, p99] = [&calm, &busy].map(|puts| puts.latencies.quantile_ms(0.99));
-        let mut figures = vec![
-            Figure("seconds", busy.measured.as_secs_f64(), Goal::Lower(target)),
-            Figure("p99 of puts before, ms", calm_p99, Goal::Cost),
-            Figure("p99 of puts meanwhile, ms", p99, Goal::Lower(2.0)),
-            Figure("p99 meanwhile / before", p99 / calm_p99, Goal::AtMost(5.0)),
-            Figure("longest put meanwhile, ms", busy.latencies.quantile_ms(1.0), Goal::Cost),
-            Figure("server's CPU seconds", busy.servers.cpu_seconds, Goal::Cost),
+        let (baseline, busy) =
+            runner.puts_during(MAINTENANCE_PUTS, self.options.time, || work(self))?;
+        let [baseline_p99, p99] = [&baseline, &busy].map(|puts| puts.latencies.quantile_ms(0.99));
+        let mut metrics = vec![
+            Metric("seconds", busy.measured.as_secs_f64(), Goal::Lower(target)),
+            Metric("p99 of puts before, ms", baseline_p99, Goal::Cost),
+            Metric("p99 of puts meanwhile, ms", p99, Goal::Lower(2.0)),
+            Metric("p99 meanwhile / before", p99 / baseline_p99, Goal::AtMost(5.0)),
+            Metric("longest put meanwhile, ms", busy.latencies.quantile_ms(1.0), Goal::Cost),
+            Metric("server's CPU seconds", busy.servers.cpu_seconds, Goal::Cost),
         ];
-        figures.extend(failures(&busy));
-        Ok(figures)
+        metrics.extend(failure_metric(&busy));
+        Ok(metrics)
     }
 
-    fn file(&self) -> PathBuf {
+    fn snapshot_path(&self) -> PathBuf {
         self.cluster.path().join("snapshot")
     }
 
-    fn save(&self) -> Result<(), Broken> {
-        let mut save = Command::new(&self.programs.etcdctl);
+    fn save_snapshot(&self) -> Result<(), BenchError> {
+        let mut save = Command::new(&self.binaries.etcdctl);
         save.args(["--endpoints", &self.cluster.members[0].client_url, "snapshot", "save"]);
-        finish(save.arg(self.file()))
+        run_tool(save.arg(self.snapshot_path()))
     }
 
-    fn compact(&self) -> Result<(), Broken> {
+    fn compact(&self) -> Result<(), BenchError> {
         let revision = self.cluster.members[0].client().status()?.revision;
-        self.ask(COMPACT, &framed(&CompactionRequest { revision, physical: true })).map(drop)
+        self.call(COMPACT, &framed(&CompactionRequest { revision, physical: true })).map(drop)
     }
 
-    fn restore(&mut self) -> Result<Vec<Figure>, Broken> {
-        let file = self.file();
+    fn measure_restore(&mut self) -> Result<Vec<Metric>, BenchError> {
+        let file = self.snapshot_path();
         let member = &mut self.cluster.members[0];
         member.kill();
         member.wipe();
@@ -223,37 +229,44 @@ impl<'a> ServerRun<'a> {
         io::copy(&mut File::open(&file)?, &mut io::sink())?;
         rustix::fs::sync();
         let (cpu_before, began) = (cpu_with_children(process::id())?, Instant::now());
-        finish(&mut member.restore_command(&self.programs.etcdutl, &file, &member.listing()))?;
+        run_tool(&mut member.restore_command(
+            &self.binaries.etcdutl,
+            &file,
+            &member.initial_cluster_entry(),
+        ))?;
         let seconds = began.elapsed().as_secs_f64();
         let cpu_seconds = cpu_with_children(process::id())? - cpu_before;
         let starting = Instant::now();
         member.start();
         let started = seconds + starting.elapsed().as_secs_f64();
         let count = RangeRequest { count_only: true, ..range_from(0, 0, 0) };
-        let keys = number_of(&self.ask(RANGE, &framed(&count))?, 4);
+        let keys = varint_field(&self.call(RANGE, &framed(&count))?, 4);
         if keys != self.keys as u64 {
-            return Err(Broken(format!("the restored member has {keys} of {} keys", self.keys)));
+            return Err(BenchError(format!(
+                "the restored member has {keys} of {} keys",
+                self.keys
+            )));
         }
-        rest(&pids(&mut self.cluster))?;
+        wait_for_idle(&pids(&mut self.cluster))?;
         let disk_seconds = seconds_to_write(file.metadata()?.len())?;
         Ok(vec![
-            Figure("seconds", seconds, Goal::Lower(1.0)),
-            Figure("tool's CPU seconds", cpu_seconds, Goal::Cost),
-            Figure("seconds until the member serves", started, Goal::Cost),
-            Figure("the disk alone, seconds for the file", disk_seconds, Goal::Cost),
+            Metric("seconds", seconds, Goal::Lower(1.0)),
+            Metric("tool's CPU seconds", cpu_seconds, Goal::Cost),
+            Metric("seconds until the member serves", started, Goal::Cost),
+            Metric("the disk alone, seconds for the file", disk_seconds, Goal::Cost),
         ])
     }
 
-    fn ask(&self, path: &'static str, message: &[u8]) -> Result<Vec<u8>, Broken> {
-        Pool::open(&self.cluster.endpoints(), 1)?.ask(path, message, WORK_MAX)
+    fn call(&self, path: &'static str, message: &[u8]) -> Result<Vec<u8>, BenchError> {
+        Pool::open(&self.cluster.endpoints(), 1)?.call(path, message, OPERATION_TIMEOUT)
     }
 }
 
 /// Runs a tool, which must succeed.
-fn finish(command: &mut Command) -> Result<(), Broken> {
+fn run_tool(command: &mut Command) -> Result<(), BenchError> {
     let mut process = Process::spawn(command, None);
-    if process.wait(WORK_MAX).map_err(Broken)?.success() {
+    if process.wait(OPERATION_TIMEOUT).map_err(BenchError)?.success() {
         return Ok(());
     }
-    Err(Broken(format!("{command:?}: {}", process.tail(5))))
+    Err(BenchError(format!("{command:?}: {}", process.tail(5))))
 }

@@ -4,12 +4,12 @@ use prost::Message;
 use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::{Event, KeyValue};
 
-use super::{Put, Watch, Watching, behind, prefix};
+use super::{PutState, WatchLoad, WatchParams, prefix, prefix_end};
 use crate::message::key;
 
-fn watch(watchers: usize) -> Watch {
+fn watch(watchers: usize) -> WatchLoad {
     let second = Duration::from_secs(1);
-    let mut watch = Watch::new(Watching {
+    let mut watch = WatchLoad::new(WatchParams {
         watchers,
         streams: 1,
         per_second: None,
@@ -17,7 +17,7 @@ fn watch(watchers: usize) -> Watch {
         warmup: second,
         measured: second,
     });
-    watch.end = watch.begin + second * 3_600;
+    watch.window_end = watch.window_start + second * 3_600;
     watch
 }
 
@@ -28,10 +28,10 @@ fn response(numbers: &[usize]) -> Vec<u8> {
     WatchResponse { events, ..WatchResponse::default() }.encode_to_vec()
 }
 
-fn put(watch: &mut Watch) {
-    let pending = watch.watching.watchers as u32;
-    watch.puts.push(Put { due: Instant::now(), pending, failed: false });
-    watch.pending_all += watch.watching.watchers;
+fn put(watch: &mut WatchLoad) {
+    let pending = watch.params.watchers as u32;
+    watch.puts.push(PutState { due: Instant::now(), pending, failed: false });
+    watch.total_pending += watch.params.watchers;
 }
 
 #[test]
@@ -41,25 +41,25 @@ fn each_watcher_receives_each_event_once() {
     put(&mut watch);
     watch.receive(&response(&[0, 1]));
     watch.receive(&response(&[0]));
-    assert_eq!((watch.pending_all, watch.outcome.answered), (1, 3));
+    assert_eq!((watch.total_pending, watch.outcome.responses), (1, 3));
     watch.receive(&response(&[0]));
     assert_eq!(watch.outcome.failed, 1);
     watch.receive(&response(&[2]));
     assert_eq!(watch.outcome.failed, 2);
     watch.receive(&response(&[1]));
-    assert_eq!((watch.pending_all, watch.outcome.latencies.len()), (0, 4));
+    assert_eq!((watch.total_pending, watch.outcome.latencies.len()), (0, 4));
 }
 
 #[test]
 fn events_of_a_failed_put_are_accepted_but_not_waited_for() {
     let mut watch = watch(3);
     put(&mut watch);
-    let failure = super::Failure { code: Some(14), message: "gone".to_owned() };
-    watch.end_put(0, Err(failure));
-    assert_eq!((watch.pending_all, watch.outcome.failed), (0, 1));
+    let failure = super::CallFailure { code: Some(14), message: "gone".to_owned() };
+    watch.complete_put(0, Err(failure));
+    assert_eq!((watch.total_pending, watch.outcome.failed), (0, 1));
     watch.receive(&response(&[0]));
-    assert_eq!((watch.pending_all, watch.outcome.failed), (0, 1));
-    assert_eq!(watch.outcome.answered, 1);
+    assert_eq!((watch.total_pending, watch.outcome.failed), (0, 1));
+    assert_eq!(watch.outcome.responses, 1);
 }
 
 #[test]
@@ -67,17 +67,17 @@ fn created_watches_are_counted() {
     let mut watch = watch(2);
     let created = WatchResponse { created: true, ..WatchResponse::default() };
     watch.receive(&created.encode_to_vec());
-    assert_eq!((watch.created, watch.broken.is_none()), (1, true));
+    assert_eq!((watch.created, watch.error.is_none()), (1, true));
     let cancelled = WatchResponse { canceled: true, ..WatchResponse::default() };
     watch.receive(&cancelled.encode_to_vec());
-    assert!(watch.broken.is_some());
+    assert!(watch.error.is_some());
 }
 
 #[test]
-fn runs_watch_different_keys() {
+fn each_run_watches_its_own_prefix() {
     let (first, second) = (prefix(), prefix());
     assert_ne!(first, second);
-    let end = behind(&first);
+    let end = prefix_end(&first);
     assert!(
         key(&first, 9_999_999_999) < end
             && end[..end.len() - 1] == first.as_bytes()[..end.len() - 1]

@@ -5,8 +5,8 @@ use std::{fmt, mem};
 
 use prost::Message;
 
-use super::frame::{self, Header, flag, kind};
-use super::header::{Decoder, Encoder, Token};
+use super::frame::{self, FrameHeader, flag, kind};
+use super::header::{AuthToken, Decoder, Encoder};
 
 /// The first bytes that a client sends (RFC 9113, §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -36,29 +36,29 @@ pub(crate) struct StreamId(u32);
 /// A connection or a measurement failed. The text contains the reason.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
-pub struct Broken(pub(crate) String);
+pub struct BenchError(pub(crate) String);
 
-impl From<std::io::Error> for Broken {
+impl From<std::io::Error> for BenchError {
     fn from(error: std::io::Error) -> Self {
         Self(error.to_string())
     }
 }
 
-impl From<integration::Failure> for Broken {
-    fn from(failure: integration::Failure) -> Self {
+impl From<integration::RequestError> for BenchError {
+    fn from(failure: integration::RequestError) -> Self {
         Self(failure.to_string())
     }
 }
 
 /// The failure of a call.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Failure {
+pub(crate) struct CallFailure {
     /// The gRPC status code, if the server sent one.
     pub(crate) code: Option<u32>,
     pub(crate) message: String,
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CallFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.code {
             Some(code) => write!(f, "{} (gRPC code {code})", self.message),
@@ -73,7 +73,7 @@ pub(crate) enum Event<'a> {
     /// The server sent a message.
     Message { token: u64, body: &'a [u8] },
     /// The call has ended. No further event follows for it.
-    Ended { token: u64, result: Result<(), Failure> },
+    Ended { token: u64, result: Result<(), CallFailure> },
 }
 
 /// Encodes a message with the prefix that gRPC requires.
@@ -93,12 +93,12 @@ pub(crate) struct Connection {
     pub(crate) streams: Streams,
     decoder: Decoder,
     /// The start of an incomplete frame.
-    rest: Vec<u8>,
+    partial_frame: Vec<u8>,
     /// The largest buffer of an ended stream. New memory for each long response would cost more
     /// than receiving it.
-    spare: Vec<u8>,
+    spare_buffer: Vec<u8>,
     /// An incomplete block of headers: its stream, whether it ends the stream, and its start.
-    block: Option<(u32, bool, Vec<u8>)>,
+    partial_headers: Option<(u32, bool, Vec<u8>)>,
     /// Bytes received since the last window update for the connection.
     received: u32,
 }
@@ -113,110 +113,112 @@ impl Connection {
             settings.extend_from_slice(&value.to_be_bytes());
         }
         frame::write(&mut out, kind::SETTINGS, 0, 0, &settings);
-        let more = WINDOW_BYTES - WINDOW_BYTES_INITIAL;
-        frame::write(&mut out, kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
+        let increment = WINDOW_BYTES - WINDOW_BYTES_INITIAL;
+        frame::write(&mut out, kind::WINDOW_UPDATE, 0, 0, &increment.to_be_bytes());
         let streams = Streams {
             encoder: Encoder::new(authority),
             out,
             block: Vec::new(),
-            next: 1,
+            next_id: 1,
             open: BTreeMap::new(),
             open_max: usize::MAX,
             window: WINDOW_BYTES_INITIAL.into(),
             window_initial: WINDOW_BYTES_INITIAL.into(),
         };
-        let (decoder, rest, spare) = Default::default();
-        Self { streams, decoder, rest, spare, block: None, received: 0 }
+        let (decoder, partial_frame, spare_buffer) = Default::default();
+        Self { streams, decoder, partial_frame, spare_buffer, partial_headers: None, received: 0 }
     }
 
-    /// Processes received bytes, and passes the events to `on`.
+    /// Processes received bytes, and passes the events to `on_event`.
     pub(crate) fn receive(
         &mut self,
         mut bytes: &[u8],
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<(), Broken> {
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<(), BenchError> {
         // Only a frame that began in an earlier read is copied.
-        let mut rest = mem::take(&mut self.rest);
-        while !rest.is_empty() && !bytes.is_empty() {
-            let whole = frame::HEADER_LEN + Header::parse(&rest).map_or(0, |header| header.len);
+        let mut partial_frame = mem::take(&mut self.partial_frame);
+        while !partial_frame.is_empty() && !bytes.is_empty() {
+            let whole = frame::HEADER_LEN
+                + FrameHeader::parse(&partial_frame).map_or(0, |header| header.len);
             let missing;
-            (missing, bytes) = bytes.split_at(bytes.len().min(whole - rest.len()));
-            rest.extend_from_slice(missing);
-            let used = self.frames(&rest, on)?;
-            rest.drain(..used);
+            (missing, bytes) = bytes.split_at(bytes.len().min(whole - partial_frame.len()));
+            partial_frame.extend_from_slice(missing);
+            let used = self.process_frames(&partial_frame, on_event)?;
+            partial_frame.drain(..used);
         }
-        let used = self.frames(bytes, on)?;
-        rest.extend_from_slice(&bytes[used..]);
-        self.rest = rest;
+        let used = self.process_frames(bytes, on_event)?;
+        partial_frame.extend_from_slice(&bytes[used..]);
+        self.partial_frame = partial_frame;
         Ok(())
     }
 
     /// Processes all complete frames, and returns their total length.
-    fn frames(
+    fn process_frames(
         &mut self,
         bytes: &[u8],
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<usize, Broken> {
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<usize, BenchError> {
         let mut used = 0;
-        while let Some(header) = Header::parse(&bytes[used..]) {
+        while let Some(header) = FrameHeader::parse(&bytes[used..]) {
             if header.len > frame::PAYLOAD_MAX {
-                return Err(Broken(format!("the server sent a frame of {} bytes", header.len)));
+                return Err(BenchError(format!("the server sent a frame of {} bytes", header.len)));
             }
             let payload = used + frame::HEADER_LEN;
             let Some(payload) = bytes.get(payload..payload + header.len) else { break };
-            self.frame(header, payload, on)?;
+            self.process_frame(header, payload, on_event)?;
             used += frame::HEADER_LEN + header.len;
         }
         Ok(used)
     }
 
-    fn frame(
+    fn process_frame(
         &mut self,
-        header: Header,
+        header: FrameHeader,
         payload: &[u8],
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<(), Broken> {
-        let malformed = || Broken(format!("the server sent a malformed frame: {header:?}"));
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<(), BenchError> {
+        let malformed = || BenchError(format!("the server sent a malformed frame: {header:?}"));
         let unpadded = || frame::unpadded(header, payload).ok_or_else(malformed);
         let number = || payload.first_chunk().copied().map(u32::from_be_bytes);
         match header.kind {
-            kind::DATA => self.data(header, unpadded()?, on),
-            kind::HEADERS if self.block.is_none() => {
+            kind::DATA => self.process_data(header, unpadded()?, on_event),
+            kind::HEADERS if self.partial_headers.is_none() => {
                 let (ends, block) = (header.has(flag::END_STREAM), unpadded()?);
                 if header.has(flag::END_HEADERS) {
-                    return self.headers(header.stream, ends, block, on);
+                    return self.process_headers(header.stream, ends, block, on_event);
                 }
-                self.block = Some((header.stream, ends, block.to_vec()));
+                self.partial_headers = Some((header.stream, ends, block.to_vec()));
                 Ok(())
             }
             kind::CONTINUATION => {
-                let (stream, ends, mut block) = self.block.take().ok_or_else(malformed)?;
+                let (stream, ends, mut block) =
+                    self.partial_headers.take().ok_or_else(malformed)?;
                 block.extend_from_slice(payload);
                 if header.has(flag::END_HEADERS) {
-                    return self.headers(stream, ends, &block, on);
+                    return self.process_headers(stream, ends, &block, on_event);
                 }
-                self.block = Some((stream, ends, block));
+                self.partial_headers = Some((stream, ends, block));
                 Ok(())
             }
             kind::RST_STREAM => {
                 let message = format!("reset by the server, code {:?}", number());
-                let result = Err(Failure { code: None, message });
-                self.end(header.stream, result, on);
+                let result = Err(CallFailure { code: None, message });
+                self.end_stream(header.stream, result, on_event);
                 Ok(())
             }
-            kind::SETTINGS if !header.has(flag::ACK) => self.streams.settings(payload),
+            kind::SETTINGS if !header.has(flag::ACK) => self.streams.apply_settings(payload),
             kind::PING if !header.has(flag::ACK) => {
                 frame::write(&mut self.streams.out, kind::PING, flag::ACK, 0, payload);
                 Ok(())
             }
             kind::WINDOW_UPDATE => {
-                let more = number().ok_or_else(malformed)?;
-                self.streams.widen(header.stream, more.into());
+                let increment = number().ok_or_else(malformed)?;
+                self.streams.increase_window(header.stream, increment.into());
                 Ok(())
             }
             kind::GOAWAY => {
                 let why = String::from_utf8_lossy(payload.get(8..).unwrap_or_default());
-                Err(Broken(format!("the server closes the connection (GOAWAY): {why}")))
+                Err(BenchError(format!("the server closes the connection (GOAWAY): {why}")))
             }
             // Acknowledgements, and frames that a client may ignore.
             _ => Ok(()),
@@ -224,23 +226,28 @@ impl Connection {
     }
 
     /// Processes data of a stream. It may contain several messages, and incomplete ones.
-    fn data(
+    fn process_data(
         &mut self,
-        header: Header,
+        header: FrameHeader,
         payload: &[u8],
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<(), Broken> {
-        let Self { streams, received, spare, .. } = self;
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<(), BenchError> {
+        let Self { streams, received, spare_buffer, .. } = self;
         // Flow control counts the whole payload, including its padding (RFC 9113, §6.1).
-        grant(&mut streams.out, 0, received, header.len as u32);
+        update_receive_window(&mut streams.out, 0, received, header.len as u32);
         // Data may still arrive for a stream that has ended. It only counts for the window.
         let Some(stream) = streams.open.get_mut(&header.stream) else { return Ok(()) };
         let ends = header.has(flag::END_STREAM);
         if !ends {
-            grant(&mut streams.out, header.stream, &mut stream.received, header.len as u32);
+            update_receive_window(
+                &mut streams.out,
+                header.stream,
+                &mut stream.received,
+                header.len as u32,
+            );
         }
         let token = stream.token;
-        // The buffer is taken out of the stream, because `on` may change all streams.
+        // The buffer is taken out of the stream, because `on_event` may change all streams.
         let mut partial = mem::take(&mut stream.partial);
         // Without an incomplete message from earlier frames, messages are read without a copy.
         let in_place = partial.is_empty();
@@ -250,12 +257,12 @@ impl Connection {
         let received = if in_place { payload } else { &partial };
         let mut used = 0;
         while let Some(body) = first_message(&received[used..])? {
-            on(Event::Message { token, body }, streams);
+            on_event(Event::Message { token, body }, streams);
             used += PREFIX_LEN + body.len();
         }
         if in_place {
             if used < payload.len() && partial.capacity() == 0 {
-                partial = mem::take(spare);
+                partial = mem::take(spare_buffer);
             }
             partial.extend_from_slice(&payload[used..]);
         } else {
@@ -266,54 +273,54 @@ impl Connection {
         }
         if ends {
             let message = "the stream ended without trailers".to_owned();
-            self.end(header.stream, Err(Failure { code: None, message }), on);
+            self.end_stream(header.stream, Err(CallFailure { code: None, message }), on_event);
         }
         Ok(())
     }
 
-    fn headers(
+    fn process_headers(
         &mut self,
         stream: u32,
         ends: bool,
         block: &[u8],
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
-    ) -> Result<(), Broken> {
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
+    ) -> Result<(), BenchError> {
         // The first headers of a response are not needed, and a block that contains only indices
         // does not change the table. So it can be skipped without decoding.
         if !ends && block.iter().all(|&byte| byte & 0x80 != 0 && byte != 0xff) {
             return Ok(());
         }
-        let malformed = || Broken("the server sent malformed headers".to_owned());
+        let malformed = || BenchError("the server sent malformed headers".to_owned());
         let status = self.decoder.decode(block).ok_or_else(malformed)?;
         if ends {
             let result = match status.code {
                 Some(0) => Ok(()),
-                code => Err(Failure { code, message: status.http.unwrap_or(status.message) }),
+                code => Err(CallFailure { code, message: status.http.unwrap_or(status.message) }),
             };
-            self.end(stream, result, on);
+            self.end_stream(stream, result, on_event);
         }
         Ok(())
     }
 
-    fn end(
+    fn end_stream(
         &mut self,
         stream: u32,
-        result: Result<(), Failure>,
-        on: &mut impl FnMut(Event<'_>, &mut Streams),
+        result: Result<(), CallFailure>,
+        on_event: &mut impl FnMut(Event<'_>, &mut Streams),
     ) {
         if let Some(Stream { token, mut partial, .. }) = self.streams.open.remove(&stream) {
-            if partial.capacity() > self.spare.capacity() {
+            if partial.capacity() > self.spare_buffer.capacity() {
                 partial.clear();
-                self.spare = partial;
+                self.spare_buffer = partial;
             }
-            on(Event::Ended { token, result }, &mut self.streams);
+            on_event(Event::Ended { token, result }, &mut self.streams);
         }
     }
 }
 
 /// Counts received bytes. Sends a window update when half of the window is used.
-fn grant(out: &mut Vec<u8>, stream: u32, received: &mut u32, more: u32) {
-    *received += more;
+fn update_receive_window(out: &mut Vec<u8>, stream: u32, received: &mut u32, increment: u32) {
+    *received += increment;
     if *received >= WINDOW_BYTES / 2 {
         frame::write(out, kind::WINDOW_UPDATE, 0, stream, &received.to_be_bytes());
         *received = 0;
@@ -321,7 +328,7 @@ fn grant(out: &mut Vec<u8>, stream: u32, received: &mut u32, more: u32) {
 }
 
 /// The first message. `None` if it is incomplete.
-fn first_message(bytes: &[u8]) -> Result<Option<&[u8]>, Broken> {
+fn first_message(bytes: &[u8]) -> Result<Option<&[u8]>, BenchError> {
     let Some((&[compressed, l0, l1, l2, l3], rest)) = bytes.split_first_chunk::<PREFIX_LEN>()
     else {
         return Ok(None);
@@ -329,7 +336,7 @@ fn first_message(bytes: &[u8]) -> Result<Option<&[u8]>, Broken> {
     let len = u32::from_be_bytes([l0, l1, l2, l3]) as usize;
     if compressed != 0 || len > MESSAGE_BYTES_MAX {
         let what = format!("a message of {len} bytes with the compression flag {compressed}");
-        return Err(Broken(format!("the server sent {what}")));
+        return Err(BenchError(format!("the server sent {what}")));
     }
     Ok(rest.get(..len))
 }
@@ -342,7 +349,7 @@ pub(crate) struct Streams {
     /// A buffer for the headers of a request. It is reused to avoid allocations.
     block: Vec<u8>,
     /// The ID of the next stream.
-    next: u32,
+    next_id: u32,
     open: BTreeMap<u32, Stream>,
     /// How many open streams the server allows.
     open_max: usize,
@@ -370,18 +377,18 @@ struct Stream {
 
 impl Streams {
     /// Makes all further calls for the user that has this token.
-    pub(crate) fn set_token(&mut self, token: Token) {
+    pub(crate) fn set_token(&mut self, token: AuthToken) {
         self.encoder.set_token(token);
     }
 
     /// Makes a call with a single message.
     pub(crate) fn call(&mut self, path: &'static str, message: &[u8], token: u64) {
-        self.begin(path, message, token, true);
+        self.start_stream(path, message, token, true);
     }
 
     /// Makes a call to which [`Streams::send`] can add messages.
     pub(crate) fn open(&mut self, path: &'static str, message: &[u8], token: u64) -> StreamId {
-        self.begin(path, message, token, false)
+        self.start_stream(path, message, token, false)
     }
 
     /// Sends another message of a call. Does nothing if the call has ended.
@@ -402,10 +409,16 @@ impl Streams {
         &mut self.out
     }
 
-    fn begin(&mut self, path: &'static str, message: &[u8], token: u64, closing: bool) -> StreamId {
-        let id = self.next;
-        self.next += 2;
-        assert!(self.next < 1 << 31, "the connection has no more stream IDs");
+    fn start_stream(
+        &mut self,
+        path: &'static str,
+        message: &[u8],
+        token: u64,
+        closing: bool,
+    ) -> StreamId {
+        let id = self.next_id;
+        self.next_id += 2;
+        assert!(self.next_id < 1 << 31, "the connection has no more stream IDs");
         let open_max = self.open_max;
         assert!(self.open.len() < open_max, "the server allows only {open_max} open streams");
         self.block.clear();
@@ -440,8 +453,8 @@ impl Streams {
         let Some(stream) = self.open.get_mut(&id) else { return };
         let mut sent = 0;
         while sent < stream.waiting.len() {
-            let room = self.window.min(stream.window).max(0) as usize;
-            let len = room.min(frame::PAYLOAD_MAX).min(stream.waiting.len() - sent);
+            let capacity = self.window.min(stream.window).max(0) as usize;
+            let len = capacity.min(frame::PAYLOAD_MAX).min(stream.waiting.len() - sent);
             if len == 0 {
                 break;
             }
@@ -455,12 +468,12 @@ impl Streams {
         stream.waiting.drain(..sent);
     }
 
-    fn widen(&mut self, id: u32, more: i64) {
+    fn increase_window(&mut self, id: u32, increment: i64) {
         if id == 0 {
-            self.window += more;
+            self.window += increment;
             self.drain_all();
         } else if let Some(stream) = self.open.get_mut(&id) {
-            stream.window += more;
+            stream.window += increment;
             self.drain(id);
         }
     }
@@ -471,9 +484,9 @@ impl Streams {
         waiting.into_iter().for_each(|id| self.drain(id));
     }
 
-    fn settings(&mut self, payload: &[u8]) -> Result<(), Broken> {
+    fn apply_settings(&mut self, payload: &[u8]) -> Result<(), BenchError> {
         let (settings, []) = payload.as_chunks::<6>() else {
-            return Err(Broken("the server sent malformed settings".to_owned()));
+            return Err(BenchError("the server sent malformed settings".to_owned()));
         };
         for &[n0, n1, v0, v1, v2, v3] in settings {
             let value = u32::from_be_bytes([v0, v1, v2, v3]);

@@ -27,14 +27,14 @@ pub(super) mod flag {
 
 /// A frame's header.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Header {
+pub(super) struct FrameHeader {
     pub(super) len: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
     pub(super) stream: u32,
 }
 
-impl Header {
+impl FrameHeader {
     /// Reads the header at the start of `bytes`. `None` if it is incomplete.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let [l0, l1, l2, kind, flags, s0, s1, s2, s3] = *bytes.first_chunk::<HEADER_LEN>()?;
@@ -63,7 +63,7 @@ pub(super) fn write(out: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload
 
 /// The content of a frame of data or headers, without padding and priority. `None` if the frame is
 /// malformed.
-pub(super) fn unpadded(header: Header, payload: &[u8]) -> Option<&[u8]> {
+pub(super) fn unpadded(header: FrameHeader, payload: &[u8]) -> Option<&[u8]> {
     let mut payload = payload;
     if header.has(flag::PADDED) {
         let (&padding, rest) = payload.split_first()?;

@@ -6,7 +6,7 @@ use std::fmt;
 use percent_encoding::percent_decode;
 
 /// The first index of the dynamic table.
-const DYNAMIC: usize = 62;
+const FIRST_DYNAMIC_INDEX: usize = 62;
 
 /// Indices of the static table (Appendix A).
 const AUTHORITY: u8 = 1;
@@ -17,14 +17,14 @@ const CONTENT_TYPE: u8 = 31;
 const USER_AGENT: u8 = 58;
 
 /// The start of a header that is stored in the table. An index of a name follows, or the name.
-const STORED: u8 = 0x40;
+const WITH_INDEXING: u8 = 0x40;
 
 /// A token that tells the server for which user a request is made.
 #[derive(Clone)]
-pub(crate) struct Token(pub(crate) String);
+pub(crate) struct AuthToken(pub(crate) String);
 
 /// Does not show the token.
-impl fmt::Debug for Token {
+impl fmt::Debug for AuthToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Token")
     }
@@ -38,7 +38,7 @@ pub(super) struct Encoder {
     /// The entries of the server's table, oldest first. `Some` for those that are paths.
     entries: Vec<Option<&'static str>>,
     /// A token that no request has contained yet.
-    new_token: Option<Token>,
+    new_token: Option<AuthToken>,
     /// The position of the current token in `entries`.
     token_entry: Option<usize>,
 }
@@ -54,7 +54,7 @@ impl Encoder {
     }
 
     /// Adds a token to all further requests.
-    pub(super) fn set_token(&mut self, token: Token) {
+    pub(super) fn set_token(&mut self, token: AuthToken) {
         self.new_token = Some(token);
     }
 
@@ -64,39 +64,45 @@ impl Encoder {
         let first = self.entries.is_empty();
         if first {
             let authority = self.authority.clone();
-            self.add(block, &[STORED | AUTHORITY], authority.as_bytes(), None);
+            self.add_literal(block, &[WITH_INDEXING | AUTHORITY], authority.as_bytes(), None);
         } else {
-            block.push(self.number(AUTHORITY_ENTRY));
+            block.push(self.indexed_field(AUTHORITY_ENTRY));
         }
         match self.entries.iter().position(|&known| known == Some(path)) {
-            Some(position) => block.push(self.number(position)),
-            None => self.add(block, &[STORED | PATH], path.as_bytes(), Some(path)),
+            Some(position) => block.push(self.indexed_field(position)),
+            None => self.add_literal(block, &[WITH_INDEXING | PATH], path.as_bytes(), Some(path)),
         }
         if first {
-            self.add(block, &[STORED | CONTENT_TYPE], b"application/grpc", None);
-            self.add(block, &[STORED | USER_AGENT], b"etcdd-load", None);
+            self.add_literal(block, &[WITH_INDEXING | CONTENT_TYPE], b"application/grpc", None);
+            self.add_literal(block, &[WITH_INDEXING | USER_AGENT], b"etcdd-load", None);
             // The static table has neither the name `te` nor the name `token`.
-            self.add(block, b"\x40\x02te", b"trailers", None);
+            self.add_literal(block, b"\x40\x02te", b"trailers", None);
         } else {
-            OTHER_ENTRIES.for_each(|position| block.push(self.number(position)));
+            OTHER_ENTRIES.for_each(|position| block.push(self.indexed_field(position)));
         }
-        if let Some(Token(token)) = self.new_token.take() {
+        if let Some(AuthToken(token)) = self.new_token.take() {
             self.token_entry = Some(self.entries.len());
-            self.add(block, b"\x40\x05token", token.as_bytes(), None);
+            self.add_literal(block, b"\x40\x05token", token.as_bytes(), None);
         } else if let Some(position) = self.token_entry {
-            block.push(self.number(position));
+            block.push(self.indexed_field(position));
         }
     }
 
     /// The byte that refers to an entry. The newest entry has the lowest index.
-    fn number(&self, position: usize) -> u8 {
-        let number = DYNAMIC + self.entries.len() - 1 - position;
-        assert!(number < 0x7f, "the header index {number} does not fit into one byte");
-        0x80 | number as u8
+    fn indexed_field(&self, position: usize) -> u8 {
+        let index = FIRST_DYNAMIC_INDEX + self.entries.len() - 1 - position;
+        assert!(index < 0x7f, "the header index {index} does not fit into one byte");
+        0x80 | index as u8
     }
 
-    /// Appends a header that the server stores. The name is encoded, and begins with [`STORED`].
-    fn add(&mut self, block: &mut Vec<u8>, name: &[u8], value: &[u8], path: Option<&'static str>) {
+    /// Appends a header that the server stores. The name is encoded, and begins with [`WITH_INDEXING`].
+    fn add_literal(
+        &mut self,
+        block: &mut Vec<u8>,
+        name: &[u8],
+        value: &[u8],
+        path: Option<&'static str>,
+    ) {
         assert!(value.len() < 0x7f, "a header value of {} bytes is too long", value.len());
         block.extend_from_slice(name);
         block.push(value.len() as u8);
@@ -117,7 +123,7 @@ impl fmt::Debug for Decoder {
 
 /// The headers of a response that this client uses.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct Status {
+pub(super) struct ResponseStatus {
     /// `grpc-status`, if there is one.
     pub(super) code: Option<u32>,
     /// `grpc-message`.
@@ -128,15 +134,15 @@ pub(super) struct Status {
 
 impl Decoder {
     /// Decodes a block of headers. `None` if it is malformed.
-    pub(super) fn decode(&mut self, block: &[u8]) -> Option<Status> {
-        let mut status = Status::default();
-        self.0.decode_with_cb(block, |name, value| status.note(&name, &value)).ok()?;
+    pub(super) fn decode(&mut self, block: &[u8]) -> Option<ResponseStatus> {
+        let mut status = ResponseStatus::default();
+        self.0.decode_with_cb(block, |name, value| status.add_header(&name, &value)).ok()?;
         Some(status)
     }
 }
 
-impl Status {
-    fn note(&mut self, name: &[u8], value: &[u8]) {
+impl ResponseStatus {
+    fn add_header(&mut self, name: &[u8], value: &[u8]) {
         let text = || String::from_utf8_lossy(value);
         match name {
             b"grpc-status" => self.code = text().parse().ok(),

@@ -1,6 +1,6 @@
 //! The client API of a single member.
 
-use integration::{Etcdctl, PATIENCE};
+use integration::{Etcdctl, WAIT_MAX};
 
 use crate::single_member;
 
@@ -31,7 +31,7 @@ fn compaction_and_defragmentation_remove_only_history() {
     assert_eq!(etcdctl.run(&["get", "key", "--rev=2"]), "key\nold\n");
     etcdctl.run(&["compaction", "--physical", "3"]);
     etcdctl.run(&["defrag"]);
-    etcdctl.wait_for_refusal(&["get", "key", "--rev=2"], "has been compacted");
+    etcdctl.wait_for_rejection(&["get", "key", "--rev=2"], "has been compacted");
     assert_eq!(etcdctl.run(&["get", "key"]), "key\nnew\n");
 }
 
@@ -61,8 +61,8 @@ fn a_lease_is_renewed_and_revoked_with_its_keys() {
 fn an_expired_lease_deletes_its_keys() {
     let (_cluster, etcdctl) = single_member();
     // On a slow machine, the lease can expire before the put.
-    integration::eventually(PATIENCE, "a put with a short lease", || {
-        etcdctl.attempt(&["put", "key", "leased", "--lease", &grant(&etcdctl, "2")])
+    integration::eventually(WAIT_MAX, "a put with a short lease", || {
+        etcdctl.try_run(&["put", "key", "leased", "--lease", &grant(&etcdctl, "2")])
     });
     let watch = etcdctl.spawn(&["watch", "key", "--rev=1"]);
     assert_eq!(watch.next_lines(5), ["PUT", "key", "leased", "DELETE", "key"]);
@@ -72,12 +72,12 @@ fn an_expired_lease_deletes_its_keys() {
 fn a_released_lock_passes_to_the_waiting_client() {
     let (_cluster, etcdctl) = single_member();
     let holder = etcdctl.spawn(&["lock", "mutex", "--ttl=3600"]);
-    let first = holder.wait_for_line("mutex/", PATIENCE).expect("the lock is free");
+    let first = holder.wait_for_line("mutex/", WAIT_MAX).expect("the lock is free");
     let waiter = etcdctl.spawn(&["lock", "mutex", "--ttl=3600"]);
     harness::until("a waiter", || etcdctl.json(&["get", "--prefix", "mutex/"])["count"] == 2);
     assert_eq!(waiter.lines(), [""; 0]);
     holder.terminate();
-    assert_ne!(waiter.wait_for_line("mutex/", PATIENCE).expect("the lock is released"), first);
+    assert_ne!(waiter.wait_for_line("mutex/", WAIT_MAX).expect("the lock is released"), first);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn health_and_metrics_are_served() {
     let (cluster, _) = single_member();
     for (path, text) in [("health", r#""health":"true""#), ("metrics", "etcd_server_has_leader 1")]
     {
-        let response = cluster.members[0].client().page(path);
+        let response = cluster.members[0].client().http_get(path);
         assert!(matches!(&response, Ok((200, body)) if body.contains(text)), "{response:?}");
     }
 }

@@ -48,7 +48,11 @@ fn an_incremental_backup_restores_puts_and_deletions() {
 fn restore(member: &mut Member, snapshot: &str) {
     member.kill();
     member.wipe();
-    let etcdutl = Server::under_test().beside("etcdutl");
-    succeed(&mut member.restore_command(&etcdutl, snapshot.as_ref(), &member.listing()));
+    let etcdutl = Server::under_test().sibling("etcdutl");
+    succeed(&mut member.restore_command(
+        &etcdutl,
+        snapshot.as_ref(),
+        &member.initial_cluster_entry(),
+    ));
     member.start();
 }

@@ -50,8 +50,8 @@ fn a_minority_serves_only_serializable_reads() {
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     retry(&etcdctl, &["put", "key", "old"]);
     cluster.members[1..].iter_mut().for_each(|member| member.kill());
-    etcdctl.attempt(&["put", "key", "new", "--command-timeout=1s"]).expect_err("no quorum");
-    etcdctl.attempt(&["get", "key", "--command-timeout=1s"]).expect_err("no quorum");
+    etcdctl.try_run(&["put", "key", "new", "--command-timeout=1s"]).expect_err("no quorum");
+    etcdctl.try_run(&["get", "key", "--command-timeout=1s"]).expect_err("no quorum");
     assert_eq!(retry(&etcdctl, &["get", "key", "--consistency=s"]), "key\nold\n");
 }
 
@@ -66,6 +66,6 @@ fn under_load(flags: &[&str], fault: impl FnOnce(&mut Cluster, &Load)) {
     let ledger = load.finish();
     cluster.wait_for_same_hashes();
     for member in &cluster.members {
-        ledger.check_alone("load/", &mut member.client(), Consistency::Serializable);
+        ledger.check_exclusive("load/", &mut member.client(), Consistency::Serializable);
     }
 }

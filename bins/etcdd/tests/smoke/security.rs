@@ -1,6 +1,6 @@
 //! TLS and authentication, set up with etcd's flags or with `etcdd init` and `etcdd join`.
 
-use harness::{READY_LINE, client_tls_flags, member_tls_flags, own_host, until};
+use harness::{READY_LINE, client_tls_flags, loopback_ip, member_tls_flags, until};
 use integration::{Cluster, Etcdctl, Machine, Server};
 use tls::authority::{Authority, Subject};
 
@@ -11,7 +11,7 @@ fn mutual_tls_admits_only_certificates_from_the_ca() {
     let mut cluster = Cluster::prepare_secured(Server::under_test(), 3, &[]);
     let (directory, ca) = (cluster.path().to_owned(), Authority::new("ca"));
     std::fs::write(directory.join("ca.pem"), ca.certificate()).expect("the directory is writable");
-    let subject = Subject { hosts: &["127.0.0.1", &own_host()], ..Subject::here("member") };
+    let subject = Subject { hosts: &["127.0.0.1", &loopback_ip()], ..Subject::here("member") };
     ca.certify(subject).write(&directory, "member");
     ca.certify(Subject::here("client")).write(&directory, "client");
     Authority::new("other").certify(Subject::here("client")).write(&directory, "stranger");
@@ -23,7 +23,7 @@ fn mutual_tls_admits_only_certificates_from_the_ca() {
         |name| Etcdctl { flags: client_tls_flags(&directory, name), ..cluster.own_etcdctl() };
     retry(&with_certificate("client"), &["put", "key", "trusted"]);
     let forged = ["put", "key", "forged", "--command-timeout=1s"];
-    with_certificate("stranger").attempt(&forged).expect_err("another CA has signed it");
+    with_certificate("stranger").try_run(&forged).expect_err("another CA has signed it");
     assert_eq!(retry(&with_certificate("client"), &["get", "key"]), "key\ntrusted\n");
 }
 
@@ -41,9 +41,9 @@ fn a_user_needs_a_password_and_a_permission() {
     ] {
         etcdctl.run(&Vec::from_iter(command.split(' ')));
     }
-    etcdctl.wait_for_refusal(&["get", "app/key"], "user name is empty");
-    etcdctl.wait_for_refusal(&["get", "app/key", "--user=app:wrong"], "authentication failed");
-    etcdctl.wait_for_refusal(&["get", "other", "--user=app:secret"], "permission denied");
+    etcdctl.wait_for_rejection(&["get", "app/key"], "user name is empty");
+    etcdctl.wait_for_rejection(&["get", "app/key", "--user=app:wrong"], "authentication failed");
+    etcdctl.wait_for_rejection(&["get", "other", "--user=app:secret"], "permission denied");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_certificate_from_an_init_cluster_works_until_it_is_revoked() {
     machine.init(&[]);
     let user = machine.issue("app", &machine);
     retry(&user, &["put", "app/key", "1"]);
-    user.wait_for_refusal(&["put", "other", "1"], "permission denied");
+    user.wait_for_rejection(&["put", "other", "1"], "permission denied");
     machine.etcdctl().run(&["cert", "revoke", "app"]);
-    user.attempt(&["get", "app/key", "--command-timeout=1s"]).expect_err("it is revoked");
+    user.try_run(&["get", "app/key", "--command-timeout=1s"]).expect_err("it is revoked");
 }

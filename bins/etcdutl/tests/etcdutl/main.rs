@@ -114,7 +114,8 @@ fn the_command_reference_is_current() {
 
 #[test]
 fn every_command_has_valid_examples() {
-    for command in help::leaves(ETCDUTL.as_ref()).iter().filter(|command| *command != "help") {
+    for command in help::leaf_commands(ETCDUTL.as_ref()).iter().filter(|command| *command != "help")
+    {
         docs::assert_valid_examples(ETCDUTL.as_ref(), command);
     }
 }

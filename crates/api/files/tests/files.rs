@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use datadir::{Conversion, Parts};
 use futures_util::TryStreamExt;
-use harness::{MemberSetup, PATIENCE, eventually, within};
+use harness::{MemberSetup, WAIT_MAX, eventually, within};
 use proto::{etcdserverpb as pb, inspectpb};
 use server::{Config, Member};
 use services::{Caller, Code, Services, suite};
@@ -17,7 +17,7 @@ use services::{Caller, Code, Services, suite};
 const DIGEST_BYTES: usize = 32;
 
 async fn start(setup: &MemberSetup) -> Member {
-    let flags = setup.flags(&setup.listing());
+    let flags = setup.flags(&setup.initial_cluster_entry());
     let config = Config::from_flags(flags.iter().map(String::as_str)).expect("the flags are valid");
     within("the start", Member::start(config)).await.expect("the member starts")
 }
@@ -31,7 +31,7 @@ async fn save_snapshot(member: &Member) -> Vec<u8> {
 
 /// Writes a file that has no permission to write.
 fn write_read_only(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
-    let path = setup.folder.path().join(name);
+    let path = setup.dir.path().join(name);
     fs::write(&path, bytes).expect("there is room");
     fs::set_permissions(&path, Permissions::from_mode(0o400)).expect("the file exists");
     path
@@ -93,10 +93,10 @@ async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
         files::snapshot,
     )
     .await;
-    eventually(PATIENCE, "the files are closed", || files::directory(&root).map(drop));
+    eventually(WAIT_MAX, "the files are closed", || files::directory(&root).map(drop));
     check_source(&root, files::directory).await;
 
-    let output_dir = setup.folder.path().join("etcd");
+    let output_dir = setup.dir.path().join("etcd");
     let conversion = Conversion {
         data_dir: root,
         wal_dir: None,
@@ -121,7 +121,7 @@ async fn entries_that_are_only_in_the_log_are_visible() {
     let (member, root) = (start(&setup).await, setup.data_dir());
     suite::fill(&member.services()).await;
     // A crash can leave an engine without any of the entries. This copy has only the member's log.
-    let crashed = setup.folder.path().join("crashed");
+    let crashed = setup.dir.path().join("crashed");
     fs::create_dir_all(crashed.join("member/lsm")).expect("there is room");
     fs::copy(root.join("member/parts"), crashed.join("member/parts")).expect("there is room");
     copy_log(&root.join("member/wal"), &crashed.join("member/wal"));
@@ -132,16 +132,16 @@ async fn entries_that_are_only_in_the_log_are_visible() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     let (setup, caller) = (MemberSetup::new("one"), Caller::default());
-    let (root, log) = (setup.data_dir(), setup.folder.path().join("log"));
+    let (root, log) = (setup.data_dir(), setup.dir.path().join("log"));
     let member = start(&setup).await;
-    let old = setup.folder.path().join("old");
+    let old = setup.dir.path().join("old");
     copy_log(&root.join("member/wal"), &old);
     suite::fill(&member.services()).await;
     // A defragmentation writes all data to the engine's files.
     let defragment = pb::DefragmentRequest::default();
     member.services().maintenance.defragment(&caller, defragment).await.expect("there is room");
     within("the stop", member.stop()).await.expect("the member stops");
-    eventually(PATIENCE, "the files are closed", || files::directory(&root).map(drop));
+    eventually(WAIT_MAX, "the files are closed", || files::directory(&root).map(drop));
 
     let assert_rejected = |expected: &str| {
         let error = files::directory(&root).expect_err("the log is elsewhere").to_string();
@@ -155,7 +155,7 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
 
     // A snapshot is saved with either log, and the old one is reported.
     let save_with = |wal_dir| {
-        let file = setup.folder.path().join("saved.db");
+        let file = setup.dir.path().join("saved.db");
         let save_snapshot = datadir::etcd::Save { data_dir: root.clone(), wal_dir, file };
         save_snapshot.run(&Parts::compiled_in(), &mut |_| {}).expect("there is room")
     };
@@ -206,7 +206,7 @@ async fn errors_for_invalid_sources_include_the_path() {
         let error = opened.expect_err("the source is bad").to_string();
         assert!(error.contains(&*path.to_string_lossy()) && error.contains(expected), "{error}");
     };
-    let dir = setup.folder.path();
+    let dir = setup.dir.path();
     for (path, expected) in [
         (write_read_only(&setup, "a", b""), "the file is empty"),
         (write_read_only(&setup, "b", &[b'x'; 1 << 16]), "not a bbolt database"),

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
-use harness::{PATIENCE, free_address};
+use harness::{WAIT_MAX, free_address};
 use v2client::{
     Auth, Client, DeleteOptions, Error, GetOptions, Keys, Members, Options, SetOptions,
     WatchOptions,
@@ -63,8 +63,8 @@ fn read_request(mut stream: BufReader<impl Read>) -> String {
 
 fn long_timeouts() -> Options {
     let mut options = Options::default();
-    options.header_timeout = Some(PATIENCE);
-    options.total_timeout = Some(PATIENCE);
+    options.header_timeout = Some(WAIT_MAX);
+    options.total_timeout = Some(WAIT_MAX);
     options
 }
 

@@ -41,7 +41,7 @@ impl Disks {
     ) -> Result<Replica<M>, StopReason> {
         let members = members.iter().map(|id| Peer { id: NodeId(*id), urls: Vec::new() });
         let mut config = Config::new(members.collect(), self.spool.path().into());
-        (config.command_bytes_max, config.request_timeout) = (8, harness::PATIENCE);
+        (config.command_bytes_max, config.request_timeout) = (8, harness::WAIT_MAX);
         let register = Register::open(Arc::new(MemBackend::open(&self.engine)?))?;
         let log = self.log.create(IDENTITY).or_else(|_| self.log.open())?;
         Replica::start(config, wrap(register), log, Raft::new, |sink| {

@@ -68,7 +68,7 @@ macro_rules! power_cuts {
             let history = $crate::testing::LogHistory::record::<$store>(&path, &$options, &syncs);
             let crash = |log| disk.crash(powercut::LOSE_ALL, || drop(log));
             let may_refuse = <$store as $crate::KeyValueStore>::CAN_LOSE_SYNCED_DATA;
-            powercut::check_part(&disk, |cut| {
+            powercut::check_recovery(&disk, |cut| {
                 match history.check::<$store>(&path, &$options, cut.image.syncs, &crash) {
                     Ok(()) => Ok(()),
                     Err(raftlog::Fault::Corrupt { what, .. }) if may_refuse => Err(what),

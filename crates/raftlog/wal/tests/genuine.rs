@@ -14,7 +14,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use harness::{MemberSetup, PATIENCE, Process, installed};
+use harness::{MemberSetup, Process, WAIT_MAX, installed};
 use prost::Message;
 use proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestHeader};
 use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
@@ -58,7 +58,7 @@ impl Etcd {
     fn etcdctl(&self, arguments: &[&str]) -> String {
         let mut command = Command::new(installed("etcd-3.5.1/bin/etcdctl"));
         command.args(["--command-timeout=60s", "--endpoints", &self.0.client_url]);
-        let output = harness::output(command.args(arguments), "", PATIENCE);
+        let output = harness::output(command.args(arguments), "", WAIT_MAX);
         assert!(output.status.success(), "etcdctl {arguments:?}: {output:?}");
         String::from_utf8(output.stdout).expect("etcdctl prints text")
     }
@@ -237,6 +237,6 @@ fn etcd_does_not_start_from_a_trimmed_log_without_a_snapshot() {
     drop(log);
     assert!(count_segments(&member.wal_dir()) < before, "segments were removed");
     let etcd = member.0.spawn(&mut Command::new(installed(ETCD)));
-    etcd.wait_for_line("wal: file not found", PATIENCE).expect("etcd logs the reason");
-    assert_ne!(etcd.end(), Some(0));
+    etcd.wait_for_line("wal: file not found", WAIT_MAX).expect("etcd logs the reason");
+    assert_ne!(etcd.wait_for_exit(), Some(0));
 }

@@ -5,13 +5,13 @@
 use std::sync::mpsc;
 use std::thread::Builder;
 
-use harness::{PATIENCE, eventually};
+use harness::{WAIT_MAX, eventually};
 use parking_lot::Mutex;
 use profile::{WaitRecording, Waits};
 
 /// Records profiles until one contains a text.
 fn profile_with(filter: Waits, expected: &str) -> String {
-    eventually(PATIENCE, expected, || {
+    eventually(WAIT_MAX, expected, || {
         let mut recording = WaitRecording::start().expect("the signal is valid");
         recording.collect().expect("Linux lists threads");
         let text = recording.finish(filter).text();

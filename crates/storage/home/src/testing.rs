@@ -90,7 +90,7 @@ macro_rules! power_cuts {
             let syncs = || disk.syncs();
             let history = $crate::testing::EngineHistory::record(&$open, &directory, &syncs);
             let crash = |engine| disk.crash(powercut::LOSE_ALL, || drop(engine));
-            powercut::check_part(&disk, |cut| {
+            powercut::check_recovery(&disk, |cut| {
                 match history.check(&$open, &directory, cut.image.syncs, &crash) {
                     Ok(()) => Ok(()),
                     Err(backend::Fault::Corrupt { what, .. }) if $may_refuse => Err(what),

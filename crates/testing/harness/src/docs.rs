@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{env, fs};
 
-use crate::help::{page, subcommands};
+use crate::help::{help_text, subcommands};
 
 /// Compares a file in `docs/reference` with its generated text. With `ETCDD_WRITE_DOCS`, it writes
 /// the file first.
@@ -27,15 +27,15 @@ pub fn command_reference(binary: &Path, name: &str) -> String {
         let (help, _footer) = help.split_once("\nRun '").unwrap_or((help, ""));
         format!("```text\n{}\n```\n", help.trim_end())
     };
-    let root = page(binary, "--help");
+    let root = help_text(binary, "--help");
     let mut text = format!(
         "# {name}\n\nThis page is generated from `{name} --help`.\n\n{}\n## Global flags\n\n{}",
         fenced(&root),
-        fenced(&page(binary, "options")),
+        fenced(&help_text(binary, "options")),
     );
     let mut pending: Vec<String> = subcommands(&root, "").rev().collect();
     while let Some(command) = pending.pop() {
-        let help = page(binary, &format!("{command} --help"));
+        let help = help_text(binary, &format!("{command} --help"));
         pending.extend(subcommands(&help, &command).rev());
         let level = if command.contains(' ') { "###" } else { "##" };
         text += &format!("\n{level} {name} {command}\n\n{}", fenced(&help));
@@ -49,13 +49,13 @@ pub fn command_reference(binary: &Path, name: &str) -> String {
 ///
 /// If not.
 pub fn assert_valid_examples(binary: &Path, command: &str) {
-    let help = page(binary, &format!("{command} --help"));
+    let help = help_text(binary, &format!("{command} --help"));
     let (_, rest) =
         help.split_once("\nExamples:\n").unwrap_or_else(|| panic!("{command} has no example"));
     for example in rest.lines().take_while(|line| !line.is_empty()) {
         let words = example.split_whitespace().skip(1).take_while(|word| *word != "--");
         // Flags are parsed in order, so an invalid one fails before `--help` is reached.
         let arguments: Vec<&str> = words.chain(["--help"]).collect();
-        assert_eq!(page(binary, &arguments.join(" ")), help, "{example}");
+        assert_eq!(help_text(binary, &arguments.join(" ")), help, "{example}");
     }
 }

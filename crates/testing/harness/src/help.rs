@@ -5,28 +5,28 @@ use std::path::Path;
 use std::process::Command;
 
 /// All commands without subcommands, such as `get` and `lease grant`.
-pub fn leaves(program: &Path) -> BTreeSet<String> {
-    let (mut leaves, mut open) = (BTreeSet::new(), vec![String::new()]);
-    while let Some(command) = open.pop() {
-        let page = page(program, &format!("{command} --help"));
+pub fn leaf_commands(binary: &Path) -> BTreeSet<String> {
+    let (mut leaves, mut pending) = (BTreeSet::new(), vec![String::new()]);
+    while let Some(command) = pending.pop() {
+        let help = help_text(binary, &format!("{command} --help"));
         // Before 3.6, the first page lists all leaves.
-        if let Some((_, list)) = page.split_once("\nCOMMANDS:\n") {
+        if let Some((_, list)) = help.split_once("\nCOMMANDS:\n") {
             let names = list.lines().map_while(|row| row.split('\t').nth(1));
             return names.map(str::to_owned).collect();
         }
-        assert!(page.contains("Usage:\n"), "{command} has no usage: {page}");
-        let inner = Vec::from_iter(subcommands(&page, &command));
-        if inner.is_empty() {
+        assert!(help.contains("Usage:\n"), "{command} has no usage: {help}");
+        let children = Vec::from_iter(subcommands(&help, &command));
+        if children.is_empty() {
             leaves.insert(command);
         }
-        open.extend(inner);
+        pending.extend(children);
     }
     leaves
 }
 
 /// The commands that the help of a command lists, each after the name of that command.
-pub fn subcommands(page: &str, command: &str) -> impl DoubleEndedIterator<Item = String> {
-    let (_, usage) = page.split_once("Usage:\n").unwrap_or_default();
+pub fn subcommands(help: &str, command: &str) -> impl DoubleEndedIterator<Item = String> {
+    let (_, usage) = help.split_once("Usage:\n").unwrap_or_default();
     let is_list = |section: &&str| {
         let heading = section.lines().next().unwrap_or_default();
         !heading.ends_with("Flags:") && heading != "Examples:"
@@ -37,9 +37,9 @@ pub fn subcommands(page: &str, command: &str) -> impl DoubleEndedIterator<Item =
 }
 
 /// The flags on a page except `--help`, each with its short name, its type and its default.
-pub fn flags(program: &Path, arguments: &str) -> BTreeSet<String> {
-    let page = page(program, arguments);
-    let rows = page.lines().filter_map(|row| row.trim().split_once("   "));
+pub fn flags(binary: &Path, arguments: &str) -> BTreeSet<String> {
+    let help = help_text(binary, arguments);
+    let rows = help.lines().filter_map(|row| row.trim().split_once("   "));
     let rows = rows.filter(|(names, _)| names.starts_with('-') && !names.ends_with("--help"));
     rows.map(|(names, about)| {
         let default = about.rfind(" (default ").map_or("", |at| &about[at..]);
@@ -54,8 +54,8 @@ pub fn flags(program: &Path, arguments: &str) -> BTreeSet<String> {
 /// # Panics
 ///
 /// If the program fails.
-pub fn page(program: &Path, arguments: &str) -> String {
-    let mut command = Command::new(program);
+pub fn help_text(binary: &Path, arguments: &str) -> String {
+    let mut command = Command::new(binary);
     let output = command.env_clear().args(arguments.split_whitespace()).output().expect("it runs");
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()

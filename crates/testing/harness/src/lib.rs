@@ -18,9 +18,9 @@ mod tools;
 mod wait;
 
 pub use member::{
-    MemberSetup, READY_LINE, client_tls_flags, free_address, member_flags, member_tls_flags,
-    own_host,
+    MemberSetup, READY_LINE, client_tls_flags, free_address, loopback_ip, member_flags,
+    member_tls_flags,
 };
 pub use process::{Process, output, succeed};
-pub use tools::{SUITE_TOOLS, installed, require_root, tools_folder};
-pub use wait::{PATIENCE, eventually, soon, until, within};
+pub use tools::{SUITE_TOOLS, installed, require_root, tools_dir};
+pub use wait::{WAIT_MAX, eventually, soon, until, within};

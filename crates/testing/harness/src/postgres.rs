@@ -12,10 +12,10 @@ use std::{mem, thread};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::member::{free_address, own_host};
+use crate::member::{free_address, loopback_ip};
 use crate::process::{Process, output};
 use crate::tools::installed;
-use crate::wait::{PATIENCE, eventually, until};
+use crate::wait::{WAIT_MAX, eventually, until};
 
 /// The user in all URLs.
 pub const USER: &str = "etcdd";
@@ -45,9 +45,9 @@ const TAIL_LINES: usize = 12;
 pub struct Postgres {
     address: String,
     /// A process in whose network namespace the server runs; `None` for that of this process.
-    network: Option<u32>,
+    netns_pid: Option<u32>,
     process: Option<Process>,
-    folder: TempDir,
+    dir: TempDir,
     /// The standby of [`Self::with_standby`].
     standby: Option<Box<Self>>,
 }
@@ -57,7 +57,7 @@ pub struct Postgres {
 pub struct PgBouncer {
     address: String,
     process: Process,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 /// What a server demands of its clients' connections.
@@ -90,7 +90,7 @@ impl Postgres {
     /// `fsync=on`. Standbys inherit the settings.
     pub fn start_with(tls: ServerTls, settings: &[&str]) -> Self {
         let mut server = Self::empty();
-        let mut initdb = unprivileged(&program("initdb"));
+        let mut initdb = unprivileged(&postgres_binary("initdb"));
         initdb.args(["--no-sync", "--username=postgres", "--auth=trust", "--encoding=UTF8"]);
         run(initdb.arg("--locale=C").arg(server.data_dir()), "").expect("initdb succeeds");
         server.configure(&DEFAULTS);
@@ -130,8 +130,8 @@ impl Postgres {
         // After a promotion, the copy must not wait for the standbys of this server.
         standby.write("postgresql.auto.conf", "");
         standby.write("standby.signal", "");
-        let (host, port) = split(&self.address);
-        let name = format!("standby{}", split(&standby.address).1);
+        let (host, port) = split_address(&self.address);
+        let name = format!("standby{}", split_address(&standby.address).1);
         standby.configure(&[&format!(
             "primary_conninfo='host={host} port={port} user=replicator password={PASSWORD} \
              sslmode=disable application_name={name}'"
@@ -163,13 +163,13 @@ impl Postgres {
 
     /// The URL of the database `postgres`, with the password and without parameters.
     pub fn url(&self) -> String {
-        url_of(&[&self.address])
+        url_for(&[&self.address])
     }
 
     /// The data directory. With TLS, it contains the authority `ca.pem`, and the files `client.pem`
     /// and `client-key.pem` for [`USER`]. The server's certificate names the host of its address.
     pub fn data_dir(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.dir.path().join("data")
     }
 
     /// Runs statements as the superuser, each in its own transaction. Returns a line for each row,
@@ -196,7 +196,7 @@ impl Postgres {
     /// Waits until a query has this result.
     #[track_caller]
     pub fn wait_for(&self, query: &str, expected: &str) {
-        eventually(PATIENCE, query, || {
+        eventually(WAIT_MAX, query, || {
             let found = self.try_sql(query)?;
             if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
         });
@@ -236,15 +236,15 @@ impl Postgres {
     /// Kills the server if it runs, starts it, and waits until it accepts connections.
     pub fn restart(&mut self) {
         self.kill();
-        let (host, port) = split(&self.address);
-        let mut command = unprivileged(&program("postgres"));
-        if let Some(pid) = self.network {
+        let (host, port) = split_address(&self.address);
+        let mut command = unprivileged(&postgres_binary("postgres"));
+        if let Some(pid) = self.netns_pid {
             let inner = mem::replace(&mut command, Command::new("nsenter"));
             command.arg(format!("--target={pid}")).arg("--net");
             command.arg(inner.get_program()).args(inner.get_args());
         }
         command.arg("-D").arg(self.data_dir()).args(["-h", host, "-p", port]);
-        command.arg("-k").arg(self.folder.path());
+        command.arg("-k").arg(self.dir.path());
         let ready = "database system is ready to accept";
         self.process = Some(start_server(&mut command, ready));
     }
@@ -252,7 +252,7 @@ impl Postgres {
     /// Restarts the server and its own standby in the network namespace of a process, with the same
     /// addresses. This needs root. [`Self::sql`] still reaches the server.
     pub fn move_to_network_of(&mut self, pid: u32) {
-        self.network = Some(pid);
+        self.netns_pid = Some(pid);
         self.restart();
         if let Some(standby) = &mut self.standby {
             standby.move_to_network_of(pid);
@@ -264,7 +264,9 @@ impl Postgres {
         let postmaster = self.pids()[0];
         signal(postmaster, Signal::STOP);
         // Until it has stopped, it can start further processes.
-        until("a paused postmaster", || status(postmaster).is_some_and(|(state, _)| state == 'T'));
+        until("a paused postmaster", || {
+            process_status(postmaster).is_some_and(|(state, _)| state == 'T')
+        });
         self.pids().into_iter().for_each(|pid| signal(pid, Signal::STOP));
     }
 
@@ -283,21 +285,21 @@ impl Postgres {
     }
 
     fn empty() -> Self {
-        let folder = TempDir::with_prefix("etcdd-postgres-").expect("a folder can be created");
-        Self { address: free_address(), network: None, process: None, folder, standby: None }
+        let dir = TempDir::with_prefix("etcdd-postgres-").expect("a folder can be created");
+        Self { address: free_address(), netns_pid: None, process: None, dir, standby: None }
     }
 
     /// The URL of [`USER`] by the server's Unix socket.
     pub fn socket_url(&self) -> String {
-        let (folder, port) = (self.folder.path().display(), split(&self.address).1);
-        format!("postgres://{USER}@/?host={folder}&port={port}")
+        let (dir, port) = (self.dir.path().display(), split_address(&self.address).1);
+        format!("postgres://{USER}@/?host={dir}&port={port}")
     }
 
     /// A client program that connects as the superuser, by the socket in the server's folder.
     fn client(&self, name: &str) -> Command {
-        let mut command = Command::new(program(name));
-        command.arg("--host").arg(self.folder.path());
-        command.args(["--port", split(&self.address).1, "--username=postgres"]);
+        let mut command = Command::new(postgres_binary(name));
+        command.arg("--host").arg(self.dir.path());
+        command.args(["--port", split_address(&self.address).1, "--username=postgres"]);
         command
     }
 
@@ -326,9 +328,10 @@ impl PgBouncer {
     /// Starts it. It discards the state of a session after each transaction, so a client that
     /// relies on such state fails at once and not by chance.
     pub fn start(server: &Postgres) -> Self {
-        let folder = TempDir::with_prefix("etcdd-pgbouncer-").expect("a folder can be created");
+        let dir = TempDir::with_prefix("etcdd-pgbouncer-").expect("a folder can be created");
         let address = free_address();
-        let ((host, port), (server_host, server_port)) = (split(&address), split(&server.address));
+        let ((host, port), (server_host, server_port)) =
+            (split_address(&address), split_address(&server.address));
         let settings = [
             "[databases]",
             &format!("* = host={server_host} port={server_port}"),
@@ -344,16 +347,16 @@ impl PgBouncer {
         ];
         let users = format!("\"{USER}\" \"{PASSWORD}\"\n");
         for (name, text) in [("pgbouncer.ini", settings.join("\n")), ("users.txt", users)] {
-            fs::write(folder.path().join(name), text).expect("the folder is writable");
+            fs::write(dir.path().join(name), text).expect("the folder is writable");
         }
         let mut command = unprivileged(&installed("pgbouncer/bin/pgbouncer"));
-        command.arg("pgbouncer.ini").current_dir(folder.path());
-        Self { address, process: start_server(&mut command, "process up"), _folder: folder }
+        command.arg("pgbouncer.ini").current_dir(dir.path());
+        Self { address, process: start_server(&mut command, "process up"), _dir: dir }
     }
 
     /// As [`Postgres::url`].
     pub fn url(&self) -> String {
-        url_of(&[&self.address])
+        url_for(&[&self.address])
     }
 }
 
@@ -364,7 +367,7 @@ impl Drop for PgBouncer {
 }
 
 /// The URL of the database `postgres` at several addresses, with the password.
-pub fn url_of(addresses: &[&str]) -> String {
+pub fn url_for(addresses: &[&str]) -> String {
     format!("postgres://{USER}:{PASSWORD}@{}/postgres", addresses.join(","))
 }
 
@@ -373,58 +376,58 @@ pub fn without_password(url: &str) -> String {
     url.replace(&format!(":{PASSWORD}@"), "@")
 }
 
-fn program(name: &str) -> PathBuf {
+fn postgres_binary(name: &str) -> PathBuf {
     installed(&format!("postgresql/bin/{name}"))
 }
 
 /// PostgreSQL and PgBouncer refuse to run as root. So `unshare` starts a program as another user,
 /// who still may read the files of the user that runs this test. All processes and the shared
 /// memory of the program end with its first process.
-fn unprivileged(program: &Path) -> Command {
+fn unprivileged(binary: &Path) -> Command {
     let mut command = Command::new("unshare");
     command.args(["--map-user=daemon", "--map-group=daemon", "--pid", "--ipc", "--kill-child"]);
-    command.arg(program);
+    command.arg(binary);
     command
 }
 
 /// Starts a server, and waits until it logs this text.
 fn start_server(command: &mut Command, ready: &str) -> Process {
     let process = Process::spawn(command, None);
-    process.wait_for_line(ready, PATIENCE).unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    process.wait_for_line(ready, WAIT_MAX).unwrap_or_else(|error| panic!("{command:?}: {error}"));
     process
 }
 
 /// Kills the child of `unshare`, which exits only when the kernel has ended the whole namespace.
 fn kill_server(unshare: &mut Process) {
     children(unshare.pid()).into_iter().for_each(|pid| signal(pid, Signal::KILL));
-    unshare.wait(PATIENCE).expect("the server was killed");
+    unshare.wait(WAIT_MAX).expect("the server was killed");
 }
 
 /// Creates the authority `ca`, and the certificates `server` and `client`, in a folder.
-fn create_certificates(folder: &Path) {
-    let create = |name: &str, subject: &str, further: &[&str]| {
+fn create_certificates(dir: &Path) {
+    let create = |name: &str, subject: &str, extra_args: &[&str]| {
         let mut command = Command::new(installed("bin/openssl"));
-        command.current_dir(folder).args(["req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt"]);
+        command.current_dir(dir).args(["req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt"]);
         command.args(["ec_paramgen_curve:P-256", "-subj", &format!("/CN={subject}")]);
         command.args(["-keyout", &format!("{name}-key.pem"), "-out", &format!("{name}.pem")]);
-        run(command.args(further), "").expect("openssl creates a certificate");
+        run(command.args(extra_args), "").expect("openssl creates a certificate");
     };
     create("ca", "authority", &[]);
     let signed = ["-CA", "ca.pem", "-CAkey", "ca-key.pem", "-addext", "basicConstraints=CA:FALSE"];
-    let host = format!("subjectAltName=IP:{}", own_host());
+    let host = format!("subjectAltName=IP:{}", loopback_ip());
     create("server", "server", &[&signed[..], &["-addext", &host]].concat());
     create("client", USER, &signed);
 }
 
 /// Runs a command. Returns its output, or its message if it fails.
 fn run(command: &mut Command, input: &str) -> Result<String, String> {
-    let ended = output(command, input, PATIENCE);
+    let result = output(command, input, WAIT_MAX);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if ended.status.success() { Ok(text(&ended.stdout)) } else { Err(text(&ended.stderr)) }
+    if result.status.success() { Ok(text(&result.stdout)) } else { Err(text(&result.stderr)) }
 }
 
 /// The host and the port of an address.
-fn split(address: &str) -> (&str, &str) {
+fn split_address(address: &str) -> (&str, &str) {
     address.split_once(':').expect("an address has a port")
 }
 
@@ -439,11 +442,11 @@ fn signal(pid: u32, signal: Signal) {
 fn children(parent: u32) -> Vec<u32> {
     let entries = fs::read_dir("/proc").expect("/proc is mounted").flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(|&pid| status(pid).is_some_and(|(_, found)| found == parent)).collect()
+    pids.filter(|&pid| process_status(pid).is_some_and(|(_, found)| found == parent)).collect()
 }
 
 /// The state and the parent of a process, or `None` if it has exited.
-fn status(pid: u32) -> Option<(char, u32)> {
+fn process_status(pid: u32) -> Option<(char, u32)> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let mut fields = text.rsplit_once(") ")?.1.split(' ');
     Some((fields.next()?.chars().next()?, fields.next()?.parse().ok()?))

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::wait::PATIENCE;
+use crate::wait::WAIT_MAX;
 
 /// A child process and every line that it has printed to standard output or standard error.
 /// Dropping it kills the process.
@@ -22,22 +22,22 @@ use crate::wait::PATIENCE;
 pub struct Process {
     child: Child,
     stdin: Option<ChildStdin>,
-    printed: Arc<Printed>,
+    shared: Arc<SharedOutput>,
 }
 
 #[derive(Debug)]
-struct Printed {
+struct SharedOutput {
     output: Mutex<Output>,
-    more: Condvar,
+    changed: Condvar,
 }
 
 #[derive(Debug)]
 struct Output {
     lines: Vec<String>,
     /// The number of lines that [`Process::next_lines`] has returned.
-    taken: usize,
+    consumed: usize,
     /// The number of streams that have not ended. At 0, `lines` is complete.
-    open: usize,
+    open_streams: usize,
 }
 
 impl Process {
@@ -60,10 +60,11 @@ impl Process {
         let mut streams: Vec<Box<dyn Read + Send>> = Vec::new();
         streams.push(Box::new(child.stdout.take().expect("stdout is piped")));
         streams.extend(child.stderr.take().map(|stderr| Box::new(stderr) as _));
-        let output = Mutex::new(Output { lines: Vec::new(), taken: 0, open: streams.len() });
-        let printed = Arc::new(Printed { output, more: Condvar::new() });
+        let output =
+            Mutex::new(Output { lines: Vec::new(), consumed: 0, open_streams: streams.len() });
+        let shared = Arc::new(SharedOutput { output, changed: Condvar::new() });
         for stream in streams {
-            let printed = Arc::clone(&printed);
+            let shared = Arc::clone(&shared);
             let log = log.map(|path| {
                 OpenOptions::new()
                     .create(true)
@@ -71,10 +72,10 @@ impl Process {
                     .open(path)
                     .unwrap_or_else(|error| panic!("log {}: {error}", path.display()))
             });
-            thread::spawn(move || printed.keep(stream, log));
+            thread::spawn(move || shared.collect(stream, log));
         }
         let stdin = child.stdin.take();
-        Self { child, stdin, printed }
+        Self { child, stdin, shared }
     }
 
     /// The process id.
@@ -84,7 +85,7 @@ impl Process {
 
     /// Writes a line to the standard input of the process. An error is ignored, because it means
     /// that the process has exited, and the caller notices that when it waits for output.
-    pub fn tell(&mut self, line: &str) {
+    pub fn write_line(&mut self, line: &str) {
         if let Some(stdin) = &mut self.stdin
             && writeln!(stdin, "{line}").and_then(|()| stdin.flush()).is_err()
         {
@@ -93,13 +94,13 @@ impl Process {
     }
 
     /// Closes the standard input of the process.
-    pub fn end_input(&mut self) {
+    pub fn close_stdin(&mut self) {
         self.stdin = None;
     }
 
     /// All lines that the process has printed so far.
     pub fn lines(&self) -> Vec<String> {
-        self.printed.lock().lines.clone()
+        self.shared.lock().lines.clone()
     }
 
     /// Waits until there is at least one line from this position on, and returns all lines from
@@ -108,9 +109,9 @@ impl Process {
     /// # Panics
     ///
     /// If the process prints nothing until the timeout.
-    pub fn lines_from(&self, position: usize, within: Duration) -> Vec<String> {
-        let (lines, open) = self.printed.wait_beyond(position, within);
-        assert!(!lines.is_empty() || !open, "no output for {within:?} after:\n{}", self.tail(20));
+    pub fn lines_from(&self, position: usize, timeout: Duration) -> Vec<String> {
+        let (lines, open) = self.shared.wait_for_lines(position, timeout);
+        assert!(!lines.is_empty() || !open, "no output for {timeout:?} after:\n{}", self.tail(20));
         lines
     }
 
@@ -120,11 +121,11 @@ impl Process {
     ///
     /// If the process exits first, or the wait times out.
     pub fn next_lines(&self, count: usize) -> Vec<String> {
-        let first = self.printed.lock().taken;
-        let has_ended = self.lines_from(first + count - 1, PATIENCE).is_empty();
-        assert!(!has_ended, "the output has ended after:\n{}", self.tail(20));
-        let mut output = self.printed.lock();
-        output.taken += count;
+        let first = self.shared.lock().consumed;
+        let is_closed = self.lines_from(first + count - 1, WAIT_MAX).is_empty();
+        assert!(!is_closed, "the output has ended after:\n{}", self.tail(20));
+        let mut output = self.shared.lock();
+        output.consumed += count;
         output.lines[first..first + count].to_vec()
     }
 
@@ -133,8 +134,8 @@ impl Process {
     /// # Errors
     ///
     /// If the process exits first, or the wait times out. The error contains the last lines.
-    pub fn wait_for_line(&self, text: &str, within: Duration) -> Result<String, String> {
-        self.wait_for_line_with(&[text], within)
+    pub fn wait_for_line(&self, text: &str, timeout: Duration) -> Result<String, String> {
+        self.wait_for_line_with(&[text], timeout)
     }
 
     /// Waits for a line that contains all of these texts.
@@ -142,15 +143,15 @@ impl Process {
     /// # Errors
     ///
     /// As [`Self::wait_for_line`].
-    pub fn wait_for_line_with(&self, texts: &[&str], within: Duration) -> Result<String, String> {
-        let deadline = Instant::now() + within;
+    pub fn wait_for_line_with(&self, texts: &[&str], timeout: Duration) -> Result<String, String> {
+        let deadline = Instant::now() + timeout;
         let mut position = 0;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let (lines, open) = self.printed.wait_beyond(position, left);
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            let (lines, open) = self.shared.wait_for_lines(position, remaining);
             position += lines.len();
-            let fits = |line: &&String| texts.iter().all(|text| line.contains(text));
-            if let Some(line) = lines.iter().find(fits) {
+            let is_match = |line: &&String| texts.iter().all(|text| line.contains(text));
+            if let Some(line) = lines.iter().find(is_match) {
                 return Ok(line.clone());
             }
             if lines.is_empty() {
@@ -162,13 +163,13 @@ impl Process {
 
     /// The last lines that the process printed.
     pub fn tail(&self, lines_max: usize) -> String {
-        let output = self.printed.lock();
+        let output = self.shared.lock();
         let lines = &output.lines;
         lines[lines.len().saturating_sub(lines_max)..].join("\n")
     }
 
     /// Whether the process has exited.
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(Some(_)))
     }
 
@@ -192,9 +193,9 @@ impl Process {
     /// # Panics
     ///
     /// If the wait times out.
-    pub fn end(mut self) -> Option<i32> {
-        self.end_input();
-        self.wait(PATIENCE).unwrap_or_else(|error| panic!("{error}")).code()
+    pub fn wait_for_exit(mut self) -> Option<i32> {
+        self.close_stdin();
+        self.wait(WAIT_MAX).unwrap_or_else(|error| panic!("{error}")).code()
     }
 
     /// Kills the process with SIGKILL and waits until it has exited. Then the kernel has released
@@ -209,15 +210,15 @@ impl Process {
     /// # Errors
     ///
     /// If the process is still running after the timeout. The error contains the last lines.
-    pub fn wait(&mut self, within: Duration) -> Result<ExitStatus, String> {
-        let deadline = Instant::now() + within;
+    pub fn wait(&mut self, timeout: Duration) -> Result<ExitStatus, String> {
+        let deadline = Instant::now() + timeout;
         loop {
             if let Some(status) = self.child.try_wait().expect("a child can be waited for") {
-                self.printed.wait_for_end(within);
+                self.shared.wait_for_eof(timeout);
                 return Ok(status);
             }
             if Instant::now() >= deadline {
-                return Err(format!("still running after {within:?}:\n{}", self.tail(20)));
+                return Err(format!("still running after {timeout:?}:\n{}", self.tail(20)));
             }
             thread::sleep(Duration::from_millis(5));
         }
@@ -229,15 +230,15 @@ impl Process {
 /// # Panics
 ///
 /// If the command cannot be started, or is still running after the timeout.
-pub fn output(command: &mut Command, input: &str, within: Duration) -> std::process::Output {
+pub fn output(command: &mut Command, input: &str, timeout: Duration) -> std::process::Output {
     let mut child = spawn_isolated(command.stderr(Stdio::piped()));
     // This fails if the command exits without reading its input.
     drop(child.stdin.take().expect("stdin is piped").write_all(input.as_bytes()));
-    let (pid, (sender, ended)) = (Pid::from_child(&child), mpsc::channel());
+    let (pid, (sender, receiver)) = (Pid::from_child(&child), mpsc::channel());
     thread::spawn(move || sender.send(child.wait_with_output()));
-    let Ok(output) = ended.recv_timeout(within) else {
+    let Ok(output) = receiver.recv_timeout(timeout) else {
         let killed = kill_process(pid, Signal::KILL);
-        panic!("{command:?} is still running after {within:?}; SIGKILL: {killed:?}");
+        panic!("{command:?} is still running after {timeout:?}; SIGKILL: {killed:?}");
     };
     output.expect("a child can be waited for")
 }
@@ -253,19 +254,19 @@ pub fn succeed(command: &mut Command) -> String {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if !self.has_ended() {
+        if !self.has_exited() {
             self.kill();
         }
     }
 }
 
-impl Printed {
+impl SharedOutput {
     fn lock(&self) -> MutexGuard<'_, Output> {
         self.output.lock()
     }
 
     /// Collects the lines of a stream until it ends, and writes them to the log if there is one.
-    fn keep(&self, stream: impl Read, mut log: Option<impl Write>) {
+    fn collect(&self, stream: impl Read, mut log: Option<impl Write>) {
         for line in BufReader::new(stream).split(b'\n') {
             let Ok(line) = line else { break };
             let line = String::from_utf8_lossy(&line).into_owned();
@@ -274,25 +275,26 @@ impl Printed {
                 drop(writeln!(log, "{line}"));
             }
             self.lock().lines.push(line);
-            self.more.notify_all();
+            self.changed.notify_all();
         }
-        self.lock().open -= 1;
-        self.more.notify_all();
+        self.lock().open_streams -= 1;
+        self.changed.notify_all();
     }
 
     /// Waits until there are lines from this position on, or until the output has ended. Returns
     /// these lines, and whether more lines may follow.
-    fn wait_beyond(&self, position: usize, within: Duration) -> (Vec<String>, bool) {
+    fn wait_for_lines(&self, position: usize, timeout: Duration) -> (Vec<String>, bool) {
         let mut output = self.lock();
-        let is_awaited = |output: &mut Output| output.lines.len() <= position && output.open > 0;
-        self.more.wait_while_for(&mut output, is_awaited, within);
-        (output.lines[position.min(output.lines.len())..].to_vec(), output.open > 0)
+        let must_wait =
+            |output: &mut Output| output.lines.len() <= position && output.open_streams > 0;
+        self.changed.wait_while_for(&mut output, must_wait, timeout);
+        (output.lines[position.min(output.lines.len())..].to_vec(), output.open_streams > 0)
     }
 
-    fn wait_for_end(&self, within: Duration) {
+    fn wait_for_eof(&self, timeout: Duration) {
         // The wait has a timeout, because a child of the process may keep the streams open for
         // long.
-        self.more.wait_while_for(&mut self.lock(), |output| output.open > 0, within);
+        self.changed.wait_while_for(&mut self.lock(), |output| output.open_streams > 0, timeout);
     }
 }
 
@@ -303,7 +305,7 @@ fn spawn_isolated(command: &mut Command) -> Child {
         let text = name.to_string_lossy().to_ascii_uppercase();
         let is_setting = ["ETCD_", "ETCDCTL_", "PG"].iter().any(|prefix| text.starts_with(prefix))
             || text.ends_with("_PROXY");
-        if is_setting && command.get_envs().all(|(given, _)| given != name) {
+        if is_setting && command.get_envs().all(|(explicit, _)| explicit != name) {
             command.env_remove(name);
         }
     }

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 pub const SUITE_TOOLS: &str = "ETCDD_SUITE_TOOLS";
 
 /// The folder into which `integration/setup` installs: `ETCDD_TOOLS`, or one in the user's cache.
-pub fn tools_folder() -> PathBuf {
+pub fn tools_dir() -> PathBuf {
     let home = || PathBuf::from(env::var_os("HOME").expect("HOME or ETCDD_TOOLS is set"));
     env::var_os("ETCDD_TOOLS").map_or_else(|| home().join(".cache/etcdd-tools"), PathBuf::from)
 }
 
-/// A path in the [`tools_folder`], such as `etcd-3.5.1/bin/etcd`.
+/// A path in the [`tools_dir`], such as `etcd-3.5.1/bin/etcd`.
 ///
 /// # Panics
 ///
@@ -24,7 +24,7 @@ pub fn installed(relative: &str) -> PathBuf {
         let is_listed = listed.split(' ').any(|name| name == tool);
         assert!(is_listed, "this suite does not install {tool}: see xtask/src/test/suites.rs");
     }
-    let path = tools_folder().join(relative);
+    let path = tools_dir().join(relative);
     assert!(path.exists(), "{} is missing: run `integration/setup {tool}`", path.display());
     path
 }

@@ -14,10 +14,10 @@ const FLAGS: [&str; 3] = ["--autopilot", "--autopilot-replace-after=4s", "--back
 pub(crate) struct AutopilotStatus(pub(crate) Value);
 
 /// The flags of all machines. The first ones are the founders.
-pub(crate) fn flags(machines: &[Machine], founders: usize) -> Vec<String> {
+pub(crate) fn flags(machines: &[Machine], bootstrap_count: usize) -> Vec<String> {
     let urls: Vec<_> = machines.iter().map(|machine| &*machine.peer_url).collect();
     let mut flags = FLAGS.map(str::to_owned).to_vec();
-    flags.push(format!("--autopilot-founders={}", urls[..founders].join(",")));
+    flags.push(format!("--autopilot-founders={}", urls[..bootstrap_count].join(",")));
     flags.push(format!("--autopilot-peers={}", urls.join(",")));
     flags.push(format!("--backup-target={BACKUPS}"));
     flags
@@ -26,7 +26,11 @@ pub(crate) fn flags(machines: &[Machine], founders: usize) -> Vec<String> {
 impl AutopilotStatus {
     /// Checks that this many voters and all other enabled machines serve, and that no other member
     /// is listed. Gives the machines their roles.
-    pub(crate) fn assign(&self, machines: &mut [Machine], voters: usize) -> Result<(), String> {
+    pub(crate) fn assign_roles(
+        &self,
+        machines: &mut [Machine],
+        voters: usize,
+    ) -> Result<(), String> {
         let members = self.0["members"].as_array().expect("the status lists the members");
         let enabled: Vec<_> = machines.iter_mut().filter(|machine| machine.is_enabled).collect();
         if self.0["next"] != "nothing"

@@ -7,18 +7,18 @@ use std::time::Duration;
 use std::{fs, iter, thread};
 
 use harness::postgres::Postgres;
-use harness::{PATIENCE, Process, client_tls_flags, eventually, member_tls_flags, output};
+use harness::{Process, WAIT_MAX, client_tls_flags, eventually, member_tls_flags, output};
 use integration::Tools;
-use nemesis::{GoClients, Link, Weather};
+use nemesis::{GoClients, LinkQuality, SimulatedNetwork};
 use rustix::process::Signal;
 use tls::authority::{Authority, Certified, Subject};
 
 use crate::autopilot::{self, AutopilotStatus};
-use crate::machine::{Machine, Program, Role};
-use crate::plan::{Kind, Pace, Security, Setup};
+use crate::machine::{Machine, Role, ServerBinary};
+use crate::plan::{Pacing, Security, Setup, SetupKind};
 
 /// The folder with all certificates.
-pub(crate) const TLS: &str = "tls";
+pub(crate) const TLS_DIR: &str = "tls";
 pub(crate) const PASSWORD: &str = "secret";
 /// Most refusals last for seconds, and each attempt starts programs or connections.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(400);
@@ -33,7 +33,7 @@ const FLAGS: [&str; 5] = [
     "--bcrypt-cost=4",
 ];
 
-/// The flags for [`Kind::CatchUp`].
+/// The flags for [`SetupKind::CatchUp`].
 const CATCH_UP_FLAGS: [&str; 4] = [
     "--snapshot-count=500",
     "--snapshot-rate-limit=500kB",
@@ -50,48 +50,53 @@ pub(crate) struct Cluster {
     /// One of them is spare. With the autopilot, that one is a replica.
     pub(crate) machines: Vec<Machine>,
     pub(crate) database: Option<Postgres>,
-    pub(crate) link: Link,
+    pub(crate) network: SimulatedNetwork,
     /// The program to which members can go back, until an upgrade or a migration is finished.
-    pub(crate) former: Option<Program>,
+    pub(crate) rollback_binary: Option<ServerBinary>,
     /// The cluster's token, or its name in the journal. A restore changes it.
     pub(crate) token: String,
     /// Whether the operator expects commands to fail, and so gives them up early.
-    pub(crate) is_impatient: bool,
-    authority: Authority,
-    programs: PathBuf,
+    pub(crate) expects_failures: bool,
+    ca: Authority,
+    bin_dir: PathBuf,
 }
 
 impl Cluster {
-    pub(crate) fn new(setup: Setup, seed: u64, pace: Pace, programs: &Path) -> Self {
+    pub(crate) fn new(setup: Setup, seed: u64, pacing: Pacing, bin_dir: &Path) -> Self {
         let count = setup.voters + setup.replicas + 1;
-        let link = Link::make(count, Weather { seed, ..Weather::CALM }).expect("networks are made");
-        let places = link.places().iter().cloned().enumerate();
-        let machines = places.map(|(at, place)| Machine::new(format!("m{at}"), place, &setup));
+        let network = SimulatedNetwork::create(count, LinkQuality { seed, ..LinkQuality::PERFECT })
+            .expect("networks are made");
+        let namespaces = network.namespaces().iter().cloned().enumerate();
+        let machines =
+            namespaces.map(|(at, namespace)| Machine::new(format!("m{at}"), namespace, &setup));
         let mut flags =
             vec![format!("--seed={seed}"), "--rate=12".to_owned(), "--watchers=3".to_owned()];
-        flags.extend((pace == Pace::Checked).then(|| "--backlog=6".to_owned()));
+        flags.extend((pacing == Pacing::Adaptive).then(|| "--backlog=6".to_owned()));
         if setup.security != Security::Off {
-            flags.push(format!("--certificates={TLS}"));
+            flags.push(format!("--certificates={TLS_DIR}"));
         }
         if setup.security == Security::TlsAndUsers {
             flags.push(format!("--password={PASSWORD}"));
         }
         Self {
             clients: GoClients::spawn(Path::new("."), &flags),
-            flags: if setup.kind == Kind::CatchUp { &CATCH_UP_FLAGS } else { &FLAGS },
+            flags: if setup.kind == SetupKind::CatchUp { &CATCH_UP_FLAGS } else { &FLAGS },
             proxy: None,
             machines: machines.collect(),
-            database: (setup.kind == Kind::Journal).then(Postgres::start),
-            former: match setup.kind {
-                Kind::Raft | Kind::Journal | Kind::Autopilot | Kind::CatchUp => None,
-                Kind::BesideRelease => Some(Program::Release),
-                Kind::BesideEtcd | Kind::Etcd => Some(Program::Etcd),
+            database: (setup.kind == SetupKind::Journal).then(Postgres::start),
+            rollback_binary: match setup.kind {
+                SetupKind::Raft
+                | SetupKind::Journal
+                | SetupKind::Autopilot
+                | SetupKind::CatchUp => None,
+                SetupKind::MixedWithRelease => Some(ServerBinary::OldRelease),
+                SetupKind::MixedWithEtcd | SetupKind::Etcd => Some(ServerBinary::Etcd),
             },
             token: "nemesis".to_owned(),
-            is_impatient: false,
-            authority: Authority::new("nemesis"),
-            programs: programs.to_owned(),
-            link,
+            expects_failures: false,
+            ca: Authority::new("nemesis"),
+            bin_dir: bin_dir.to_owned(),
+            network,
             setup,
         }
     }
@@ -101,19 +106,20 @@ impl Cluster {
         self.write_certificates();
         for (at, machine) in self.machines[..self.setup.voters].iter_mut().enumerate() {
             (machine.role, machine.is_enabled) = (Role::Voter, true);
-            let former = self.former.filter(|_| at > 0 || self.setup.kind == Kind::Etcd);
-            machine.program = former.unwrap_or(Program::Current);
+            let old_binary =
+                self.rollback_binary.filter(|_| at > 0 || self.setup.kind == SetupKind::Etcd);
+            machine.binary = old_binary.unwrap_or(ServerBinary::Current);
         }
-        if self.setup.kind == Kind::Autopilot {
+        if self.setup.kind == SetupKind::Autopilot {
             fs::create_dir(autopilot::BACKUPS).expect("the folder is writable");
             for machine in &mut self.machines[self.setup.voters..] {
                 (machine.role, machine.is_enabled) = (Role::Replica, true);
             }
         }
-        self.settle();
+        self.wait_until_healthy();
         if self.setup.security == Security::TlsAndUsers {
             for command in [&format!("user add root:{PASSWORD}"), "auth enable"] {
-                eventually(PATIENCE, command, || match self.etcdctl(&self.members(), command) {
+                eventually(WAIT_MAX, command, || match self.etcdctl(&self.members(), command) {
                     Err(error) if !error.contains("already exists") => Err(error),
                     _ => Ok(()),
                 });
@@ -128,7 +134,7 @@ impl Cluster {
     pub(crate) fn add_history(&self) {
         let value: String = iter::repeat_with(fastrand::alphanumeric).take(100_000).collect();
         for command in iter::repeat_n(&*format!("put history {value}"), 30).chain(["del history"]) {
-            eventually(PATIENCE, "a write", || self.etcdctl(&self.members(), command));
+            eventually(WAIT_MAX, "a write", || self.etcdctl(&self.members(), command));
         }
     }
 
@@ -144,7 +150,7 @@ impl Cluster {
     /// The members that run etcd or the last release.
     pub(crate) fn not_upgraded(&self) -> Vec<usize> {
         let members = self.members().into_iter();
-        members.filter(|&at| self.machines[at].program != Program::Current).collect()
+        members.filter(|&at| self.machines[at].binary != ServerBinary::Current).collect()
     }
 
     pub(crate) fn urls(&self, positions: &[usize]) -> String {
@@ -157,7 +163,7 @@ impl Cluster {
     }
 
     /// The flags that name the cluster, for a start or a restore.
-    pub(crate) fn identity(&self) -> [String; 2] {
+    pub(crate) fn identity_flags(&self) -> [String; 2] {
         let token = &self.token;
         if let Some(database) = &self.database {
             let url = database.socket_url();
@@ -179,28 +185,28 @@ impl Cluster {
         if self.machines[at].is_running() || !self.machines[at].is_enabled {
             return;
         }
-        let mut flags = [self.flags, self.setup.parts].concat();
+        let mut flags = [self.flags, self.setup.components].concat();
         if self.database.is_some() {
             flags.extend(["--consensus=journal", "--journal-checkpoint-bytes=8192"]);
         }
         let mut flags: Vec<_> = flags.into_iter().map(str::to_owned).collect();
-        if self.setup.kind == Kind::Autopilot {
-            self.machines[at].joining = autopilot::flags(&self.machines, self.setup.voters);
+        if self.setup.kind == SetupKind::Autopilot {
+            self.machines[at].join_flags = autopilot::flags(&self.machines, self.setup.voters);
         } else {
             let is_replica = self.machines[at].role == Role::Replica;
             flags.extend(is_replica.then(|| "--learner-serves".to_owned()));
-            flags.extend(self.identity());
+            flags.extend(self.identity_flags());
         }
         if self.setup.security != Security::Off {
-            flags.extend(member_tls_flags(Path::new(TLS), &self.machines[at].name));
+            flags.extend(member_tls_flags(Path::new(TLS_DIR), &self.machines[at].name));
         }
-        let program = self.path_of(self.machines[at].program);
-        self.machines[at].spawn(&program, &flags);
+        let binary = self.path_of(self.machines[at].binary);
+        self.machines[at].spawn(&binary, &flags);
     }
 
     pub(crate) fn supervise_all(&mut self) {
         (0..self.machines.len()).for_each(|at| self.supervise(at));
-        assert!(!self.proxy.as_mut().is_some_and(Process::has_ended), "the proxy has exited");
+        assert!(!self.proxy.as_mut().is_some_and(Process::has_exited), "the proxy has exited");
     }
 
     pub(crate) fn kill_all(&mut self) {
@@ -208,12 +214,13 @@ impl Cluster {
     }
 
     /// Waits until all members serve. Returns the leader's position.
-    pub(crate) fn settle(&mut self) -> usize {
+    pub(crate) fn wait_until_healthy(&mut self) -> usize {
         let command = format!("ready {}", self.urls(&self.members()));
-        eventually(PATIENCE, "all members serve without faults", || {
+        eventually(WAIT_MAX, "all members serve without faults", || {
             self.supervise_all();
-            let leader = self.try_ask(&command).inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
-            if self.setup.kind == Kind::Autopilot {
+            let leader =
+                self.try_command_clients(&command).inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
+            if self.setup.kind == SetupKind::Autopilot {
                 self.check_reconciled(self.setup.voters)
                     .inspect_err(|_| thread::sleep(RETRY_PAUSE))?;
             }
@@ -226,83 +233,85 @@ impl Cluster {
     pub(crate) fn check_reconciled(&mut self, voters: usize) -> Result<(), String> {
         let status = self.etcdctl(&self.members(), "autopilot status -w json")?;
         let status = AutopilotStatus(serde_json::from_str(&status).expect("the status is JSON"));
-        status.assign(&mut self.machines, voters)
+        status.assign_roles(&mut self.machines, voters)
     }
 
     /// Sends a command to the clients that must succeed.
-    pub(crate) fn ask(&mut self, command: &str) -> String {
-        self.clients.ask(command).unwrap_or_else(|error| panic!("{error}"))
+    pub(crate) fn command_clients(&mut self, command: &str) -> String {
+        self.clients.run_command(command).unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Sends a command to the clients that may fail, but not with a violation of safety.
-    pub(crate) fn try_ask(&mut self, command: &str) -> Result<String, String> {
-        self.clients.ask(command).inspect_err(|why| assert!(!why.contains("violation"), "{why}"))
+    pub(crate) fn try_command_clients(&mut self, command: &str) -> Result<String, String> {
+        self.clients
+            .run_command(command)
+            .inspect_err(|why| assert!(!why.contains("violation"), "{why}"))
     }
 
     /// Runs our `etcdctl` as root against these members.
-    pub(crate) fn etcdctl(&self, positions: &[usize], words: &str) -> Result<String, String> {
-        let mut command = Command::new(self.programs.join("etcdctl"));
+    pub(crate) fn etcdctl(&self, positions: &[usize], arguments: &str) -> Result<String, String> {
+        let mut command = Command::new(self.bin_dir.join("etcdctl"));
         command.arg(format!("--endpoints={}", self.urls(positions)));
-        command.args(["--command-timeout", if self.is_impatient { "3s" } else { "25s" }]);
-        command.args(["--dial-timeout", if self.is_impatient { "2s" } else { "10s" }]);
+        command.args(["--command-timeout", if self.expects_failures { "3s" } else { "25s" }]);
+        command.args(["--dial-timeout", if self.expects_failures { "2s" } else { "10s" }]);
         if self.setup.security != Security::Off {
-            command.args(client_tls_flags(Path::new(TLS), "root"));
+            command.args(client_tls_flags(Path::new(TLS_DIR), "root"));
         }
-        run(command.args(words.split_whitespace()))
+        run(command.args(arguments.split_whitespace()))
     }
 
-    pub(crate) fn etcdutl(&self, words: &str) -> Result<String, String> {
-        let program = match self.setup.kind {
-            Kind::Etcd => harness::installed("etcd-3.7/bin/etcdutl"),
-            _ => self.programs.join("etcdutl"),
+    pub(crate) fn etcdutl(&self, arguments: &str) -> Result<String, String> {
+        let binary = match self.setup.kind {
+            SetupKind::Etcd => harness::installed("etcd-3.7/bin/etcdutl"),
+            _ => self.bin_dir.join("etcdutl"),
         };
-        run(Command::new(program).args(words.split_whitespace()))
+        run(Command::new(binary).args(arguments.split_whitespace()))
     }
 
-    pub(crate) fn certify(&self, at: usize) -> Certified {
-        let Machine { name, place, .. } = &self.machines[at];
-        let hosts = &[&*place.client_host, &*place.peer_host];
-        self.authority.certify(Subject { hosts, ..Subject::here(name) })
+    pub(crate) fn issue_certificate(&self, at: usize) -> Certified {
+        let Machine { name, namespace, .. } = &self.machines[at];
+        let hosts = &[&*namespace.client_host, &*namespace.peer_host];
+        self.ca.certify(Subject { hosts, ..Subject::here(name) })
     }
 
     fn write_certificates(&self) {
-        let folder = Path::new(TLS);
-        fs::create_dir(folder).expect("the folder is writable");
-        fs::write(folder.join("ca.pem"), self.authority.certificate()).expect("it is writable");
+        let dir = Path::new(TLS_DIR);
+        fs::create_dir(dir).expect("the folder is writable");
+        fs::write(dir.join("ca.pem"), self.ca.certificate()).expect("it is writable");
         // A proxy refuses to use a certificate with a common name.
         for (file, name) in [("root", "root"), ("proxy", "proxy"), ("client", "")] {
-            self.authority.certify(Subject::here(name)).write(folder, file);
+            self.ca.certify(Subject::here(name)).write(dir, file);
         }
         for (at, machine) in self.machines.iter().enumerate() {
-            self.certify(at).write(folder, &machine.name);
+            self.issue_certificate(at).write(dir, &machine.name);
         }
     }
 
     fn start_proxy(&mut self) {
         let all: Vec<_> = (0..self.machines.len()).collect();
-        let mut command = Command::new(self.path_of(self.machines[0].program));
+        let mut command = Command::new(self.path_of(self.machines[0].binary));
         command.args(["grpc-proxy", "start", "--listen-addr", PROXY, "--endpoints"]);
         command.arg(self.urls(&all));
         if self.setup.security != Security::Off {
-            command.args(client_tls_flags(Path::new(TLS), "client"));
-            command.args(&member_tls_flags(Path::new(TLS), "proxy")[..3]);
+            command.args(client_tls_flags(Path::new(TLS_DIR), "client"));
+            command.args(&member_tls_flags(Path::new(TLS_DIR), "proxy")[..3]);
         }
         self.proxy = Some(Process::spawn(&mut command, Some(Path::new("proxy.log"))));
     }
 
-    fn path_of(&self, program: Program) -> PathBuf {
-        match program {
-            Program::Current => self.programs.join("etcdd"),
-            Program::Release => self.programs.join("release"),
-            Program::Etcd => Tools::installed().etcd_3_7(),
+    fn path_of(&self, binary: ServerBinary) -> PathBuf {
+        match binary {
+            ServerBinary::Current => self.bin_dir.join("etcdd"),
+            ServerBinary::OldRelease => self.bin_dir.join("release"),
+            ServerBinary::Etcd => Tools::installed().etcd_3_7(),
         }
     }
 }
 
 /// Returns the output of a command, or the last line of its errors.
 fn run(command: &mut Command) -> Result<String, String> {
-    let ended = output(command, "", PATIENCE);
-    let [out, err] = [&ended.stdout, &ended.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let result = output(command, "", WAIT_MAX);
+    let [out, err] = [&result.stdout, &result.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     let error = || err.lines().last().unwrap_or(&out).to_owned();
-    if ended.status.success() { Ok(out.into_owned()) } else { Err(error()) }
+    if result.status.success() { Ok(out.into_owned()) } else { Err(error()) }
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 use std::{hint, thread};
 
-use nemesis::Weather;
-use powercut::Calls;
+use nemesis::LinkQuality;
+use powercut::IoCalls;
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
@@ -14,25 +14,26 @@ use crate::plan::Fault;
 /// Longer than an election timeout, and short enough for other runs on the same processors.
 const BUSY_TIME: Duration = Duration::from_millis(1_500);
 
-const SLOW: Weather = Weather { lost_percent: 5, delay: Duration::from_millis(150), seed: 0 };
+const SLOW: LinkQuality =
+    LinkQuality { lost_percent: 5, delay: Duration::from_millis(150), seed: 0 };
 
 /// The present faults, each with the position of a machine that it hits.
 #[derive(Default)]
-pub(crate) struct Faults(Vec<(Fault, usize)>);
+pub(crate) struct ActiveFaults(Vec<(Fault, usize)>);
 
-impl Faults {
+impl ActiveFaults {
     pub(crate) fn inject(&mut self, cluster: &mut Cluster, fault: Fault, at: usize) {
         let all = 0..cluster.machines.len();
         let neighbour = cluster.members().into_iter().find(|&other| other != at).unwrap_or(at);
-        let (machine, link) = (&mut cluster.machines[at], &cluster.link);
+        let (machine, network) = (&mut cluster.machines[at], &cluster.network);
         machine.may_exit |= match fault {
             Fault::Terminate | Fault::DiskErrors => true,
             // Only a running member with the default parts promises to wait for room.
-            Fault::FullDisk => !cluster.setup.parts.is_empty() || !machine.has_started(),
+            Fault::FullDisk => !cluster.setup.components.is_empty() || !machine.has_started(),
             _ => false,
         };
-        let calls = [Calls::Syncs, Calls::Writes, Calls::All][fastrand::usize(..3)];
-        let mut hit = at..at + 1;
+        let calls = [IoCalls::Syncs, IoCalls::Writes, IoCalls::All][fastrand::usize(..3)];
+        let mut affected = at..at + 1;
         match fault {
             Fault::Kill => machine.stop(Signal::KILL),
             Fault::Terminate => machine.signal(Signal::TERM),
@@ -40,23 +41,23 @@ impl Faults {
             Fault::Restart => {
                 machine.stop(Signal::KILL);
                 // A start can fail on a faulty disk.
-                machine.may_exit |= !self.leave_usable(at);
+                machine.may_exit |= !self.is_usable(at);
                 cluster.supervise(at);
             }
-            Fault::Isolate => link.cut_off(at),
-            Fault::DropIncoming => link.set(Weather::CUT, |_, to| to == at),
-            Fault::DropOutgoing => link.set(Weather::CUT, |from, _| from == at),
-            Fault::CutOneLink => link.set(Weather::CUT, |from, to| {
+            Fault::Isolate => network.isolate(at),
+            Fault::DropIncoming => network.set(LinkQuality::DOWN, |_, to| to == at),
+            Fault::DropOutgoing => network.set(LinkQuality::DOWN, |from, _| from == at),
+            Fault::CutOneLink => network.set(LinkQuality::DOWN, |from, to| {
                 [(at, neighbour), (neighbour, at)].contains(&(from, to))
             }),
-            Fault::SlowLinks => link.set(SLOW, |from, to| from == at || to == at),
+            Fault::SlowLinks => network.set(SLOW, |from, to| from == at || to == at),
             Fault::FullDisk => machine.disk.fill(0),
             Fault::StalledDisk => machine.disk.stall(calls),
             Fault::DiskErrors => machine.disk.fail(calls),
             Fault::BusyProcessors => return occupy_processors(),
             Fault::PowerCut | Fault::PowerCutOfAll | Fault::KillAll => {
-                hit = if fault == Fault::PowerCut { hit } else { all };
-                let machines = &mut cluster.machines[hit.clone()];
+                affected = if fault == Fault::PowerCut { affected } else { all };
+                let machines = &mut cluster.machines[affected.clone()];
                 // No member may notice the end of another one.
                 machines.iter_mut().for_each(|machine| machine.signal(Signal::STOP));
                 for machine in machines {
@@ -68,7 +69,7 @@ impl Faults {
                 }
             }
             Fault::KillDatabase | Fault::PauseDatabase => {
-                hit = all;
+                affected = all;
                 match cluster.database.as_mut().filter(|_| !self.has(Fault::KillDatabase)) {
                     Some(database) if fault == Fault::KillDatabase => database.kill(),
                     Some(database) => database.freeze(),
@@ -76,21 +77,23 @@ impl Faults {
                 }
             }
         }
-        self.0.extend(hit.map(|at| (fault, at)));
+        self.0.extend(affected.map(|at| (fault, at)));
     }
 
     /// Whether a machine's process and disk have no fault, so that the operator can work on it.
-    pub(crate) fn leave_usable(&self, machine: usize) -> bool {
+    pub(crate) fn is_usable(&self, machine: usize) -> bool {
         use Fault::{CutOneLink, DropIncoming, DropOutgoing, Isolate, SlowLinks};
-        let of_network = [Isolate, DropIncoming, DropOutgoing, CutOneLink, SlowLinks];
-        self.0.iter().all(|(fault, at)| *at != machine || of_network.contains(fault))
+        let network_faults = [Isolate, DropIncoming, DropOutgoing, CutOneLink, SlowLinks];
+        self.0.iter().all(|(fault, at)| *at != machine || network_faults.contains(fault))
     }
 
     /// Whether a quorum has no fault, and is not `changing`.
-    pub(crate) fn leave_quorum(&self, cluster: &Cluster, changing: &[usize]) -> bool {
+    pub(crate) fn has_healthy_quorum(&self, cluster: &Cluster, changing: &[usize]) -> bool {
         let mut voters = cluster.with_role(Role::Voter);
         let count = voters.len();
-        voters.retain(|at| !changing.contains(at) && self.0.iter().all(|(_, hit)| hit != at));
+        voters.retain(|at| {
+            !changing.contains(at) && self.0.iter().all(|(_, affected)| affected != at)
+        });
         voters.len() > count / 2
     }
 
@@ -99,32 +102,33 @@ impl Faults {
         use Fault::{Isolate, Kill, Pause, PowerCut, Restart, Terminate};
         // Other programs promise less: for example, their leader stays when its disk stalls.
         if !cluster.not_upgraded().is_empty() {
-            let is_clear = |fault| [Isolate, Kill, Pause, PowerCut, Restart].contains(&fault);
-            if self.0.iter().all(|(fault, _)| is_clear(*fault)) {
-                cluster.ask("progress");
+            let is_clean_failure =
+                |fault| [Isolate, Kill, Pause, PowerCut, Restart].contains(&fault);
+            if self.0.iter().all(|(fault, _)| is_clean_failure(*fault)) {
+                cluster.command_clients("progress");
             }
             return;
         }
         // Go's client does not leave a frozen member.
-        let is_visible = self.has(Pause) && !cluster.setup.has_proxy;
-        cluster.ask(if is_visible { "progress" } else { "served" });
+        let may_block_clients = self.has(Pause) && !cluster.setup.has_proxy;
+        cluster.command_clients(if may_block_clients { "progress" } else { "served" });
         let mut alive = cluster.members();
         alive.retain(|&at| {
-            let is_ending = changing.contains(&at) || self.0.contains(&(Terminate, at));
-            !is_ending && !self.0.contains(&(Pause, at)) && cluster.machines[at].has_started()
+            let is_stopping = changing.contains(&at) || self.0.contains(&(Terminate, at));
+            !is_stopping && !self.0.contains(&(Pause, at)) && cluster.machines[at].has_started()
         });
-        cluster.ask(&format!("probe {}", cluster.urls(&alive)));
+        cluster.command_clients(&format!("probe {}", cluster.urls(&alive)));
     }
 
     pub(crate) fn heal(self, cluster: &mut Cluster) {
-        cluster.link.set(Weather::CALM, |_, _| true);
+        cluster.network.set(LinkQuality::PERFECT, |_, _| true);
         match &mut cluster.database {
             Some(database) if self.has(Fault::KillDatabase) => database.restart(),
             Some(database) => database.thaw(),
             None => {}
         }
         for machine in &mut cluster.machines {
-            machine.mend_disk();
+            machine.heal_disk();
             machine.signal(Signal::CONT);
         }
         for (_, at) in self.0.iter().filter(|(fault, _)| *fault == Fault::Terminate) {
@@ -133,7 +137,7 @@ impl Faults {
     }
 
     fn has(&self, fault: Fault) -> bool {
-        self.0.iter().any(|(present, _)| *present == fault)
+        self.0.iter().any(|(active, _)| *active == fault)
     }
 }
 

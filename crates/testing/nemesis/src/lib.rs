@@ -5,4 +5,4 @@ mod go_clients;
 mod link;
 
 pub use go_clients::{GoCall, GoClients};
-pub use link::{Link, Weather};
+pub use link::{LinkQuality, SimulatedNetwork};

@@ -25,7 +25,7 @@ use tun::{Configuration, Device};
 
 /// Packet loss and delay between members.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Weather {
+pub struct LinkQuality {
     /// The percentage of packets that are lost, in each direction.
     pub lost_percent: u32,
     /// The delay of a packet, in each direction.
@@ -34,73 +34,73 @@ pub struct Weather {
     pub seed: u64,
 }
 
-impl Weather {
+impl LinkQuality {
     /// 2 % packet loss and a round trip of 50 ms.
     pub const BAD: Self = Self { lost_percent: 2, delay: Duration::from_millis(25), seed: 2_024 };
     /// Neither loss nor delay.
-    pub const CALM: Self = Self { lost_percent: 0, delay: Duration::ZERO, seed: 0 };
+    pub const PERFECT: Self = Self { lost_percent: 0, delay: Duration::ZERO, seed: 0 };
     /// No packet arrives.
-    pub const CUT: Self = Self { lost_percent: 100, ..Self::CALM };
+    pub const DOWN: Self = Self { lost_percent: 100, ..Self::PERFECT };
 }
 
 /// Networks for the members of a cluster. Dropping it removes them. All processes in them must have
 /// ended before.
 #[derive(Debug)]
-pub struct Link {
+pub struct SimulatedNetwork {
     /// The number of the first network. Names and addresses are made from these numbers.
     first: usize,
-    places: Vec<MemberNetwork>,
+    namespaces: Vec<MemberNetwork>,
     router: Arc<Router>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// The MTU after [`Link::widen`]: that of jumbo frames. The default is 1,500.
+/// The MTU after [`SimulatedNetwork::enable_jumbo_frames`]: that of jumbo frames. The default is 1,500.
 const PACKET_BYTES_MAX: usize = 9_000;
 
-/// The packets in the queue of a device after [`Link::widen`]: more than all windows of TCP.
-const WIDE_QUEUE_LEN: usize = 10_000;
+/// The packets in the queue of a device after [`SimulatedNetwork::enable_jumbo_frames`]: more than all windows of TCP.
+const LARGE_QUEUE_LEN: usize = 10_000;
 
 /// How often each thread checks whether it must end.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many packets the router stores. It drops further ones, like any router with a full queue.
-const UNDER_WAY_MAX: usize = 100_000;
+const IN_FLIGHT_MAX: usize = 100_000;
 
-impl Link {
+impl SimulatedNetwork {
     /// Creates a network for each member. This needs root privileges, the program `ip` and
     /// `/dev/net/tun`.
     ///
     /// # Errors
     ///
     /// If one of them is missing.
-    pub fn make(members: usize, weather: Weather) -> io::Result<Self> {
-        Self::make_from(0, members, weather)
+    pub fn create(members: usize, quality: LinkQuality) -> io::Result<Self> {
+        Self::create_from(0, members, quality)
     }
 
-    /// As [`Link::make`], with networks that are numbered from `first`. Links that exist at the
+    /// As [`SimulatedNetwork::create`], with networks that are numbered from `first`. Links that exist at the
     /// same time need different numbers, all below 64.
-    pub fn make_from(first: usize, members: usize, weather: Weather) -> io::Result<Self> {
-        let (places, threads) = (Vec::new(), Vec::new());
-        let mut this = Self { first, places, router: Arc::default(), threads };
+    pub fn create_from(first: usize, members: usize, quality: LinkQuality) -> io::Result<Self> {
+        let (namespaces, threads) = (Vec::new(), Vec::new());
+        let mut this = Self { first, namespaces, router: Arc::default(), threads };
         let mut devices = Vec::new();
         for member in 0..members {
-            devices.push(Arc::new(this.add(member)?));
+            devices.push(Arc::new(this.add_namespace(member)?));
         }
         for member in 0..members {
             let (router, devices) = (Arc::clone(&this.router), devices.clone());
-            let rng = Rng::with_seed(weather.seed + member as u64);
-            let listen = move || router.listen(member, &devices, weather, rng);
+            let rng = Rng::with_seed(quality.seed + member as u64);
+            let listen = move || router.listen(member, &devices, quality, rng);
             this.threads.push(thread::Builder::new().name("link-in".into()).spawn(listen)?);
         }
         let router = Arc::clone(&this.router);
-        let carry = move || router.carry(&devices);
-        this.threads.push(thread::Builder::new().name("link-out".into()).spawn(carry)?);
+        let deliver = move || router.deliver_delayed(&devices);
+        this.threads.push(thread::Builder::new().name("link-out".into()).spawn(deliver)?);
         Ok(this)
     }
 
     /// The network and the addresses of each member.
-    pub fn places(&self) -> &[MemberNetwork] {
-        &self.places
+    pub fn namespaces(&self) -> &[MemberNetwork] {
+        &self.namespaces
     }
 
     /// Enlarges packets and queues, so that the router loses no burst and takes less CPU time.
@@ -108,17 +108,17 @@ impl Link {
     /// # Errors
     ///
     /// If `ip` fails.
-    pub fn widen(&self) -> io::Result<()> {
-        let (mtu, queue) = (PACKET_BYTES_MAX.to_string(), WIDE_QUEUE_LEN.to_string());
-        (self.first..self.first + self.places.len()).map(name).try_for_each(|name| {
+    pub fn enable_jumbo_frames(&self) -> io::Result<()> {
+        let (mtu, queue) = (PACKET_BYTES_MAX.to_string(), LARGE_QUEUE_LEN.to_string());
+        (self.first..self.first + self.namespaces.len()).map(name).try_for_each(|name| {
             ip(&["-n", &name, "link", "set", &name, "mtu", &mtu, "txqueuelen", &queue])
         })
     }
 
     /// Drops all further packets between this member and the others. The generator still reaches
     /// it.
-    pub fn cut_off(&self, member: usize) {
-        self.set(Weather::CUT, |from, to| from == member || to == member);
+    pub fn isolate(&self, member: usize) {
+        self.set(LinkQuality::DOWN, |from, to| from == member || to == member);
     }
 
     /// Resets the TCP connections between this member and the others.
@@ -127,55 +127,55 @@ impl Link {
     ///
     /// If `ss` fails.
     pub fn reset_connections(&self, member: usize) -> io::Result<()> {
-        let (name, host) = (name(self.first + member), &self.places[member].peer_host);
+        let (name, host) = (name(self.first + member), &self.namespaces[member].peer_host);
         ip(&["netns", "exec", &name, "ss", "--kill", "--tcp", "--numeric", "src", host])
     }
 
     /// Changes the loss and the delay for each sender and receiver that `applies` accepts.
-    pub fn set(&self, weather: Weather, applies: impl Fn(usize, usize) -> bool) {
-        self.router.set(self.places.len(), weather, applies);
+    pub fn set(&self, quality: LinkQuality, applies: impl Fn(usize, usize) -> bool) {
+        self.router.set(self.namespaces.len(), quality, applies);
     }
 
     /// Creates a network with one device to the router and one to the generator.
-    fn add(&mut self, member: usize) -> io::Result<Device> {
-        let (name, near) = (name(self.first + member), near(self.first + member));
+    fn add_namespace(&mut self, member: usize) -> io::Result<Device> {
+        let (name, veth) = (name(self.first + member), veth_name(self.first + member));
         // The router finds a member by this address. Only the networks of this link contain it.
-        let (far, ..) = addresses(member);
-        let (_, here, there) = addresses(self.first + member);
+        let (peer_ip, ..) = addresses(member);
+        let (_, host_ip, client_ip) = addresses(self.first + member);
         ip(&["netns", "add", &name])?;
         let prefix = ["ip", "netns", "exec", &name].map(str::to_owned).to_vec();
-        let (client_host, peer_host) = (there.to_string(), far.to_string());
+        let (client_host, peer_host) = (client_ip.to_string(), peer_ip.to_string());
         // `drop` removes the networks in `places`, also if one of the following steps fails.
-        self.places.push(MemberNetwork { prefix, client_host, peer_host });
+        self.namespaces.push(MemberNetwork { prefix, client_host, peer_host });
         ip(&["-n", &name, "link", "set", "lo", "up"])?;
-        ip(&["link", "add", &near, "type", "veth", "peer", "name", "near", "netns", &name])?;
-        ip(&["addr", "add", &format!("{here}/30"), "dev", &near])?;
-        ip(&["link", "set", &near, "up"])?;
-        ip(&["-n", &name, "addr", "add", &format!("{there}/30"), "dev", "near"])?;
+        ip(&["link", "add", &veth, "type", "veth", "peer", "name", "near", "netns", &name])?;
+        ip(&["addr", "add", &format!("{host_ip}/30"), "dev", &veth])?;
+        ip(&["link", "set", &veth, "up"])?;
+        ip(&["-n", &name, "addr", "add", &format!("{client_ip}/30"), "dev", "near"])?;
         ip(&["-n", &name, "link", "set", "near", "up"])?;
         let mut configuration = Configuration::default();
         let device = tun::create(configuration.tun_name(&name)).map_err(io::Error::other)?;
         ip(&["link", "set", &name, "netns", &name])?;
-        ip(&["-n", &name, "addr", "add", &format!("{far}/24"), "dev", &name])?;
+        ip(&["-n", &name, "addr", "add", &format!("{peer_ip}/24"), "dev", &name])?;
         ip(&["-n", &name, "link", "set", &name, "up"])?;
         Ok(device)
     }
 }
 
-impl Drop for Link {
+impl Drop for SimulatedNetwork {
     fn drop(&mut self) {
-        self.router.ended.store(true, Ordering::Relaxed);
-        self.router.more.notify_all();
+        self.router.is_stopped.store(true, Ordering::Relaxed);
+        self.router.packet_queued.notify_all();
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
                 eprintln!("a thread of the simulated network panicked");
             }
         }
-        for member in self.first..self.first + self.places.len() {
+        for member in self.first..self.first + self.namespaces.len() {
             // Deleting the namespace also deletes its devices, but later. The next `Link` uses the
             // same names, so the device is deleted first.
-            let gone = ip(&["link", "del", &near(member)]);
-            if let Err(error) = gone.and(ip(&["netns", "del", &name(member)])) {
+            let deleted = ip(&["link", "del", &veth_name(member)]);
+            if let Err(error) = deleted.and(ip(&["netns", "del", &name(member)])) {
                 eprintln!("cannot remove the network {}: {error}", name(member));
             }
         }
@@ -189,7 +189,7 @@ fn name(member: usize) -> String {
 }
 
 /// The generator's device for a member. The name of a device has at most 15 bytes.
-fn near(member: usize) -> String {
+fn veth_name(member: usize) -> String {
     format!("{}-n", name(member))
 }
 
@@ -198,8 +198,8 @@ fn near(member: usize) -> String {
 fn addresses(member: usize) -> (Ipv4Addr, Ipv4Addr, Ipv4Addr) {
     let member = u8::try_from(member).expect("a cluster has fewer than 256 members");
     let net = id().to_be_bytes()[3];
-    let near = |host| Ipv4Addr::new(10, 232, net, 4 * member + host);
-    (Ipv4Addr::new(10, 231, net, member + 1), near(1), near(2))
+    let veth_ip = |host| Ipv4Addr::new(10, 232, net, 4 * member + host);
+    (Ipv4Addr::new(10, 231, net, member + 1), veth_ip(1), veth_ip(2))
 }
 
 fn ip(arguments: &[&str]) -> io::Result<()> {
@@ -207,18 +207,18 @@ fn ip(arguments: &[&str]) -> io::Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    let words = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("ip {}: {}", arguments.join(" "), words.trim())))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(io::Error::other(format!("ip {}: {}", arguments.join(" "), stderr.trim())))
 }
 
 /// Stores packets until they are due.
 #[derive(Debug, Default)]
 struct Router {
-    under_way: Mutex<BinaryHeap<Reverse<Packet>>>,
-    more: Condvar,
+    in_flight: Mutex<BinaryHeap<Reverse<Packet>>>,
+    packet_queued: Condvar,
     /// The weather by sender and receiver, where it has changed.
-    changed: Mutex<BTreeMap<(usize, usize), Weather>>,
-    ended: AtomicBool,
+    overrides: Mutex<BTreeMap<(usize, usize), LinkQuality>>,
+    is_stopped: AtomicBool,
 }
 
 /// A packet. The order of the fields matters: packets are sorted by `due`, then by `number`.
@@ -232,54 +232,56 @@ struct Packet {
 
 impl Router {
     /// Receives the packets that a member sends.
-    fn listen(&self, from: usize, devices: &[Arc<Device>], weather: Weather, mut rng: Rng) {
+    fn listen(&self, from: usize, devices: &[Arc<Device>], quality: LinkQuality, mut rng: Rng) {
         let mut buffer = [0; PACKET_BYTES_MAX];
         let mut number = 0;
-        while !self.ended.load(Ordering::Relaxed) {
-            let Ok(len) = devices[from].recv_timeout(&mut buffer, LOOK_EVERY) else { continue };
-            let Some(to) = receiver(&buffer[..len]) else { continue };
-            let weather = self.changed.lock().get(&(from, to)).copied().unwrap_or(weather);
-            if rng.u32(..100) < weather.lost_percent {
+        while !self.is_stopped.load(Ordering::Relaxed) {
+            let Ok(len) = devices[from].recv_timeout(&mut buffer, STOP_CHECK_INTERVAL) else {
+                continue;
+            };
+            let Some(to) = destination(&buffer[..len]) else { continue };
+            let quality = self.overrides.lock().get(&(from, to)).copied().unwrap_or(quality);
+            if rng.u32(..100) < quality.lost_percent {
                 continue;
             }
             // On a busy machine, one thread for all packets would fall behind by seconds.
-            if weather.delay.is_zero() {
+            if quality.delay.is_zero() {
                 deliver(devices, to, &buffer[..len]);
                 continue;
             }
             number += 1;
-            let due = Instant::now() + weather.delay;
+            let due = Instant::now() + quality.delay;
             let packet = Packet { due, number, to, bytes: buffer[..len].to_vec() };
-            let mut under_way = self.under_way.lock();
-            if under_way.len() < UNDER_WAY_MAX {
-                under_way.push(Reverse(packet));
-                self.more.notify_one();
+            let mut in_flight = self.in_flight.lock();
+            if in_flight.len() < IN_FLIGHT_MAX {
+                in_flight.push(Reverse(packet));
+                self.packet_queued.notify_one();
             }
         }
     }
 
-    fn set(&self, members: usize, weather: Weather, applies: impl Fn(usize, usize) -> bool) {
+    fn set(&self, members: usize, quality: LinkQuality, applies: impl Fn(usize, usize) -> bool) {
         let pairs = (0..members).flat_map(|from| (0..members).map(move |to| (from, to)));
         let pairs = pairs.filter(|&(from, to)| from != to && applies(from, to));
-        self.changed.lock().extend(pairs.map(|pair| (pair, weather)));
+        self.overrides.lock().extend(pairs.map(|pair| (pair, quality)));
     }
 
     /// Delivers packets when they are due.
-    fn carry(&self, devices: &[Arc<Device>]) {
-        let mut under_way = self.under_way.lock();
-        while !self.ended.load(Ordering::Relaxed) {
+    fn deliver_delayed(&self, devices: &[Arc<Device>]) {
+        let mut in_flight = self.in_flight.lock();
+        while !self.is_stopped.load(Ordering::Relaxed) {
             let now = Instant::now();
-            let due = under_way.peek().map(|Reverse(packet)| packet.due);
+            let due = in_flight.peek().map(|Reverse(packet)| packet.due);
             if due.is_some_and(|due| due <= now) {
-                let Some(Reverse(packet)) = under_way.pop() else { continue };
+                let Some(Reverse(packet)) = in_flight.pop() else { continue };
                 // The threads that receive packets need this lock while the packet is sent.
-                drop(under_way);
+                drop(in_flight);
                 deliver(devices, packet.to, &packet.bytes);
-                under_way = self.under_way.lock();
+                in_flight = self.in_flight.lock();
                 continue;
             }
-            let wait = due.map_or(LOOK_EVERY, |due| due - now).min(LOOK_EVERY);
-            self.more.wait_for(&mut under_way, wait);
+            let wait = due.map_or(STOP_CHECK_INTERVAL, |due| due - now).min(STOP_CHECK_INTERVAL);
+            self.packet_queued.wait_for(&mut in_flight, wait);
         }
     }
 }
@@ -292,7 +294,7 @@ fn deliver(devices: &[Arc<Device>], to: usize, packet: &[u8]) {
 }
 
 /// The position of the member to which an IPv4 packet is addressed. `None` for other packets.
-fn receiver(packet: &[u8]) -> Option<usize> {
+fn destination(packet: &[u8]) -> Option<usize> {
     const VERSION_4: u8 = 4;
     let host = (packet.first()? >> 4 == VERSION_4).then(|| packet.get(19).copied())??;
     usize::from(host).checked_sub(1)
@@ -300,28 +302,31 @@ fn receiver(packet: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Packet, Router, Weather, receiver};
+    use super::{LinkQuality, Packet, Router, destination};
     use std::cmp::Reverse;
     use std::collections::BinaryHeap;
     use std::time::{Duration, Instant};
 
     #[test]
-    fn packets_go_where_they_are_addressed() {
+    fn packets_are_routed_by_ipv4_destination() {
         let mut packet = [0; 20];
         packet[0] = 0x45;
         packet[16..].copy_from_slice(&[10, 231, 7, 3]);
-        assert_eq!(receiver(&packet), Some(2));
+        assert_eq!(destination(&packet), Some(2));
         packet[0] = 0x60;
-        assert_eq!(receiver(&packet), None, "an IPv6 packet");
-        assert_eq!(receiver(&packet[..10]), None);
-        assert_eq!(receiver(&[]), None);
+        assert_eq!(destination(&packet), None, "an IPv6 packet");
+        assert_eq!(destination(&packet[..10]), None);
+        assert_eq!(destination(&[]), None);
     }
 
     #[test]
-    fn a_cut_affects_only_the_chosen_directions() {
+    fn a_partition_affects_only_the_chosen_directions() {
         let router = Router::default();
-        router.set(3, Weather::CUT, |_, to| to == 1);
-        assert_eq!(*router.changed.lock(), [((0, 1), Weather::CUT), ((2, 1), Weather::CUT)].into());
+        router.set(3, LinkQuality::DOWN, |_, to| to == 1);
+        assert_eq!(
+            *router.overrides.lock(),
+            [((0, 1), LinkQuality::DOWN), ((2, 1), LinkQuality::DOWN)].into()
+        );
     }
 
     #[test]

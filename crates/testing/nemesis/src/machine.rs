@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use harness::{PATIENCE, Process, READY_LINE, member_flags, succeed};
+use harness::{Process, READY_LINE, WAIT_MAX, member_flags, succeed};
 use integration::MemberNetwork;
 use powercut::Disk;
 use rustix::process::Signal;
@@ -11,10 +11,10 @@ use rustix::process::Signal;
 use crate::plan::{Security, Setup};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Program {
+pub(crate) enum ServerBinary {
     /// The etcdd under test.
     Current,
-    Release,
+    OldRelease,
     Etcd,
 }
 
@@ -28,12 +28,12 @@ pub(crate) enum Role {
 pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) role: Role,
-    pub(crate) program: Program,
-    pub(crate) place: MemberNetwork,
+    pub(crate) binary: ServerBinary,
+    pub(crate) namespace: MemberNetwork,
     pub(crate) client_url: String,
     pub(crate) peer_url: String,
     /// The flags that say how the member finds its cluster and its data.
-    pub(crate) joining: Vec<String>,
+    pub(crate) join_flags: Vec<String>,
     /// Whether the operator wants the member to run.
     pub(crate) is_enabled: bool,
     /// Whether a fault or a step gives the process a reason to exit.
@@ -43,22 +43,22 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(name: String, place: MemberNetwork, setup: &Setup) -> Self {
+    pub(crate) fn new(name: String, namespace: MemberNetwork, setup: &Setup) -> Self {
         let scheme = if setup.security == Security::Off { "http" } else { "https" };
-        let over_quic = setup.parts.contains(&"--peer-transport=quic");
+        let over_quic = setup.components.contains(&"--peer-transport=quic");
         let peer_scheme = if over_quic { "quic" } else { scheme };
         Self {
             role: Role::Spare,
-            program: Program::Current,
-            client_url: format!("{scheme}://{}:2379", place.client_host),
-            peer_url: format!("{peer_scheme}://{}:2380", place.peer_host),
-            joining: Vec::new(),
+            binary: ServerBinary::Current,
+            client_url: format!("{scheme}://{}:2379", namespace.client_host),
+            peer_url: format!("{peer_scheme}://{}:2380", namespace.peer_host),
+            join_flags: Vec::new(),
             is_enabled: false,
             may_exit: false,
             process: None,
             disk: Disk::temporary(),
             name,
-            place,
+            namespace,
         }
     }
 
@@ -66,9 +66,9 @@ impl Machine {
         self.disk.path().join("data")
     }
 
-    pub(crate) fn spawn(&mut self, program: &Path, flags: &[String]) {
-        let mut command = Command::new(&self.place.prefix[0]);
-        command.args(&self.place.prefix[1..]).arg(program).args(flags).args(&self.joining);
+    pub(crate) fn spawn(&mut self, binary: &Path, flags: &[String]) {
+        let mut command = Command::new(&self.namespace.prefix[0]);
+        command.args(&self.namespace.prefix[1..]).arg(binary).args(flags).args(&self.join_flags);
         command.args(member_flags(&self.name, &self.data_dir(), &self.client_url, &self.peer_url));
         let log = PathBuf::from(format!("{}.log", self.name));
         self.process = Some(Process::spawn(&mut command, Some(&log)));
@@ -78,11 +78,11 @@ impl Machine {
     ///
     /// If the member has exited without a reason.
     pub(crate) fn is_running(&mut self) -> bool {
-        if let Some(mut ended) = self.process.take_if(|process| process.has_ended()) {
-            let (status, name) = (ended.wait(PATIENCE), &self.name);
-            let is_excused = self.may_exit || self.program != Program::Current;
-            assert!(is_excused, "{name} has exited with {status:?}:\n{}", ended.tail(3));
-            self.check_log(&ended);
+        if let Some(mut exited) = self.process.take_if(|process| process.has_exited()) {
+            let (status, name) = (exited.wait(WAIT_MAX), &self.name);
+            let is_expected = self.may_exit || self.binary != ServerBinary::Current;
+            assert!(is_expected, "{name} has exited with {status:?}:\n{}", exited.tail(3));
+            self.check_log(&exited);
         }
         self.process.is_some()
     }
@@ -104,30 +104,34 @@ impl Machine {
         self.signal(signal);
 
         if let Some(mut process) = self.process.take() {
-            if let Err(error) = process.wait(PATIENCE) {
-                assert!(self.program != Program::Current, "{} does not stop: {error}", self.name);
+            if let Err(error) = process.wait(WAIT_MAX) {
+                assert!(
+                    self.binary != ServerBinary::Current,
+                    "{} does not stop: {error}",
+                    self.name
+                );
             }
             self.check_log(&process);
         }
     }
 
-    pub(crate) fn mend_disk(&self) {
+    pub(crate) fn heal_disk(&self) {
         self.disk.resume();
-        self.disk.make_room();
+        self.disk.unfill();
     }
 
     pub(crate) fn cut_power(&mut self) {
         // The last release does not sync all its directories, and etcd is not under test.
-        if self.program != Program::Current {
+        if self.binary != ServerBinary::Current {
             return self.stop(Signal::KILL);
         }
         self.disk.crash(fastrand::u64(..), || self.process = None);
     }
 
-    pub(crate) fn assign(&mut self, role: Role, program: Program) {
+    pub(crate) fn assign(&mut self, role: Role, binary: ServerBinary) {
         // A power cut must not blame one program for the missing syncs of another.
         self.disk.write_back();
-        (self.role, self.program) = (role, program);
+        (self.role, self.binary) = (role, binary);
     }
 
     pub(crate) fn wipe(&self) {
@@ -137,8 +141,8 @@ impl Machine {
     }
 
     /// Kills the member, and copies its files into the folder of the run.
-    pub(crate) fn keep_data(&mut self) {
-        self.mend_disk();
+    pub(crate) fn save_data(&mut self) {
+        self.heal_disk();
         self.process = None;
         let mut copy = Command::new("cp");
         succeed(copy.args(["-r", "--sparse=always"]).arg(self.disk.path()).arg(&self.name));
@@ -146,6 +150,10 @@ impl Machine {
 
     fn check_log(&self, process: &Process) {
         let panic = process.lines().into_iter().find(|line| line.contains("panicked at"));
-        assert!(panic.is_none() || self.program != Program::Current, "{}: {panic:?}", self.name);
+        assert!(
+            panic.is_none() || self.binary != ServerBinary::Current,
+            "{}: {panic:?}",
+            self.name
+        );
     }
 }

@@ -34,9 +34,9 @@ use tempfile::TempDir;
 
 use crate::cluster::Cluster;
 use crate::parity::Parity;
-use crate::plan::{Kind, Pace, Round, Setup};
+use crate::plan::{Pacing, Round, Setup, SetupKind};
 use crate::run::{isolated, isolated_in};
-use crate::timeline::Timeline;
+use crate::timeline::RunTimeline;
 
 /// Runs real members and etcd's own clients under random faults and operators' steps.
 #[derive(Parser)]
@@ -100,75 +100,84 @@ struct Totals {
 struct Campaign {
     options: Options,
     /// Copies of the programs, because a build may replace them meanwhile.
-    programs: TempDir,
+    bin_dir: TempDir,
     totals: Mutex<Totals>,
 }
 
 /// The harm by which two runs of one server differ easily: the calls of a second.
-const HARM_NOISE: usize = 20;
+const DISRUPTION_NOISE: usize = 20;
 
 fn main() -> io::Result<ExitCode> {
     let mut options = Options::parse();
-    let this = env::current_exe()?;
-    let source = options.programs.clone().unwrap_or_else(|| this.with_file_name(""));
+    let current_exe = env::current_exe()?;
+    let source = options.programs.clone().unwrap_or_else(|| current_exe.with_file_name(""));
     if let Some(seed) = options.inside {
-        let (setup, rounds) = options.draw(seed);
+        let (setup, rounds) = options.plan_for(seed);
         let setup = if options.server == Servers::Etcd { setup.for_etcd() } else { setup };
-        let pace = if options.server == Servers::Etcdd { Pace::Checked } else { Pace::Fixed };
+        let pace = if options.server == Servers::Etcdd { Pacing::Adaptive } else { Pacing::Fixed };
         println!("seed {seed}: {setup:?}");
         // For the details of faults.
         fastrand::seed(seed);
-        run::play(Cluster::new(setup, seed, pace, &source), rounds.take(options.rounds), pace);
+        run::run_rounds(
+            Cluster::new(setup, seed, pace, &source),
+            rounds.take(options.rounds),
+            pace,
+        );
     }
     if let Some(Mode::Parity(parity)) = &options.mode {
-        if let Some(contestant) = parity.trial_of {
-            parity.play(contestant, &source);
+        if let Some(server_kind) = parity.trial_of {
+            parity.run_trial(server_kind, &source);
         }
     } else if options.seeds.is_empty() {
         let server = Server::at(source.join("etcdd"));
         let seeds = iter::repeat_with(|| fastrand::u32(..).into());
-        let playable = seeds.filter(|seed| server.has_parts(options.draw(*seed).0.parts));
-        options.seeds = playable.take(options.runs).collect();
+        let runnable =
+            seeds.filter(|seed| server.has_components(options.plan_for(*seed).0.components));
+        options.seeds = runnable.take(options.runs).collect();
     }
     if options.plan {
         for &seed in &options.seeds {
-            let (setup, rounds) = options.draw(seed);
+            let (setup, rounds) = options.plan_for(seed);
             println!("seed {seed}: {setup:?}");
             rounds.take(options.rounds).for_each(|round| println!("  {round:?}"));
         }
         return Ok(ExitCode::SUCCESS);
     }
     let can_open = |device| File::options().write(true).open(device).is_ok();
-    let can_isolate = isolated().arg("true").output().is_ok_and(|ended| ended.status.success());
+    let can_isolate = isolated().arg("true").output().is_ok_and(|output| output.status.success());
     if !(can_isolate && can_open("/dev/fuse") && can_open("/dev/net/tun")) {
         eprintln!("the nemesis needs root, unshare, ip, /dev/fuse and /dev/net/tun");
         return Ok(ExitCode::FAILURE);
     }
-    let programs = TempDir::with_prefix("etcdd-programs-")?;
-    fs::copy(this, programs.path().join("etcdd-nemesis"))?;
+    let bin_dir = TempDir::with_prefix("etcdd-programs-")?;
+    fs::copy(current_exe, bin_dir.path().join("etcdd-nemesis"))?;
     for name in ["etcdd", "etcdctl", "etcdutl"] {
-        fs::copy(source.join(name), programs.path().join(name))?;
+        fs::copy(source.join(name), bin_dir.path().join(name))?;
     }
     if let Some(Mode::Parity(parity)) = &options.mode {
-        return Ok(parity.run(programs.path(), options.jobs.div_ceil(2)));
+        return Ok(parity.run(bin_dir.path(), options.jobs.div_ceil(2)));
     }
-    if options.seeds.iter().any(|seed| options.draw(*seed).0.kind == Kind::BesideRelease) {
+    if options
+        .seeds
+        .iter()
+        .any(|seed| options.plan_for(*seed).0.kind == SetupKind::MixedWithRelease)
+    {
         // The newest release with a lower command level, so that `upgrade finish` has an effect.
-        fs::copy(Server::of_release(Release::V0_1_3).path, programs.path().join("release"))?;
+        fs::copy(Server::of_release(Release::V0_1_3).path, bin_dir.path().join("release"))?;
     }
-    Ok(Campaign { options, programs, totals: Mutex::default() }.run())
+    Ok(Campaign { options, bin_dir, totals: Mutex::default() }.run())
 }
 
 impl Options {
-    fn draw(&self, seed: u64) -> (Setup, impl Iterator<Item = Round>) {
-        plan::draw(seed, self.chosen_kind().map_or(plan::KINDS, |(kind, _)| kind))
+    fn plan_for(&self, seed: u64) -> (Setup, impl Iterator<Item = Round>) {
+        plan::generate(seed, self.chosen_kind().map_or(plan::KINDS, |(kind, _)| kind))
     }
 
     /// The kind of setup that a flag has chosen, and that flag.
-    fn chosen_kind(&self) -> Option<(&'static [Kind], &'static str)> {
+    fn chosen_kind(&self) -> Option<(&'static [SetupKind], &'static str)> {
         match (self.autopilot, self.catch_up) {
-            (true, _) => Some((&[Kind::Autopilot], "--autopilot")),
-            (_, true) => Some((&[Kind::CatchUp], "--catch-up")),
+            (true, _) => Some((&[SetupKind::Autopilot], "--autopilot")),
+            (_, true) => Some((&[SetupKind::CatchUp], "--catch-up")),
             _ => None,
         }
     }
@@ -191,35 +200,36 @@ impl Campaign {
     }
 
     fn try_seed(&self, seed: u64) {
-        let parts = self.options.draw(seed).0.parts;
-        if !Server::at(self.programs.path().join("etcdd")).has_parts(parts) {
+        let components = self.options.plan_for(seed).0.components;
+        if !Server::at(self.bin_dir.path().join("etcdd")).has_components(components) {
             self.totals.lock().failures += 1;
-            return println!("seed {seed}: FAILED, because the server lacks {parts:?}");
+            return println!("seed {seed}: FAILED, because the server lacks {components:?}");
         }
         if self.options.server != Servers::Both {
-            return drop(self.play(seed, self.options.server));
+            return drop(self.run_seed(seed, self.options.server));
         }
-        let lose = |_| {
-            let (ours, etcd) = (self.play(seed, Servers::Both)?, self.play(seed, Servers::Etcd)?);
-            (ours.1 > etcd.1 + etcd.1 / 10 + HARM_NOISE).then_some([ours.0, etcd.0])
+        let run_and_compare = |_| {
+            let (ours, etcd) =
+                (self.run_seed(seed, Servers::Both)?, self.run_seed(seed, Servers::Etcd)?);
+            (ours.1 > etcd.1 + etcd.1 / 10 + DISRUPTION_NOISE).then_some([ours.0, etcd.0])
         };
-        if let Some(lost) = (0..3).map(lose).collect::<Option<Vec<_>>>() {
+        if let Some(lost) = (0..3).map(run_and_compare).collect::<Option<Vec<_>>>() {
             self.totals.lock().failures += 1;
             println!("seed {seed}: FAILED, because etcd's clients fare better in three runs");
-            lost.into_iter().flatten().for_each(|folder| self.keep(seed, &folder.keep()));
+            lost.into_iter().flatten().for_each(|dir| self.save_artifacts(seed, &dir.keep()));
         }
     }
 
     /// Returns the folder of a run that has passed, and the harm to its clients.
-    fn play(&self, seed: u64, server: Servers) -> Option<(TempDir, usize)> {
-        let folder = TempDir::with_prefix(format!("etcdd-nemesis-{seed}-")).expect("it is created");
-        let mut command = isolated_in(folder.path());
-        command.arg(self.programs.path().join("etcdd-nemesis")).arg(format!("--inside={seed}"));
+    fn run_seed(&self, seed: u64, server: Servers) -> Option<(TempDir, usize)> {
+        let dir = TempDir::with_prefix(format!("etcdd-nemesis-{seed}-")).expect("it is created");
+        let mut command = isolated_in(dir.path());
+        command.arg(self.bin_dir.path().join("etcdd-nemesis")).arg(format!("--inside={seed}"));
         command.args(self.flags(server));
         let has_passed = command.status().expect("unshare has run before").success();
 
-        let timeline = Timeline::read(folder.path());
-        let (faults, harm) = (timeline.count("fault"), timeline.harm());
+        let timeline = RunTimeline::read(dir.path());
+        let (faults, disruptions) = (timeline.count("fault"), timeline.disruptions());
         let calls = timeline.calls.iter().filter(|call| call.watcher.is_none()).count();
         let mut totals = self.totals.lock();
         totals.runs += 1;
@@ -227,25 +237,27 @@ impl Campaign {
         totals.actions += timeline.count("step");
         totals.calls += calls;
         let (title, rest) = timeline.log.split_once('\n').unwrap_or_default();
-        println!("{title}\n  {faults} faults, {calls} calls, {harm} errors and late answers");
+        println!(
+            "{title}\n  {faults} faults, {calls} calls, {disruptions} errors and late answers"
+        );
         if has_passed {
-            return Some((folder, harm));
+            return Some((dir, disruptions));
         }
         // In a comparison, a failure of etcd is none of ours.
         totals.failures += usize::from(server == self.options.server);
         let lines: Vec<_> = rest.lines().collect();
         println!("  FAILED:\n    {}", lines[lines.len().saturating_sub(12)..].join("\n    "));
-        self.keep(seed, &folder.keep());
+        self.save_artifacts(seed, &dir.keep());
         None
     }
 
     /// Adds the plot and the command that repeats the run to its folder.
-    fn keep(&self, seed: u64, folder: &Path) {
+    fn save_artifacts(&self, seed: u64, dir: &Path) {
         let flags = self.flags(self.options.server).join(" ");
         let command = format!("cargo xtask nemesis --seeds={seed} {flags}\n");
-        print!("  logs and timeline.svg: {}\n  to repeat it: {command}", folder.display());
-        for (name, text) in [("timeline.svg", Timeline::read(folder).plot()), ("repeat", command)] {
-            fs::write(folder.join(name), text).expect("the folder is writable");
+        print!("  logs and timeline.svg: {}\n  to repeat it: {command}", dir.display());
+        for (name, text) in [("timeline.svg", RunTimeline::read(dir).plot()), ("repeat", command)] {
+            fs::write(dir.join(name), text).expect("the folder is writable");
         }
     }
 

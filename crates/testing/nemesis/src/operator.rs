@@ -5,16 +5,16 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::{fs, thread};
 
-use harness::{PATIENCE, eventually};
+use harness::{WAIT_MAX, eventually};
 use rustix::process::Signal;
 use serde_json::Value;
 use tls::authority::Certified;
 
 use crate::autopilot::BACKUPS;
-use crate::cluster::{Cluster, PASSWORD, RETRY_PAUSE, TLS};
-use crate::machine::{Program, Role};
-use crate::plan::{Kind, Order, Security, Step};
-use crate::timeline::note;
+use crate::cluster::{Cluster, PASSWORD, RETRY_PAUSE, TLS_DIR};
+use crate::machine::{Role, ServerBinary};
+use crate::plan::{Order, Security, SetupKind, Step};
+use crate::timeline::record_event;
 
 /// A step in progress.
 #[derive(Default)]
@@ -31,7 +31,7 @@ enum Action {
     Start,
     Stop,
     Wipe,
-    Assign(Role, Program),
+    Assign(Role, ServerBinary),
     AllowRepair,
     AddLearner,
     AddVoter,
@@ -58,42 +58,43 @@ enum Action {
 impl Procedure {
     pub(crate) fn new(cluster: &Cluster, step: Step, order: Order, mut at: usize) -> Self {
         use Action::*;
-        let (role, program) = (cluster.machines[at].role, cluster.machines[at].program);
-        let (old, is_etcd) = (cluster.not_upgraded(), cluster.setup.kind == Kind::Etcd);
-        let either = |right: &[Action], wrong: &[Action]| {
+        let (role, binary) = (cluster.machines[at].role, cluster.machines[at].binary);
+        let (old, is_etcd) = (cluster.not_upgraded(), cluster.setup.kind == SetupKind::Etcd);
+        let by_order = |right: &[Action], wrong: &[Action]| {
             if order == Order::Right { right.to_vec() } else { wrong.to_vec() }
         };
-        let mut this = Self::default();
-        let actions = match (step, cluster.former) {
+        let mut procedure = Self::default();
+        let actions = match (step, cluster.rollback_binary) {
             (Step::Move, _) => {
-                this = Self::join(cluster, role, program, order);
+                procedure = Self::join(cluster, role, binary, order);
                 // A sole voter that stopped before its removal would take the quorum with it.
                 let early = if cluster.setup.voters == 1 { Remove } else { Stop };
-                let leave = either(&[Remove], &[early, Remove]);
-                [&leave[..], &[Stop, Wipe, Assign(Role::Spare, program)]].concat()
+                let leave = by_order(&[Remove], &[early, Remove]);
+                [&leave[..], &[Stop, Wipe, Assign(Role::Spare, binary)]].concat()
             }
             (Step::Wipe, None) => vec![Stop, Wipe, AllowRepair, Start],
             (Step::Wipe, _) if cluster.setup.voters == 1 => vec![Stop, Start],
             (Step::Replace | Step::Wipe, _) => {
                 let add = if role == Role::Voter { AddVoter } else { AddLearner };
                 // An emptied etcd would vote, and could lose writes.
-                let early = if program == Program::Current { Start } else { Stop };
-                let leave = either(&[Remove], &[Stop, Wipe, early, Remove]);
+                let early = if binary == ServerBinary::Current { Start } else { Stop };
+                let leave = by_order(&[Remove], &[Stop, Wipe, early, Remove]);
                 [&leave[..], &[Stop, Wipe, add, Start]].concat()
             }
             (Step::FallBehind, _) => vec![Stop, FillLog, Start],
-            (Step::UpdateUrl, _) => {
-                either(&[UpdateUrl, Stop, ChangePort, Start], &[Stop, ChangePort, Start, UpdateUrl])
-            }
+            (Step::UpdateUrl, _) => by_order(
+                &[UpdateUrl, Stop, ChangePort, Start],
+                &[Stop, ChangePort, Start, UpdateUrl],
+            ),
             (Step::Upgrade, Some(_)) if old.is_empty() => vec![Finish],
             (Step::Upgrade, Some(_)) if !is_etcd => {
                 at = old[at % old.len()];
-                let upgrade = vec![Stop, Assign(role, Program::Current), Start];
-                [either(&[], &[FinishTooEarly]), upgrade].concat()
+                let upgrade = vec![Stop, Assign(role, ServerBinary::Current), Start];
+                [by_order(&[], &[FinishTooEarly]), upgrade].concat()
             }
-            (Step::Downgrade, Some(Program::Etcd)) if program == Program::Current => {
-                let forget = either(&[], &[Start, Stop]);
-                [vec![Stop, Assign(role, Program::Etcd)], forget, vec![ConvertToEtcd, Start]]
+            (Step::Downgrade, Some(ServerBinary::Etcd)) if binary == ServerBinary::Current => {
+                let forget = by_order(&[], &[Start, Stop]);
+                [vec![Stop, Assign(role, ServerBinary::Etcd)], forget, vec![ConvertToEtcd, Start]]
                     .concat()
             }
             (Step::Downgrade, Some(former)) => vec![Stop, Assign(role, former), Start],
@@ -102,19 +103,19 @@ impl Procedure {
                 return Self::with_autopilot(cluster, step, order, at);
             }
             (Step::Compact, _) => vec![Compact],
-            (Step::Defragment, _) => either(&[Compact, Defragment], &[Defragment, Compact]),
-            (Step::BackUp | Step::Restore, _) => either(&[BackUp], &[BackUp, Compact, BackUp]),
+            (Step::Defragment, _) => by_order(&[Compact, Defragment], &[Defragment, Compact]),
+            (Step::BackUp | Step::Restore, _) => by_order(&[BackUp], &[BackUp, Compact, BackUp]),
             (Step::RotateCertificate, _) => {
-                this.certificate = Some(cluster.certify(at));
-                let write = either(&[WriteKey, WriteCertificate], &[WriteCertificate, WriteKey]);
+                procedure.certificate = Some(cluster.issue_certificate(at));
+                let write = by_order(&[WriteKey, WriteCertificate], &[WriteCertificate, WriteKey]);
                 [write, vec![CheckCertificate]].concat()
             }
         };
         if actions.contains(&Stop) || actions.contains(&WriteKey) {
-            this.changing.push(at);
+            procedure.changing.push(at);
         }
-        this.actions.extend(actions.into_iter().map(|action| (action, at)));
-        this
+        procedure.actions.extend(actions.into_iter().map(|action| (action, at)));
+        procedure
     }
 
     /// In the wrong order, the operator takes the step back without waiting for the autopilot.
@@ -136,10 +137,10 @@ impl Procedure {
     }
 
     /// Adds a member on a spare machine.
-    pub(crate) fn join(cluster: &Cluster, role: Role, program: Program, order: Order) -> Self {
+    pub(crate) fn join(cluster: &Cluster, role: Role, binary: ServerBinary, order: Order) -> Self {
         use Action::{AddLearner, Assign, Promote, Start, Wipe};
         let at = cluster.with_role(Role::Spare)[0];
-        let mut actions = vec![Wipe, Assign(role, program), AddLearner, Start];
+        let mut actions = vec![Wipe, Assign(role, binary), AddLearner, Start];
         if order == Order::Wrong {
             actions.swap(2, 3);
         }
@@ -151,7 +152,7 @@ impl Procedure {
     /// Carries out this percentage of the remaining actions, in a cluster without faults.
     pub(crate) fn advance(&mut self, cluster: &mut Cluster, percent: usize) {
         for _ in 0..(self.actions.len() * percent + 50) / 100 {
-            eventually(PATIENCE, &format!("{:?} without faults", self.actions[0]), || {
+            eventually(WAIT_MAX, &format!("{:?} without faults", self.actions[0]), || {
                 cluster.supervise_all();
                 self.attempt(cluster)
             });
@@ -159,12 +160,16 @@ impl Procedure {
     }
 
     /// Carries out actions until one fails, or needs a machine that is not usable.
-    pub(crate) fn try_meanwhile(&mut self, cluster: &mut Cluster, usable: impl Fn(usize) -> bool) {
-        cluster.is_impatient = true;
+    pub(crate) fn advance_during_faults(
+        &mut self,
+        cluster: &mut Cluster,
+        usable: impl Fn(usize) -> bool,
+    ) {
+        cluster.expects_failures = true;
         while self.actions.front().is_some_and(|(_, at)| usable(*at))
             && self.attempt(cluster).is_ok()
         {}
-        cluster.is_impatient = false;
+        cluster.expects_failures = false;
     }
 
     fn attempt(&mut self, cluster: &mut Cluster) -> Result<(), String> {
@@ -174,7 +179,7 @@ impl Procedure {
             thread::sleep(RETRY_PAUSE);
             return Err(error);
         }
-        note("step", &format!("{action:?} m{at}"));
+        record_event("step", &format!("{action:?} m{at}"));
         self.actions.pop_front();
         Ok(())
     }
@@ -186,7 +191,7 @@ impl Procedure {
         machine.may_exit |= matches!(action, Wipe | Remove | WriteKey | WriteCertificate);
         let certificate = || self.certificate.as_ref().expect("the step has made a certificate");
         let write = |file: String, text: &str| {
-            fs::write(Path::new(TLS).join(file), text).expect("the folder is writable");
+            fs::write(Path::new(TLS_DIR).join(file), text).expect("the folder is writable");
         };
         match action {
             Start => {
@@ -199,10 +204,10 @@ impl Procedure {
             }
             Wipe => {
                 machine.wipe();
-                machine.joining = vec!["--initial-cluster-state=existing".to_owned()];
+                machine.join_flags = vec!["--initial-cluster-state=existing".to_owned()];
             }
-            Assign(role, program) => machine.assign(role, program),
-            AllowRepair => machine.joining.push("--auto-repair".to_owned()),
+            Assign(role, binary) => machine.assign(role, binary),
+            AllowRepair => machine.join_flags.push("--auto-repair".to_owned()),
             ChangePort => machine.peer_url = with_other_port(&machine.peer_url),
             // Members with a journal register themselves.
             AddLearner | AddVoter | Promote | Remove | UpdateUrl if cluster.database.is_some() => {}
@@ -215,23 +220,24 @@ impl Procedure {
             }
             Finish => {
                 finish(cluster)?;
-                cluster.former = None;
+                cluster.rollback_binary = None;
             }
             FinishTooEarly => assert!(finish(cluster).is_err(), "finished beside an old member"),
-            FillLog => drop(cluster.try_ask("fill")?),
-            Compact => drop(cluster.try_ask("compact")?),
+            FillLog => drop(cluster.try_command_clients("fill")?),
+            Compact => drop(cluster.try_command_clients("compact")?),
             // Its work has a low priority, and takes long on a busy machine.
             Defragment => drop(cluster.etcdctl(&[at], "defrag --command-timeout=50s")?),
             BackUp => back_up(cluster)?,
-            Drain => request(cluster, &format!("member drain m{at}"))?,
-            EndDrain => request(cluster, &format!("member drain m{at} --undo"))?,
-            SetVoters(count) => request(cluster, &format!("autopilot set --voters={count}"))?,
+            Drain => run_etcdctl(cluster, &format!("member drain m{at}"))?,
+            EndDrain => run_etcdctl(cluster, &format!("member drain m{at} --undo"))?,
+            SetVoters(count) => run_etcdctl(cluster, &format!("autopilot set --voters={count}"))?,
             AwaitVoters(count) => cluster.check_reconciled(count)?,
             WriteCertificate => write(format!("m{at}.pem"), &certificate().certificate),
             WriteKey => write(format!("m{at}-key.pem"), &certificate().key),
             CheckCertificate => {
-                let shown = cluster.try_ask(&format!("serial {}", cluster.urls(&[at])))?;
-                assert_eq!(shown, certificate().serial.to_string(), "the certificate of m{at}");
+                let served =
+                    cluster.try_command_clients(&format!("serial {}", cluster.urls(&[at])))?;
+                assert_eq!(served, certificate().serial.to_string(), "the certificate of m{at}");
             }
         }
         Ok(())
@@ -245,7 +251,7 @@ impl Procedure {
         }
         let machine = &cluster.machines[at];
         let list = json(&cluster.etcdctl(&voters, "member list -w json")?);
-        let host = format!("/{}:", machine.place.peer_host);
+        let host = format!("/{}:", machine.namespace.peer_host);
         let mut members = list["members"].as_array().into_iter().flatten();
         let listed = members.find(|member| member["peerURLs"].to_string().contains(&host));
         let id = listed.and_then(|member| member["ID"].as_u64());
@@ -274,65 +280,68 @@ impl Procedure {
 /// Adds the setup's replicas that the cluster lacks.
 pub(crate) fn add_replicas(cluster: &mut Cluster) {
     for _ in cluster.with_role(Role::Replica).len()..cluster.setup.replicas {
-        let mut join = Procedure::join(cluster, Role::Replica, Program::Current, Order::Right);
+        let mut join = Procedure::join(cluster, Role::Replica, ServerBinary::Current, Order::Right);
         join.advance(cluster, 100);
-        cluster.settle();
+        cluster.wait_until_healthy();
     }
 }
 
 /// Replaces the cluster with one from the last backup, and returns the backup's revision.
 pub(crate) fn restore(cluster: &mut Cluster) -> u64 {
-    note("step", "Restore");
+    record_event("step", "Restore");
     for machine in &mut cluster.machines {
         machine.stop(Signal::KILL);
         machine.wipe();
-        machine.joining.clear();
+        machine.join_flags.clear();
         if machine.role == Role::Replica {
             (machine.role, machine.is_enabled) = (Role::Spare, false);
         }
     }
     cluster.token.push('r');
-    let restore = format!("snapshot restore backup.db {}", cluster.identity().join(" "));
+    let restore = format!("snapshot restore backup.db {}", cluster.identity_flags().join(" "));
     if cluster.database.is_some() {
         cluster.etcdutl(&restore).expect("the backup is restored");
     } else {
         let is_storage = |flag: &&str| flag.contains("backend") || flag.contains("raft-log");
-        let parts: Vec<_> = cluster.setup.parts.iter().copied().filter(is_storage).collect();
+        let components: Vec<_> =
+            cluster.setup.components.iter().copied().filter(is_storage).collect();
         for at in cluster.members() {
             let command = format!(
                 "{restore} {} --name=m{at} --initial-advertise-peer-urls={} --data-dir={}",
-                parts.join(" "),
+                components.join(" "),
                 cluster.machines[at].peer_url,
                 cluster.machines[at].data_dir().display()
             );
             cluster.etcdutl(&command).expect("the backup is restored");
         }
     }
-    cluster.settle();
+    cluster.wait_until_healthy();
     add_replicas(cluster);
     revision_of_backup(cluster)
 }
 
 /// Waits until the scheduled backups have all writes that are acknowledged at present.
 pub(crate) fn await_backup(cluster: &mut Cluster) {
-    note("check", "backups");
-    let acknowledged: u64 = cluster.ask("revision").parse().expect("a revision is a number");
-    eventually(PATIENCE, &format!("a scheduled backup of revision {acknowledged}"), || {
+    record_event("check", "backups");
+    let acknowledged: u64 =
+        cluster.command_clients("revision").parse().expect("a revision is a number");
+    eventually(WAIT_MAX, &format!("a scheduled backup of revision {acknowledged}"), || {
         thread::sleep(RETRY_PAUSE);
-        request(cluster, &format!("backup restore {BACKUPS} merged.db"))?;
+        run_etcdctl(cluster, &format!("backup restore {BACKUPS} merged.db"))?;
         fs::rename("merged.db", "backup.db").expect("the folder is writable");
         let saved = revision_of_backup(cluster);
         if saved >= acknowledged { Ok(()) } else { Err(format!("they end at revision {saved}")) }
     });
 }
 
-fn request(cluster: &Cluster, words: &str) -> Result<(), String> {
-    cluster.etcdctl(&cluster.members(), words).map(drop)
+fn run_etcdctl(cluster: &Cluster, arguments: &str) -> Result<(), String> {
+    cluster.etcdctl(&cluster.members(), arguments).map(drop)
 }
 
 /// Continues the cluster's backups, and merges them into the file `backup.db`.
 fn back_up(cluster: &mut Cluster) -> Result<(), String> {
-    let acknowledged: u64 = cluster.ask("revision").parse().expect("a revision is a number");
+    let acknowledged: u64 =
+        cluster.command_clients("revision").parse().expect("a revision is a number");
     let (members, target) = (cluster.members(), format!("backups-{}", cluster.token));
     cluster.etcdctl(&members, &format!("backup save {target}"))?;
     let merge = format!("backup restore {target} merged.db --lease-ttl=3");
@@ -349,7 +358,8 @@ fn revision_of_backup(cluster: &Cluster) -> u64 {
 }
 
 fn finish(cluster: &Cluster) -> Result<String, String> {
-    let topic = if cluster.former == Some(Program::Etcd) { "migrate" } else { "upgrade" };
+    let topic =
+        if cluster.rollback_binary == Some(ServerBinary::Etcd) { "migrate" } else { "upgrade" };
     cluster.etcdctl(&cluster.members(), &format!("{topic} finish"))
 }
 

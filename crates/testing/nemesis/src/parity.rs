@@ -21,7 +21,7 @@ use tempfile::TempDir;
 use self::api_server::ApiServer;
 use self::fault::ParityFault;
 use crate::cluster::Cluster;
-use crate::plan::{Kind, Pace, Security, Setup};
+use crate::plan::{Pacing, Security, Setup, SetupKind};
 use crate::run::isolated_in;
 
 /// etcdd fails a cell if it does worse so often in a row. Among the hundred cells that chance
@@ -29,7 +29,7 @@ use crate::run::isolated_in;
 const TRIALS_MAX: usize = 10;
 
 /// How long the applications run before and after the fault.
-const CALM: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// The file in which a trial leaves its table.
 const OUTCOMES: &str = "outcomes.json";
@@ -48,7 +48,7 @@ pub(crate) struct Parity {
     trials: usize,
     /// Runs one trial in the present namespaces and directory
     #[arg(long, hide = true)]
-    pub(crate) trial_of: Option<Contestant>,
+    pub(crate) trial_of: Option<ServerKind>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -62,7 +62,7 @@ enum Clients {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub(crate) enum Contestant {
+pub(crate) enum ServerKind {
     Etcdd,
     Etcd,
 }
@@ -76,14 +76,14 @@ struct Tally {
 
 impl Parity {
     /// Runs the comparison on this many pairs of clusters at a time.
-    pub(crate) fn run(&self, programs: &Path, jobs: u8) -> ExitCode {
+    pub(crate) fn run(&self, bin_dir: &Path, jobs: u8) -> ExitCode {
         let faults =
             if self.faults.is_empty() { ParityFault::value_variants() } else { &self.faults };
         let cases = faults.iter().flat_map(|fault| self.clients.iter().map(|it| (*fault, *it)));
         let cases = Mutex::new(cases);
         let job = || -> usize {
             let cases = iter::from_fn(|| cases.lock().next());
-            cases.map(|(fault, clients)| self.compare(programs, fault, clients)).sum()
+            cases.map(|(fault, clients)| self.compare(bin_dir, fault, clients)).sum()
         };
         let worse: usize = thread::scope(|scope| {
             let jobs: Vec<_> = (0..jobs).map(|_| scope.spawn(job)).collect();
@@ -94,47 +94,49 @@ impl Parity {
     }
 
     /// Runs one trial, and ends this process.
-    pub(crate) fn play(&self, contestant: Contestant, programs: &Path) -> ! {
+    pub(crate) fn run_trial(&self, server: ServerKind, bin_dir: &Path) -> ! {
         let (fault, clients) = (self.faults[0], self.clients[0]);
-        let kind = if contestant == Contestant::Etcd { Kind::Etcd } else { Kind::Raft };
+        let kind = if server == ServerKind::Etcd { SetupKind::Etcd } else { SetupKind::Raft };
         let security =
             if clients == Clients::Authenticated { Security::TlsAndUsers } else { Security::Off };
-        let setup = Setup { kind, voters: 3, replicas: 0, has_proxy: false, security, parts: &[] };
-        let mut cluster = Cluster::new(setup, fastrand::u64(..), Pace::Fixed, programs);
+        let setup =
+            Setup { kind, voters: 3, replicas: 0, has_proxy: false, security, components: &[] };
+        let mut cluster = Cluster::new(setup, fastrand::u64(..), Pacing::Fixed, bin_dir);
         // Hundreds of clients share the members' processors.
         cluster.flags = &["--bcrypt-cost=4"];
         cluster.bootstrap();
-        let members = fault.order(&mut cluster);
+        let members = fault.members_by_target(&mut cluster);
         let api_server =
             (clients == Clients::Kubernetes).then(|| ApiServer::start(&cluster, members[0]));
         if api_server.is_none() {
-            cluster.ask(&format!("applications {}", cluster.urls(&members)));
+            cluster.command_clients(&format!("applications {}", cluster.urls(&members)));
         }
-        thread::sleep(CALM);
+        thread::sleep(SETTLE_TIME);
         fault.inject(&mut cluster, &members);
-        cluster.settle();
-        thread::sleep(CALM);
-        let outcomes = api_server.map_or_else(|| cluster.ask("outcomes"), ApiServer::outcomes);
+        cluster.wait_until_healthy();
+        thread::sleep(SETTLE_TIME);
+        let outcomes =
+            api_server.map_or_else(|| cluster.command_clients("outcomes"), ApiServer::outcomes);
         fs::write(OUTCOMES, outcomes).expect("the directory is writable");
         cluster.kill_all();
         process::exit(0)
     }
 
     /// Prints the cells with failures. Returns the number in which etcdd has always done worse.
-    fn compare(&self, programs: &Path, fault: ParityFault, clients: Clients) -> usize {
+    fn compare(&self, bin_dir: &Path, fault: ParityFault, clients: Clients) -> usize {
         let (mut sums, mut trials) = (BTreeMap::<String, [Tally; 2]>::new(), 0);
-        let mut cleared = BTreeSet::new();
-        while trials < self.trials.max(1) || cleared.len() < sums.len() && trials < TRIALS_MAX {
+        let mut passed = BTreeSet::new();
+        while trials < self.trials.max(1) || passed.len() < sums.len() && trials < TRIALS_MAX {
             // Both run at once, so that they share any disturbance of the machine.
             let [ours, theirs] = thread::scope(|scope| {
-                let run = |one| scope.spawn(move || trial(programs, one, fault, clients));
-                [Contestant::Etcdd, Contestant::Etcd]
+                let run = |one| scope.spawn(move || spawn_trial(bin_dir, one, fault, clients));
+                [ServerKind::Etcdd, ServerKind::Etcd]
                     .map(run)
                     .map(|it| it.join().expect("a trial has failed"))
             });
             for (cell, ours) in ours.as_object().expect("the outcomes are a map") {
                 let tallies = [ours, &theirs[cell]].map(Tally::of);
-                cleared.extend((tallies[0].failed <= tallies[1].failed).then(|| cell.clone()));
+                passed.extend((tallies[0].failed <= tallies[1].failed).then(|| cell.clone()));
                 for (sum, tally) in sums.entry(cell.clone()).or_default().iter_mut().zip(tallies) {
                     (sum.failed, sum.total) = (sum.failed + tally.failed, sum.total + tally.total);
                 }
@@ -149,12 +151,12 @@ impl Parity {
         );
         for (cell, [ours, theirs]) in sums.iter().filter(|(_, it)| it[0].failed + it[1].failed > 0)
         {
-            let verdict = if cleared.contains(cell) { "" } else { "  WORSE" };
+            let verdict = if passed.contains(cell) { "" } else { "  WORSE" };
             let [ours, theirs] = [ours, theirs].map(|it| format!("{}/{}", it.failed, it.total));
             table += &format!("{ours:>9} {theirs:>9}  {cell}{verdict}\n");
         }
         print!("{table}");
-        sums.len() - cleared.len()
+        sums.len() - passed.len()
     }
 }
 
@@ -166,13 +168,13 @@ impl Tally {
     }
 }
 
-fn trial(programs: &Path, contestant: Contestant, fault: ParityFault, clients: Clients) -> Value {
+fn spawn_trial(bin_dir: &Path, server: ServerKind, fault: ParityFault, clients: Clients) -> Value {
     let directory = TempDir::with_prefix("etcdd-parity-").expect("it is created");
     let mut command = isolated_in(directory.path());
-    command.arg(programs.join("etcdd-nemesis")).args(["parity", "--trial-of", &name(&contestant)]);
+    command.arg(bin_dir.join("etcdd-nemesis")).args(["parity", "--trial-of", &name(&server)]);
     command.args(["--faults", &name(&fault), "--clients", &name(&clients)]);
     let status = command.status().expect("unshare has run before");
-    assert!(status.success(), "{fault:?} on {contestant:?}: see {}", directory.keep().display());
+    assert!(status.success(), "{fault:?} on {server:?}: see {}", directory.keep().display());
     let outcomes = fs::read(directory.path().join(OUTCOMES)).expect("the trial has written them");
     serde_json::from_slice(&outcomes).expect("the outcomes are JSON")
 }

@@ -7,17 +7,17 @@ use fastrand::Rng;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
-    pub(crate) kind: Kind,
+    pub(crate) kind: SetupKind,
     pub(crate) voters: usize,
     pub(crate) replicas: usize,
     pub(crate) has_proxy: bool,
     pub(crate) security: Security,
     /// The flags that choose other parts than the defaults.
-    pub(crate) parts: &'static [&'static str],
+    pub(crate) components: &'static [&'static str],
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum SetupKind {
     Raft,
     Journal,
     /// All machines run with `--autopilot` and the same flags.
@@ -25,9 +25,9 @@ pub(crate) enum Kind {
     /// Members keep their logs as they do by default, and snapshots take several seconds.
     CatchUp,
     /// All founders but one run etcd.
-    BesideEtcd,
+    MixedWithEtcd,
     /// All founders but one run an earlier release.
-    BesideRelease,
+    MixedWithRelease,
     /// All members run etcd, for comparison.
     Etcd,
 }
@@ -112,14 +112,14 @@ pub(crate) enum Order {
 
 /// Whether a run adapts to the speed of its machine.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum Pace {
+pub(crate) enum Pacing {
     /// Faults last until the checks of liveness pass, and clients slow down if answers are late.
-    Checked,
+    Adaptive,
     /// Faults last for the planned time, and calls have a fixed rate, so that runs can be compared.
     Fixed,
 }
 
-const PARTS: [&[&str]; 6] = [
+const COMPONENT_FLAGS: [&[&str]; 6] = [
     &["--backend=redb"],
     &["--backend=fjall"],
     &["--backend=sled", "--raft-log=sled"],
@@ -129,21 +129,24 @@ const PARTS: [&[&str]; 6] = [
 ];
 
 /// The kinds of setups without a flag of their own. A change gives the seeds other plans.
-pub(crate) const KINDS: &[Kind] = {
-    use Kind::{BesideEtcd, BesideRelease, Journal, Raft};
-    &[Raft, Raft, Raft, Raft, Journal, BesideEtcd, BesideRelease]
+pub(crate) const KINDS: &[SetupKind] = {
+    use SetupKind::{Journal, MixedWithEtcd, MixedWithRelease, Raft};
+    &[Raft, Raft, Raft, Raft, Journal, MixedWithEtcd, MixedWithRelease]
 };
 
 /// The setup and the endless rounds of a seed.
-pub(crate) fn draw(seed: u64, kinds: &'static [Kind]) -> (Setup, impl Iterator<Item = Round>) {
-    use Kind::{Autopilot, BesideEtcd, BesideRelease, CatchUp, Raft};
+pub(crate) fn generate(
+    seed: u64,
+    kinds: &'static [SetupKind],
+) -> (Setup, impl Iterator<Item = Round>) {
     use Security::{Off, Tls, TlsAndUsers};
+    use SetupKind::{Autopilot, CatchUp, MixedWithEtcd, MixedWithRelease, Raft};
     let mut rng = Rng::with_seed(seed).fork();
     let kind = pick(&mut rng, kinds);
-    let has_three = matches!(kind, Autopilot | BesideEtcd | BesideRelease | CatchUp);
+    let needs_three_voters = matches!(kind, Autopilot | MixedWithEtcd | MixedWithRelease | CatchUp);
     let setup = Setup {
         kind,
-        voters: if has_three { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
+        voters: if needs_three_voters { 3 } else { pick(&mut rng, &[1, 3, 3, 3, 5]) },
         replicas: match kind {
             Raft => pick(&mut rng, &[0, 0, 0, 1, 2]),
             Autopilot => pick(&mut rng, &[0, 0, 1]),
@@ -151,14 +154,14 @@ pub(crate) fn draw(seed: u64, kinds: &'static [Kind]) -> (Setup, impl Iterator<I
         },
         has_proxy: rng.u8(..4) == 0,
         security: pick(&mut rng, &[Off, Off, Tls, TlsAndUsers]),
-        parts: if kind == Raft && rng.bool() { pick(&mut rng, &PARTS) } else { &[] },
+        components: if kind == Raft && rng.bool() { pick(&mut rng, &COMPONENT_FLAGS) } else { &[] },
     };
     let (faults, steps) = (setup.faults(), setup.steps());
     let rounds = iter::repeat_with(move || {
         let rng = &mut rng;
         // Faults often share a member, so that many rounds keep a quorum.
-        let favourite = rng.usize(..3);
-        let rank = |rng: &mut Rng| if rng.bool() { favourite } else { rng.usize(..7) };
+        let common_target = rng.usize(..3);
+        let rank = |rng: &mut Rng| if rng.bool() { common_target } else { rng.usize(..7) };
         let mut round = Round {
             faults: (0..rng.usize(1..=4)).map(|_| (pick(rng, &faults), rank(rng))).collect(),
             gap: Duration::from_millis(pick(rng, &[0, 50, 300, 1_200])),
@@ -182,7 +185,7 @@ pub(crate) fn draw(seed: u64, kinds: &'static [Kind]) -> (Setup, impl Iterator<I
 impl Setup {
     /// The nearest setup that etcd has.
     pub(crate) fn for_etcd(self) -> Self {
-        Self { kind: Kind::Etcd, replicas: 0, parts: &[], ..self }
+        Self { kind: SetupKind::Etcd, replicas: 0, components: &[], ..self }
     }
 
     fn faults(&self) -> Vec<Fault> {
@@ -190,13 +193,13 @@ impl Setup {
         let mut faults = vec![Kill, KillAll, Terminate, Restart, Pause, BusyProcessors];
         faults.extend([FullDisk, StalledDisk, DiskErrors]);
         // After a power cut, these parts may refuse their data, also on a majority.
-        if !self.parts.iter().any(|flag| flag.starts_with("--raft-log")) {
+        if !self.components.iter().any(|flag| flag.starts_with("--raft-log")) {
             faults.extend([PowerCut, PowerCutOfAll]);
         }
         if self.voters + self.replicas > 1 {
             faults.extend([Isolate, Isolate, DropIncoming, DropOutgoing, CutOneLink, SlowLinks]);
         }
-        if self.kind == Kind::Journal {
+        if self.kind == SetupKind::Journal {
             faults.extend([KillDatabase, PauseDatabase]);
         }
         faults
@@ -206,12 +209,12 @@ impl Setup {
         use Step::*;
         let mut steps = vec![Move, UpdateUrl, Compact, Compact, Defragment, BackUp];
         match self.kind {
-            Kind::Autopilot => return vec![Wipe, LoseMachine, Drain, Resize],
-            Kind::CatchUp => return vec![FallBehind, Replace],
-            Kind::Journal => steps.extend([Restore, Wipe]),
-            Kind::Raft | Kind::Etcd if self.voters == 1 => steps.push(Restore),
-            Kind::Raft | Kind::Etcd => steps.extend([Restore, Wipe, Replace]),
-            Kind::BesideEtcd | Kind::BesideRelease => {
+            SetupKind::Autopilot => return vec![Wipe, LoseMachine, Drain, Resize],
+            SetupKind::CatchUp => return vec![FallBehind, Replace],
+            SetupKind::Journal => steps.extend([Restore, Wipe]),
+            SetupKind::Raft | SetupKind::Etcd if self.voters == 1 => steps.push(Restore),
+            SetupKind::Raft | SetupKind::Etcd => steps.extend([Restore, Wipe, Replace]),
+            SetupKind::MixedWithEtcd | SetupKind::MixedWithRelease => {
                 steps.extend([Replace, Upgrade, Upgrade, Upgrade, Downgrade, Downgrade]);
             }
         }

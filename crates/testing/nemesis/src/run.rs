@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::faults::Faults;
+use crate::faults::ActiveFaults;
 use crate::operator::{Procedure, add_replicas, await_backup, restore};
-use crate::plan::{Kind, Pace, Round, Step};
-use crate::timeline::note;
+use crate::plan::{Pacing, Round, SetupKind, Step};
+use crate::timeline::record_event;
 
 /// A command that runs its arguments with a network, mounts and processes of their own. The kernel
 /// removes all of these when it ends.
@@ -33,35 +33,39 @@ pub(crate) fn isolated_in(directory: &Path) -> Command {
 }
 
 /// Plays the rounds, and ends this process.
-pub(crate) fn play(mut cluster: Cluster, rounds: impl Iterator<Item = Round>, pace: Pace) -> ! {
+pub(crate) fn run_rounds(
+    mut cluster: Cluster,
+    rounds: impl Iterator<Item = Round>,
+    pacing: Pacing,
+) -> ! {
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| {
         cluster.bootstrap();
         add_replicas(&mut cluster);
-        if cluster.setup.kind == Kind::CatchUp {
+        if cluster.setup.kind == SetupKind::CatchUp {
             cluster.add_history();
         }
-        cluster.ask(&format!("begin {}", cluster.endpoints()));
-        if cluster.setup.kind == Kind::CatchUp {
+        cluster.command_clients(&format!("begin {}", cluster.endpoints()));
+        if cluster.setup.kind == SetupKind::CatchUp {
             // A new member needs a snapshot only after a trim.
-            cluster.ask("fill");
+            cluster.command_clients("fill");
         }
-        rounds.for_each(|round| play_round(&mut cluster, &round, pace));
-        if cluster.setup.kind == Kind::Autopilot {
+        rounds.for_each(|round| run_round(&mut cluster, &round, pacing));
+        if cluster.setup.kind == SetupKind::Autopilot {
             await_backup(&mut cluster);
         }
-        check(&mut cluster);
+        check_history(&mut cluster);
         cluster.kill_all();
     }));
     if outcome.is_err() {
         for machine in &mut cluster.machines {
-            machine.keep_data();
+            machine.save_data();
         }
     }
     process::exit(outcome.is_err().into())
 }
 
-fn play_round(cluster: &mut Cluster, round: &Round, pace: Pace) {
-    let (leader, mut ranked) = (cluster.settle(), cluster.members());
+fn run_round(cluster: &mut Cluster, round: &Round, pacing: Pacing) {
+    let (leader, mut ranked) = (cluster.wait_until_healthy(), cluster.members());
     ranked.sort_by_key(|&at| at != leader);
     println!("m{leader} leads: {round:?}");
     let (step, order, rank) = round.step;
@@ -69,36 +73,36 @@ fn play_round(cluster: &mut Cluster, round: &Round, pace: Pace) {
     procedure.advance(cluster, round.head_start);
     // A member that joins gets faults, too.
     ranked.extend(procedure.changing.first().filter(|at| !ranked.contains(at)));
-    let mut faults = Faults::default();
+    let mut faults = ActiveFaults::default();
     for &(fault, rank) in &round.faults {
         thread::sleep(round.gap);
         let at = ranked[rank % ranked.len()];
-        note("fault", &format!("{fault:?} m{at}"));
+        record_event("fault", &format!("{fault:?} m{at}"));
         faults.inject(cluster, fault, at);
     }
-    if pace == Pace::Checked {
-        procedure.try_meanwhile(cluster, |at| faults.leave_usable(at));
+    if pacing == Pacing::Adaptive {
+        procedure.advance_during_faults(cluster, |at| faults.is_usable(at));
     }
     thread::sleep(round.hold);
-    if pace == Pace::Checked && faults.leave_quorum(cluster, &procedure.changing) {
-        note("check", "liveness");
+    if pacing == Pacing::Adaptive && faults.has_healthy_quorum(cluster, &procedure.changing) {
+        record_event("check", "liveness");
         faults.check_liveness(cluster, &procedure.changing);
     }
-    note("heal", "all");
+    record_event("heal", "all");
     faults.heal(cluster);
     procedure.advance(cluster, 100);
-    if cluster.setup.kind == Kind::CatchUp {
+    if cluster.setup.kind == SetupKind::CatchUp {
         procedure.changing.iter().for_each(|&at| interrupt_catch_up(cluster, at));
     }
-    cluster.settle();
-    cluster.ask(&format!("endpoints {}", cluster.endpoints()));
-    cluster.ask("served");
-    cluster.settle();
+    cluster.wait_until_healthy();
+    cluster.command_clients(&format!("endpoints {}", cluster.endpoints()));
+    cluster.command_clients("served");
+    cluster.wait_until_healthy();
     cluster.machines.iter_mut().for_each(|machine| machine.may_exit = false);
     if step == Step::Restore {
-        check(cluster);
+        check_history(cluster);
         let revision = restore(cluster);
-        cluster.ask(&format!("begin {} {revision}", cluster.endpoints()));
+        cluster.command_clients(&format!("begin {} {revision}", cluster.endpoints()));
     }
 }
 
@@ -107,12 +111,12 @@ fn interrupt_catch_up(cluster: &mut Cluster, at: usize) {
     for _ in 0..3 {
         cluster.supervise_all();
         thread::sleep(Duration::from_secs(1));
-        note("fault", &format!("connection reset m{at}"));
-        cluster.link.reset_connections(at).expect("iproute2 is installed");
+        record_event("fault", &format!("connection reset m{at}"));
+        cluster.network.reset_connections(at).expect("iproute2 is installed");
     }
 }
 
-fn check(cluster: &mut Cluster) {
-    note("check", "history");
-    cluster.ask(&format!("check {}", cluster.urls(&cluster.members())));
+fn check_history(cluster: &mut Cluster) {
+    record_event("check", "history");
+    cluster.command_clients(&format!("check {}", cluster.urls(&cluster.members())));
 }

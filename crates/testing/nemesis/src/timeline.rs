@@ -9,31 +9,31 @@ use nemesis::GoCall;
 /// A call or an event that takes longer counts like an error. An election takes less.
 const LATE: Duration = Duration::from_secs(3);
 
-pub(crate) struct Timeline {
+pub(crate) struct RunTimeline {
     /// The output of the run.
     pub(crate) log: String,
     pub(crate) calls: Vec<GoCall>,
 }
 
 /// Prints a line that the timeline shows.
-pub(crate) fn note(kind: &str, text: &str) {
+pub(crate) fn record_event(kind: &str, text: &str) {
     let now = UNIX_EPOCH.elapsed().expect("the clock is after 1970");
     println!("{:.3} {kind} {text}", now.as_secs_f64());
 }
 
-impl Timeline {
-    pub(crate) fn read(folder: &Path) -> Self {
-        let log = fs::read_to_string(folder.join("run.log")).expect("each run has a log");
-        Self { log, calls: GoCall::read_all(folder) }
+impl RunTimeline {
+    pub(crate) fn read(dir: &Path) -> Self {
+        let log = fs::read_to_string(dir.join("run.log")).expect("each run has a log");
+        Self { log, calls: GoCall::read_all(dir) }
     }
 
     /// The number of notes of a kind.
     pub(crate) fn count(&self, kind: &str) -> usize {
-        self.notes().filter(|(_, text)| text.starts_with(kind)).count()
+        self.events().filter(|(_, text)| text.starts_with(kind)).count()
     }
 
     /// The number of calls that have failed, and of calls and events that were late.
-    pub(crate) fn harm(&self) -> usize {
+    pub(crate) fn disruptions(&self) -> usize {
         let has_failed = |call: &GoCall| call.error.is_some() && call.watcher.is_none();
         self.calls.iter().filter(|call| has_failed(call) || call.latency > LATE).count()
     }
@@ -49,15 +49,15 @@ impl Timeline {
         use plotters::prelude::*;
         const LINE_PIXELS: f64 = 13.0;
         const SECOND_PIXELS: f64 = 30.0;
-        let began = self.calls.iter().map(|call| call.began.as_secs_f64());
-        let times = || began.clone().chain(self.notes().map(|(time, _)| time));
+        let starts = self.calls.iter().map(|call| call.started_at.as_secs_f64());
+        let times = || starts.clone().chain(self.events().map(|(time, _)| time));
         let first = times().fold(f64::MAX, f64::min);
         let length = times().fold(first, f64::max) - first + 3.0;
         let size = (900, 80 + (length * SECOND_PIXELS) as u32);
-        let page = SVGBackend::with_string(text, size).into_drawing_area();
-        page.fill(&WHITE)?;
+        let canvas = SVGBackend::with_string(text, size).into_drawing_area();
+        canvas.fill(&WHITE)?;
         let title = "Latency in ms, by second: calls (blue), events (green) and errors (red)";
-        let mut chart = ChartBuilder::on(&page);
+        let mut chart = ChartBuilder::on(&canvas);
         chart.caption(title, ("sans-serif", 15)).margin_right(260);
         chart.top_x_label_area_size(25).y_label_area_size(45);
         let mut chart = chart.build_cartesian_2d((1.0..1e5).log_scale(), length..0.0)?;
@@ -66,18 +66,18 @@ impl Timeline {
             let colour = if call.watcher.is_some() { GREEN } else { BLUE };
             let colour = if call.error.is_some() { RED } else { colour };
             let ms = (call.latency.as_secs_f64() * 1e3).clamp(1.0, 1e5);
-            Circle::new((ms, call.began.as_secs_f64() - first), 2, colour.mix(0.5).filled())
+            Circle::new((ms, call.started_at.as_secs_f64() - first), 2, colour.mix(0.5).filled())
         }))?;
         let mut row = f64::MIN;
-        for (time, note) in self.notes().map(|(time, note)| (time - first, note)) {
+        for (time, label) in self.events().map(|(time, label)| (time - first, label)) {
             chart.draw_series(LineSeries::new([(1.0, time), (1e5, time)], BLACK.mix(0.3)))?;
             row = time.max(row + LINE_PIXELS / SECOND_PIXELS);
-            chart.draw_series([Text::new(note.to_owned(), (1e5, row), ("sans-serif", 14))])?;
+            chart.draw_series([Text::new(label.to_owned(), (1e5, row), ("sans-serif", 14))])?;
         }
-        Ok(page.present()?)
+        Ok(canvas.present()?)
     }
 
-    fn notes(&self) -> impl Iterator<Item = (f64, &str)> {
+    fn events(&self) -> impl Iterator<Item = (f64, &str)> {
         let lines = self.log.lines().filter_map(|line| line.split_once(' '));
         lines.filter_map(|(time, text)| Some((time.parse().ok()?, text)))
     }

@@ -7,9 +7,9 @@ use crate::disk::Disk;
 use crate::loss::{KEEP_NAMES, KILL_ONLY, LOSE_ALL};
 
 /// The variable with the number of new seeds for each image.
-const NEW_SEEDS: &str = "ETCDD_POWER_CUTS";
+const SEED_COUNT_ENV: &str = "ETCDD_POWER_CUTS";
 /// The number of power cuts of a log or an engine in the short form. They take about a second.
-const PART_CUTS_SHORT: usize = 15;
+const RECOVERY_CUTS_SHORT: usize = 15;
 
 /// A power cut whose result is on the disk. If the test panics, this value prints itself.
 pub struct Cut<'a> {
@@ -22,7 +22,7 @@ pub struct Cut<'a> {
 /// Whether `ETCDD_POWER_CUTS` asks for the long form of the tests.
 #[must_use]
 pub fn is_long_run() -> bool {
-    env::var_os(NEW_SEEDS).is_some()
+    env::var_os(SEED_COUNT_ENV).is_some()
 }
 
 /// The first seed of a test that counts its seeds itself. The long form prints a new one.
@@ -58,23 +58,23 @@ pub fn cuts<'a>(
 /// # Panics
 ///
 /// If the part refuses although the disk has lost nothing, or after most power cuts.
-pub fn check_part(disk: &Disk, mut check: impl FnMut(&Cut<'_>) -> Result<(), String>) {
-    let (images, mut count, mut refused) = (disk.images(), 0, 0);
-    for cut in cuts(disk, &images, PART_CUTS_SHORT) {
+pub fn check_recovery(disk: &Disk, mut check: impl FnMut(&Cut<'_>) -> Result<(), String>) {
+    let (images, mut count, mut rejected) = (disk.images(), 0, 0);
+    for cut in cuts(disk, &images, RECOVERY_CUTS_SHORT) {
         count += 1;
         if let Err(reason) = check(&cut) {
             assert_ne!(cut.seed, KILL_ONLY, "{reason}");
             println!("refused after {cut}: {reason}");
-            refused += 1;
+            rejected += 1;
         }
     }
-    println!("{count} power cuts in {} images; {refused} refusals", images.len());
-    assert!(2 * refused < count, "the part refuses too often");
+    println!("{count} power cuts in {} images; {rejected} refusals", images.len());
+    assert!(2 * rejected < count, "the part refuses too often");
 }
 
 fn seeds(position: u64) -> Vec<u64> {
     let mut extremes = [LOSE_ALL, KEEP_NAMES, KILL_ONLY];
-    let Ok(count) = env::var(NEW_SEEDS) else {
+    let Ok(count) = env::var(SEED_COUNT_ENV) else {
         return vec![*extremes.get(position as usize % 5).unwrap_or(&position)];
     };
     let count: usize = count.parse().expect("ETCDD_POWER_CUTS is a number");

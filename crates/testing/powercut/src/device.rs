@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::{Errno, Result};
 
-use crate::loss::{KILL_ONLY, Loss};
+use crate::loss::{KILL_ONLY, LossModel};
 use crate::names::Inode;
 use crate::tree::{ROOT, Tree};
 
@@ -15,7 +15,7 @@ const CAPACITY_BYTES: u64 = 16 << 30;
 
 /// The calls that a fault affects. Each variant includes those before it.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Calls {
+pub enum IoCalls {
     /// Syncs of files and directories.
     Syncs,
     /// Also all changes of files and names.
@@ -45,7 +45,7 @@ impl fmt::Display for Image {
 }
 
 /// Executes a call and answers it, or answers it with the error.
-type Call = Box<dyn FnOnce(Result<&mut Device>) + Send>;
+type PendingCall = Box<dyn FnOnce(Result<&mut Device>) + Send>;
 
 pub(crate) struct Device {
     pub(crate) tree: Tree,
@@ -58,10 +58,10 @@ pub(crate) struct Device {
     pub(crate) is_ignored: Box<dyn Fn(&Path) -> bool + Send>,
     /// `None` unless the disk records.
     pub(crate) images: Option<Vec<Image>>,
-    pub(crate) failing: Option<Calls>,
-    pub(crate) stalled: Option<Calls>,
+    pub(crate) failing: Option<IoCalls>,
+    pub(crate) stalled: Option<IoCalls>,
     /// The stalled calls, each with the id of the thread that waits for it.
-    pub(crate) waiting: Vec<(u32, Call)>,
+    pub(crate) waiting: Vec<(u32, PendingCall)>,
     pub(crate) capacity_bytes: u64,
     /// The space that is taken without any file.
     pub(crate) filler_bytes: u64,
@@ -86,7 +86,7 @@ impl Device {
     }
 
     /// Executes, fails or stalls a call. `kind` is the first variant that includes it.
-    pub(crate) fn submit(&mut self, kind: Calls, thread: u32, call: Call) {
+    pub(crate) fn submit(&mut self, kind: IoCalls, thread: u32, call: PendingCall) {
         if !self.is_on || self.failing >= Some(kind) {
             call(Err(Errno::IO));
         } else if self.stalled >= Some(kind) {
@@ -99,7 +99,7 @@ impl Device {
     pub(crate) fn resume(&mut self) {
         (self.failing, self.stalled) = (None, None);
         for (thread, call) in std::mem::take(&mut self.waiting) {
-            self.submit(Calls::All, thread, call);
+            self.submit(IoCalls::All, thread, call);
         }
     }
 
@@ -132,8 +132,8 @@ impl Device {
         self.resume();
         self.stale_names.extend(self.tree.names.entries(ROOT).map(|(name, _)| name.clone()));
         match seed {
-            KILL_ONLY => self.tree.load_whole(&image.tree),
-            _ => self.tree.load(&image.tree, &mut Loss::new(seed)),
+            KILL_ONLY => self.tree.load_intact(&image.tree),
+            _ => self.tree.load(&image.tree, &mut LossModel::new(seed)),
         }
     }
 
@@ -141,7 +141,7 @@ impl Device {
         self.capacity_bytes.saturating_sub(self.filler_bytes + self.tree.used_bytes())
     }
 
-    pub(crate) fn check_room(&self, bytes: u64) -> Result<()> {
+    pub(crate) fn check_space(&self, bytes: u64) -> Result<()> {
         if bytes > 0 && bytes > self.free_bytes() { Err(Errno::NOSPC) } else { Ok(()) }
     }
 }

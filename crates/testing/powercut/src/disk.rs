@@ -7,7 +7,7 @@ use std::{fmt, fs, io};
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
-use crate::device::{Calls, Device, Image};
+use crate::device::{Device, Image, IoCalls};
 
 /// A mounted file system. It begins empty, with a capacity of 16 GiB. Dropping it ends the mount,
 /// even if files are still open.
@@ -17,7 +17,7 @@ pub struct Disk {
     #[cfg(target_os = "linux")]
     mount: crate::mount::Mount,
     /// Declared last, because a mount point cannot be removed.
-    folder: Option<TempDir>,
+    temp_dir: Option<TempDir>,
 }
 
 impl Disk {
@@ -37,16 +37,16 @@ impl Disk {
             mount: crate::mount::Mount::new(&path, &device)?,
             device,
             path,
-            folder: None,
+            temp_dir: None,
         })
     }
 
     /// Mounts a disk at a temporary directory. Panics if this machine does not allow that.
     #[must_use]
     pub fn temporary() -> Self {
-        let folder = TempDir::with_prefix("etcdd-powercut-").expect("a folder can be created");
-        let mut disk = Self::mount(folder.path()).expect("power cuts need root and /dev/fuse");
-        disk.folder = Some(folder);
+        let temp_dir = TempDir::with_prefix("etcdd-powercut-").expect("a folder can be created");
+        let mut disk = Self::mount(temp_dir.path()).expect("power cuts need root and /dev/fuse");
+        disk.temp_dir = Some(temp_dir);
         disk
     }
 
@@ -68,11 +68,11 @@ impl Disk {
         device.planned_cut = Some((device.syncs + nth.saturating_sub(1), seed));
     }
 
-    /// Cuts the power now, and turns it on again after `end` has ended the disk's users. They get
+    /// Cuts the power now, and turns it on again after `stop_users` has ended the disk's users. They get
     /// no errors, but everything that they write meanwhile is lost.
-    pub fn crash(&self, seed: u64, end: impl FnOnce()) {
+    pub fn crash(&self, seed: u64, stop_users: impl FnOnce()) {
         let image = self.device.lock().image(None);
-        end();
+        stop_users();
         self.load(&image, seed);
     }
 
@@ -87,7 +87,7 @@ impl Disk {
         // The device must not be locked meanwhile, because the kernel waits for calls in the root.
         let stale_names = std::mem::take(&mut self.device.lock().stale_names);
         #[cfg(target_os = "linux")]
-        stale_names.iter().for_each(|name| self.mount.forget(name));
+        stale_names.iter().for_each(|name| self.mount.invalidate(name));
         let mut device = self.device.lock();
         (device.is_on, device.planned_cut) = (true, None);
     }
@@ -98,7 +98,7 @@ impl Disk {
     }
 
     /// Lets these calls wait until [`resume`](Self::resume) or a power cut.
-    pub fn stall(&self, calls: Calls) {
+    pub fn stall(&self, calls: IoCalls) {
         self.device.lock().stalled = Some(calls);
     }
 
@@ -110,7 +110,7 @@ impl Disk {
 
     /// Lets these calls fail with `EIO` until [`resume`](Self::resume) or a power cut. A failed
     /// call changes nothing.
-    pub fn fail(&self, calls: Calls) {
+    pub fn fail(&self, calls: IoCalls) {
         self.device.lock().failing = Some(calls);
     }
 
@@ -132,7 +132,7 @@ impl Disk {
     }
 
     /// Frees the space that [`fill`](Self::fill) has taken.
-    pub fn make_room(&self) {
+    pub fn unfill(&self) {
         self.device.lock().filler_bytes = 0;
     }
 

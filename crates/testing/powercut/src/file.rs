@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use crate::loss::Loss;
+use crate::loss::LossModel;
 
 /// The unit in which the kernel writes files, and in which they take space.
 pub(crate) const PAGE_BYTES: u64 = 4096;
@@ -53,7 +53,8 @@ impl File {
     /// The further space that a write would take.
     pub(crate) fn growth_bytes(&self, offset: u64, bytes: usize) -> u64 {
         let pages = &self.cached.pages;
-        let new = pieces(offset, bytes).filter(|(number, _)| !pages.contains_key(number)).count();
+        let new =
+            page_ranges(offset, bytes).filter(|(number, _)| !pages.contains_key(number)).count();
         ((pages.len() + new) as u64 * PAGE_BYTES).saturating_sub(self.used_bytes())
     }
 
@@ -61,7 +62,7 @@ impl File {
         let mut bytes =
             vec![0; self.length().saturating_sub(offset).min(bytes_max.into()) as usize];
         let mut done = 0;
-        for (number, range) in pieces(offset, bytes.len()) {
+        for (number, range) in page_ranges(offset, bytes.len()) {
             if let Some(page) = self.cached.pages.get(&number) {
                 bytes[done..][..range.len()].copy_from_slice(&page[range.clone()]);
             }
@@ -71,10 +72,10 @@ impl File {
     }
 
     pub(crate) fn write(&mut self, offset: u64, mut bytes: &[u8]) {
-        for (number, range) in pieces(offset, bytes.len()) {
-            let (piece, rest) = bytes.split_at(range.len());
+        for (number, range) in page_ranges(offset, bytes.len()) {
+            let (chunk, rest) = bytes.split_at(range.len());
             let (mut page, end) = (self.cached.page(number), range.end as u64);
-            Arc::make_mut(&mut page)[range].copy_from_slice(piece);
+            Arc::make_mut(&mut page)[range].copy_from_slice(chunk);
             self.change(Change::Page(number, page));
             self.extend(number * PAGE_BYTES + end);
             bytes = rest;
@@ -104,15 +105,16 @@ impl File {
     }
 
     /// What a power cut leaves of the file.
-    pub(crate) fn after(&self, loss: &mut Loss) -> Self {
+    pub(crate) fn after_power_cut(&self, loss: &mut LossModel) -> Self {
         let mut content = self.durable.clone();
-        let share = loss.share_of_pages();
+        let survival_rate = loss.page_survival_rate();
         // A file system records the lengths of a file in order, but independently of the pages.
-        let recorded = if share > 0.0 { loss.prefix(self.unsynced.len()) } else { 0 };
+        let recorded =
+            if survival_rate > 0.0 { loss.surviving_prefix(self.unsynced.len()) } else { 0 };
         for (position, change) in self.unsynced.iter().enumerate() {
             match change {
-                Change::Page(..) if loss.happens(share) => content.apply(change),
-                Change::Page(number, page) if loss.happens(share) => {
+                Change::Page(..) if loss.happens(survival_rate) => content.apply(change),
+                Change::Page(number, page) if loss.happens(survival_rate) => {
                     content.tear(*number, page, loss);
                 }
                 Change::Extend(_) | Change::Truncate(_) if position < recorded => {
@@ -157,7 +159,7 @@ impl Content {
     }
 
     /// Writes some sectors of a page.
-    fn tear(&mut self, number: u64, new: &Page, loss: &mut Loss) {
+    fn tear(&mut self, number: u64, new: &Page, loss: &mut LossModel) {
         let mut page = self.page(number);
         let sectors = Arc::make_mut(&mut page).chunks_mut(SECTOR_BYTES);
         for (sector, new) in sectors.zip(new.chunks(SECTOR_BYTES)).filter(|_| loss.happens(0.5)) {
@@ -168,7 +170,7 @@ impl Content {
 }
 
 /// The pages that some bytes of a file are in, and the range in each.
-fn pieces(offset: u64, bytes: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
+fn page_ranges(offset: u64, bytes: usize) -> impl Iterator<Item = (u64, Range<usize>)> {
     let end = offset + bytes as u64;
     (offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)).map(move |number| {
         let within = |at: u64| at.saturating_sub(number * PAGE_BYTES).min(PAGE_BYTES) as usize;

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use rustix::io::{Errno, Result};
 
-use crate::device::{Calls, Device};
+use crate::device::{Device, IoCalls};
 use crate::file::{File, PAGE_BYTES};
 use crate::names::Inode;
 use crate::tree::Node;
 
 /// How long the kernel may cache names and attributes. Any time is correct, because all changes
 /// pass through the kernel, and a power cut replaces all inodes below the root.
-const CACHED: Duration = Duration::from_secs(60);
+const CACHE_TTL: Duration = Duration::from_secs(60);
 const NAME_BYTES_MAX: u32 = 255;
 /// The unit of `st_blocks`.
 const BLOCK_BYTES: u64 = 512;
@@ -41,7 +41,7 @@ macro_rules! serve {
             Ok(value) => $answer(value),
             Err(error) => $reply.error(fuser::Errno::from_i32(error.raw_os_error())),
         };
-        $fuse.device.lock().submit(Calls::$kind, $request.pid(), Box::new(call));
+        $fuse.device.lock().submit(IoCalls::$kind, $request.pid(), Box::new(call));
     }};
 }
 
@@ -63,12 +63,12 @@ impl Filesystem for Fuse {
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = (parent.0, name.to_owned());
         let find = move |device: &mut Device| attributes(device.tree.find(&name)?, device);
-        serve!(self, All, request, reply, find, |found| enter(reply, &found));
+        serve!(self, All, request, reply, find, |found| reply_entry(reply, &found));
     }
 
     fn getattr(&self, request: &Request, inode: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         let find = move |device: &mut Device| attributes(inode.0, device);
-        serve!(self, All, request, reply, find, |found| reply.attr(&CACHED, &found));
+        serve!(self, All, request, reply, find, |found| reply.attr(&CACHE_TTL, &found));
     }
 
     fn setattr(
@@ -99,7 +99,7 @@ impl Filesystem for Fuse {
             }
             attributes(inode.0, device)
         };
-        serve!(self, Writes, request, reply, change, |new| reply.attr(&CACHED, &new));
+        serve!(self, Writes, request, reply, change, |new| reply.attr(&CACHE_TTL, &new));
     }
 
     fn mkdir(
@@ -115,7 +115,7 @@ impl Filesystem for Fuse {
         let (name, node) =
             ((parent.0, name.to_owned()), Node::new(None, mode, owner.uid, owner.gid));
         let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
-        serve!(self, Writes, request, reply, create, |new| enter(reply, &new));
+        serve!(self, Writes, request, reply, create, |new| reply_entry(reply, &new));
     }
 
     fn create(
@@ -135,7 +135,7 @@ impl Filesystem for Fuse {
             Node { handles: 1, ..Node::new(Some(Arc::default()), mode, owner.uid, owner.gid) };
         let create = move |device: &mut Device| attributes(device.tree.create(name, node)?, device);
         serve!(self, Writes, request, reply, create, |new| {
-            reply.created(&CACHED, &new, Generation(0), FileHandle(0), FopenFlags::empty());
+            reply.created(&CACHE_TTL, &new, Generation(0), FileHandle(0), FopenFlags::empty());
         });
     }
 
@@ -149,7 +149,7 @@ impl Filesystem for Fuse {
     ) {
         let name = (parent.0, name.to_owned());
         let link = move |device: &mut Device| attributes(device.tree.link(name, inode.0)?, device);
-        serve!(self, Writes, request, reply, link, |linked| enter(reply, &linked));
+        serve!(self, Writes, request, reply, link, |linked| reply_entry(reply, &linked));
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -230,7 +230,7 @@ impl Filesystem for Fuse {
     ) {
         let bytes = bytes.to_vec();
         let write = move |device: &mut Device| {
-            device.check_room(device.tree.file(inode.0)?.growth_bytes(offset, bytes.len()))?;
+            device.check_space(device.tree.file(inode.0)?.growth_bytes(offset, bytes.len()))?;
             device.tree.file_mut(inode.0)?.write(offset, &bytes);
             Ok(bytes.len() as u32)
         };
@@ -252,7 +252,7 @@ impl Filesystem for Fuse {
             if !FallocateFlags::KEEP_SIZE.contains(mode) {
                 return Err(Errno::OPNOTSUPP);
             }
-            device.check_room(end.saturating_sub(device.tree.file(inode.0)?.used_bytes()))?;
+            device.check_space(end.saturating_sub(device.tree.file(inode.0)?.used_bytes()))?;
             let file = device.tree.file_mut(inode.0)?;
             file.reserve(end);
             if mode.is_empty() {
@@ -303,10 +303,10 @@ impl Filesystem for Fuse {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        for (next, (name, about)) in
+        for (next, (name, attr)) in
             (1..).zip(&self.listings.lock()[&handle.0]).skip(offset as usize)
         {
-            let is_full = reply.add(about.ino, next, about.kind, name);
+            let is_full = reply.add(attr.ino, next, attr.kind, name);
             if is_full {
                 break;
             }
@@ -334,8 +334,8 @@ impl Filesystem for Fuse {
     }
 }
 
-fn enter(reply: ReplyEntry, about: &FileAttr) {
-    reply.entry(&CACHED, about, Generation(0));
+fn reply_entry(reply: ReplyEntry, attr: &FileAttr) {
+    reply.entry(&CACHE_TTL, attr, Generation(0));
 }
 
 fn attributes(inode: Inode, device: &mut Device) -> Result<FileAttr> {

@@ -52,7 +52,7 @@ mod mount;
 mod names;
 mod tree;
 
-pub use cuts::{Cut, check_part, cuts, first_seed, is_long_run};
-pub use device::{Calls, Image};
+pub use cuts::{Cut, check_recovery, cuts, first_seed, is_long_run};
+pub use device::{Image, IoCalls};
 pub use disk::Disk;
 pub use loss::{KEEP_NAMES, KILL_ONLY, LOSE_ALL};

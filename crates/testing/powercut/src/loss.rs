@@ -11,7 +11,7 @@ pub const KEEP_NAMES: u64 = 1;
 pub const KILL_ONLY: u64 = u64::MAX;
 
 /// The decisions of one power cut.
-pub(crate) struct Loss {
+pub(crate) struct LossModel {
     random: Rng,
     /// The probability that a change of names survives.
     names: f32,
@@ -19,7 +19,7 @@ pub(crate) struct Loss {
     pages: &'static [f32],
 }
 
-impl Loss {
+impl LossModel {
     pub(crate) fn new(seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         let (names, pages): (_, &[_]) = match seed {
@@ -35,7 +35,7 @@ impl Loss {
     }
 
     /// The probability that a page of the next file survives.
-    pub(crate) fn share_of_pages(&mut self) -> f32 {
+    pub(crate) fn page_survival_rate(&mut self) -> f32 {
         self.pages[self.random.usize(..self.pages.len())]
     }
 
@@ -44,7 +44,7 @@ impl Loss {
     }
 
     /// How many of some ordered changes survive.
-    pub(crate) fn prefix(&mut self, changes: usize) -> usize {
+    pub(crate) fn surviving_prefix(&mut self, changes: usize) -> usize {
         if self.random.bool() { changes } else { self.random.usize(..=changes) }
     }
 }

@@ -67,7 +67,7 @@ impl Mount {
     }
 
     /// Removes a name in the root from the kernel's cache, with everything below it.
-    pub(crate) fn forget(&self, name: &OsStr) {
+    pub(crate) fn invalidate(&self, name: &OsStr) {
         let notifier = self.notifier.as_ref().expect("the session has begun");
         notifier.inval_entry(INodeNo::ROOT, name).expect("the file system is mounted");
     }
@@ -77,11 +77,11 @@ impl Drop for Mount {
     fn drop(&mut self) {
         // `FORCE` fails all calls that wait, and ends the session.
         let unmounted = unmount(&self.path, UnmountFlags::FORCE | UnmountFlags::DETACH);
-        let ended = self.watchdog.iter_mut().try_for_each(|watchdog| {
+        let killed = self.watchdog.iter_mut().try_for_each(|watchdog| {
             watchdog.kill()?;
             watchdog.wait().map(drop)
         });
-        if let Err(error) = unmounted.map_err(io::Error::from).and(ended) {
+        if let Err(error) = unmounted.map_err(io::Error::from).and(killed) {
             eprintln!("unmounting {}: {error}", self.path.display());
         }
     }

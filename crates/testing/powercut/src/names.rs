@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use crate::loss::Loss;
+use crate::loss::LossModel;
 
 /// The number of a file or a directory.
 pub(crate) type Inode = u64;
 /// A directory, and a name in it.
-pub(crate) type Name = (Inode, OsString);
+pub(crate) type EntryName = (Inode, OsString);
 
 #[derive(Clone, Default)]
-pub(crate) struct Names {
-    cached: BTreeMap<Name, Inode>,
-    durable: BTreeMap<Name, Inode>,
+pub(crate) struct DirEntries {
+    cached: BTreeMap<EntryName, Inode>,
+    durable: BTreeMap<EntryName, Inode>,
     /// The changes that turn `durable` into `cached`.
     unsynced: Vec<Change>,
 }
@@ -22,14 +22,14 @@ pub(crate) struct Names {
 /// An atomic change. A rename has both `added` and `removed`.
 #[derive(Clone)]
 struct Change {
-    added: Option<(Name, Inode)>,
-    removed: Option<Name>,
+    added: Option<(EntryName, Inode)>,
+    removed: Option<EntryName>,
     /// The inode that loses a name without getting another one.
     unlinked: Option<Inode>,
 }
 
-impl Names {
-    pub(crate) fn find(&self, name: &Name) -> Option<Inode> {
+impl DirEntries {
+    pub(crate) fn find(&self, name: &EntryName) -> Option<Inode> {
         self.cached.get(name).copied()
     }
 
@@ -47,8 +47,8 @@ impl Names {
     /// Adds a name, removes one, or both. Returns the inode that has lost a link.
     pub(crate) fn change(
         &mut self,
-        added: Option<(Name, Inode)>,
-        removed: Option<Name>,
+        added: Option<(EntryName, Inode)>,
+        removed: Option<EntryName>,
     ) -> Option<Inode> {
         let lost = added.as_ref().map(|(name, _)| name).or(removed.as_ref());
         let unlinked = lost.and_then(|name| self.find(name));
@@ -72,7 +72,7 @@ impl Names {
     }
 
     /// What a power cut leaves of the names.
-    pub(crate) fn after(&self, loss: &mut Loss) -> Self {
+    pub(crate) fn after_power_cut(&self, loss: &mut LossModel) -> Self {
         let mut names = self.clone();
         names.persist(|_| loss.keeps_name());
         Self { cached: names.durable.clone(), durable: names.durable, unsynced: Vec::new() }
@@ -80,8 +80,8 @@ impl Names {
 
     /// A copy in which the inodes have other numbers.
     pub(crate) fn renumbered(&self, numbers: &BTreeMap<Inode, Inode>) -> Self {
-        let name = |(directory, name): &Name| (numbers[directory], name.clone());
-        let entry = |(old, inode): (&Name, &Inode)| (name(old), numbers[inode]);
+        let name = |(directory, name): &EntryName| (numbers[directory], name.clone());
+        let entry = |(old, inode): (&EntryName, &Inode)| (name(old), numbers[inode]);
         let change = |change: &Change| Change {
             added: change.added.as_ref().map(|(name, inode)| entry((name, inode))),
             removed: change.removed.as_ref().map(name),
@@ -100,7 +100,7 @@ impl Names {
         let (mut names, mut unlinked) = (BTreeSet::new(), BTreeSet::new());
         let newest_first = self.unsynced.drain(..).rev();
         let (persisted, mut rest): (Vec<_>, Vec<_>) = newest_first.partition(|change| {
-            let is_needed = |name: &Name| names.contains(name) || unlinked.contains(&name.0);
+            let is_needed = |name: &EntryName| names.contains(name) || unlinked.contains(&name.0);
             let persists = is_chosen(change) || change.names().any(is_needed);
             if persists {
                 names.extend(change.names().cloned());
@@ -115,11 +115,11 @@ impl Names {
 }
 
 impl Change {
-    fn names(&self) -> impl Iterator<Item = &Name> {
+    fn names(&self) -> impl Iterator<Item = &EntryName> {
         self.added.iter().map(|(name, _)| name).chain(&self.removed)
     }
 
-    fn apply(&self, entries: &mut BTreeMap<Name, Inode>) {
+    fn apply(&self, entries: &mut BTreeMap<EntryName, Inode>) {
         if let Some(name) = &self.removed {
             entries.remove(name);
         }

@@ -8,8 +8,8 @@ use std::time::SystemTime;
 use rustix::io::{Errno, Result};
 
 use crate::file::File;
-use crate::loss::Loss;
-use crate::names::{Inode, Name, Names};
+use crate::loss::LossModel;
+use crate::names::{DirEntries, EntryName, Inode};
 
 /// FUSE defines this number.
 pub(crate) const ROOT: Inode = 1;
@@ -17,7 +17,7 @@ pub(crate) const ROOT: Inode = 1;
 #[derive(Clone)]
 pub(crate) struct Tree {
     nodes: BTreeMap<Inode, Node>,
-    pub(crate) names: Names,
+    pub(crate) names: DirEntries,
     /// No number is used twice, so a power cut makes open files and the kernel's cache obsolete.
     last_inode: Inode,
 }
@@ -47,7 +47,7 @@ impl Node {
 impl Tree {
     pub(crate) fn new() -> Self {
         let root = Node { links: 1, ..Node::new(None, 0o700, 0, 0) };
-        Self { nodes: [(ROOT, root)].into(), names: Names::default(), last_inode: ROOT }
+        Self { nodes: [(ROOT, root)].into(), names: DirEntries::default(), last_inode: ROOT }
     }
 
     pub(crate) fn node(&mut self, inode: Inode) -> Result<&mut Node> {
@@ -64,7 +64,7 @@ impl Tree {
         node.file.as_mut().map(Arc::make_mut).ok_or(Errno::ISDIR)
     }
 
-    pub(crate) fn find(&self, name: &Name) -> Result<Inode> {
+    pub(crate) fn find(&self, name: &EntryName) -> Result<Inode> {
         self.names.find(name).ok_or(Errno::NOENT)
     }
 
@@ -73,24 +73,24 @@ impl Tree {
         nodes.filter_map(|node| node.file.as_deref()).map(File::used_bytes).sum()
     }
 
-    pub(crate) fn create(&mut self, name: Name, node: Node) -> Result<Inode> {
+    pub(crate) fn create(&mut self, name: EntryName, node: Node) -> Result<Inode> {
         self.last_inode += 1;
         self.nodes.insert(self.last_inode, node);
         self.link(name, self.last_inode)
     }
 
-    pub(crate) fn link(&mut self, name: Name, inode: Inode) -> Result<Inode> {
+    pub(crate) fn link(&mut self, name: EntryName, inode: Inode) -> Result<Inode> {
         self.node(name.0)?;
         self.node(inode)?.links += 1;
         self.change(Some((name, inode)), None).map(|()| inode)
     }
 
-    pub(crate) fn remove(&mut self, name: Name) -> Result<()> {
+    pub(crate) fn remove(&mut self, name: EntryName) -> Result<()> {
         self.check_empty(self.find(&name)?)?;
         self.change(None, Some(name))
     }
 
-    pub(crate) fn rename(&mut self, from: Name, to: Name) -> Result<()> {
+    pub(crate) fn rename(&mut self, from: EntryName, to: EntryName) -> Result<()> {
         self.node(to.0)?;
         self.names.find(&to).map_or(Ok(()), |replaced| self.check_empty(replaced))?;
         self.change(Some((to, self.find(&from)?)), Some(from))
@@ -114,20 +114,20 @@ impl Tree {
     }
 
     /// Replaces this tree with what a power cut leaves of another one.
-    pub(crate) fn load(&mut self, former: &Self, loss: &mut Loss) {
+    pub(crate) fn load(&mut self, source: &Self, loss: &mut LossModel) {
         self.nodes.retain(|inode, _| *inode == ROOT);
-        self.names = Names::default();
-        let names = former.names.after(loss);
-        let (mut renumbered, mut unlisted) = (BTreeMap::from([(ROOT, ROOT)]), vec![ROOT]);
-        while let Some(directory) = unlisted.pop() {
+        self.names = DirEntries::default();
+        let names = source.names.after_power_cut(loss);
+        let (mut renumbered, mut pending_dirs) = (BTreeMap::from([(ROOT, ROOT)]), vec![ROOT]);
+        while let Some(directory) = pending_dirs.pop() {
             for (name, old) in names.entries(directory) {
                 let name = (renumbered[&directory], name.clone());
                 let new = if let Some(new) = renumbered.get(&old) {
                     self.link(name, *new)
                 } else {
-                    let node = &former.nodes[&old];
-                    let file = node.file.as_ref().map(|file| Arc::new(file.after(loss)));
-                    unlisted.push(old);
+                    let node = &source.nodes[&old];
+                    let file = node.file.as_ref().map(|file| Arc::new(file.after_power_cut(loss)));
+                    pending_dirs.push(old);
                     self.create(name, Node { file, links: 0, handles: 0, ..*node })
                 };
                 renumbered.insert(old, new.expect("a directory is created before its entries"));
@@ -137,18 +137,22 @@ impl Tree {
     }
 
     /// Replaces this tree with a copy of another one, in which no file is open.
-    pub(crate) fn load_whole(&mut self, former: &Self) {
+    pub(crate) fn load_intact(&mut self, source: &Self) {
         let mut numbers: BTreeMap<_, _> =
-            former.nodes.keys().copied().zip(self.last_inode..).collect();
+            source.nodes.keys().copied().zip(self.last_inode..).collect();
         numbers.insert(ROOT, ROOT);
         self.last_inode += numbers.len() as u64;
-        let nodes = former.nodes.iter();
+        let nodes = source.nodes.iter();
         self.nodes =
             nodes.map(|(old, node)| (numbers[old], Node { handles: 0, ..node.clone() })).collect();
-        self.names = former.names.renumbered(&numbers);
+        self.names = source.names.renumbered(&numbers);
     }
 
-    fn change(&mut self, added: Option<(Name, Inode)>, removed: Option<Name>) -> Result<()> {
+    fn change(
+        &mut self,
+        added: Option<(EntryName, Inode)>,
+        removed: Option<EntryName>,
+    ) -> Result<()> {
         if let Some(unlinked) = self.names.change(added, removed) {
             self.node(unlinked)?.links -= 1;
         }

@@ -5,68 +5,69 @@ use std::time::Duration;
 use units::Time;
 
 /// The rate of an accurate clock, in thousandths.
-pub(crate) const TRUE_RATE: u64 = 1_000;
+pub(crate) const NOMINAL_RATE: u64 = 1_000;
 
 /// A clock that can run fast or slow, stand still, and be set forward or back.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     /// What the clock showed at the simulation time `at`. Since then it has run at `rate`.
-    said: Time,
-    at: Time,
+    base: Time,
+    base_at: Time,
     /// In thousandths of the simulation's rate; 0 for a clock that stands still.
     rate: u64,
     /// The latest time that the clock showed before it was set back.
-    furthest: Time,
+    high_water: Time,
 }
 
 impl Clock {
     /// A clock that shows this time when the simulation begins.
-    pub(crate) fn new(said: Duration) -> Self {
-        Self { said: Time(said), at: Time::ZERO, rate: TRUE_RATE, furthest: Time::ZERO }
+    pub(crate) fn new(base: Duration) -> Self {
+        Self { base: Time(base), base_at: Time::ZERO, rate: NOMINAL_RATE, high_water: Time::ZERO }
     }
 
     /// What the clock shows at a simulation time.
-    pub(crate) fn says(&self, world: Time) -> Time {
-        let passed = nanos(world.since(self.at)) * u128::from(self.rate) / u128::from(TRUE_RATE);
-        self.said + from_nanos(passed)
+    pub(crate) fn read(&self, sim_time: Time) -> Time {
+        let passed =
+            nanos(sim_time.since(self.base_at)) * u128::from(self.rate) / u128::from(NOMINAL_RATE);
+        self.base + from_nanos(passed)
     }
 
     /// The first simulation time at which the clock shows this time or a later one; `None` if it
     /// stands still before that.
-    pub(crate) fn when(&self, says: Time) -> Option<Time> {
-        if says <= self.said {
-            return Some(self.at);
+    pub(crate) fn reaches_at(&self, local: Time) -> Option<Time> {
+        if local <= self.base {
+            return Some(self.base_at);
         }
         if self.rate == 0 {
             return None;
         }
-        let wait = nanos(says.since(self.said)) * u128::from(TRUE_RATE);
+        let wait = nanos(local.since(self.base)) * u128::from(NOMINAL_RATE);
         // This rounds up. Otherwise the timer would fire a moment before the clock shows its time.
-        Some(self.at + from_nanos(wait.div_ceil(u128::from(self.rate))))
+        Some(self.base_at + from_nanos(wait.div_ceil(u128::from(self.rate))))
     }
 
     /// Changes the clock's rate.
-    pub(crate) fn run(&mut self, world: Time, rate: u64) {
-        *self = Self { said: self.says(world), at: world, rate, ..*self };
+    pub(crate) fn set_rate(&mut self, sim_time: Time, rate: u64) {
+        *self = Self { base: self.read(sim_time), base_at: sim_time, rate, ..*self };
     }
 
     /// Sets the clock forward.
-    pub(crate) fn forward(&mut self, world: Time, span: Duration) {
-        *self = Self { said: self.says(world) + span, at: world, ..*self };
+    pub(crate) fn jump_forward(&mut self, sim_time: Time, span: Duration) {
+        *self = Self { base: self.read(sim_time) + span, base_at: sim_time, ..*self };
     }
 
     /// Sets the clock back.
-    pub(crate) fn back(&mut self, world: Time, span: Duration) {
-        let says = self.says(world);
-        let furthest = self.furthest.max(says);
-        *self = Self { said: says - span, at: world, furthest, ..*self };
+    pub(crate) fn jump_back(&mut self, sim_time: Time, span: Duration) {
+        let local = self.read(sim_time);
+        let high_water = self.high_water.max(local);
+        *self = Self { base: local - span, base_at: sim_time, high_water, ..*self };
     }
 
     /// Corrects the clock. It runs at the simulation's rate, and does not show a time before any
     /// that it has shown.
-    pub(crate) fn mend(&mut self, world: Time) {
-        let said = self.says(world).max(self.furthest);
-        *self = Self { said, at: world, rate: TRUE_RATE, furthest: said };
+    pub(crate) fn correct(&mut self, sim_time: Time) {
+        let base = self.read(sim_time).max(self.high_water);
+        *self = Self { base, base_at: sim_time, rate: NOMINAL_RATE, high_water: base };
     }
 }
 

@@ -7,7 +7,7 @@
 //!
 //! | check | where |
 //! |---|---|
-//! | No member discards acknowledged writes by itself. | `replicate`, `hear_of_removal`, `starts` |
+//! | No member discards acknowledged writes by itself. | `replicate`, `check_removal_claims`, `starts` |
 //! | Serving timelines that reach each other are reported. | `monitors` |
 //! | A force ends the old cluster, and a restore never a working one. | `monitors`, `starts` |
 //! | A repeated force flag acts if, and only if, no other voter responds. | `monitors` |
@@ -70,12 +70,12 @@ struct DisasterRun<'a> {
 struct Host {
     disk: Option<DiskImage>,
     /// An earlier state of the disk.
-    saved_disk: Option<DiskImage>,
+    disk_snapshot: Option<DiskImage>,
     process: Option<MemberProcess>,
     is_partitioned: bool,
     has_force_flag: bool,
     /// Whether the member has not run since the operator set that flag.
-    is_force_wanted: bool,
+    is_force_requested: bool,
     clock_error: i64,
 }
 
@@ -89,7 +89,7 @@ struct DiskImage {
     /// Whether this member's data differs from its log, unnoticed.
     is_corrupt: bool,
     /// Whether the history has had a leader.
-    was_led: bool,
+    has_had_leader: bool,
     voters: BTreeSet<usize>,
     removed: BTreeSet<usize>,
     /// The member whose ID is in the record of a clone that has not run yet.
@@ -104,14 +104,14 @@ struct DiskImage {
     fenced_by: u64,
     rejected: BTreeSet<u64>,
     /// Whether a force has stopped the member, and no operator has objected.
-    must_stay_out: bool,
+    must_stay_fenced: bool,
 }
 
 struct MemberProcess {
-    run: u64,
+    run_id: u64,
     backup_timer: VersionTimer,
     /// The step of its start.
-    began: u64,
+    started_at: u64,
     /// Whether it has a repeated force flag and other voters, of which none has responded yet.
     must_force_if_alone: bool,
     /// The peer URLs at which it reports a conflict.
@@ -169,7 +169,7 @@ pub(crate) fn run(
         run.now = now;
         let at = run.random.below(MACHINES);
         if run.random.permille(disaster_permille) {
-            let what = run.disturb(at);
+            let what = run.inject_event(at);
             log.add(Time::ZERO, || format!("step {now}, machine {at}: {what}"));
         } else if run.hosts[at].process.is_none() {
             run.start(at)?;
@@ -183,9 +183,9 @@ pub(crate) fn run(
 impl DisasterRun<'_> {
     /// An empty production machine is added to a cluster that works.
     fn join(&mut self, at: usize) {
-        let mut contacts = (0..PRODUCTION).filter(|it| at < PRODUCTION && self.reaches(at, *it));
+        let mut contacts = (0..PRODUCTION).filter(|it| at < PRODUCTION && self.can_reach(at, *it));
         let Some(group) =
-            contacts.find_map(|it| self.quorum_of(it).filter(|_| self.disk(it).was_led))
+            contacts.find_map(|it| self.quorum_of(it).filter(|_| self.disk(it).has_had_leader))
         else {
             return;
         };
@@ -201,16 +201,16 @@ impl DisasterRun<'_> {
             self.replicate(&group)?;
             self.save_backup(at, &group)?;
         }
-        self.hear_of_removal(at)?;
-        self.monitor(at)?;
+        self.check_removal_claims(at)?;
+        self.tick_monitor(at)?;
         self.check_conflicts(at)
     }
 
     /// The first member leads, and acknowledges a write.
     fn replicate(&mut self, group: &[usize]) -> Result<(), Violation> {
         let (write, leader) = (self.random.next(), self.disk_mut(group[0]));
-        if !leader.was_led {
-            (leader.history, leader.was_led) = (write, true);
+        if !leader.has_had_leader {
+            (leader.history, leader.has_had_leader) = (write, true);
         }
         leader.timeline = leader.timeline.or_id(TimelineId(write));
         leader.log.push(write);
@@ -219,12 +219,12 @@ impl DisasterRun<'_> {
             let own = self.disk(at).clone();
             if !leader.log.starts_with(&own.log) {
                 ensure!(
-                    own.history == leader.history || !own.was_led,
+                    own.history == leader.history || !own.has_had_leader,
                     "machine {at} discards acknowledged writes for another history"
                 );
                 // A member that finds its committed entries contradicted stops.
                 let process = self.process_mut(at);
-                (process.run, process.backup_timer) = (write, VersionTimer::default());
+                (process.run_id, process.backup_timer) = (write, VersionTimer::default());
             }
             *self.disk_mut(at) = own.with_data_of(&leader);
         }
@@ -232,9 +232,11 @@ impl DisasterRun<'_> {
     }
 
     /// Only a force removes members here, so no removal may stop a member or set its data aside.
-    fn hear_of_removal(&self, at: usize) -> Result<(), Violation> {
+    fn check_removal_claims(&self, at: usize) -> Result<(), Violation> {
         let own = self.disk(at);
-        for &peer in own.voters.iter().filter(|peer| own.was_led && self.reaches(at, **peer)) {
+        for &peer in
+            own.voters.iter().filter(|peer| own.has_had_leader && self.can_reach(at, **peer))
+        {
             let other = self.disk(peer);
             if !other.removed.contains(&at) || other.history == own.history {
                 continue;
@@ -247,12 +249,12 @@ impl DisasterRun<'_> {
                 replaced,
                 ..ClusterReport::default()
             };
-            let answers = vec![(peer.to_string(), Ok(MachinePresence::Running(report)))];
+            let responses = vec![(peer.to_string(), Ok(MachinePresence::Running(report)))];
             let round = DiscoveryRound {
                 urls: Vec::new(),
                 timeline: own.timeline.clone(),
                 bootstrap_urls: Vec::new(),
-                responses: answers,
+                responses,
             };
             let identity = Identity { node: NodeId(at as u64), cluster: ClusterId(CLUSTER) };
             ensure!(!round.excludes(identity), "machine {at} sets its data aside for {peer}");
@@ -266,14 +268,14 @@ impl DisasterRun<'_> {
         self.hosts[at].process.as_ref()?;
         let voters = &self.disk(at).voters;
         let mut group = vec![at];
-        for &peer in voters.iter().filter(|peer| **peer != at && self.reaches(at, **peer)) {
+        for &peer in voters.iter().filter(|peer| **peer != at && self.can_reach(at, **peer)) {
             if group.iter().all(|member| self.accepts(*member, peer) && self.accepts(peer, *member))
             {
                 group.push(peer);
             }
         }
         group.sort_by_key(|it| {
-            std::cmp::Reverse((self.disk(*it).was_led, self.disk(*it).log.len()))
+            std::cmp::Reverse((self.disk(*it).has_had_leader, self.disk(*it).log.len()))
         });
         (2 * group.len() > voters.len()).then_some(group)
     }
@@ -284,7 +286,7 @@ impl DisasterRun<'_> {
     }
 
     /// Whether a machine can connect to the member of another one.
-    fn reaches(&self, from: usize, to: usize) -> bool {
+    fn can_reach(&self, from: usize, to: usize) -> bool {
         let [from, to] = [from, to].map(|at| &self.hosts[at]);
         to.process.is_some() && from.is_partitioned == to.is_partitioned
     }
@@ -309,8 +311,8 @@ impl DiskImage {
 
     /// This disk with the replicated state of another one.
     fn with_data_of(self, other: &Self) -> Self {
-        let Self { history, timeline, log, ledger, was_led, voters, removed, forks, .. } =
+        let Self { history, timeline, log, ledger, has_had_leader, voters, removed, forks, .. } =
             other.clone();
-        Self { history, timeline, log, ledger, was_led, voters, removed, forks, ..self }
+        Self { history, timeline, log, ledger, has_had_leader, voters, removed, forks, ..self }
     }
 }

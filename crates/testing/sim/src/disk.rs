@@ -10,10 +10,10 @@ use raftlog_wal::Wal;
 use raftlog_wal::files::{DiskCallKind, Files, HiddenFailures, SimulatedDisk};
 
 use crate::checks::Violation;
-use crate::engine::{Engine, Rot};
-use crate::machine::{Records, Spooled};
+use crate::engine::{BitRot, Engine};
 use crate::random::Random;
-use crate::stop::{MemberStop, fault};
+use crate::stop::{MemberStop, or_stop};
+use crate::store::{Records, RecordsReader};
 use crate::tally::Tally;
 
 /// The log's directory.
@@ -34,10 +34,10 @@ pub(crate) struct Disk {
     random: Random,
     log: LogDisk,
     engine: MemDisk,
-    rot: Rot,
+    rot: BitRot,
     /// Whether the engine or a received snapshot is expected to return a fault before the member
     /// ends.
-    faulty: bool,
+    expects_fault: bool,
     /// Whether a start found damage in the log. That start may have truncated the log, so that the
     /// damage cannot be found again.
     has_damaged_log: bool,
@@ -46,11 +46,11 @@ pub(crate) struct Disk {
     /// Whether the engine of a log was lost.
     is_engine_lost: bool,
     /// Whether the log is noted as outdated.
-    has_note: bool,
+    is_marked_outdated: bool,
 }
 
 /// A copy of a member's data directory.
-pub(crate) struct Backup {
+pub(crate) struct DataDirCopy {
     log: Vec<(PathBuf, Vec<u8>)>,
     engine: Records,
 }
@@ -66,7 +66,7 @@ impl LogDisk {
     pub(crate) fn open(&self, identity: Identity) -> Result<Opened, MemberStop> {
         let files = Arc::new(self.files.clone()) as Arc<dyn Files>;
         let directory = Path::new(DIRECTORY);
-        fault(if fault(Wal::exists(&files, directory))? {
+        or_stop(if or_stop(Wal::exists(&files, directory))? {
             Wal::open(files, directory, self.segment_bytes)
         } else {
             Wal::create(files, directory, identity, self.segment_bytes)
@@ -81,7 +81,7 @@ impl LogDisk {
         names.iter().map(|name| Path::new(DIRECTORY).join(name)).collect()
     }
 
-    fn image(&self, path: &Path) -> Option<Vec<u8>> {
+    fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
         let file = self.files.open(path).ok()?;
         let mut image = vec![0; usize::try_from(file.length().ok()?).ok()?];
         file.read_at(&mut image, 0).ok()?;
@@ -100,18 +100,18 @@ impl Disk {
     /// Empty disks. `random` decides which unsynced data a crash takes.
     pub(crate) fn new(segment_bytes: u64, mut random: Random) -> Self {
         let log = LogDisk { files: SimulatedDisk::new(random.next()), segment_bytes };
-        let (engine, rot) = (MemDisk::new(), Rot::default());
+        let (engine, rot) = (MemDisk::new(), BitRot::default());
         Self {
             random,
             log,
             engine,
             rot,
-            faulty: false,
+            expects_fault: false,
             has_damaged_log: false,
             full: false,
             has_engine: false,
             is_engine_lost: false,
-            has_note: false,
+            is_marked_outdated: false,
         }
     }
 
@@ -132,14 +132,14 @@ impl Disk {
 
     /// Whether a start must fetch a copy from the other members.
     pub(crate) fn needs_repair(&self) -> bool {
-        self.is_engine_lost || self.has_note
+        self.is_engine_lost || self.is_marked_outdated
     }
 
     /// What a start finds.
     pub(crate) fn contents(&self) -> Result<DataDirContents, MemberStop> {
         let files = Arc::new(self.log.files.clone()) as Arc<dyn Files>;
-        let has_log = self.is_engine_lost || fault(Wal::exists(&files, Path::new(DIRECTORY)))?;
-        let note = self.has_note.then(|| (RepairNote::Outdated, String::new()));
+        let has_log = self.is_engine_lost || or_stop(Wal::exists(&files, Path::new(DIRECTORY)))?;
+        let note = self.is_marked_outdated.then(|| (RepairNote::Outdated, String::new()));
         Ok(DataDirContents { has_engine: self.has_engine, has_log, note })
     }
 
@@ -147,8 +147,8 @@ impl Disk {
         self.has_engine = true;
     }
 
-    pub(crate) fn note_outdated(&mut self) {
-        self.has_note = true;
+    pub(crate) fn mark_outdated(&mut self) {
+        self.is_marked_outdated = true;
     }
 
     /// Takes the engine out of use. The member must not run.
@@ -157,18 +157,18 @@ impl Disk {
     }
 
     /// Removes the log and the engine. The member must not run.
-    pub(crate) fn empty(&mut self) {
+    pub(crate) fn wipe(&mut self) {
         self.replace_log_disk();
-        self.adopt(&Records::default());
+        self.replace_engine(&Records::default());
         self.has_engine = false;
     }
 
     /// Puts an engine with these records in the place of the former one.
-    pub(crate) fn adopt(&mut self, records: &Records) {
+    pub(crate) fn replace_engine(&mut self, records: &Records) {
         self.engine = MemDisk::new();
-        (self.has_engine, self.is_engine_lost, self.has_note) = (true, false, false);
+        (self.has_engine, self.is_engine_lost, self.is_marked_outdated) = (true, false, false);
         let engine = MemBackend::open(&self.engine).expect("a new disk is not in use");
-        engine.replace(&mut Spooled::new(records)).expect("a new disk does not fail");
+        engine.replace(&mut RecordsReader::new(records)).expect("a new disk does not fail");
         if self.full {
             self.engine.fill();
         }
@@ -176,15 +176,15 @@ impl Disk {
 
     /// Copies the directory at one moment, like a snapshot of the file system. `engine` is the
     /// content of the running engine. Returns `None` if the disk fails.
-    pub(crate) fn back_up(&self, engine: Records) -> Option<Backup> {
+    pub(crate) fn back_up(&self, engine: Records) -> Option<DataDirCopy> {
         let directory = Path::new(DIRECTORY);
         let paths = self.log.files.list(directory).ok()?.into_iter().map(|it| directory.join(it));
-        let log = paths.map(|path| self.log.image(&path).map(|image| (path, image)));
-        Some(Backup { log: log.collect::<Option<_>>()?, engine })
+        let log = paths.map(|path| self.log.read_file(&path).map(|image| (path, image)));
+        Some(DataDirCopy { log: log.collect::<Option<_>>()?, engine })
     }
 
     /// Replaces the directory with a copy. The member must not run.
-    pub(crate) fn restore(&mut self, backup: &Backup) {
+    pub(crate) fn restore(&mut self, backup: &DataDirCopy) {
         self.replace_log_disk();
         let (files, directory) = (&self.log.files, Path::new(DIRECTORY));
         let write = || {
@@ -198,7 +198,7 @@ impl Disk {
             files.sync_dir(Path::new(""))
         };
         write().expect("a new disk does not fail");
-        self.adopt(&backup.engine);
+        self.replace_engine(&backup.engine);
     }
 
     fn replace_log_disk(&mut self) {
@@ -215,41 +215,41 @@ impl Disk {
     pub(crate) fn crash(&mut self) {
         self.log.files.crash();
         self.engine.crash(self.random.below(self.engine.unsynced() + 1));
-        self.faulty = false;
+        self.expects_fault = false;
     }
 
     /// The process dies. The data that it wrote is still there, and still not synced.
     pub(crate) fn kill(&mut self) {
         self.log.files.kill();
-        if self.faulty {
+        if self.expects_fault {
             // After a fault, the engine fails until it is opened again. This keeps its data and
             // clears the fault.
             self.engine.crash(self.engine.unsynced());
         }
-        self.faulty = false;
+        self.expects_fault = false;
     }
 
     /// Whether a fault of these disks is expected.
     pub(crate) fn may_fail(&self) -> bool {
-        self.faulty || self.full || self.log.files.has_failed() || self.is_noticeably_damaged()
+        self.expects_fault || self.full || self.log.files.has_failed() || self.has_detected_damage()
     }
 
     /// Whether a member that a fault has stopped is lost, because the damage is still on its disks.
-    pub(crate) fn is_noticeably_damaged(&self) -> bool {
-        self.has_damaged_log || self.log.files.is_damaged() || self.rot.was_met()
+    pub(crate) fn has_detected_damage(&self) -> bool {
+        self.has_damaged_log || self.log.files.is_damaged() || self.rot.was_detected()
     }
 
     /// Whether there is damage, or a pending fault that will cause some, even if no read has found
     /// it.
     pub(crate) fn is_damaged(&self) -> bool {
         let log = self.log.files.is_damaged() || self.log.files.is_misdirect_pending();
-        self.has_damaged_log || log || self.rot.is_there()
+        self.has_damaged_log || log || self.rot.is_present()
     }
 
     /// Removes the remaining damage of the log. Call this after a start has read the whole log and
     /// found all required entries, because the damage is harmless then. Returns whether there was
     /// any.
-    pub(crate) fn forget_log_damage(&mut self) -> bool {
+    pub(crate) fn clear_log_damage(&mut self) -> bool {
         let was_damaged = self.log.files.is_damaged();
         self.log.files.forget_damage();
         was_damaged
@@ -262,8 +262,8 @@ impl Disk {
 
     /// Removes the engine's damage. Call this after the whole engine was read without a fault,
     /// because the damaged records do not exist any more.
-    pub(crate) fn forget_rot(&mut self) {
-        self.rot.forget();
+    pub(crate) fn clear_engine_damage(&mut self) {
+        self.rot.clear();
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -278,14 +278,14 @@ impl Disk {
     /// Records that a received snapshot is damaged, so that a fault is expected when it is
     /// installed.
     pub(crate) fn expect_fault(&mut self) {
-        self.faulty = true;
+        self.expects_fault = true;
     }
 
     /// Makes the engine fail from now on.
     pub(crate) fn fail_engine(&mut self) {
         let (doing, error) = ("writing".into(), "the disk failed".into());
         self.engine.fail(backend::Fault::Io { doing, error });
-        self.faulty = true;
+        self.expects_fault = true;
     }
 
     /// Cuts the power of the log's disk after this many calls.
@@ -301,7 +301,7 @@ impl Disk {
     }
 
     /// Frees space on the disks.
-    pub(crate) fn make_room(&mut self) {
+    pub(crate) fn free_space(&mut self) {
         self.log.files.set_capacity(u64::MAX);
         self.engine.make_room();
         self.full = false;
@@ -309,16 +309,16 @@ impl Disk {
 
     /// Damages a byte of the log. It chooses a complete segment, because damage of the last one
     /// cannot always be distinguished from a crash. Returns whether there is a complete segment.
-    pub(crate) fn rot_log(&mut self) -> bool {
+    pub(crate) fn corrupt_log(&mut self) -> bool {
         let mut segments = self.log.segments();
         segments.pop();
         if segments.is_empty() {
             return false;
         }
         let path = self.random.pick(&segments).clone();
-        let length = self.log.image(&path).map_or(0, |image| image.len() as u64);
+        let length = self.log.read_file(&path).map_or(0, |image| image.len() as u64);
         length > 0 && {
-            let at = self.random.within(0..=length - 1);
+            let at = self.random.in_range(0..=length - 1);
             self.rot(&path, at)
         }
     }
@@ -332,29 +332,29 @@ impl Disk {
     /// space for it.
     pub(crate) fn garble_tail(&mut self) -> bool {
         let Some(path) = self.log.segments().pop() else { return false };
-        let Some(image) = self.log.image(&path) else { return false };
+        let Some(image) = self.log.read_file(&path) else { return false };
         // The garbage begins directly after the last frame, or at the next sector.
-        let begin = end_of_frames(&image).next_multiple_of(*self.random.pick(&[8, 512]));
-        let length = self.random.within(1..=GARBAGE_BYTES_MAX);
+        let start = end_of_frames(&image).next_multiple_of(*self.random.pick(&[8, 512]));
+        let length = self.random.in_range(1..=GARBAGE_BYTES_MAX);
         let mut garbled = false;
-        for at in begin as u64..(begin as u64 + length).min(image.len() as u64) {
+        for at in start as u64..(start as u64 + length).min(image.len() as u64) {
             garbled |= self.rot(&path, at);
         }
         garbled
     }
 
     fn rot(&mut self, path: &Path, at: u64) -> bool {
-        let bits = u8::try_from(self.random.within(1..=255)).expect("the number is below 256");
+        let bits = u8::try_from(self.random.in_range(1..=255)).expect("the number is below 256");
         self.log.files.flip_bits(path, at, bits).is_ok()
     }
 
     /// The violation that a disk has failed although no fault was injected.
-    pub(crate) fn unexpected_fault(why: &str) -> Violation {
-        Violation(format!("a disk failed although no fault was injected: {why}"))
+    pub(crate) fn unexpected_fault(reason: &str) -> Violation {
+        Violation(format!("a disk failed although no fault was injected: {reason}"))
     }
 
     /// Adds the faults that the simulated disk itself has counted to the tally.
-    pub(crate) fn tell(&self, tally: &mut Tally) {
+    pub(crate) fn add_to_tally(&self, tally: &mut Tally) {
         let HiddenFailures {
             truncations_undone: cuts_undone,
             lengths_lost,

@@ -14,10 +14,10 @@ use backend::{
 use bytes::Bytes;
 use state::TABLES;
 
-use crate::stop::{MemberStop, fault};
+use crate::stop::{MemberStop, or_stop};
 
 /// When one record is damaged, about one in this many others is damaged, too.
-const RECORDS: u64 = 50;
+const BUCKETS: u64 = 50;
 
 /// The table with every version of every key.
 const REVISIONS: Table = mvcc::KEY_TABLES[0];
@@ -27,60 +27,60 @@ pub(crate) const HEADS: Table = mvcc::KEY_TABLES[1];
 
 /// The damage of an engine, and whether a read has found it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Rot(Arc<Rotten>);
+pub(crate) struct BitRot(Arc<BitRotState>);
 
 #[derive(Debug, Default)]
-struct Rotten {
+struct BitRotState {
     /// The hash of the damaged records; 0 if there is no damage.
-    number: AtomicU64,
-    was_met: AtomicBool,
+    bucket: AtomicU64,
+    was_detected: AtomicBool,
 }
 
-impl Rot {
-    pub(crate) fn is_there(&self) -> bool {
-        self.0.number.load(Ordering::Relaxed) != 0
+impl BitRot {
+    pub(crate) fn is_present(&self) -> bool {
+        self.0.bucket.load(Ordering::Relaxed) != 0
     }
 
     /// Whether a read has returned a fault because of the damage.
-    pub(crate) fn was_met(&self) -> bool {
-        self.0.was_met.load(Ordering::Relaxed)
+    pub(crate) fn was_detected(&self) -> bool {
+        self.0.was_detected.load(Ordering::Relaxed)
     }
 
     /// Removes all damage.
-    pub(crate) fn forget(&self) {
-        self.0.number.store(0, Ordering::Relaxed);
-        self.0.was_met.store(false, Ordering::Relaxed);
+    pub(crate) fn clear(&self) {
+        self.0.bucket.store(0, Ordering::Relaxed);
+        self.0.was_detected.store(false, Ordering::Relaxed);
     }
 
     /// Damages a record, and all others with the same hash.
-    fn begin_at(&self, table: Table, key: &[u8]) {
-        self.0.number.store(number(table, key), Ordering::Relaxed);
+    fn corrupt(&self, table: Table, key: &[u8]) {
+        self.0.bucket.store(bucket(table, key), Ordering::Relaxed);
     }
 
     fn check(&self, table: Table, key: &[u8]) -> Result<(), Fault> {
-        if self.0.number.load(Ordering::Relaxed) != number(table, key) {
+        if self.0.bucket.load(Ordering::Relaxed) != bucket(table, key) {
             return Ok(());
         }
-        self.0.was_met.store(true, Ordering::Relaxed);
+        self.0.was_detected.store(true, Ordering::Relaxed);
         Err(Fault::Corrupt { file: table.name.into(), what: "the checksum does not match".into() })
     }
 }
 
-fn number(table: Table, key: &[u8]) -> u64 {
+fn bucket(table: Table, key: &[u8]) -> u64 {
     let sum =
         key.iter().fold(u64::from(table.id), |sum, byte| sum * 31 % 65_521 + u64::from(*byte));
-    sum % RECORDS + 1
+    sum % BUCKETS + 1
 }
 
 /// The in-memory engine, whose records can be damaged.
 pub(crate) struct Engine {
     memory: MemBackend,
-    rot: Rot,
+    rot: BitRot,
 }
 
 impl Engine {
-    pub(crate) fn open(disk: &MemDisk, rot: Rot) -> Result<Self, MemberStop> {
-        Ok(Self { memory: fault(MemBackend::open(disk))?, rot })
+    pub(crate) fn open(disk: &MemDisk, rot: BitRot) -> Result<Self, MemberStop> {
+        Ok(Self { memory: or_stop(MemBackend::open(disk))?, rot })
     }
 
     /// Damages the nth record, modulo the number of records. Returns whether there are any records.
@@ -88,18 +88,18 @@ impl Engine {
         let view = self.memory.view();
         let mut keys = Vec::new();
         for table in TABLES {
-            let gathered = walk(&*view, table, &mut |key| keys.push((table, key.to_vec())));
-            gathered.expect("reading from memory does not fail");
+            let result = walk(&*view, table, &mut |key| keys.push((table, key.to_vec())));
+            result.expect("reading from memory does not fail");
         }
         let Some(nth) = nth.checked_rem(keys.len()) else { return false };
         let (table, key) = &keys[nth];
-        self.rot.begin_at(*table, key);
+        self.rot.corrupt(*table, key);
         true
     }
 
     /// Changes the value in the nth version of the history, modulo their number, as if memory had
     /// failed before the checksum was computed. Returns whether a value has changed.
-    pub(crate) fn alter(&self, nth: usize) -> bool {
+    pub(crate) fn alter_value(&self, nth: usize) -> bool {
         let (mut versions, all) = (Vec::new(), (Bound::Unbounded, Bound::Unbounded));
         let visit = &mut |key: &[u8], value: &[u8]| {
             versions.extend(with_wrong_value(value).map(|value| (key.to_vec(), value)));
@@ -121,17 +121,17 @@ impl Engine {
     /// If a record is damaged.
     pub(crate) fn scrub(&self) -> Result<(), MemberStop> {
         let view = self.view();
-        TABLES.iter().try_for_each(|table| fault(walk(&*view, *table, &mut |_| {})))
+        TABLES.iter().try_for_each(|table| or_stop(walk(&*view, *table, &mut |_| {})))
     }
 }
 
 impl Backend for Engine {
     fn view(&self) -> Arc<dyn View> {
         let view = self.memory.view();
-        if !self.rot.is_there() {
+        if !self.rot.is_present() {
             return view;
         }
-        Arc::new(RottenView { view, rot: self.rot.clone() })
+        Arc::new(CorruptView { view, rot: self.rot.clone() })
     }
 
     fn write(&self, batch: Batch) -> Result<(), Fault> {
@@ -172,12 +172,12 @@ fn walk(view: &dyn View, table: Table, visit: &mut dyn FnMut(&[u8])) -> Result<(
 }
 
 /// A view of an engine with damaged records.
-struct RottenView {
+struct CorruptView {
     view: Arc<dyn View>,
-    rot: Rot,
+    rot: BitRot,
 }
 
-impl View for RottenView {
+impl View for CorruptView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault> {
         let found = self.view.get(table, key)?;
         if found.is_some() {

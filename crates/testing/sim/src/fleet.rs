@@ -32,9 +32,9 @@ struct Fleet<'a> {
     flags: StartFlags,
     machines: Vec<Machine>,
     /// The first machines are the founders.
-    founders: usize,
+    bootstrap_count: usize,
     /// Whether the flags of the other machines list the founders, too.
-    spares_know_founders: bool,
+    spares_list_bootstrap: bool,
     /// What the cluster has committed.
     cluster: ClusterReport,
     has_backups: bool,
@@ -44,20 +44,20 @@ struct Fleet<'a> {
 
 #[derive(Default)]
 struct Machine {
-    files: Files,
-    has_former_data: bool,
+    files: DataDir,
+    has_set_aside_data: bool,
     /// Only machines on the same side of a partition reach each other.
-    is_cut_off: bool,
+    is_partitioned: bool,
     /// The machine of its process, and the effect that comes next.
     process: Option<(Lifecycle, Effect)>,
     /// What the process shows before it runs a member.
-    shown: Option<MachinePresence>,
+    presence: Option<MachinePresence>,
     /// Whether the process runs a member.
-    runs: bool,
+    is_running: bool,
 }
 
 #[derive(Default)]
-struct Files {
+struct DataDir {
     has_engine: bool,
     log: Option<Identity>,
     note: Option<RepairNote>,
@@ -71,7 +71,8 @@ pub(crate) fn run(
     tally: &mut Tally,
     log: &mut RunLog,
 ) -> Result<(), Violation> {
-    let (founders, fault_permille) = (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[20, 60, 150]));
+    let (bootstrap_count, fault_permille) =
+        (*random.pick(&[1, 3, 3, 3, 5]), *random.pick(&[20, 60, 150]));
     let (restores, learners_max) = (random.permille(700), usize::MAX);
     let mut fleet = Fleet {
         flags: StartFlags {
@@ -81,9 +82,9 @@ pub(crate) fn run(
             learners_max,
             ..StartFlags::default()
         },
-        machines: (0..founders + 2).map(|_| Machine::default()).collect(),
-        founders,
-        spares_know_founders: random.permille(500),
+        machines: (0..bootstrap_count + 2).map(|_| Machine::default()).collect(),
+        bootstrap_count,
+        spares_list_bootstrap: random.permille(500),
         cluster: ClusterReport::default(),
         has_backups: false,
         needs_operator: false,
@@ -93,22 +94,26 @@ pub(crate) fn run(
     };
     for _ in 0..FAULTY_STEPS {
         let at = fleet.random.below(fleet.machines.len());
-        if fleet.random.permille(fault_permille) { fleet.disturb(at) } else { fleet.step(at)? }
+        if fleet.random.permille(fault_permille) {
+            fleet.inject_fault(at)
+        } else {
+            fleet.step(at)?
+        }
     }
     fleet.heal()
 }
 
 impl Fleet<'_> {
     fn heal(&mut self) -> Result<(), Violation> {
-        self.machines.iter_mut().for_each(|machine| machine.is_cut_off = false);
+        self.machines.iter_mut().for_each(|machine| machine.is_partitioned = false);
         if self.needs_operator {
             return Ok(());
         }
         for _ in 0..HEALED_STEPS {
             if (0..self.machines.len())
-                .all(|at| self.machines[at].runs && self.listed(at).is_some())
+                .all(|at| self.machines[at].is_running && self.listed_member(at).is_some())
             {
-                self.tally.note("fleet: healed");
+                self.tally.count("fleet: healed");
                 return Ok(());
             }
             let at = self.random.below(self.machines.len());
@@ -119,15 +124,15 @@ impl Fleet<'_> {
         Err(Violation(format!("healed machines do not form a cluster: {waits:?}")))
     }
 
-    fn disturb(&mut self, at: usize) {
+    fn inject_fault(&mut self, at: usize) {
         let what = match self.random.below(100) {
             0..30 => {
-                self.machines[at].end();
+                self.machines[at].exit();
                 "crash"
             }
             30..60 => {
-                self.machines[at].is_cut_off = self.random.permille(300);
-                if self.machines[at].is_cut_off { "cut off" } else { "connected" }
+                self.machines[at].is_partitioned = self.random.permille(300);
+                if self.machines[at].is_partitioned { "cut off" } else { "connected" }
             }
             60..75 if self.replace(at) => "replaced",
             75..95 if self.lose_files(at) => "files lost",
@@ -149,7 +154,8 @@ impl Fleet<'_> {
     /// Removes a machine's member, if there is a quorum without it.
     fn replace(&mut self, at: usize) -> bool {
         let can_remove = |by: &usize| {
-            self.has_quorum(*by) && self.is_majority(|it| it != at && self.reaches_member(*by, it))
+            self.has_quorum(*by)
+                && self.is_majority(|it| it != at && self.can_reach_member(*by, it))
         };
         let Some(by) = (0..self.machines.len()).find(can_remove) else { return false };
         let removed = self.cluster.members.extract_if(.., |it| it.name == at.to_string());
@@ -161,22 +167,22 @@ impl Fleet<'_> {
     /// Deletes the engine, the log or the whole disk. Few of these faults cost the quorum, and none
     /// takes the last data.
     fn lose_files(&mut self, at: usize) -> bool {
-        let has_witness =
+        let has_other_copy =
             (0..self.machines.len()).any(|it| it != at && self.machines[it].has_data());
         let keeps_quorum = self.is_majority(|other| {
-            let Files { has_engine, note, data, .. } = &self.machines[other].files;
+            let DataDir { has_engine, note, data, .. } = &self.machines[other].files;
             other != at && *has_engine && note.is_none() && data.is_some()
         });
-        if !has_witness || !keeps_quorum && self.random.permille(900) {
+        if !has_other_copy || !keeps_quorum && self.random.permille(900) {
             return false;
         }
         self.needs_operator |= !keeps_quorum;
         let machine = &mut self.machines[at];
-        machine.end();
+        machine.exit();
         match self.random.below(4) {
             0 if machine.files.log.is_some() => machine.files.has_engine = false,
             1 if machine.files.has_engine => machine.files.log = None,
-            _ => (machine.files, machine.has_former_data) = (Files::default(), false),
+            _ => (machine.files, machine.has_set_aside_data) = (DataDir::default(), false),
         }
         true
     }
@@ -187,35 +193,35 @@ impl Fleet<'_> {
             None => Event::Done,
             Some(Effect::Exit { refusal, next }) => {
                 ensure!(next != ExitAction::Retire, "machine {at} ends for good: {refusal:?}");
-                machine.end();
+                machine.exit();
                 return Ok(());
             }
             Some(Effect::Run { .. }) => {
-                machine.runs = true;
+                machine.is_running = true;
                 Event::Running(self.view(at))
             }
             // In the worst case, no peer tells a starting member of its removal.
             Some(Effect::AwaitJoining) => {
-                self.take_part(at);
+                self.participate(at);
                 Event::Observed(self.view(at))
             }
-            Some(Effect::Serve) if self.listed(at).is_some() || !self.has_quorum(at) => {
-                self.take_part(at);
+            Some(Effect::Serve) if self.listed_member(at).is_some() || !self.has_quorum(at) => {
+                self.participate(at);
                 return Ok(());
             }
             Some(Effect::StopAsRemoved | Effect::Serve) => {
-                ensure!(self.listed(at).is_none(), "machine {at} leaves, but is a member");
+                ensure!(self.listed_member(at).is_none(), "machine {at} leaves, but is a member");
                 Event::Failed(FailureCause::Stopped(StopReason::Removed))
             }
-            Some(effect) => self.carry_out(at, effect)?,
+            Some(effect) => self.execute(at, effect)?,
         };
         let process = self.machines[at].process.take();
         let mut lifecycle = process.map_or_else(|| Lifecycle::new(flags), |(it, _)| it);
         let effect = lifecycle.next(event);
         self.log.add(Time::ZERO, || format!("machine {at}: {effect:?}"));
         self.machines[at].process = Some((lifecycle, effect));
-        let has_run = self.listed(at).is_some_and(|it| !it.client_urls.is_empty());
-        let is_empty = self.machines[at].runs && self.machines[at].files.data.is_none();
+        let has_run = self.listed_member(at).is_some_and(|it| !it.client_urls.is_empty());
+        let is_empty = self.machines[at].is_running && self.machines[at].files.data.is_none();
         ensure!(
             !(has_run && is_empty) || self.needs_operator,
             "machine {at} has lost its log, and runs the same member without a repair"
@@ -224,11 +230,11 @@ impl Fleet<'_> {
     }
 
     /// With a quorum, a member publishes its URLs and fills a vacancy.
-    fn take_part(&mut self, at: usize) {
-        if let Some(id) = self.listed(at).map(|own| own.id)
+    fn participate(&mut self, at: usize) {
+        if let Some(id) = self.listed_member(at).map(|own| own.id)
             && self.has_quorum(at)
         {
-            let has_vacancy = self.voters() < self.founders.max(3);
+            let has_vacancy = self.voters() < self.bootstrap_count.max(3);
             for own in self.cluster.members.iter_mut().filter(|member| member.id == id) {
                 own.client_urls.clone_from(&own.peer_urls);
                 own.is_learner &= !has_vacancy;
@@ -239,7 +245,7 @@ impl Fleet<'_> {
 
     fn view(&self, at: usize) -> Box<MemberView> {
         let LogSummary { identity, last: applied, .. } = self.machines[at].files.summary();
-        let has_leader = self.listed(at).is_some() && self.has_quorum(at);
+        let has_leader = self.listed_member(at).is_some() && self.has_quorum(at);
         Box::new(MemberView {
             identity,
             members: Arc::default(),
@@ -261,13 +267,13 @@ impl Fleet<'_> {
 
     fn replicate(&mut self, from: usize) {
         for at in 0..self.machines.len() {
-            if self.reaches_member(from, at) {
+            if self.can_reach_member(from, at) {
                 self.machines[at].files.data = Some(self.cluster.clone());
             }
         }
     }
 
-    fn carry_out(&mut self, at: usize, effect: Effect) -> Result<Event, Violation> {
+    fn execute(&mut self, at: usize, effect: Effect) -> Result<Event, Violation> {
         let files = &mut self.machines[at].files;
         match effect {
             Effect::Inspect => {
@@ -285,23 +291,23 @@ impl Fleet<'_> {
             Effect::FindCluster(dir_state) => {
                 return Ok(Event::RoundFinished(self.discover(at, dir_state)));
             }
-            Effect::RequestJoin(_) => return Ok(self.enlist(at)),
+            Effect::RequestJoin(_) => return Ok(self.add_learner(at)),
             Effect::ListBackups => return Ok(Event::BackupsListed(self.has_backups)),
             Effect::Probe(..) | Effect::ProbeToJoin(..) => return Ok(Event::Probed(Vec::new())),
             Effect::Repair => return Ok(self.repair(at)),
-            Effect::GenerateIds(founders) => {
+            Effect::GenerateIds(bootstrap) => {
                 ensure!(!self.has_backups, "machine {at} founds an empty cluster despite backups");
-                self.tally.note("fleet: founded");
-                return self.draw(at, founders).map(Event::IdsGenerated);
+                self.tally.count("fleet: founded");
+                return self.bootstrap_cluster(at, bootstrap).map(Event::IdsGenerated);
             }
-            Effect::Restore(founders) => {
+            Effect::Restore(bootstrap) => {
                 ensure!(self.flags.restores, "machine {at} restores a backup without the flag");
-                self.tally.note("fleet: restored");
-                let log = Some(self.draw(at, founders)?.identity);
+                self.tally.count("fleet: restored");
+                let log = Some(self.bootstrap_cluster(at, bootstrap)?.identity);
                 let data = Some(self.cluster.clone());
-                self.machines[at].files = Files { has_engine: true, log, note: None, data };
+                self.machines[at].files = DataDir { has_engine: true, log, note: None, data };
             }
-            Effect::SetAside(why) => self.set_aside(at, why)?,
+            Effect::SetAside(reason) => self.set_aside(at, reason)?,
             Effect::CreateEngine => files.has_engine = true,
             Effect::CreateLog(identity) => files.log = Some(identity),
             Effect::Bootstrap(_) => files.data = Some(self.cluster.clone()),
@@ -314,16 +320,21 @@ impl Fleet<'_> {
     }
 
     fn discover(&mut self, at: usize, dir_state: DataDirState) -> DiscoveryRound {
-        let count = if at < self.founders || self.spares_know_founders { self.founders } else { 0 };
-        let founders: Vec<_> = (0..count).map(|founder| founder.to_string()).collect();
-        let machine = &mut self.machines[at];
-        machine.shown = Some(if dir_state == DataDirState::Nothing && !machine.has_former_data {
-            MachinePresence::Empty { member: member_at(at), founders: founders.clone() }
+        let count = if at < self.bootstrap_count || self.spares_list_bootstrap {
+            self.bootstrap_count
         } else {
-            MachinePresence::Occupied("has data".into())
-        });
-        let answers = (0..self.machines.len()).map(|other| {
-            let presence = self.presence(other).filter(|_| self.reaches(at, other));
+            0
+        };
+        let bootstrap_urls: Vec<_> = (0..count).map(|nth| nth.to_string()).collect();
+        let machine = &mut self.machines[at];
+        machine.presence =
+            Some(if dir_state == DataDirState::Nothing && !machine.has_set_aside_data {
+                MachinePresence::Empty { member: member_at(at), founders: bootstrap_urls.clone() }
+            } else {
+                MachinePresence::Occupied("has data".into())
+            });
+        let responses = (0..self.machines.len()).map(|other| {
+            let presence = self.presence(other).filter(|_| self.can_reach(at, other));
             (
                 other.to_string(),
                 presence.ok_or_else(|| lifecycle::discovery::UnusableResponse("timed out".into())),
@@ -332,26 +343,30 @@ impl Fleet<'_> {
         DiscoveryRound {
             urls: vec![at.to_string()],
             timeline: Timeline::default(),
-            bootstrap_urls: founders,
-            responses: answers.collect(),
+            bootstrap_urls,
+            responses: responses.collect(),
         }
     }
 
     fn presence(&self, at: usize) -> Option<MachinePresence> {
         let machine = &self.machines[at];
-        if !machine.runs {
-            return machine.shown.clone();
+        if !machine.is_running {
+            return machine.presence.clone();
         }
-        let has_quorum = self.listed(at).is_some() && self.has_quorum(at);
+        let has_quorum = self.listed_member(at).is_some() && self.has_quorum(at);
         let known = if has_quorum { Some(&self.cluster) } else { machine.files.data.as_ref() };
         let (cluster, known) = (machine.files.log?.cluster.0, known.cloned().unwrap_or_default());
         Some(MachinePresence::Running(ClusterReport { cluster, has_quorum, admits: true, ..known }))
     }
 
-    fn draw(&mut self, at: usize, mut members: Vec<Member>) -> Result<InitialCluster, Violation> {
+    fn bootstrap_cluster(
+        &mut self,
+        at: usize,
+        mut members: Vec<Member>,
+    ) -> Result<InitialCluster, Violation> {
         let holder = self.machines.iter().position(Machine::has_data);
         ensure!(holder.is_none(), "machine {at} founds a cluster, but {holder:?} has data");
-        self.machines[at].shown = Some(MachinePresence::Occupied("founds the cluster".into()));
+        self.machines[at].presence = Some(MachinePresence::Occupied("founds the cluster".into()));
         members.iter_mut().for_each(|member| member.id = self.random.next());
         let (node, cluster) = (NodeId(members[at].id), self.random.next());
         self.cluster =
@@ -359,7 +374,7 @@ impl Fleet<'_> {
         Ok(InitialCluster { identity: Identity { node, cluster: ClusterId(cluster) }, members })
     }
 
-    fn enlist(&mut self, at: usize) -> Event {
+    fn add_learner(&mut self, at: usize) -> Event {
         if !self.has_quorum(at) {
             return Event::Declined("a quorum".into());
         }
@@ -373,30 +388,30 @@ impl Fleet<'_> {
     }
 
     fn repair(&mut self, at: usize) -> Event {
-        if !self.has_quorum(at) || self.listed(at).is_none() {
+        if !self.has_quorum(at) || self.listed_member(at).is_none() {
             return Event::Failed(FailureCause::Other);
         }
-        self.tally.note("fleet: repaired");
+        self.tally.count("fleet: repaired");
         self.replicate(at);
         let files = &mut self.machines[at].files;
         (files.has_engine, files.note, files.data) = (true, None, Some(self.cluster.clone()));
         Event::Done
     }
 
-    fn set_aside(&mut self, at: usize, why: SetAsideReason) -> Result<(), Violation> {
-        let is_needed = match why {
-            SetAsideReason::Replaced => self.listed(at).is_some(),
+    fn set_aside(&mut self, at: usize, reason: SetAsideReason) -> Result<(), Violation> {
+        let is_needed = match reason {
+            SetAsideReason::Replaced => self.listed_member(at).is_some(),
             SetAsideReason::Unused => self.machines[at].files.data.is_some(),
         };
-        ensure!(!is_needed, "machine {at} sets the data of a member aside as {why:?}");
-        self.tally.note("fleet: set aside");
-        self.machines[at].files = Files::default();
-        self.machines[at].has_former_data |= why == SetAsideReason::Replaced;
+        ensure!(!is_needed, "machine {at} sets the data of a member aside as {reason:?}");
+        self.tally.count("fleet: set aside");
+        self.machines[at].files = DataDir::default();
+        self.machines[at].has_set_aside_data |= reason == SetAsideReason::Replaced;
         Ok(())
     }
 
     /// The member whose log the machine has, unless that is removed.
-    fn listed(&self, at: usize) -> Option<&Member> {
+    fn listed_member(&self, at: usize) -> Option<&Member> {
         let own = self.machines[at].files.log?.node;
         self.cluster.members.iter().find(|member| member.id == own.0)
     }
@@ -406,36 +421,38 @@ impl Fleet<'_> {
     }
 
     fn is_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
-        let votes = |at: &usize| counts(*at) && self.listed(*at).is_some_and(|it| !it.is_learner);
+        let votes =
+            |at: &usize| counts(*at) && self.listed_member(*at).is_some_and(|it| !it.is_learner);
         2 * (0..self.machines.len()).filter(votes).count() > self.voters()
     }
 
     /// Only a member with data can be elected.
     fn has_quorum(&self, at: usize) -> bool {
-        let can_lead = |it| self.reaches_member(at, it) && self.machines[it].files.data.is_some();
-        self.is_majority(|it| self.reaches_member(at, it)) && (0..self.machines.len()).any(can_lead)
+        let can_lead = |it| self.can_reach_member(at, it) && self.machines[it].files.data.is_some();
+        self.is_majority(|it| self.can_reach_member(at, it))
+            && (0..self.machines.len()).any(can_lead)
     }
 
-    fn reaches_member(&self, from: usize, to: usize) -> bool {
-        self.reaches(from, to) && self.machines[to].runs && self.listed(to).is_some()
+    fn can_reach_member(&self, from: usize, to: usize) -> bool {
+        self.can_reach(from, to) && self.machines[to].is_running && self.listed_member(to).is_some()
     }
 
-    fn reaches(&self, from: usize, to: usize) -> bool {
-        self.machines[from].is_cut_off == self.machines[to].is_cut_off
+    fn can_reach(&self, from: usize, to: usize) -> bool {
+        self.machines[from].is_partitioned == self.machines[to].is_partitioned
     }
 }
 
 impl Machine {
     fn has_data(&self) -> bool {
-        self.files.data.is_some() || self.has_former_data
+        self.files.data.is_some() || self.has_set_aside_data
     }
 
-    fn end(&mut self) {
-        (self.process, self.shown, self.runs) = (None, None, false);
+    fn exit(&mut self) {
+        (self.process, self.presence, self.is_running) = (None, None, false);
     }
 }
 
-impl Files {
+impl DataDir {
     /// A start only needs to know whether there is an entry of a leader.
     fn last(&self) -> Position {
         let stored = Position { term: Term(2), index: Index(9) };

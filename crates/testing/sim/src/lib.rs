@@ -34,7 +34,7 @@
 //! quarter of all runs, some members start without the rules for a lost leader, like an earlier
 //! release.
 //!
-//! With [`ConsensusPart::Journal`], the entries are in a journal whose calls fail, arrive late or
+//! With [`ConsensusKind::Journal`], the entries are in a journal whose calls fail, arrive late or
 //! are taken back by a failover (`world/database.rs`). Each start is a member with a new ID and a
 //! log in memory. Clients and checks are the same, except that the journal takes the place of the
 //! quorum (`checks/histories.rs`). Some of these runs end with a failover that loses acknowledged
@@ -109,33 +109,33 @@
 
 mod checks;
 mod clock;
+mod consensus_kind;
 mod disasters;
 mod disk;
 mod engine;
+mod fault_kinds;
 mod fleet;
-mod kinds;
-mod machine;
 mod member;
 mod model;
 mod nemesis;
 mod network;
 mod parameters;
-mod part;
 mod random;
 #[cfg(feature = "planted")]
 mod rare_bugs;
-mod stop;
 #[cfg(test)]
-mod stories;
+mod scenarios;
+mod stop;
+mod store;
 mod tally;
 mod violation;
 mod workload;
 mod world;
 
 pub use checks::Violation;
-pub use kinds::{FaultKind, FaultKinds};
-pub use part::ConsensusPart;
+pub use consensus_kind::ConsensusKind;
+pub use fault_kinds::{FaultKind, FaultKinds};
 #[cfg(feature = "planted")]
-pub use rare_bugs::can_show;
+pub use rare_bugs::can_trigger;
 pub use tally::Tally;
 pub use world::{Failure, Options, Oracles, Report, run};

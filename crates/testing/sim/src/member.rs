@@ -1,7 +1,7 @@
 //! One member: the real node, log and state machine, on simulated disks.
 
+pub(crate) mod actions;
 pub(crate) mod distortion;
-pub(crate) mod facts;
 mod journaled;
 pub(crate) mod pacer;
 mod queue;
@@ -23,21 +23,21 @@ use units::{Entry, HardState, Index, NodeId, Position, Term, Time};
 use watch::{PendingResponse, ReadRequest, StreamId};
 
 use crate::checks::durable::DurableData;
-use crate::checks::history::ReadPoint;
 use crate::checks::leases::LeaseDeadlines;
+use crate::checks::real_time::ReadPoint;
 use crate::checks::retention::RevisionTimes;
 use crate::checks::{Checks, Violation};
 use crate::clock::Clock;
-use crate::disk::{Backup, Disk, LogDisk};
-use crate::machine::{Machine, Records};
+use crate::consensus_kind::CLUSTER;
+use crate::disk::{DataDirCopy, Disk, LogDisk};
 use crate::parameters::Parameters;
-use crate::part::CLUSTER;
 use crate::random::Random;
-use crate::stop::{MemberStop, fault};
+use crate::stop::{MemberStop, or_stop};
+use crate::store::{MemberStore, Records};
 
-use self::upkeep::Offline;
-use facts::Fact;
-use running::{Running, Worker};
+use self::upkeep::OfflineMember;
+use actions::Action;
+use running::{RunningMember, Worker};
 
 /// The version and the level of the newest program.
 pub(crate) const NEWEST: Common =
@@ -50,35 +50,35 @@ pub(crate) struct Member {
     pub(crate) clock: Clock,
     pub(crate) random: Random,
     /// The version and the highest level that its program supports.
-    pub(crate) program: Common,
+    pub(crate) release: Common,
     /// Whether it answers only the questions that etcd's protocol has.
-    pub(crate) answers_like_etcd: bool,
+    pub(crate) acts_as_etcd: bool,
     /// Whether its program has the rules for a lost leader. Without them it is like an earlier
     /// release, which binds no proposal to a term. A change takes effect at the next start.
-    pub(crate) binds: bool,
+    pub(crate) binds_proposals: bool,
     /// The number of starts. Events of an earlier start are recognized by it, and dropped.
     pub(crate) incarnation: u64,
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Option<RunningMember>,
     /// Present instead of `running` while the member fetches a copy before it starts.
-    pub(crate) offline: Option<Offline>,
+    pub(crate) offline: Option<OfflineMember>,
     /// The machines that its last start has created.
     pub(crate) lifecycle: Option<Lifecycle>,
     pub(crate) bootstrap_check: Option<BootstrapCheck>,
     pub(crate) registration: Option<MemberRegistration>,
     pub(crate) checkpointing: Option<CheckpointScheduler>,
     /// The first member that has used its disks. Only with a journal is that another one.
-    pub(crate) place: NodeId,
+    pub(crate) disk_owner: NodeId,
     /// Whether its directory was emptied without a note, and no repair has followed yet.
-    pub(crate) is_emptied: bool,
+    pub(crate) is_wiped: bool,
     /// Its last pause, if an election fits into it.
     pub(crate) long_pause: Option<std::ops::Range<Time>>,
     /// Whether a fault may have made its data wrong.
     pub(crate) is_suspect: bool,
     /// A copy of its data directory.
-    pub(crate) backup: Option<Backup>,
+    pub(crate) backup: Option<DataDirCopy>,
     /// What it has acknowledged each time before its directory was emptied or replaced. A leader
     /// may still count on that.
-    pub(crate) forgotten: Vec<DurableData>,
+    pub(crate) lost_data: Vec<DurableData>,
     /// Present from a start on an old copy until the member has noticed that, or has caught up.
     pub(crate) quarantine: Option<Quarantine>,
     /// When the current pause ends.
@@ -91,7 +91,7 @@ pub(crate) struct Member {
     /// The next start loses power after this many calls to the log's disk.
     pub(crate) power_off_in_start: Option<u64>,
     /// How many of its next syncs are stalled.
-    pub(crate) stalls: u64,
+    pub(crate) syncs_to_stall: u64,
     /// No sync of its log ends before this time.
     pub(crate) stalled_until: Time,
     /// Syncs of its log that begin before this time are slow.
@@ -101,9 +101,9 @@ pub(crate) struct Member {
     /// The snapshot that is being installed. This is persisted before the installation begins.
     pub(crate) installing: Option<Index>,
     /// The earliest expiry of each lease, while the member leads.
-    pub(crate) lives: LeaseDeadlines,
+    pub(crate) lease_deadlines: LeaseDeadlines,
     /// When it reached its revisions, since it started.
-    pub(crate) past: RevisionTimes,
+    pub(crate) revision_times: RevisionTimes,
 }
 
 /// Only the leader that has received a member's acknowledgements can reveal an old copy. Until
@@ -116,22 +116,22 @@ pub(crate) struct Quarantine {
 }
 
 /// A log and a state machine that fit together.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedStorage {
     pub(crate) log: Opened,
-    machine: (Machine, state::Machine),
+    machine: (MemberStore, state::Machine),
     start: consensus::Start,
 }
 
 /// What a member has done and what it requests, or why it has ended.
 pub(crate) struct MemberOutput {
-    pub(crate) facts: Vec<Fact>,
+    pub(crate) actions: Vec<Action>,
     pub(crate) effects: Result<Vec<MemberEffect>, MemberStop>,
 }
 
 impl MemberOutput {
     /// A step in which the member has done nothing that is checked.
     pub(crate) fn with_effects(effects: Result<Vec<MemberEffect>, MemberStop>) -> Self {
-        Self { facts: Vec::new(), effects }
+        Self { actions: Vec::new(), effects }
     }
 }
 
@@ -154,7 +154,7 @@ pub(crate) enum MemberEffect {
     /// Read old entries from the log.
     ReadLog { first: Index, last: Index, bytes_max: usize },
     /// The request was rejected.
-    Refused(node::Ticket, node::NodeRejection),
+    Rejected(node::Ticket, node::NodeRejection),
     /// The keep-alive was answered.
     Renewed(node::Ticket),
     /// Run one of the member's threads, after the time that it takes to wake it.
@@ -168,7 +168,7 @@ pub(crate) enum MemberEffect {
     /// Finish the sync of the log, after the time that it takes.
     Sync,
     /// Deliver a response to a client's watch stream.
-    Tell { stream: StreamId, response: PendingResponse },
+    WatchResponse { stream: StreamId, response: PendingResponse },
     /// Carry out an effect of upkeep.
     Upkeep(::upkeep::Effect),
 }
@@ -176,15 +176,15 @@ pub(crate) enum MemberEffect {
 impl Member {
     /// A member with empty disks.
     pub(crate) fn new(id: NodeId, disk: Disk, mut random: Random) -> Self {
-        let uptime = std::time::Duration::from_micros(random.within(0..=1_000_000_000));
+        let uptime = std::time::Duration::from_micros(random.in_range(0..=1_000_000_000));
         Self {
             id,
             disk,
             clock: Clock::new(uptime),
             random,
-            program: NEWEST,
-            answers_like_etcd: false,
-            binds: true,
+            release: NEWEST,
+            acts_as_etcd: false,
+            binds_proposals: true,
             incarnation: 0,
             running: None,
             offline: None,
@@ -192,29 +192,29 @@ impl Member {
             bootstrap_check: None,
             registration: None,
             checkpointing: None,
-            place: id,
-            is_emptied: false,
+            disk_owner: id,
+            is_wiped: false,
             long_pause: None,
             is_suspect: false,
             backup: None,
-            forgotten: Vec::new(),
+            lost_data: Vec::new(),
             quarantine: None,
             paused: None,
             removed: false,
             lost: false,
             power_off_in_start: None,
-            stalls: 0,
+            syncs_to_stall: 0,
             stalled_until: Time::ZERO,
             slow_until: Time::ZERO,
             durable: DurableData::default(),
             installing: None,
-            lives: LeaseDeadlines::default(),
-            past: RevisionTimes::default(),
+            lease_deadlines: LeaseDeadlines::default(),
+            revision_times: RevisionTimes::default(),
         }
     }
 
     /// Completes the entries with which all founders start.
-    pub(crate) fn found(&mut self, entries: &[Entry]) -> Result<(), MemberStop> {
+    pub(crate) fn bootstrap(&mut self, entries: &[Entry]) -> Result<(), MemberStop> {
         let mut opened = self.disk.open_log(self.identity())?;
         let state = HardState { term: Term(1), vote: None, commit: Index(entries.len() as u64) };
         if self.durable.term() > state.term {
@@ -222,17 +222,17 @@ impl Member {
                 Violation(format!("{} forgets its term to found a cluster", self.id)).into()
             );
         }
-        self.durable.given(entries, Some(state));
+        self.durable.buffer(entries, Some(state));
         pipeline::bootstrap(&mut opened, entries)?;
-        self.durable.synced();
+        self.durable.record_sync();
         Ok(())
     }
 
     pub(crate) fn open_engine(
         &self,
         parameters: &Parameters,
-    ) -> Result<(Machine, state::Machine), MemberStop> {
-        Machine::open((self.id, self.program.level), &self.disk, parameters)
+    ) -> Result<(MemberStore, state::Machine), MemberStop> {
+        MemberStore::open((self.id, self.release.level), &self.disk, parameters)
     }
 
     /// Opens the engine and the log, and checks that they have all data that was durable.
@@ -240,7 +240,7 @@ impl Member {
         &mut self,
         parameters: &Parameters,
         checks: &mut Checks,
-    ) -> Result<Loaded, MemberStop> {
+    ) -> Result<LoadedStorage, MemberStop> {
         // This copy is made before the log is opened, because opening a damaged log can truncate
         // it.
         let undamaged = self.disk.undamaged_log();
@@ -248,8 +248,8 @@ impl Member {
         let applied = machine.0.applied();
         let opened = self.disk.open_log(self.identity());
         let read = opened.map_err(StartError::Stop).and_then(|opened| {
-            let entries = entries(&*opened.log.reader())?;
-            entries.iter().try_for_each(|entry| checks.found(entry))?;
+            let entries = read_entries(&*opened.log.reader())?;
+            entries.iter().try_for_each(|entry| checks.check_stored_entry(entry))?;
             Ok((self.check_recovered(&opened, &entries, &applied)?, opened))
         });
         let ((durable, start), mut opened) = match read {
@@ -260,74 +260,81 @@ impl Member {
         };
         self.durable = durable;
         if opened.repaired.is_some() {
-            checks.tally.note("torn log repaired");
+            checks.tally.count("torn log repaired");
         }
         let start = match start {
             Some(start) => start,
             None => {
-                checks.tally.note("installation finished by a start");
+                checks.tally.count("installation finished by a start");
                 let start = pipeline::reconcile(&mut opened, &applied, self.installing)?;
-                self.durable.installed(applied.position.index);
+                self.durable.record_snapshot(applied.position.index);
                 start.map_err(|misfit| cannot_start(self.id, &misfit))?
             }
         };
         self.installing = None;
-        Ok(Loaded { log: opened, machine, start })
+        Ok(LoadedStorage { log: opened, machine, start })
     }
 
     /// Runs the member with a log and a state machine that fit together.
     pub(crate) fn run(
         &mut self,
         now: Time,
-        Loaded { log: opened, machine, start }: Loaded,
+        LoadedStorage { log: opened, machine, start }: LoadedStorage,
         (seed, parameters): (u64, &Parameters),
-        distrusts: bool,
+        ignores_peers: bool,
     ) {
         assert!(self.running.is_none(), "the member is running already");
         self.incarnation += 1;
-        self.lives.demoted();
-        let begin =
+        self.lease_deadlines.clear();
+        let node_start =
             node::StartPositions { applied: machine.0.applied(), log: opened.marker.position };
-        let local = self.clock.says(now);
-        self.past.begins(local, machine.0.revision());
-        let (name, program, binds) = ((self.id, self.incarnation), self.program, self.binds);
-        let options = running::Options { name, seed, program, binds, distrusts, parameters };
-        self.running = Some(Running::new(local, (opened, machine), (start, begin), &options));
+        let local = self.clock.read(now);
+        self.revision_times.reset(local, machine.0.revision());
+        let (name, release, binds_proposals) =
+            ((self.id, self.incarnation), self.release, self.binds_proposals);
+        let options =
+            running::RunOptions { name, seed, release, binds_proposals, ignores_peers, parameters };
+        self.running =
+            Some(RunningMember::new(local, (opened, machine), (start, node_start), &options));
     }
 
     /// Begins to fetch a copy, because the member has no engine or an outdated log.
     pub(crate) fn start_offline(&mut self, now: Time) -> Result<(), MemberStop> {
         self.incarnation += 1;
         let log = self.disk.open_log(self.identity())?;
-        let repair = OfflineRepair::new(self.clock.says(now), self.id, self.random.next());
-        self.offline = Some(Offline { repair, log });
+        let repair = OfflineRepair::new(self.clock.read(now), self.id, self.random.next());
+        self.offline = Some(OfflineMember { repair, log });
         Ok(())
     }
 
     /// Puts a verified copy in the engine's place, in the steps of `server`: there is no engine
     /// while the log is changed. The member can start afterwards.
-    pub(crate) fn adopt(&mut self, records: &Records, copy: &Marker) -> Result<(), MemberStop> {
+    pub(crate) fn install_copy(
+        &mut self,
+        records: &Records,
+        copy: &Marker,
+    ) -> Result<(), MemberStop> {
         let log = &mut self.offline.as_mut().expect("the member has fetched a copy").log;
         if let Some(evidence) = pipeline::find_history_conflict(log, copy) {
             return Err(Violation(format!("{} refuses a repair: {evidence}", self.id)).into());
         }
         pipeline::reset_log_to_copy(log, copy)?;
         self.close();
-        self.disk.adopt(records);
-        self.durable.installed(copy.position.index);
-        (self.installing, self.forgotten) = (None, Vec::new());
+        self.disk.replace_engine(records);
+        self.durable.record_snapshot(copy.position.index);
+        (self.installing, self.lost_data) = (None, Vec::new());
         Ok(())
     }
 
     /// Records that the member, which must not run, has lost the data that was durable.
-    pub(crate) fn forget(&mut self) {
-        self.forgotten.push(std::mem::take(&mut self.durable));
+    pub(crate) fn record_data_loss(&mut self) {
+        self.lost_data.push(std::mem::take(&mut self.durable));
         self.installing = None;
     }
 
     /// Ends all delays of the syncs that begin from here on.
-    pub(crate) fn mend_syncs(&mut self) {
-        (self.stalls, self.stalled_until, self.slow_until) = (0, Time::ZERO, Time::ZERO);
+    pub(crate) fn end_sync_delays(&mut self) {
+        (self.syncs_to_stall, self.stalled_until, self.slow_until) = (0, Time::ZERO, Time::ZERO);
     }
 
     /// Whether it runs, or fetches a copy in order to run.
@@ -337,7 +344,7 @@ impl Member {
 
     /// Whether a repair cannot count on its data.
     pub(crate) fn is_impaired(&self) -> bool {
-        self.is_suspect || self.is_emptied || self.disk.needs_repair() || self.quarantine.is_some()
+        self.is_suspect || self.is_wiped || self.disk.needs_repair() || self.quarantine.is_some()
     }
 
     /// Compares the content of the log and the engine with the data that was durable. Returns the
@@ -356,14 +363,16 @@ impl Member {
         if self.installing == Some(head) {
             // The log has installed the snapshot, but the crash came before the member reported
             // that.
-            durable.installed(head);
+            durable.record_snapshot(head);
         }
-        durable.found(self.id, (terms, head), opened.hard_state).map_err(StartError::Forgotten)?;
+        durable
+            .check_recovered(self.id, (terms, head), opened.hard_state)
+            .map_err(StartError::DataLost)?;
         let index = applied.position.index;
         match consensus::Start::of(opened, applied) {
             Ok(start) => Ok((durable, Some(start))),
             Err(Misfit::EngineAhead) if self.installing == Some(index) => Ok((durable, None)),
-            Err(misfit) => Err(StartError::Forgotten(cannot_start(self.id, &misfit))),
+            Err(misfit) => Err(StartError::DataLost(cannot_start(self.id, &misfit))),
         }
     }
 
@@ -378,35 +387,37 @@ impl Member {
         applied: &Marker,
         checks: &mut Checks,
     ) -> MemberStop {
-        let (why, stop) = match error {
-            StartError::Stop(MemberStop::Fault(why)) => (why.clone(), MemberStop::Fault(why)),
+        let (reason, stop) = match error {
+            StartError::Stop(MemberStop::Fault(reason)) => {
+                (reason.clone(), MemberStop::Fault(reason))
+            }
             StartError::Stop(violation) => return violation,
-            StartError::Forgotten(what) => (what.to_string(), what.into()),
+            StartError::DataLost(what) => (what.to_string(), what.into()),
         };
         let Some(undamaged) = undamaged else { return stop };
         self.disk.mark_log_damaged();
-        let whole = undamaged.open(self.identity()).map_err(StartError::Stop).and_then(|opened| {
-            let entries = entries(&*opened.log.reader())?;
+        let intact = undamaged.open(self.identity()).map_err(StartError::Stop).and_then(|opened| {
+            let entries = read_entries(&*opened.log.reader())?;
             self.check_recovered(&opened, &entries, applied)
         });
-        if let Err(also) = whole {
-            return Violation(format!("{why}; without the damage: {also:?}")).into();
+        if let Err(also) = intact {
+            return Violation(format!("{reason}; without the damage: {also:?}")).into();
         }
         if let MemberStop::Violation(_) = stop {
-            checks.tally.note("misdirected write taken for a crash");
+            checks.tally.count("misdirected write taken for a crash");
         }
-        MemberStop::Fault(why)
+        MemberStop::Fault(reason)
     }
 
     /// The member loses power. A random selection of its unsynced data survives.
     pub(crate) fn crash(&mut self) {
-        self.end_abruptly();
+        self.halt();
         self.disk.crash();
     }
 
     /// The member's process dies. The data that it wrote stays in the page cache.
     pub(crate) fn kill(&mut self) {
-        self.end_abruptly();
+        self.halt();
         self.disk.kill();
     }
 
@@ -417,7 +428,7 @@ impl Member {
     }
 
     /// Ends the member in the middle of its work. It cannot write anything more.
-    fn end_abruptly(&mut self) {
+    fn halt(&mut self) {
         self.disk.cut_power();
         (self.running, self.offline, self.paused) = (None, None, None);
     }
@@ -425,24 +436,26 @@ impl Member {
     /// Whether the entry would survive a power failure of this member, or would have before its
     /// directory was lost.
     pub(crate) fn holds_durably(&self, position: Position) -> bool {
-        self.durable.holds(position) || self.forgotten.iter().any(|it| it.holds(position))
+        self.durable.contains(position) || self.lost_data.iter().any(|it| it.contains(position))
     }
 
     /// When the member must run next, in simulation time.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let offline = || self.offline.as_ref()?.repair.deadline();
-        let at = self.clock.when(self.running.as_ref().map_or_else(offline, Running::deadline)?)?;
+        let at = self
+            .clock
+            .reaches_at(self.running.as_ref().map_or_else(offline, RunningMember::deadline)?)?;
         Some(self.paused.map_or(at, |paused| paused.max(at)))
     }
 
     /// Runs `act` on the running member.
-    pub(crate) fn with(
+    pub(crate) fn with_running(
         &mut self,
         now: Time,
-        act: impl FnOnce(&mut Running) -> Result<(), MemberStop>,
+        act: impl FnOnce(&mut RunningMember) -> Result<(), MemberStop>,
     ) -> MemberOutput {
         let running = self.running.as_mut().expect("the caller has checked that the member runs");
-        running.at(self.clock.says(now), act)
+        running.step_at(self.clock.read(now), act)
     }
 
     pub(crate) fn identity(&self) -> Identity {
@@ -456,7 +469,7 @@ enum StartError {
     /// The log cannot be read, or contains an entry that no leader created.
     Stop(MemberStop),
     /// Data that was durable is missing.
-    Forgotten(Violation),
+    DataLost(Violation),
 }
 
 impl From<MemberStop> for StartError {
@@ -476,13 +489,13 @@ fn cannot_start(id: NodeId, misfit: &Misfit) -> Violation {
 }
 
 /// All entries of a log.
-fn entries(reader: &dyn LogReader) -> Result<Vec<Entry>, MemberStop> {
+fn read_entries(reader: &dyn LogReader) -> Result<Vec<Entry>, MemberStop> {
     let (first, last) = reader.bounds();
-    if first > last { Ok(Vec::new()) } else { fault(reader.read(first, last, usize::MAX)) }
+    if first > last { Ok(Vec::new()) } else { or_stop(reader.read(first, last, usize::MAX)) }
 }
 
 /// The description of a member in the cluster's state.
-pub(crate) fn described(id: NodeId) -> state::Member {
+pub(crate) fn member_record(id: NodeId) -> state::Member {
     state::Member {
         id: id.0,
         peer_urls: vec![format!("http://{id}")],

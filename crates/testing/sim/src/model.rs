@@ -3,11 +3,11 @@
 //! It applies the same commands in the same order, and keeps every version of every key in maps. It
 //! has no engine and deletes nothing. The answers of members must equal its answers byte for byte.
 
+mod access;
 mod keyspace;
 mod range;
 mod txn;
 mod users;
-mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,20 +26,20 @@ use state::open::{self, ClusterTransition};
 use state::{Command, CommandOp, Level, Members, Refusal, Verdict};
 use units::{Entry, EntryKind, Index};
 
-pub(crate) use keyspace::{Happened, Keyspace, within};
-pub(crate) use users::Users;
-pub(crate) use uses::Use;
+pub(crate) use access::KeyAccess;
+pub(crate) use keyspace::{KeyChange, Keyspace, in_range};
+pub(crate) use users::AuthModel;
 
 /// The minimum TTL of a lease, in seconds. It is short, so that leases expire within a run.
 pub(crate) const TTL_MIN_S: i64 = 2;
 
 /// The result of a command.
-pub(crate) type End = Result<Verdict, Refusal>;
+pub(crate) type CommandResult = Result<Verdict, Refusal>;
 
 /// The revisions of a state that can be read: the newest one, and the one below which reads are
 /// rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct At {
+pub(crate) struct RevisionRange {
     pub(crate) newest: i64,
     pub(crate) compacted: i64,
 }
@@ -51,23 +51,23 @@ pub(crate) struct Model {
     pub(crate) keyspace: Keyspace,
     pub(crate) leases: BTreeMap<i64, Lease>,
     /// The users and roles at first, and after each command about them, with its index.
-    users: Vec<(Index, Users)>,
+    users: Vec<(Index, AuthModel)>,
     /// The members that the alarm CORRUPT names.
     pub(crate) corrupt: BTreeSet<u64>,
     /// The cluster's level. It decides which commands exist.
     level: u16,
     /// Whether the cluster is open for etcd.
-    pub(crate) is_open: bool,
+    pub(crate) is_mixed: bool,
     /// The entries that have closed or reopened the cluster.
     floors: Vec<Index>,
     /// The members before the newest entry that was meant to do so.
     pub(crate) members: Arc<Members>,
     /// The wanted number of voters in each version of the registry.
-    pub(crate) wanted_voters: Vec<usize>,
+    pub(crate) voter_targets: Vec<usize>,
     /// The revisions that could be read after each entry. The first item is the initial state.
-    states: Vec<At>,
+    states: Vec<RevisionRange>,
     /// The request ID and the result of each command.
-    ends: BTreeMap<Index, (u64, End)>,
+    results: BTreeMap<Index, (u64, CommandResult)>,
 }
 
 /// A lease, and the keys that are attached to it.
@@ -93,20 +93,20 @@ impl Lease {
 impl Default for Model {
     fn default() -> Self {
         let keyspace = Keyspace::default();
-        let (leases, users) = (BTreeMap::new(), vec![(Index(0), Users::default())]);
-        let states = vec![keyspace.at()];
+        let (leases, users) = (BTreeMap::new(), vec![(Index(0), AuthModel::default())]);
+        let states = vec![keyspace.revisions()];
         Self {
             keyspace,
             leases,
             users,
             corrupt: BTreeSet::new(),
             level: 0,
-            is_open: false,
+            is_mixed: false,
             floors: Vec::new(),
             members: Arc::default(),
-            wanted_voters: vec![0],
+            voter_targets: vec![0],
             states,
-            ends: BTreeMap::new(),
+            results: BTreeMap::new(),
         }
     }
 }
@@ -118,22 +118,22 @@ impl Model {
         if entry.kind == EntryKind::Normal && !entry.data.is_empty() {
             let command = state::decode(entry.data.clone()).expect("entries contain commands");
             let request = command.header.as_ref().map_or(0, |header| header.id);
-            let end = self.run(entry.index, &command);
-            self.keyspace.end();
-            self.ends.insert(entry.index, (request, end));
+            let result = self.execute(entry.index, &command);
+            self.keyspace.commit();
+            self.results.insert(entry.index, (request, result));
         }
-        self.states.push(self.keyspace.at());
+        self.states.push(self.keyspace.revisions());
     }
 
     /// The revisions that could be read after this entry; `None` if it is not known to be
     /// committed.
-    pub(crate) fn at(&self, index: Index) -> Option<At> {
+    pub(crate) fn revisions_at(&self, index: Index) -> Option<RevisionRange> {
         self.states.get(usize::try_from(index.0).ok()?).copied()
     }
 
     /// Whether all members support commands about users.
-    pub(crate) fn supports_users(&self) -> bool {
-        self.level >= 2 || self.is_open
+    pub(crate) fn supports_auth(&self) -> bool {
+        self.level >= 2 || self.is_mixed
     }
 
     /// The last entry up to this one that has closed or reopened the cluster.
@@ -142,38 +142,46 @@ impl Model {
     }
 
     /// The users and roles after the last entry.
-    pub(crate) fn users(&self) -> &Users {
+    pub(crate) fn users(&self) -> &AuthModel {
         &self.users.last().expect("there are users and roles at each index").1
     }
 
     /// The users and roles after this entry.
-    pub(crate) fn users_at(&self, index: Index) -> &Users {
+    pub(crate) fn users_at(&self, index: Index) -> &AuthModel {
         self.users_since(index).next().expect("there are users and roles at each index")
     }
 
     /// The users and roles after this entry, and those after each later change.
-    pub(crate) fn users_since(&self, index: Index) -> impl Iterator<Item = &Users> {
+    pub(crate) fn users_since(&self, index: Index) -> impl Iterator<Item = &AuthModel> {
         let earlier = self.users.partition_point(|(from, _)| *from <= index);
         self.users[earlier.saturating_sub(1)..].iter().map(|(_, users)| users)
     }
 
     /// The request ID and the result of the command at this index.
-    pub(crate) fn end(&self, index: Index) -> Option<&(u64, End)> {
-        self.ends.get(&index)
+    pub(crate) fn result_at(&self, index: Index) -> Option<&(u64, CommandResult)> {
+        self.results.get(&index)
     }
 
     /// The result of a range in a state.
-    pub(crate) fn range(&self, request: &RangeRequest, at: At) -> Result<RangeResponse, Refusal> {
+    pub(crate) fn range(
+        &self,
+        request: &RangeRequest,
+        at: RevisionRange,
+    ) -> Result<RangeResponse, Refusal> {
         range::range(&self.keyspace, request, at)
     }
 
     /// The result of a transaction that only reads, in a state.
-    pub(crate) fn read(&self, request: &TxnRequest, at: At) -> Result<TxnResponse, Refusal> {
+    pub(crate) fn read_txn(
+        &self,
+        request: &TxnRequest,
+        at: RevisionRange,
+    ) -> Result<TxnResponse, Refusal> {
         txn::read(&self.keyspace, request, at)
     }
 
     /// Executes a command if no alarm forbids it, and its caller has permission for it.
-    fn run(&mut self, index: Index, command: &Command) -> End {
+    fn execute(&mut self, index: Index, command: &Command) -> CommandResult {
         let Command { put, txn, delete_range, compaction, lease_grant, lease_revoke, .. } = command;
         let writes = put.is_some() || txn.is_some() || delete_range.is_some();
         let is_about_leases = lease_grant.is_some() || lease_revoke.is_some();
@@ -184,37 +192,37 @@ impl Model {
         if self.users_at(before).is_enabled {
             let header = command.header.clone().unwrap_or_default();
             let caller = Caller { user: &header.username, revision: header.auth_revision };
-            self.permits(caller, &Use::of_command(command), before)?;
+            self.check_access(caller, &KeyAccess::for_command(command), before)?;
         }
         match CommandOp::of(command) {
             CommandOp::SetRegistry(next) => self.set_registry(next),
-            _ => self.command(index, command),
+            _ => self.dispatch(index, command),
         }
     }
 
-    fn set_registry(&mut self, encoded: &[u8]) -> End {
+    fn set_registry(&mut self, encoded: &[u8]) -> CommandResult {
         let next = Registry::decode(encoded).expect("members encode the registry");
-        if next.version != self.wanted_voters.len() as u64 {
+        if next.version != self.voter_targets.len() as u64 {
             return Err(Refusal::Compacted);
         }
-        self.wanted_voters.push(next.voters as usize);
+        self.voter_targets.push(next.voters as usize);
         Ok(Verdict::Done)
     }
 
-    fn raise_level(&mut self, id: u64, version: &str) -> End {
-        let level = version.split_once('+').map_or(0, |(_, level)| number(level));
+    fn raise_level(&mut self, id: u64, version: &str) -> CommandResult {
+        let level = version.split_once('+').map_or(0, |(_, level)| parse_level(level));
         // The leader has proposed this level before the cluster was opened.
         if id != 0 && level > Level::MIGRATION.0 && self.level < Level::MIGRATION.0 {
             return Err(Refusal::Unsupported);
         }
         self.level = self.level.max(level);
-        self.is_open &= self.level == 0;
+        self.is_mixed &= self.level == 0;
         Ok(Verdict::Done)
     }
 
-    fn command(&mut self, index: Index, command: &Command) -> End {
+    fn dispatch(&mut self, index: Index, command: &Command) -> CommandResult {
         if let Some(request) = &command.put {
-            return self.put_alone(request);
+            return self.execute_put(request);
         }
         if let Some(request) = &command.txn {
             return txn::write(self, request).map(Verdict::Txn);
@@ -247,8 +255,8 @@ impl Model {
         }
         if let Some(request) = &command.lease_checkpoint {
             // A command with an ID was proposed in a closed cluster, and counts only there.
-            let counts = command.id == 0 || self.level >= Level::MIGRATION.0;
-            for one in request.checkpoints.iter().filter(|_| counts) {
+            let is_valid = command.id == 0 || self.level >= Level::MIGRATION.0;
+            for one in request.checkpoints.iter().filter(|_| is_valid) {
                 if let Some(lease) = self.leases.get_mut(&one.id) {
                     lease.checkpoints.push((index, one.remaining_ttl));
                 }
@@ -275,14 +283,19 @@ impl Model {
         match command.downgrade_version_test {
             Some(_) if self.level >= 1 => Ok(Verdict::Done),
             // All other commands are about users.
-            None if self.supports_users() => self.manage(index, command),
+            None if self.supports_auth() => self.execute_auth(index, command),
             _ => Err(Refusal::Unsupported),
         }
     }
 
     /// Closes or reopens the cluster.
-    fn migrate(&mut self, index: Index, command: &Command, transition: ClusterTransition) -> End {
-        let (expected, is_possible, opens) = match transition {
+    fn migrate(
+        &mut self,
+        index: Index,
+        command: &Command,
+        transition: ClusterTransition,
+    ) -> CommandResult {
+        let (expected, is_possible, reopens) = match transition {
             ClusterTransition::Finish => (open::finish(&self.members), self.level == 0, false),
             ClusterTransition::Reopen(version) => {
                 let is_possible = self.level >= Level::MIGRATION.0 && self.corrupt.is_empty();
@@ -293,9 +306,9 @@ impl Model {
         if !is_possible || expected.alarm != command.alarm {
             return Err(Refusal::Unsupported);
         }
-        (self.is_open, self.level) = (opens, if opens { 0 } else { Level::MIGRATION.0 });
+        (self.is_mixed, self.level) = (reopens, if reopens { 0 } else { Level::MIGRATION.0 });
         self.floors.push(index);
-        if opens {
+        if reopens {
             for lease in self.leases.values_mut() {
                 lease.checkpoints.push((index, 0));
             }
@@ -318,18 +331,18 @@ impl Model {
         AlarmResponse { header: self.header(), alarms: listed.into_iter().map(alarm).collect() }
     }
 
-    fn manage(&mut self, index: Index, command: &Command) -> End {
+    fn execute_auth(&mut self, index: Index, command: &Command) -> CommandResult {
         let mut users = self.users().clone();
         // etcd numbers a token with the index before its entry.
-        let number = if self.level == 0 { index.previous() } else { index };
-        let outcome = users.run(number, command)?;
+        let token_index = if self.level == 0 { index.previous() } else { index };
+        let outcome = users.execute(token_index, command)?;
         self.users.push((index, users));
         Ok(outcome)
     }
 
-    fn put_alone(&mut self, request: &PutRequest) -> End {
+    fn execute_put(&mut self, request: &PutRequest) -> CommandResult {
         self.check_lease(request)?;
-        self.check_kept(request)?;
+        self.check_key_exists(request)?;
         Ok(Verdict::Put(self.put(request)))
     }
 
@@ -338,20 +351,20 @@ impl Model {
         if known { Ok(()) } else { Err(Refusal::LeaseNotFound) }
     }
 
-    fn check_kept(&self, request: &PutRequest) -> Result<(), Refusal> {
+    fn check_key_exists(&self, request: &PutRequest) -> Result<(), Refusal> {
         let keeps = request.ignore_value || request.ignore_lease;
-        let there = self.keyspace.get(&request.key).is_some();
-        if keeps && !there { Err(Refusal::KeyNotFound) } else { Ok(()) }
+        let exists = self.keyspace.get(&request.key).is_some();
+        if keeps && !exists { Err(Refusal::KeyNotFound) } else { Ok(()) }
     }
 
     fn put(&mut self, request: &PutRequest) -> proto::spliced::PutResponse {
         let before = self.keyspace.get(&request.key).cloned();
-        let kept = before.clone().unwrap_or_default();
-        let value = if request.ignore_value { kept.value } else { request.value.clone() };
-        let lease = if request.ignore_lease { kept.lease } else { request.lease };
-        self.hang(&request.key, kept.lease, lease);
+        let old = before.clone().unwrap_or_default();
+        let value = if request.ignore_value { old.value } else { request.value.clone() };
+        let lease = if request.ignore_lease { old.lease } else { request.lease };
+        self.move_lease(&request.key, old.lease, lease);
         self.keyspace.put(&request.key, value, lease);
-        let prev_kv = before.filter(|_| request.prev_kv).map(|before| encoded(&before));
+        let prev_kv = before.filter(|_| request.prev_kv).map(|before| encode_record(&before));
         proto::spliced::PutResponse { header: self.header(), prev_kv }
     }
 
@@ -360,18 +373,18 @@ impl Model {
         request: &proto::etcdserverpb::DeleteRangeRequest,
     ) -> proto::spliced::DeleteRangeResponse {
         let newest = self.keyspace.newest();
-        let gone: Vec<_> =
-            self.keyspace.living(&request.key, &request.range_end, newest).cloned().collect();
-        for one in &gone {
-            self.hang(&one.key, one.lease, 0);
+        let removed: Vec<_> =
+            self.keyspace.live_records(&request.key, &request.range_end, newest).cloned().collect();
+        for one in &removed {
+            self.move_lease(&one.key, one.lease, 0);
             self.keyspace.delete(&one.key);
         }
-        let prev_kvs = gone.iter().filter(|_| request.prev_kv).map(encoded).collect();
-        let (header, deleted) = (self.header(), gone.len() as i64);
+        let prev_kvs = removed.iter().filter(|_| request.prev_kv).map(encode_record).collect();
+        let (header, deleted) = (self.header(), removed.len() as i64);
         proto::spliced::DeleteRangeResponse { header, deleted, prev_kvs }
     }
 
-    fn hang(&mut self, key: &Bytes, from: i64, to: i64) {
+    fn move_lease(&mut self, key: &Bytes, from: i64, to: i64) {
         if let Some(lease) = self.leases.get_mut(&from) {
             lease.keys.remove(key);
         }
@@ -385,7 +398,7 @@ impl Model {
     }
 }
 
-fn number(text: &str) -> u16 {
+fn parse_level(text: &str) -> u16 {
     text.parse().expect("a leader writes the level as a number")
 }
 
@@ -395,6 +408,6 @@ pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
 }
 
 /// A record in its encoded form.
-pub(crate) fn encoded(record: &proto::mvccpb::KeyValue) -> Bytes {
+pub(crate) fn encode_record(record: &proto::mvccpb::KeyValue) -> Bytes {
     record.encode_to_vec().into()
 }

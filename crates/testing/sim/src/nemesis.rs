@@ -15,18 +15,18 @@ use raftlog_wal::files::DiskCallKind;
 use units::NodeId;
 
 use crate::checks::Violation;
-use crate::clock::TRUE_RATE;
+use crate::clock::NOMINAL_RATE;
 use crate::disk::Disk;
-use crate::kinds::FaultKind;
+use crate::fault_kinds::FaultKind;
 use crate::member::Member;
-use crate::member::running::Running;
+use crate::member::running::RunningMember;
 use crate::world::{World, WorldEvent};
 
-pub(crate) use damage::Replacement;
-pub(crate) use data::Ambush;
+pub(crate) use damage::MemberReplacement;
+pub(crate) use data::RepairFaults;
 
 /// The faults that `journaled.rs` injects in a run with a journal.
-const WITH_JOURNAL: [FaultKind; 8] = [
+const JOURNAL_FAULTS: [FaultKind; 8] = [
     FaultKind::AddMember,
     FaultKind::JournalCut,
     FaultKind::JournalDown,
@@ -44,108 +44,115 @@ const fn millis(low: u64, high: u64) -> std::ops::RangeInclusive<Duration> {
 impl World {
     /// Injects a fault, repairs the network, or requests a membership change.
     pub(crate) fn inject_fault(&mut self) -> Result<(), Violation> {
-        let ids = self.ids();
+        let ids = self.live_ids();
         if !self.injects_faults || ids.is_empty() {
             return Ok(());
         }
         self.schedule_fault();
-        let kind = *self.nemesis.pick(&self.parameters.kinds);
+        let kind = *self.nemesis.pick(&self.parameters.faults);
         // Faults of the leader have the largest effect, so it is chosen more often.
-        let prefers = self.nemesis.permille(300);
-        let leader = self.leader(&ids).filter(|_| prefers);
-        let one = leader.unwrap_or(*self.nemesis.pick(&ids));
-        if self.without.has(kind) {
+        let prefers_leader = self.nemesis.permille(300);
+        let leader = self.leader(&ids).filter(|_| prefers_leader);
+        let target = leader.unwrap_or(*self.nemesis.pick(&ids));
+        if self.without.contains(kind) {
             return Ok(());
         }
-        self.log.add(self.now, || format!("{kind} at {one}"));
-        let happens = if self.database.is_some() && WITH_JOURNAL.contains(&kind) {
-            self.inject_with_journal(kind, one, &ids)?
+        self.log.add(self.now, || format!("{kind} at {target}"));
+        let injected = if self.database.is_some() && JOURNAL_FAULTS.contains(&kind) {
+            self.inject_with_journal(kind, target, &ids)?
         } else {
-            self.inject(kind, one, &ids)?
+            self.inject(kind, target, &ids)?
         };
-        if happens {
+        if injected {
             self.count_fault(kind);
         }
         self.update_connections()
     }
 
     /// Injects a fault. Returns whether it happened, because some faults are not always possible.
-    fn inject(&mut self, kind: FaultKind, one: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
-        let runs = self.running(one).is_some();
+    fn inject(
+        &mut self,
+        kind: FaultKind,
+        target: NodeId,
+        ids: &[NodeId],
+    ) -> Result<bool, Violation> {
+        let is_up = self.running(target).is_some();
         match kind {
             FaultKind::AddMember
             | FaultKind::AddLearner
             | FaultKind::Promote
             | FaultKind::Remove => {
-                return self.change(kind, one);
+                return self.change_members(kind, target);
             }
             FaultKind::CrashInRepair
             | FaultKind::Diverge
             | FaultKind::LoseDirectory
             | FaultKind::LoseEngine
             | FaultKind::OldCopy
-            | FaultKind::RotCopy => return self.impair(kind, one),
+            | FaultKind::RotCopy => return self.inject_data_fault(kind, target),
             FaultKind::DeafFollower
             | FaultKind::FalseReport
             | FaultKind::LoseLeader
             | FaultKind::SlowLogs
-            | FaultKind::StalledLog => return self.provoke_failover(kind, one, ids),
+            | FaultKind::StalledLog => return self.inject_failover(kind, target, ids),
             FaultKind::Drain | FaultKind::LoseMachine | FaultKind::SetVoters => {
-                return self.provoke_autopilot(kind, one);
+                return self.inject_for_autopilot(kind, target);
             }
-            FaultKind::Downgrade if runs => return self.downgrade(one),
-            FaultKind::Migrate if runs => self.migrate_at_random(one)?,
-            FaultKind::Repair if runs => {
+            FaultKind::Downgrade if is_up => return self.downgrade(target),
+            FaultKind::Migrate if is_up => self.migrate_at_random(target)?,
+            FaultKind::Repair if is_up => {
                 let id = *self.nemesis.pick(ids);
-                self.request_repair(one, id)?;
+                self.request_repair(target, id)?;
             }
-            FaultKind::ClientDies => return self.client_dies(),
-            FaultKind::Crash if runs => self.crash(one)?,
-            FaultKind::Kill if runs => self.kill(one)?,
+            FaultKind::ClientDies => return self.disconnect_client(),
+            FaultKind::Crash if is_up => self.crash(target)?,
+            FaultKind::Kill if is_up => self.kill(target)?,
             FaultKind::CrashAll => return self.crash_all(ids),
-            FaultKind::CrashInRecovery if runs => self.crash_in_recovery(one)?,
-            FaultKind::Drift | FaultKind::Freeze | FaultKind::Jump => self.disturb_clock(kind, one),
-            FaultKind::FullDisk if runs => return self.fill_disk(one),
+            FaultKind::CrashInRecovery if is_up => self.crash_in_recovery(target)?,
+            FaultKind::Drift | FaultKind::Freeze | FaultKind::Jump => {
+                self.inject_clock_fault(kind, target)
+            }
+            FaultKind::FullDisk if is_up => return self.fill_disk(target),
             FaultKind::IsolateLeader => return Ok(self.isolate_leader(ids)),
-            FaultKind::Mend => return Ok(self.network.mend()),
-            FaultKind::MendOne => return Ok(self.network.mend_one(&mut self.nemesis)),
-            FaultKind::MoveLeader if runs => {
-                let (ticket, to) = (self.clients.ticket(), *self.nemesis.pick(ids));
-                self.send_to_node(one, Event::Transfer { ticket, to })?;
+            FaultKind::Mend => return Ok(self.network.heal_all()),
+            FaultKind::MendOne => return Ok(self.network.heal_one(&mut self.nemesis)),
+            FaultKind::MoveLeader if is_up => {
+                let (ticket, to) = (self.clients.next_ticket(), *self.nemesis.pick(ids));
+                self.send_to_node(target, Event::Transfer { ticket, to })?;
             }
             FaultKind::Partition => return Ok(self.network.partition(ids, &mut self.nemesis)),
-            FaultKind::PauseLong if runs => return Ok(self.pause(one, millis(1_500, 8_000))),
-            FaultKind::PauseShort if runs => return Ok(self.pause(one, millis(20, 900))),
+            FaultKind::PauseLong if is_up => return Ok(self.pause(target, millis(1_500, 8_000))),
+            FaultKind::PauseShort if is_up => return Ok(self.pause(target, millis(20, 900))),
             FaultKind::GarbageTail
             | FaultKind::Misdirect
             | FaultKind::RotEngine
             | FaultKind::RotLog
             | FaultKind::Wipe => {
-                return self.damage(kind, one);
+                return self.damage_disk(kind, target);
             }
             FaultKind::ResetLink | FaultKind::SlowLink => {
-                return Ok(self.disturb_link(kind, one, ids));
+                return Ok(self.inject_link_fault(kind, target, ids));
             }
-            FaultKind::RotSnapshot => return self.rot_snapshots(ids),
-            FaultKind::Stop if runs => return self.stop_cleanly(one, ids),
-            FaultKind::Storm => return Ok(self.storm(ids)),
-            _ => return Ok(runs && self.disturb_disk(kind, one)),
+            FaultKind::RotSnapshot => return self.corrupt_snapshots(ids),
+            FaultKind::Stop if is_up => return self.stop_cleanly(target, ids),
+            FaultKind::Storm => return Ok(self.restart_storm(ids)),
+            _ => return Ok(is_up && self.inject_disk_fault(kind, target)),
         }
         Ok(true)
     }
 
     /// Makes a call to a disk of a running member fail or stall. Returns whether the fault counts.
-    fn disturb_disk(&mut self, kind: FaultKind, id: NodeId) -> bool {
+    fn inject_disk_fault(&mut self, kind: FaultKind, id: NodeId) -> bool {
         match kind {
             FaultKind::EngineError => self.disk(id).fail_engine(),
             FaultKind::PowerOff => {
-                let calls = self.nemesis.within(0..=6);
+                let calls = self.nemesis.in_range(0..=6);
                 self.disk(id).power_off_after(calls);
             }
             FaultKind::ReadError => self.disk(id).fail_next(DiskCallKind::Read),
             FaultKind::StalledSync => {
                 // Each stalled sync is counted when it happens.
-                self.member(id).stalls = self.nemesis.within(1..=4);
+                self.member(id).syncs_to_stall = self.nemesis.in_range(1..=4);
                 return false;
             }
             FaultKind::SyncError => self.disk(id).fail_next(DiskCallKind::Sync),
@@ -162,10 +169,10 @@ impl World {
         let Some(leader) = self.leader(ids) else { return false };
         self.network.isolate(leader, ids);
         // A leader whose clock stands still does not notice that it has lost its quorum.
-        if self.parameters.kinds.contains(&FaultKind::Freeze)
-            && !self.without.has(FaultKind::Freeze)
+        if self.parameters.faults.contains(&FaultKind::Freeze)
+            && !self.without.contains(FaultKind::Freeze)
         {
-            self.disturb_clock(FaultKind::Freeze, leader);
+            self.inject_clock_fault(FaultKind::Freeze, leader);
             self.count_fault(FaultKind::Freeze);
         }
         true
@@ -173,15 +180,16 @@ impl World {
 
     /// A member that leads, or believes that it does.
     pub(crate) fn leader(&self, ids: &[NodeId]) -> Option<NodeId> {
-        let leads =
-            |id: &NodeId| self.members[id].running.as_ref().is_some_and(|running| running.leads());
+        let leads = |id: &NodeId| {
+            self.members[id].running.as_ref().is_some_and(|running| running.is_leader())
+        };
         ids.iter().copied().find(leads)
     }
 
     pub(crate) fn schedule_fault(&mut self) {
-        if !self.parameters.kinds.is_empty() {
+        if !self.parameters.faults.is_empty() {
             let pause = self.nemesis.duration(&self.parameters.fault_every);
-            self.after(pause, WorldEvent::Fault);
+            self.schedule_after(pause, WorldEvent::Fault);
         }
     }
 
@@ -197,19 +205,19 @@ impl World {
 
     /// Cuts the power of a member, and again during its next start.
     fn crash_in_recovery(&mut self, id: NodeId) -> Result<(), Violation> {
-        let calls = self.nemesis.within(0..=10);
+        let calls = self.nemesis.in_range(0..=10);
         self.members.get_mut(&id).expect("the member exists").power_off_in_start = Some(calls);
         self.crash(id)
     }
 
     /// Restarts all running members, one shortly after the other.
-    fn storm(&mut self, ids: &[NodeId]) -> bool {
+    fn restart_storm(&mut self, ids: &[NodeId]) -> bool {
         let running: Vec<NodeId> = ids.iter().filter_map(|id| self.running(*id)).collect();
         for id in &running {
             let delay = self.nemesis.duration(&millis(0, 400));
-            self.after(delay, WorldEvent::Crash { node: *id });
+            self.schedule_after(delay, WorldEvent::Crash { node: *id });
             let back = delay + self.nemesis.duration(&millis(1, 100));
-            self.after(back, WorldEvent::Restart { node: *id });
+            self.schedule_after(back, WorldEvent::Restart { node: *id });
         }
         !running.is_empty()
     }
@@ -227,57 +235,57 @@ impl World {
         pauses
     }
 
-    fn disturb_clock(&mut self, kind: FaultKind, id: NodeId) {
-        let rate = *self.nemesis.pick(&[500, 950, TRUE_RATE, 1_050, 2_000]);
+    fn inject_clock_fault(&mut self, kind: FaultKind, id: NodeId) {
+        let rate = *self.nemesis.pick(&[500, 950, NOMINAL_RATE, 1_050, 2_000]);
         let span = self.nemesis.duration(&millis(10, 10_000));
         let forward = self.nemesis.permille(500);
         let now = self.now;
         let member = self.members.get_mut(&id).expect("the member exists");
-        let Member { clock, lives, past, .. } = member;
+        let Member { clock, lease_deadlines, revision_times, .. } = member;
         match kind {
-            FaultKind::Drift => clock.run(now, rate),
-            FaultKind::Freeze => clock.run(now, 0),
-            _ if forward => clock.forward(now, span),
+            FaultKind::Drift => clock.set_rate(now, rate),
+            FaultKind::Freeze => clock.set_rate(now, 0),
+            _ if forward => clock.jump_forward(now, span),
             _ => {
-                clock.back(now, span);
-                lives.set_back(span);
-                past.set_back(span);
+                clock.jump_back(now, span);
+                lease_deadlines.set_back(span);
+                revision_times.set_back(span);
             }
         }
     }
 
     /// Makes a link slow, or loses everything in flight between two members and informs the
     /// senders. Returns whether there was anything to lose.
-    fn disturb_link(&mut self, kind: FaultKind, one: NodeId, ids: &[NodeId]) -> bool {
+    fn inject_link_fault(&mut self, kind: FaultKind, target: NodeId, ids: &[NodeId]) -> bool {
         let other = *self.nemesis.pick(ids);
-        if other == one {
+        if other == target {
             return false;
         }
         if kind == FaultKind::SlowLink {
-            self.network.slow_down((one, other), &mut self.nemesis);
+            self.network.slow_down((target, other), &mut self.nemesis);
             return true;
         }
-        let ends = [(one, other), (other, one)];
-        let lost = self.withdraw(|event| match event {
+        let ends = [(target, other), (other, target)];
+        let lost = self.remove_events(|event| match event {
             WorldEvent::Frame { from, to, .. } => ends.contains(&(*from, *to)),
-            WorldEvent::SnapshotArrives { from, to, heard, .. } => {
-                *heard && ends.contains(&(from.0, *to))
+            WorldEvent::SnapshotArrives { from, to, is_reported, .. } => {
+                *is_reported && ends.contains(&(from.0, *to))
             }
             _ => false,
         });
-        let (mut told, any) = (Vec::new(), !lost.is_empty());
+        let (mut notified, any) = (Vec::new(), !lost.is_empty());
         for event in lost {
             match event {
                 WorldEvent::Frame { from, to, .. } => {
-                    self.network.disturb("frame lost by a reset");
-                    if !told.contains(&from) {
-                        told.push(from);
-                        self.after(Duration::ZERO, WorldEvent::Lost { from, to });
+                    self.network.count_fault("frame lost by a reset");
+                    if !notified.contains(&from) {
+                        notified.push(from);
+                        self.schedule_after(Duration::ZERO, WorldEvent::FrameLost { from, to });
                     }
                 }
                 WorldEvent::SnapshotArrives { from, to, .. } => {
-                    self.note("snapshot lost by a reset");
-                    self.after(Duration::ZERO, WorldEvent::SnapshotLost { from, to });
+                    self.count("snapshot lost by a reset");
+                    self.schedule_after(Duration::ZERO, WorldEvent::SnapshotLost { from, to });
                 }
                 _ => unreachable!("only frames and snapshots were withdrawn"),
             }
@@ -286,18 +294,18 @@ impl World {
     }
 
     /// Damages all snapshots that were received and not installed yet.
-    fn rot_snapshots(&mut self, ids: &[NodeId]) -> Result<bool, Violation> {
+    fn corrupt_snapshots(&mut self, ids: &[NodeId]) -> Result<bool, Violation> {
         let mut any = false;
         for id in ids {
-            let mut rots = false;
+            let mut corrupted = false;
             self.with_member(*id, |running, _| {
-                rots = running.rot_snapshot();
+                corrupted = running.corrupt_snapshots();
                 Ok(())
             })?;
-            if rots {
+            if corrupted {
                 self.disk(*id).expect_fault();
             }
-            any |= rots;
+            any |= corrupted;
         }
         Ok(any)
     }
@@ -306,13 +314,13 @@ impl World {
     /// when the member has stopped.
     fn stop_cleanly(&mut self, id: NodeId, ids: &[NodeId]) -> Result<bool, Violation> {
         let running = self.members[&id].running.as_ref();
-        if running.is_some_and(Running::leads) {
-            let (ticket, to) = (self.clients.ticket(), *self.nemesis.pick(ids));
+        if running.is_some_and(RunningMember::is_leader) {
+            let (ticket, to) = (self.clients.next_ticket(), *self.nemesis.pick(ids));
             self.send_to_node(id, Event::Transfer { ticket, to })?;
         }
         let (delay, incarnation) =
             (self.nemesis.duration(&millis(0, 1_000)), self.members[&id].incarnation);
-        self.after(delay, WorldEvent::Stops { node: id, incarnation });
+        self.schedule_after(delay, WorldEvent::Stop { node: id, incarnation });
         Ok(false)
     }
 
@@ -323,15 +331,15 @@ impl World {
         }
         self.disk(id).fill();
         let span = self.nemesis.duration(&millis(500, 10_000));
-        self.after(span, WorldEvent::FreeSpace { node: id });
+        self.schedule_after(span, WorldEvent::FreeSpace { node: id });
         self.send_to_node(id, Event::Intake(Intake::Closed))?;
         Ok(true)
     }
 
-    fn client_dies(&mut self) -> Result<bool, Violation> {
+    fn disconnect_client(&mut self) -> Result<bool, Violation> {
         let client = self.nemesis.below(self.clients.sessions.len());
-        let Some(ticket) = self.clients.waits(client) else { return Ok(false) };
-        self.gives_up(ticket)?;
+        let Some(ticket) = self.clients.pending_of(client) else { return Ok(false) };
+        self.abandon_request(ticket)?;
         Ok(true)
     }
 }

@@ -12,23 +12,23 @@ use crate::random::Random;
 use crate::tally::Tally;
 
 /// How long a slow link needs for a frame.
-const SLOW: std::ops::RangeInclusive<Duration> =
+const SLOW_FRAME_TIME: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(20)..=Duration::from_millis(400);
 
 /// How much later a replayed frame arrives.
-const REPLAY: std::ops::RangeInclusive<Duration> =
+const REPLAY_DELAY: std::ops::RangeInclusive<Duration> =
     Duration::from_millis(500)..=Duration::from_secs(10);
 
 /// The longest time that a frame waits for a slow link. The link drops further frames, like a full
 /// lane.
-const HELD_BACK_MAX: Duration = Duration::from_secs(3);
+const QUEUE_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// A link with little bandwidth.
-struct Slow {
+struct SlowLink {
     /// How long it needs for a frame.
-    frame: Duration,
+    frame_time: Duration,
     /// When it has sent all frames that wait.
-    free: Time,
+    idle_at: Time,
 }
 
 /// Decides whether and when each frame arrives.
@@ -39,9 +39,9 @@ pub(crate) struct Network {
     /// partial.
     cut: BTreeSet<(NodeId, NodeId)>,
     /// Links with little bandwidth.
-    slow: BTreeMap<(NodeId, NodeId), Slow>,
+    slow: BTreeMap<(NodeId, NodeId), SlowLink>,
     /// The latest arrival time on each link.
-    last: BTreeMap<(NodeId, NodeId), Time>,
+    last_arrival: BTreeMap<(NodeId, NodeId), Time>,
     /// The newest bound proposals on each link, for a replay.
     last_bound: BTreeMap<(NodeId, NodeId), Bytes>,
     /// How many frames were lost, duplicated or delayed.
@@ -52,36 +52,36 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(parameters: NetworkParameters, random: Random) -> Self {
-        let (cut, last, tally) = (BTreeSet::new(), BTreeMap::new(), Tally::default());
+        let (cut, last_arrival, tally) = (BTreeSet::new(), BTreeMap::new(), Tally::default());
         let (slow, last_bound) = (BTreeMap::new(), BTreeMap::new());
-        Self { parameters, random, cut, slow, last, last_bound, disturbed: 0, tally }
+        Self { parameters, random, cut, slow, last_arrival, last_bound, disturbed: 0, tally }
     }
 
     /// The delay after which a message arrives; `None` if it is lost.
-    pub(crate) fn carry(&mut self, now: Time, (from, to): (NodeId, NodeId)) -> Option<Duration> {
-        let is_cut = !self.carries(from, to);
+    pub(crate) fn transmit(&mut self, now: Time, (from, to): (NodeId, NodeId)) -> Option<Duration> {
+        let is_cut = !self.is_link_up(from, to);
         if is_cut || self.random.permille(self.parameters.lost_permille) {
-            self.disturb(if is_cut { "frame into a cut" } else { "frame lost" });
+            self.count_fault(if is_cut { "frame into a cut" } else { "frame lost" });
             return None;
         }
-        Some(self.holds_back(now, (from, to))? + self.delay())
+        Some(self.queue_delay(now, (from, to))? + self.delay())
     }
 
     /// The delays after which copies of the frame arrive; none if the frame is lost. Forwarded
     /// proposals (`Lane::Bulk`) are duplicated only if they are bound to a term. The cluster would
     /// execute the others twice, and no transport repeats a frame by itself.
-    pub(crate) fn carry_frame(
+    pub(crate) fn transmit_frame(
         &mut self,
         now: Time,
         link: (NodeId, NodeId),
         lane: Lane,
         frame: &Bytes,
     ) -> Vec<Duration> {
-        let Some(mut delay) = self.carry(now, link) else { return Vec::new() };
+        let Some(mut delay) = self.transmit(now, link) else { return Vec::new() };
         if lane == Lane::Bulk {
             if self.random.permille(self.parameters.late_forward_permille) {
                 delay += self.random.duration(&self.parameters.spike);
-                self.disturb("forwarded proposal held up");
+                self.count_fault("forwarded proposal held up");
             }
             if !frame::is_bound(frame) {
                 return vec![delay];
@@ -89,13 +89,13 @@ impl Network {
             self.last_bound.insert(link, frame.clone());
         }
         let mut delays = vec![delay];
-        if self.random.permille(self.parameters.doubled_permille) {
+        if self.random.permille(self.parameters.duplicate_permille) {
             delays.push(self.delay());
-            self.disturb("frame doubled");
+            self.count_fault("frame doubled");
         }
         if self.random.permille(self.parameters.replayed_permille) {
-            delays.push(self.random.duration(&REPLAY));
-            self.disturb("frame replayed");
+            delays.push(self.random.duration(&REPLAY_DELAY));
+            self.count_fault("frame replayed");
         }
         delays
     }
@@ -109,29 +109,29 @@ impl Network {
         let sent = self.last_bound.iter().filter(|((_, to), _)| *to == leader);
         let replays: Vec<_> = sent.map(|((from, _), frame)| (*from, frame.clone())).collect();
         for _ in &replays {
-            self.disturb("bound proposal replayed after an election");
+            self.count_fault("bound proposal replayed after an election");
         }
         replays
     }
 
     /// How long a link delays a frame that is sent now; `None` if it drops the frame.
-    fn holds_back(&mut self, now: Time, link: (NodeId, NodeId)) -> Option<Duration> {
+    fn queue_delay(&mut self, now: Time, link: (NodeId, NodeId)) -> Option<Duration> {
         let Some(slow) = self.slow.get_mut(&link) else { return Some(Duration::ZERO) };
-        let free = slow.free.max(now) + slow.frame;
-        let held_back = free.since(now);
-        if held_back > HELD_BACK_MAX {
-            self.disturb("frame dropped by a slow link");
+        let free = slow.idle_at.max(now) + slow.frame_time;
+        let delay = free.since(now);
+        if delay > QUEUE_DELAY_MAX {
+            self.count_fault("frame dropped by a slow link");
             return None;
         }
-        slow.free = free;
-        self.disturb("frame over a slow link");
-        Some(held_back)
+        slow.idle_at = free;
+        self.count_fault("frame over a slow link");
+        Some(delay)
     }
 
     /// Makes the link between two members slow, in one direction or both.
     pub(crate) fn slow_down(&mut self, link: (NodeId, NodeId), random: &mut Random) {
-        let frame = random.duration(&SLOW);
-        let slow = || Slow { frame, free: Time::ZERO };
+        let frame_time = random.duration(&SLOW_FRAME_TIME);
+        let slow = || SlowLink { frame_time, idle_at: Time::ZERO };
         self.slow.insert(link, slow());
         if random.permille(500) {
             self.slow.insert((link.1, link.0), slow());
@@ -140,26 +140,26 @@ impl Network {
 
     /// Records when a frame will arrive, and counts it if it overtakes an earlier one.
     pub(crate) fn record_arrival(&mut self, from: NodeId, to: NodeId, at: Time) {
-        let last = self.last.entry((from, to)).or_default();
+        let last = self.last_arrival.entry((from, to)).or_default();
         if at < *last {
-            self.tally.note("frame overtakes another");
+            self.tally.count("frame overtakes another");
         }
         *last = at.max(*last);
     }
 
-    pub(crate) fn disturb(&mut self, how: &'static str) {
+    pub(crate) fn count_fault(&mut self, how: &'static str) {
         self.disturbed += 1;
-        self.tally.note(how);
+        self.tally.count(how);
     }
 
     /// Whether the link is not cut.
-    pub(crate) fn carries(&self, from: NodeId, to: NodeId) -> bool {
+    pub(crate) fn is_link_up(&self, from: NodeId, to: NodeId) -> bool {
         !self.cut.contains(&(from, to))
     }
 
     /// Whether the connection breaks while a snapshot is sent.
-    pub(crate) fn cuts_off(&mut self) -> bool {
-        self.random.permille(self.parameters.cut_off_permille)
+    pub(crate) fn breaks_transfer(&mut self) -> bool {
+        self.random.permille(self.parameters.broken_transfer_permille)
     }
 
     /// Whether a snapshot arrives although its sender saw the connection break.
@@ -168,14 +168,14 @@ impl Network {
     }
 
     /// How much later such a snapshot arrives.
-    pub(crate) fn late(&mut self) -> Duration {
-        self.random.duration(&REPLAY)
+    pub(crate) fn late_delay(&mut self) -> Duration {
+        self.random.duration(&REPLAY_DELAY)
     }
 
     pub(crate) fn delay(&mut self) -> Duration {
         let spike = self.random.permille(self.parameters.spike_permille);
         if spike {
-            self.disturb("frame held up");
+            self.count_fault("frame held up");
         }
         let range = if spike { &self.parameters.spike } else { &self.parameters.delay };
         self.random.duration(range)
@@ -183,14 +183,14 @@ impl Network {
 
     /// Partitions the members in one of several ways. Returns whether that cut a link.
     pub(crate) fn partition(&mut self, members: &[NodeId], random: &mut Random) -> bool {
-        let way = random.below(5);
+        let shape = random.below(5);
         let one = *random.pick(members);
         let before = self.cut.len();
         let side: BTreeSet<NodeId> =
             members.iter().copied().filter(|_| random.permille(500)).collect();
         for from in members.iter().copied() {
             for to in members.iter().copied() {
-                let cut = match way {
+                let cut = match shape {
                     // Two groups that cannot reach each other.
                     0 => side.contains(&from) != side.contains(&to),
                     // Two groups, of which the first cannot reach the second.
@@ -209,7 +209,7 @@ impl Network {
         }
         let cuts = self.cut.len() > before;
         if cuts {
-            self.tally.note(match way {
+            self.tally.count(match shape {
                 0 => "cut in two",
                 1 => "cut in two one way",
                 2 => "cut off alone",
@@ -229,7 +229,7 @@ impl Network {
     }
 
     /// Cuts all links to one member. It can still send.
-    pub(crate) fn deafen(&mut self, one: NodeId, members: &[NodeId]) {
+    pub(crate) fn block_incoming(&mut self, one: NodeId, members: &[NodeId]) {
         self.cut.extend(members.iter().filter(|other| **other != one).map(|other| (*other, one)));
     }
 
@@ -244,7 +244,7 @@ impl Network {
     }
 
     /// Restores one cut or slow link. Returns whether there was one.
-    pub(crate) fn mend_one(&mut self, random: &mut Random) -> bool {
+    pub(crate) fn heal_one(&mut self, random: &mut Random) -> bool {
         let broken: Vec<_> = self.cut.iter().chain(self.slow.keys()).copied().collect();
         if broken.is_empty() {
             return false;
@@ -255,19 +255,19 @@ impl Network {
     }
 
     /// Restores all links. Returns whether any was cut or slow.
-    pub(crate) fn mend(&mut self) -> bool {
+    pub(crate) fn heal_all(&mut self) -> bool {
         let (cut, slow) = (std::mem::take(&mut self.cut), std::mem::take(&mut self.slow));
         !cut.is_empty() || !slow.is_empty()
     }
 
     /// Ends all disturbances: every frame arrives exactly once.
-    pub(crate) fn calm(&mut self) {
-        self.mend();
+    pub(crate) fn end_faults(&mut self) {
+        self.heal_all();
         self.parameters.lost_permille = 0;
-        self.parameters.doubled_permille = 0;
+        self.parameters.duplicate_permille = 0;
         self.parameters.replayed_permille = 0;
         self.parameters.spike_permille = 0;
         self.parameters.late_forward_permille = 0;
-        self.parameters.cut_off_permille = 0;
+        self.parameters.broken_transfer_permille = 0;
     }
 }

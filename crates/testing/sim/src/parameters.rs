@@ -8,30 +8,30 @@ use consensus::ReadPolicy;
 use pipeline::Inline;
 use state::Retention;
 
-use crate::kinds::FaultKind;
-use crate::part::ConsensusPart;
+use crate::consensus_kind::ConsensusKind;
+use crate::fault_kinds::FaultKind;
 use crate::random::Random;
 
 /// How often each fault happens, and how large and slow things are.
 #[derive(Clone, Debug)]
 pub(crate) struct Parameters {
     /// The consensus implementation. It is an option of the run and not drawn.
-    pub(crate) part: ConsensusPart,
+    pub(crate) consensus: ConsensusKind,
     /// Voters at the start.
     pub(crate) members: usize,
     /// Clients, each with one request at a time.
     pub(crate) clients: usize,
     /// Whether every other client only reads. Such a client does not wait for writes, so it reads
     /// more often from members that are isolated.
-    pub(crate) readers: bool,
+    pub(crate) has_readers: bool,
     /// Clients that watch, each with one stream.
     pub(crate) watchers: usize,
     /// The number of keys that all clients share.
     pub(crate) keys: usize,
     /// The time between two requests of a client.
-    pub(crate) think: RangeInclusive<Duration>,
+    pub(crate) think_time: RangeInclusive<Duration>,
     /// How long a client waits for an answer.
-    pub(crate) patience: Duration,
+    pub(crate) client_timeout: Duration,
     pub(crate) network: NetworkParameters,
     /// How long a sync of the log takes.
     pub(crate) sync: RangeInclusive<Duration>,
@@ -52,12 +52,12 @@ pub(crate) struct Parameters {
     /// The time between two faults.
     pub(crate) fault_every: RangeInclusive<Duration>,
     /// The faults of this run, or none. Faults that are more frequent are listed more than once.
-    pub(crate) kinds: Vec<FaultKind>,
+    pub(crate) faults: Vec<FaultKind>,
     /// Of the members that a disk fault stops, how many lose power. The processes of the others
     /// die.
     pub(crate) power_off_permille: u64,
     /// How long a stopped member stays down.
-    pub(crate) away: RangeInclusive<Duration>,
+    pub(crate) downtime: RangeInclusive<Duration>,
     /// How reads are confirmed.
     pub(crate) reads: ReadPolicy,
     /// The size of a log segment.
@@ -75,9 +75,9 @@ pub(crate) struct Parameters {
     /// How often leases are checkpointed.
     pub(crate) checkpoint_every: Option<Duration>,
     /// Whether the run ends only after all leases have expired.
-    pub(crate) leases_end: bool,
+    pub(crate) awaits_lease_expiry: bool,
     /// Whether some members start with older programs.
-    pub(crate) mixed: bool,
+    pub(crate) mixed_versions: bool,
     /// Whether there are users and roles, which clients change.
     pub(crate) users: bool,
     /// How much history automatic compaction keeps, if it is on.
@@ -159,7 +159,7 @@ pub(crate) struct UpkeepParameters {
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkParameters {
     pub(crate) lost_permille: u64,
-    pub(crate) doubled_permille: u64,
+    pub(crate) duplicate_permille: u64,
     /// Frames that arrive again, much later.
     pub(crate) replayed_permille: u64,
     pub(crate) spike_permille: u64,
@@ -168,7 +168,7 @@ pub(crate) struct NetworkParameters {
     pub(crate) delay: RangeInclusive<Duration>,
     pub(crate) spike: RangeInclusive<Duration>,
     /// Snapshots whose connection breaks.
-    pub(crate) cut_off_permille: u64,
+    pub(crate) broken_transfer_permille: u64,
 }
 
 const fn millis(low: u64, high: u64) -> RangeInclusive<Duration> {
@@ -274,7 +274,7 @@ const DATA_GROUPS: [(u64, &[FaultKind]); 8] = [
 const CLOCKS: &[FaultKind] = &[FaultKind::Drift, FaultKind::Freeze, FaultKind::Jump];
 
 /// Like [`GROUPS`], for the rules for a lost leader. Every run with faults can have them.
-const RULE_GROUPS: [(u64, &[FaultKind]); 3] = [
+const DETECTION_GROUPS: [(u64, &[FaultKind]); 3] = [
     (200, &[FaultKind::FalseReport]),
     (100, &[FaultKind::StalledLog]),
     (60, &[FaultKind::SlowLogs]),
@@ -288,7 +288,7 @@ const FAILOVER_GROUPS: [(u64, &[FaultKind]); 3] = [
 ];
 
 /// Faults that a run with a journal does not have, because its members' logs are in memory.
-const OF_LOG_DISKS: &[FaultKind] =
+const LOG_DISK_FAULTS: &[FaultKind] =
     &[FaultKind::CrashInRecovery, FaultKind::FullDisk, FaultKind::PowerOff];
 
 /// Like [`GROUPS`], for the runs with a journal.
@@ -308,61 +308,61 @@ const AUTOPILOT_GROUPS: [(u64, &[FaultKind]); 3] =
 
 impl Parameters {
     /// Each topic has its own stream of numbers, so that a change of one leaves the others alone.
-    pub(crate) fn of_seed(seed: u64, part: ConsensusPart) -> Self {
+    pub(crate) fn from_seed(seed: u64, consensus: ConsensusKind) -> Self {
         let stream = |topic| Random::new(seed).stream(topic, 0);
         let drawn = Self::draw(&mut stream("parameters"));
-        if part == ConsensusPart::Journal {
+        if consensus == ConsensusKind::Journal {
             return drawn
                 .with_failover(&mut stream("failover"))
                 .with_journal(&mut stream("journal"));
         }
         let drawn = drawn.with_upkeep(&mut stream("upkeep")).with_failover(&mut stream("failover"));
-        Self { part, ..drawn.with_starts(&mut stream("starts")) }
+        Self { consensus, ..drawn.with_starts(&mut stream("starts")) }
     }
 
     /// The parameters of a run with the autopilot. Its steps take seconds, so there are few clients
     /// and faults.
-    pub(crate) fn of_autopilot(seed: u64, part: ConsensusPart) -> Self {
-        assert!(part != ConsensusPart::Journal, "the autopilot does not work with a journal");
+    pub(crate) fn for_autopilot(seed: u64, consensus: ConsensusKind) -> Self {
+        assert!(consensus != ConsensusKind::Journal, "the autopilot does not work with a journal");
         let random = &mut Random::new(seed).stream("autopilot", 0);
         let mut drawn = Self::draw(random).with_failover(random);
-        let kept_permille = *random.pick(&[100, 400, 1_000]);
-        drawn.kinds.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
-        drawn.kinds.retain(|_| random.permille(kept_permille));
-        add_groups(&mut drawn.kinds, &AUTOPILOT_GROUPS, random);
+        let retain_permille = *random.pick(&[100, 400, 1_000]);
+        drawn.faults.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
+        drawn.faults.retain(|_| random.permille(retain_permille));
+        add_groups(&mut drawn.faults, &AUTOPILOT_GROUPS, random);
         (drawn.failover.at_newest_level, drawn.starts.is_strict) = (true, random.permille(700));
         let replace_after = random.duration(&millis(1_000, 8_000));
         Self {
-            part,
+            consensus,
             members: *random.pick(&[1, 3, 3, 3, 5]),
             clients: 2,
-            think: millis(0, 2_000),
+            think_time: millis(0, 2_000),
             fault_every: random.pick(&[millis(100, 1_500), millis(500, 5_000)]).clone(),
-            mixed: false,
+            mixed_versions: false,
             upkeep: Some(UpkeepParameters::draw(random)),
             autopilot: Some(AutopilotParameters {
                 replace_after,
-                priorities: random.within(1..=3),
+                priorities: random.in_range(1..=3),
             }),
             ..drawn
         }
     }
 
     pub(crate) fn draw(random: &mut Random) -> Self {
-        let kinds = Self::draw_kinds(random);
-        let true_clocks = !kinds.iter().any(|kind| CLOCKS.contains(kind));
+        let faults = Self::draw_faults(random);
+        let accurate_clocks = !faults.iter().any(|kind| CLOCKS.contains(kind));
         // Reads that rely on the leader's lease are only linearizable if all clocks run at the same
         // rate.
-        let by_lease = true_clocks && random.permille(250);
+        let by_lease = accurate_clocks && random.permille(250);
         Self {
-            part: ConsensusPart::default(),
+            consensus: ConsensusKind::default(),
             members: *random.pick(&[1, 2, 3, 3, 3, 3, 3, 5, 5, 7]),
             clients: random.below(7) + 2,
-            readers: random.permille(400),
+            has_readers: random.permille(400),
             watchers: random.below(4),
             keys: random.below(12) + 1,
-            think: random.pick(&[millis(0, 50), millis(0, 200), millis(0, 1_000)]).clone(),
-            patience: random.duration(&millis(500, 7_000)),
+            think_time: random.pick(&[millis(0, 50), millis(0, 200), millis(0, 1_000)]).clone(),
+            client_timeout: random.duration(&millis(500, 7_000)),
             network: NetworkParameters::draw(random),
             sync: random.pick(&[millis(0, 1), millis(1, 20), millis(1, 300)]).clone(),
             apply: random.pick(&[millis(0, 1), millis(0, 10), millis(1, 200)]).clone(),
@@ -374,8 +374,8 @@ impl Parameters {
             fault_every: random
                 .pick(&[millis(50, 400), millis(100, 1_000), millis(500, 5_000)])
                 .clone(),
-            kinds,
-            away: random.pick(&[millis(10, 500), millis(500, 10_000)]).clone(),
+            faults,
+            downtime: random.pick(&[millis(10, 500), millis(500, 10_000)]).clone(),
             reads: if by_lease { ReadPolicy::Lease } else { ReadPolicy::Quorum },
             segment_bytes: *random.pick(&[512, 4 << 10, 64 << 10]),
             kept_entries: *random.pick(&[0, 5, 20, 1_000]),
@@ -384,10 +384,10 @@ impl Parameters {
             cached_bytes: *random.pick(&[0, 256, 4 << 10, 1 << 20]),
             ring_bytes: *random.pick(&[0, 500, 4 << 10, 1 << 20]),
             checkpoint_every: random.permille(250).then_some(Duration::from_secs(1)),
-            leases_end: random.permille(250),
+            awaits_lease_expiry: random.permille(250),
             install: random.pick(&[millis(0, 20), millis(1, 300), millis(500, 5_000)]).clone(),
             power_off_permille: 500,
-            mixed: random.permille(250),
+            mixed_versions: random.permille(250),
             users: random.permille(250),
             retention: random.permille(250).then(|| *random.pick(&RETENTIONS)),
             upkeep: None,
@@ -406,23 +406,23 @@ impl Parameters {
             self.add_data_faults(random);
             // Only this check finds every difference.
             upkeep.checks.keyspace.get_or_insert(Duration::from_secs(3));
-            if self.kinds.contains(&FaultKind::AddLearner) && random.permille(700) {
+            if self.faults.contains(&FaultKind::AddLearner) && random.permille(700) {
                 // With this pause, the check for a promotion comes first.
                 upkeep.checks.keyspace = Some(Duration::from_secs(15));
                 upkeep.checks.learners = Some(Duration::from_millis(500));
             }
-        } else if !self.mixed && random.permille(800) {
+        } else if !self.mixed_versions && random.permille(800) {
             return self;
-        } else if !self.kinds.iter().any(|kind| DAMAGE.contains(kind)) {
+        } else if !self.faults.iter().any(|kind| DAMAGE.contains(kind)) {
             let requests = [FaultKind::Repair, FaultKind::Downgrade, FaultKind::Downgrade];
-            self.kinds.extend(requests.iter().filter(|_| random.permille(400)));
+            self.faults.extend(requests.iter().filter(|_| random.permille(400)));
             // An open cluster has only the newest programs.
-            if !self.mixed && random.permille(600) {
-                self.kinds.retain(|kind| *kind != FaultKind::Downgrade);
-                self.kinds.extend([FaultKind::Migrate; 3]);
-            } else if self.kinds.contains(&FaultKind::Downgrade) {
+            if !self.mixed_versions && random.permille(600) {
+                self.faults.retain(|kind| *kind != FaultKind::Downgrade);
+                self.faults.extend([FaultKind::Migrate; 3]);
+            } else if self.faults.contains(&FaultKind::Downgrade) {
                 // A downgrade takes one step to begin, and one for each member.
-                self.kinds.extend([FaultKind::Downgrade; 6]);
+                self.faults.extend([FaultKind::Downgrade; 6]);
             }
         }
         Self { upkeep: Some(upkeep), ..self }
@@ -433,13 +433,13 @@ impl Parameters {
     fn add_data_faults(&mut self, random: &mut Random) {
         self.members = *random.pick(&[3, 3, 3, 3, 4, 5, 5]);
         // A leader with wrong data may not know a lease, which then never expires.
-        self.leases_end = false;
+        self.awaits_lease_expiry = false;
         self.fault_every = random.pick(&[millis(50, 400), millis(100, 1_000)]).clone();
         // With all the other faults, few repairs would get far.
-        let kept_permille = *random.pick(&[0, 300, 1_000]);
-        self.kinds.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
-        self.kinds.retain(|_| random.permille(kept_permille));
-        add_groups(&mut self.kinds, &DATA_GROUPS, random);
+        let retain_permille = *random.pick(&[0, 300, 1_000]);
+        self.faults.retain(|kind| !MEMBERSHIP.contains(kind) && !DAMAGE.contains(kind));
+        self.faults.retain(|_| random.permille(retain_permille));
+        add_groups(&mut self.faults, &DATA_GROUPS, random);
     }
 
     /// Draws how members deal with a lost leader. A quarter of the runs without upkeep is about
@@ -450,8 +450,8 @@ impl Parameters {
         if self.upkeep.is_none() && random.permille(250) {
             self.lose_leaders_often(random);
         }
-        if !self.kinds.is_empty() {
-            add_groups(&mut self.kinds, &RULE_GROUPS, random);
+        if !self.faults.is_empty() {
+            add_groups(&mut self.faults, &DETECTION_GROUPS, random);
         }
         self
     }
@@ -460,7 +460,7 @@ impl Parameters {
     pub(crate) fn with_starts(mut self, random: &mut Random) -> Self {
         self.starts.is_strict = self.upkeep.is_some() && random.permille(500);
         let permille = if self.has_data_faults() { 500 } else { 200 };
-        if !self.kinds.is_empty() && random.permille(permille) {
+        if !self.faults.is_empty() && random.permille(permille) {
             self.starts.delay_max = Duration::from_millis(*random.pick(&[0, 500, 4_000]));
             self.starts.crash_permille = *random.pick(&[0, 30, 80]);
             self.starts.wrong_flag_permille = *random.pick(&[0, 200, 500]);
@@ -472,29 +472,29 @@ impl Parameters {
     fn lose_leaders_often(&mut self, random: &mut Random) {
         self.members = *random.pick(&[3, 3, 3, 5]);
         self.clients = random.below(4) + 5;
-        self.think = random.pick(&[millis(0, 200), millis(0, 1_000)]).clone();
+        self.think_time = random.pick(&[millis(0, 200), millis(0, 1_000)]).clone();
         // A node does not repeat a proposal whose client has given up.
-        self.patience = random.duration(&millis(3_000, 7_000));
+        self.client_timeout = random.duration(&millis(3_000, 7_000));
         self.fault_every = random.pick(&[millis(100, 1_000), millis(500, 2_500)]).clone();
-        self.away = millis(10, 500);
+        self.downtime = millis(10, 500);
         // With these, a follower that misses a few entries needs a snapshot.
         (self.kept_entries, self.engine_sync) = (*random.pick(&[0, 0, 1_000]), millis(10, 200));
         self.checkpoint_every = random.permille(400).then_some(Duration::from_secs(1));
         self.network.late_forward_permille = *random.pick(&[0, 50, 200]);
         (self.failover.at_newest_level, self.failover.renews_at_leader) = (true, true);
         // With all the other faults, there would seldom be a leader to lose.
-        let kept_permille = *random.pick(&[0, 0, 300]);
-        self.kinds.retain(|kind| !DAMAGE.contains(kind) && random.permille(kept_permille));
-        add_groups(&mut self.kinds, &FAILOVER_GROUPS, random);
+        let retain_permille = *random.pick(&[0, 0, 300]);
+        self.faults.retain(|kind| !DAMAGE.contains(kind) && random.permille(retain_permille));
+        add_groups(&mut self.faults, &FAILOVER_GROUPS, random);
     }
 
     /// Lets the members use a journal. They have the newest program, no users, and no upkeep.
     pub(crate) fn with_journal(mut self, random: &mut Random) -> Self {
-        let has_faults = !self.kinds.is_empty();
-        let absent = [OF_LOG_DISKS, DISKS, DAMAGE, MEMBERSHIP];
-        self.kinds.retain(|kind| !absent.iter().any(|kinds| kinds.contains(kind)));
+        let has_faults = !self.faults.is_empty();
+        let absent = [LOG_DISK_FAULTS, DISKS, DAMAGE, MEMBERSHIP];
+        self.faults.retain(|kind| !absent.iter().any(|kinds| kinds.contains(kind)));
         if has_faults {
-            add_groups(&mut self.kinds, &JOURNAL_GROUPS, random);
+            add_groups(&mut self.faults, &JOURNAL_GROUPS, random);
         }
         self.failover.unbound_permille = 0;
         let journal = JournalParameters {
@@ -505,22 +505,29 @@ impl Parameters {
             is_lossy: random.permille(300),
             expiry_rounds: *random.pick(&[1, 2, lifecycle::registration::EXPIRY_ROUNDS]),
         };
-        let (part, reads) = (ConsensusPart::Journal, ReadPolicy::Quorum);
-        Self { part, reads, mixed: false, users: false, journal: Some(journal), ..self }
+        let (consensus, reads) = (ConsensusKind::Journal, ReadPolicy::Quorum);
+        Self {
+            consensus,
+            reads,
+            mixed_versions: false,
+            users: false,
+            journal: Some(journal),
+            ..self
+        }
     }
 
     /// Whether all clocks run at the simulation's rate.
-    pub(crate) fn has_true_clocks(&self) -> bool {
-        !self.kinds.iter().any(|kind| CLOCKS.contains(kind))
+    pub(crate) fn has_accurate_clocks(&self) -> bool {
+        !self.faults.iter().any(|kind| CLOCKS.contains(kind))
     }
 
     /// Whether the run has faults that only a repair can undo.
     pub(crate) fn has_data_faults(&self) -> bool {
-        self.kinds.iter().any(|kind| DATA.contains(kind))
+        self.faults.iter().any(|kind| DATA.contains(kind))
     }
 
     /// Some runs have no faults, and most have a few kinds.
-    fn draw_kinds(random: &mut Random) -> Vec<FaultKind> {
+    fn draw_faults(random: &mut Random) -> Vec<FaultKind> {
         let mut kinds = Vec::new();
         if random.permille(120) {
             return kinds;
@@ -537,13 +544,13 @@ impl Parameters {
 
 impl UpkeepParameters {
     fn draw(random: &mut Random) -> Self {
-        let mut pause =
+        let mut interval =
             |permille| random.permille(permille).then(|| random.duration(&millis(200, 3_000)));
         let checks = upkeep::Checks {
-            keyspace: pause(750),
-            compactions: pause(400),
-            downgrade: pause(1_000),
-            learners: pause(700),
+            keyspace: interval(750),
+            compactions: interval(400),
+            downgrade: interval(1_000),
+            learners: interval(700),
         };
         Self {
             checks,
@@ -557,13 +564,13 @@ impl UpkeepParameters {
 impl NetworkParameters {
     fn draw(random: &mut Random) -> Self {
         let mut sometimes =
-            |most: u64| if random.permille(350) { random.within(1..=most) } else { 0 };
+            |most: u64| if random.permille(350) { random.in_range(1..=most) } else { 0 };
         Self {
             lost_permille: sometimes(200),
-            doubled_permille: sometimes(100),
+            duplicate_permille: sometimes(100),
             replayed_permille: sometimes(50),
             spike_permille: sometimes(50),
-            cut_off_permille: sometimes(500),
+            broken_transfer_permille: sometimes(500),
             delay: random.pick(&[millis(1, 2), millis(1, 20), millis(5, 80)]).clone(),
             spike: millis(200, 3_000),
             late_forward_permille: 0,

@@ -24,7 +24,7 @@ impl Random {
         mix(self.0)
     }
 
-    pub(crate) fn within(&mut self, range: RangeInclusive<u64>) -> u64 {
+    pub(crate) fn in_range(&mut self, range: RangeInclusive<u64>) -> u64 {
         let (low, high) = range.into_inner();
         assert!(low <= high, "the range {low} to {high} is empty");
         low + self.next() % (high - low + 1)
@@ -42,7 +42,7 @@ impl Random {
 
     pub(crate) fn duration(&mut self, range: &RangeInclusive<Duration>) -> Duration {
         let micros = |span: &Duration| u64::try_from(span.as_micros()).expect("spans are short");
-        Duration::from_micros(self.within(micros(range.start())..=micros(range.end())))
+        Duration::from_micros(self.in_range(micros(range.start())..=micros(range.end())))
     }
 
     pub(crate) fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {

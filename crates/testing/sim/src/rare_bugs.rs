@@ -2,15 +2,15 @@
 
 use units::planted::PlantedBug;
 
-use crate::kinds::FaultKind;
+use crate::consensus_kind::ConsensusKind;
+use crate::fault_kinds::FaultKind;
 use crate::parameters::Parameters;
-use crate::part::ConsensusPart;
 
 /// Whether the run of this seed has the faults with which the bug can have an effect.
 #[must_use]
-pub fn can_show(bug: PlantedBug, seed: u64, part: ConsensusPart) -> bool {
-    let parameters = Parameters::of_seed(seed, part);
-    let (has, starts) = (|kind| parameters.kinds.contains(&kind), parameters.starts);
+pub fn can_trigger(bug: PlantedBug, seed: u64, consensus: ConsensusKind) -> bool {
+    let parameters = Parameters::from_seed(seed, consensus);
+    let (has, starts) = (|kind| parameters.faults.contains(&kind), parameters.starts);
     match bug {
         PlantedBug::AdditionUnchecked => has(FaultKind::AddMember) && starts.is_strict,
         PlantedBug::DowngradeEndsEarly => has(FaultKind::Downgrade),
@@ -19,7 +19,7 @@ pub fn can_show(bug: PlantedBug, seed: u64, part: ConsensusPart) -> bool {
         }
         PlantedBug::FoundingNotCompleted => starts.crash_permille > 0,
         PlantedBug::StalledLeaderRenews => {
-            parameters.failover.renews_at_leader && parameters.has_true_clocks()
+            parameters.failover.renews_at_leader && parameters.has_accurate_clocks()
         }
         PlantedBug::StrangerTrusted => has(FaultKind::LoseDirectory),
         PlantedBug::VoteLostByFounding => starts.wrong_flag_permille > 0,

@@ -8,7 +8,7 @@ pub(crate) enum MemberStop {
     /// Its disk has failed or is damaged, so the member must stop.
     Fault(String),
     /// It has found that the journal has lost entries.
-    Loss(consensus::Loss),
+    JournalLoss(consensus::Loss),
     /// Its log lacks entries that it has acknowledged.
     Outdated(lifecycle::StopReason),
     /// The cluster uses a command that the member's program does not support.
@@ -47,6 +47,6 @@ impl From<raftlog::Fault> for MemberStop {
 }
 
 /// Converts a fault of a log or an engine. Such a fault stops the member.
-pub(crate) fn fault<T, F: std::fmt::Display>(result: Result<T, F>) -> Result<T, MemberStop> {
+pub(crate) fn or_stop<T, F: std::fmt::Display>(result: Result<T, F>) -> Result<T, MemberStop> {
     result.map_err(|fault| MemberStop::Fault(fault.to_string()))
 }

@@ -10,32 +10,32 @@ pub struct Tally(BTreeMap<&'static str, u64>);
 
 impl Tally {
     /// Adds one to the count of this name.
-    pub(crate) fn note(&mut self, what: &'static str) {
-        self.add(what, 1);
+    pub(crate) fn count(&mut self, name: &'static str) {
+        self.add(name, 1);
     }
 
-    pub(crate) fn add(&mut self, what: &'static str, times: u64) {
-        *self.0.entry(what).or_default() += times;
+    pub(crate) fn add(&mut self, name: &'static str, times: u64) {
+        *self.0.entry(name).or_default() += times;
     }
 
     /// Adds the counts of another tally.
-    pub fn join(&mut self, other: &Self) {
-        for (what, times) in &other.0 {
-            self.add(what, *times);
+    pub fn merge(&mut self, other: &Self) {
+        for (name, times) in &other.0 {
+            self.add(name, *times);
         }
     }
 
     /// All names with their counts.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, u64)> {
-        self.0.iter().map(|(what, times)| (*what, *times))
+        self.0.iter().map(|(name, times)| (*name, *times))
     }
 }
 
 /// An FNV-1a hash of all events and their times. Two runs of a seed must have the same hash.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Trace(u64);
+pub(crate) struct TraceHasher(u64);
 
-impl Trace {
+impl TraceHasher {
     pub(crate) fn new() -> Self {
         Self(0xcbf2_9ce4_8422_2325)
     }
@@ -46,11 +46,11 @@ impl Trace {
         }
     }
 
-    pub(crate) fn number(&mut self, number: u64) {
+    pub(crate) fn add_u64(&mut self, number: u64) {
         self.add(&number.to_le_bytes());
     }
 
-    pub(crate) fn hash(self) -> u64 {
+    pub(crate) fn finish(self) -> u64 {
         self.0
     }
 }
@@ -60,13 +60,13 @@ impl Trace {
 pub(crate) struct RunLog(Option<Vec<String>>);
 
 impl RunLog {
-    pub(crate) fn new(wanted: bool) -> Self {
-        Self(wanted.then(Vec::new))
+    pub(crate) fn new(is_enabled: bool) -> Self {
+        Self(is_enabled.then(Vec::new))
     }
 
-    pub(crate) fn add(&mut self, now: Time, words: impl FnOnce() -> String) {
+    pub(crate) fn add(&mut self, now: Time, message: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.0 {
-            lines.push(format!("{:>11.6} {}", now.0.as_secs_f64(), words()));
+            lines.push(format!("{:>11.6} {}", now.0.as_secs_f64(), message()));
         }
     }
 

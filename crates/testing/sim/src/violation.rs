@@ -6,24 +6,24 @@
 pub struct Violation(pub(crate) String);
 
 /// The beginning of all violations that the search for an order finds.
-const NO_ORDER: &str = "no order explains";
+const NOT_LINEARIZABLE: &str = "no order explains";
 
 impl Violation {
     /// No order of the clients' calls explains this.
-    pub(crate) fn no_order(this: &str) -> Self {
-        Self(format!("{NO_ORDER} {this}"))
+    pub(crate) fn not_linearizable(call: &str) -> Self {
+        Self(format!("{NOT_LINEARIZABLE} {call}"))
     }
 
     /// Whether the search for an order has found this violation.
     #[must_use]
-    pub fn is_of_order(&self) -> bool {
-        self.0.starts_with(NO_ORDER)
+    pub fn is_linearizability(&self) -> bool {
+        self.0.starts_with(NOT_LINEARIZABLE)
     }
 
     /// A violation with this description.
     #[must_use]
-    pub fn new(words: &str) -> Self {
-        Self(words.into())
+    pub fn new(message: &str) -> Self {
+        Self(message.into())
     }
 }
 

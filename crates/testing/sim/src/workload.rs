@@ -18,11 +18,11 @@ use state::Command;
 use state::auth::Caller;
 use units::{NodeId, Time};
 
-use crate::checks::history::{History, ReadPoint};
-use crate::checks::order::Calls;
+use crate::checks::linearizability::CallRecorder;
+use crate::checks::real_time::{ReadPoint, RealTimeOrder};
 use crate::random::Random;
 
-pub(crate) use users::setup;
+pub(crate) use users::auth_setup;
 pub(crate) use watching::{Streams, WatchClient};
 
 /// A client's request.
@@ -35,7 +35,7 @@ pub(crate) enum ClientRequest {
     /// Read the current state (linearizable).
     Read(Query),
     /// Read the state of any member (serializable).
-    ReadOld(Query),
+    SerializableRead(Query),
     /// Change something.
     Write(Box<Command>),
 }
@@ -49,7 +49,7 @@ pub(crate) enum Query {
 
 impl ClientRequest {
     /// Whether members must agree before the request is answered.
-    fn needs_agreement(&self) -> bool {
+    fn needs_consensus(&self) -> bool {
         matches!(self, Self::Read(_) | Self::Write(_))
     }
 
@@ -60,7 +60,7 @@ impl ClientRequest {
             Self::Hash(_) => "hash",
             Self::Read(Query::Range(_)) => "range",
             Self::Read(Query::Txn(_)) => "reading txn",
-            Self::ReadOld(_) => "serializable read",
+            Self::SerializableRead(_) => "serializable read",
             Self::Write(command) => match &**command {
                 Command { put: Some(_), .. } => "put",
                 Command { delete_range: Some(_), .. } => "delete-range",
@@ -83,12 +83,12 @@ fn is_nested(txn: &TxnRequest) -> bool {
 
 /// The answer to a read.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Answer {
+pub(crate) enum QueryResponse {
     Range(RangeResponse),
     Txn(TxnResponse),
 }
 
-impl Answer {
+impl QueryResponse {
     /// The keys of all records in the answer.
     pub(crate) fn keys(&self) -> Vec<Bytes> {
         let ranges: Vec<&RangeResponse> = match self {
@@ -111,66 +111,66 @@ impl Answer {
 pub(crate) struct Clients {
     pub(crate) sessions: Vec<Session>,
     keys: usize,
-    next: u64,
-    waiting: BTreeMap<Ticket, Waiting>,
-    pub(crate) history: History,
-    pub(crate) calls: Calls,
-    pub(crate) answered: u64,
+    last_ticket: u64,
+    pending: BTreeMap<Ticket, PendingRequest>,
+    pub(crate) real_time: RealTimeOrder,
+    pub(crate) calls: CallRecorder,
+    pub(crate) completed: u64,
     /// How many of them needed the agreement of members.
-    pub(crate) agreed: u64,
+    pub(crate) completed_by_quorum: u64,
 }
 
 /// One client.
 pub(crate) struct Session {
     pub(crate) random: Random,
     /// The last request, if it got no answer and is to be repeated.
-    again: Option<ClientRequest>,
+    retry: Option<ClientRequest>,
     /// The user as which the client has logged in, and the revision of users and roles at that
     /// time.
     login: Option<Caller<'static>>,
 }
 
 /// A request in flight.
-struct Waiting {
+struct PendingRequest {
     client: usize,
     node: NodeId,
     /// The latest position that any client had seen when this request was sent.
     floor: ReadPoint,
-    wanted: ClientRequest,
-    since: Time,
+    request: ClientRequest,
+    sent_at: Time,
 }
 
 impl Clients {
     pub(crate) fn new(sessions: usize, keys: usize, root: &Random) -> Self {
         let session =
-            |nth| Session { random: root.stream("client", nth), again: None, login: None };
+            |nth| Session { random: root.stream("client", nth), retry: None, login: None };
         Self {
             sessions: (0..sessions as u64).map(session).collect(),
             keys,
-            next: 0,
-            waiting: BTreeMap::new(),
-            history: History::default(),
-            calls: Calls::default(),
-            answered: 0,
-            agreed: 0,
+            last_ticket: 0,
+            pending: BTreeMap::new(),
+            real_time: RealTimeOrder::default(),
+            calls: CallRecorder::default(),
+            completed: 0,
+            completed_by_quorum: 0,
         }
     }
 
     /// A number that identifies one request.
-    pub(crate) fn ticket(&mut self) -> Ticket {
-        self.next += 1;
-        Ticket(self.next)
+    pub(crate) fn next_ticket(&mut self) -> Ticket {
+        self.last_ticket += 1;
+        Ticket(self.last_ticket)
     }
 
     /// The requests that wait for an answer of this member.
-    pub(crate) fn waiting_for(&self, node: NodeId) -> Vec<Ticket> {
-        let waiting = self.waiting.iter().filter(|(_, waiting)| waiting.node == node);
+    pub(crate) fn pending_at(&self, node: NodeId) -> Vec<Ticket> {
+        let waiting = self.pending.iter().filter(|(_, waiting)| waiting.node == node);
         waiting.map(|(ticket, _)| *ticket).collect()
     }
 
     /// The request for which the client waits.
-    pub(crate) fn waits(&self, client: usize) -> Option<Ticket> {
-        let mut waiting = self.waiting.iter();
+    pub(crate) fn pending_of(&self, client: usize) -> Option<Ticket> {
+        let mut waiting = self.pending.iter();
         waiting.find(|(_, waiting)| waiting.client == client).map(|(ticket, _)| *ticket)
     }
 }

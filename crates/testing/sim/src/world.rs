@@ -1,8 +1,8 @@
 //! A simulated cluster: its members, network, clients and future events.
 
-mod calls;
 mod checking;
 mod checkpointing;
+mod convergence;
 mod database;
 mod dispatch;
 mod effects;
@@ -10,14 +10,14 @@ mod healing;
 mod journaled;
 mod migration;
 mod offline;
+mod peer_rpc;
 mod pending;
-mod programs;
 mod reconciler;
-mod registering;
+mod registration;
 mod run;
-mod settling;
 mod starts;
 mod tasks;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -33,24 +33,24 @@ use units::{ConfState, Entry, EntryKind, Index, NodeId, Term, Time};
 use upkeep::TaskId;
 use watch::{ReadRequest, StreamId};
 
-use crate::checks::histories::Histories;
-use crate::checks::leases::Renewals;
+use crate::checks::journal_history::JournalHistories;
+use crate::checks::leases::LeaseRenewals;
 use crate::checks::upkeep::UpkeepChecks;
 use crate::checks::{Checks, Violation};
-use crate::kinds::{FaultKind, FaultKinds};
-use crate::machine::Records;
+use crate::fault_kinds::{FaultKind, FaultKinds};
 use crate::member::running::Worker;
-use crate::member::{Member, described};
-use crate::nemesis::{Ambush, Replacement};
+use crate::member::{Member, member_record};
+use crate::nemesis::{MemberReplacement, RepairFaults};
 use crate::network::Network;
 use crate::parameters::Parameters;
 use crate::random::Random;
+use crate::store::Records;
 use crate::tally::RunLog;
-use crate::tally::Trace;
+use crate::tally::TraceHasher;
 use crate::workload::{Clients, Streams, WatchClient};
 
 use database::{Database, JournalCall};
-use pending::{Call, Caller, TaskResult, Tasks};
+use pending::{CallOrigin, PeerCall, PendingTasks, TaskResult};
 pub use run::{Failure, Options, Oracles, Report, run};
 
 /// A future event.
@@ -72,9 +72,9 @@ pub(crate) enum WorldEvent {
     },
     /// A question, or the copy of a repair, reaches a member.
     Call {
-        from: Caller,
+        from: CallOrigin,
         to: NodeId,
-        call: Call,
+        call: PeerCall,
     },
     /// A member's call reaches the journal.
     Journal {
@@ -82,7 +82,7 @@ pub(crate) enum WorldEvent {
         call: Box<JournalCall>,
     },
     /// A request reaches a member that answers it from its own state.
-    Local {
+    LocalRequest {
         node: NodeId,
         ticket: Ticket,
     },
@@ -92,7 +92,7 @@ pub(crate) enum WorldEvent {
         what: MemberEvent,
     },
     /// A member learns that a frame to a peer was lost.
-    Lost {
+    FrameLost {
         from: NodeId,
         to: NodeId,
     },
@@ -115,7 +115,7 @@ pub(crate) enum WorldEvent {
     SnapshotArrives {
         from: (NodeId, u64),
         to: NodeId,
-        heard: bool,
+        is_reported: bool,
         header: Bytes,
         records: Records,
     },
@@ -124,11 +124,11 @@ pub(crate) enum WorldEvent {
         to: NodeId,
     },
     /// A member is told to stop.
-    Stops {
+    Stop {
         node: NodeId,
         incarnation: u64,
     },
-    ReadResponse {
+    ReadWatch {
         stream: StreamId,
     },
     Fault,
@@ -145,7 +145,7 @@ pub(crate) enum MemberEvent {
     CheckpointWait(lifecycle::checkpoints::Effect),
     EngineSync,
     /// A task of upkeep ends, unless it has ended before.
-    Finished(TaskId, Box<TaskResult>),
+    TaskFinished(TaskId, Box<TaskResult>),
     /// The result of a call to the journal arrives, with the checkpoint that the call has read.
     Journal(Box<(JournalEvent, Option<Checkpoint>)>),
     Node(Box<Event>),
@@ -160,10 +160,10 @@ pub(crate) enum MemberEvent {
         bytes_max: usize,
     },
     /// An effect of the member's registration has ended.
-    Registered(Box<lifecycle::registration::Effect>),
+    RegistrationDone(Box<lifecycle::registration::Effect>),
     /// One of the member's threads runs.
-    Runs(Worker),
-    Stops,
+    Run(Worker),
+    Stop,
     Synced,
     /// A proposal or a read of upkeep has waited long enough.
     Timeout(Ticket),
@@ -183,55 +183,56 @@ pub(crate) struct World {
     pub(crate) without: FaultKinds,
     pub(crate) now: Time,
     queue: BTreeMap<(Time, u64), WorldEvent>,
-    counter: u64,
+    next_sequence: u64,
     pub(crate) members: BTreeMap<NodeId, Member>,
     /// The configuration at the highest index that any member has applied.
     pub(crate) configuration: (Index, ConfState),
     /// The state at that index, if members run their upkeep.
     pub(crate) newest_state: Option<Arc<Published>>,
     /// What the upkeep of each member waits for.
-    tasks: BTreeMap<NodeId, Tasks>,
+    tasks: BTreeMap<NodeId, PendingTasks>,
     /// Each member that the autopilot has tried to promote or remove, with the voters at that time.
     decisions: BTreeSet<(NodeId, Vec<NodeId>)>,
     pub(crate) network: Network,
     /// The journal, if the members use one.
     pub(crate) database: Option<Database>,
-    histories: Histories,
+    histories: JournalHistories,
     pub(crate) clients: Clients,
     /// How many clients send requests.
-    clients_on: usize,
+    active_clients: usize,
     pub(crate) watch_clients: Vec<WatchClient>,
     pub(crate) streams: Streams,
     pub(crate) checks: Checks,
     pub(crate) upkeep_checks: UpkeepChecks,
-    pub(crate) renewals: Renewals,
+    pub(crate) renewals: LeaseRenewals,
     /// The reads with which leaders confirm a renewal: its ticket, and their number of stalls.
     confirming: BTreeMap<Ticket, (Ticket, u64)>,
-    pub(crate) ambush: Ambush,
-    pub(crate) operation: Option<Replacement>,
+    pub(crate) repair_faults: RepairFaults,
+    pub(crate) replacement: Option<MemberReplacement>,
     /// Whether faults are injected.
     pub(crate) injects_faults: bool,
     /// Whether clients send no further requests.
-    pub(crate) quiet: bool,
+    pub(crate) clients_stopped: bool,
     /// Whether the operator finishes upgrades unasked. A story does that itself.
     pub(crate) finishes_upgrades: bool,
     pub(crate) log: RunLog,
-    trace: Trace,
+    trace: TraceHasher,
     pub(crate) events: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, options: &Options) -> Self {
-        let draw = if options.autopilot { Parameters::of_autopilot } else { Parameters::of_seed };
-        Self::of(draw(seed, options.part), seed, options)
+        let draw =
+            if options.autopilot { Parameters::for_autopilot } else { Parameters::from_seed };
+        Self::with_parameters(draw(seed, options.consensus), seed, options)
     }
 
     /// A world with these parameters.
-    pub(crate) fn of(parameters: Parameters, seed: u64, options: &Options) -> Self {
+    pub(crate) fn with_parameters(parameters: Parameters, seed: u64, options: &Options) -> Self {
         let root = Random::new(seed);
-        let founders: Vec<NodeId> = (1..=parameters.members as u64).map(NodeId).collect();
-        let founders = ConfState { voters: founders, ..ConfState::default() };
+        let initial: Vec<NodeId> = (1..=parameters.members as u64).map(NodeId).collect();
+        let initial = ConfState { voters: initial, ..ConfState::default() };
         let watching = |nth| WatchClient::new(root.stream("watcher", nth));
         Self {
             seed,
@@ -240,30 +241,30 @@ impl World {
             without: options.without,
             now: Time::ZERO,
             queue: BTreeMap::new(),
-            counter: 0,
+            next_sequence: 0,
             members: BTreeMap::new(),
-            configuration: (Index(0), founders),
+            configuration: (Index(0), initial),
             newest_state: None,
             tasks: BTreeMap::new(),
             decisions: BTreeSet::new(),
             network: Network::new(parameters.network.clone(), root.stream("network", 0)),
             database: parameters.journal.clone().map(|it| Database::new(it, &root)),
-            histories: Histories::default(),
+            histories: JournalHistories::default(),
             clients: Clients::new(parameters.clients, parameters.keys, &root),
-            clients_on: options.clients_max.min(parameters.clients),
+            active_clients: options.clients_max.min(parameters.clients),
             watch_clients: (0..parameters.watchers as u64).map(watching).collect(),
             streams: Streams::default(),
-            checks: Checks::new(options.judge),
-            upkeep_checks: UpkeepChecks::new(crate::machine::config(NodeId(0), &parameters)),
-            renewals: Renewals::default(),
+            checks: Checks::new(options.oracles),
+            upkeep_checks: UpkeepChecks::new(crate::store::config(NodeId(0), &parameters)),
+            renewals: LeaseRenewals::default(),
             confirming: BTreeMap::new(),
-            ambush: Ambush::default(),
-            operation: None,
+            repair_faults: RepairFaults::default(),
+            replacement: None,
             injects_faults: true,
-            quiet: false,
+            clients_stopped: false,
             finishes_upgrades: true,
-            log: RunLog::new(options.story),
-            trace: Trace::new(),
+            log: RunLog::new(options.keeps_log),
+            trace: TraceHasher::new(),
             events: 0,
             faults: BTreeMap::new(),
             root,
@@ -271,28 +272,34 @@ impl World {
         }
     }
 
-    pub(crate) fn begin(&mut self) -> Result<(), Violation> {
+    pub(crate) fn start_cluster(&mut self) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{:?}", self.parameters));
-        self.founders().into_iter().for_each(|id| self.make(id));
+        self.bootstrap_ids().into_iter().for_each(|id| self.create_member(id));
         // With a journal, members register themselves after their start.
         if self.database.is_none() {
-            self.founders().into_iter().for_each(|id| self.draw_program(id));
-            self.checks.founded(&self.founding_entries());
+            self.bootstrap_ids().into_iter().for_each(|id| self.draw_release(id));
+            self.checks.record_bootstrap(&self.bootstrap_entries());
         }
-        for node in self.founders() {
+        for node in self.bootstrap_ids() {
             match self.parameters.starts.delay_max {
                 Duration::ZERO => self.start(node)?,
-                most => {
-                    let delay = self.member(node).random.duration(&(Duration::ZERO..=most));
-                    self.after(delay, WorldEvent::Restart { node });
+                delay_max => {
+                    let delay = self.member(node).random.duration(&(Duration::ZERO..=delay_max));
+                    self.schedule_after(delay, WorldEvent::Restart { node });
                 }
             }
         }
-        for client in 0..self.clients_on {
-            self.after(Duration::from_millis(client as u64), WorldEvent::Client { client });
+        for client in 0..self.active_clients {
+            self.schedule_after(
+                Duration::from_millis(client as u64),
+                WorldEvent::Client { client },
+            );
         }
         for client in 0..self.watch_clients.len() {
-            self.after(Duration::from_millis(client as u64), WorldEvent::WatchClient { client });
+            self.schedule_after(
+                Duration::from_millis(client as u64),
+                WorldEvent::WatchClient { client },
+            );
         }
         if self.parameters.upkeep.is_some() {
             self.schedule_inspection();
@@ -302,16 +309,17 @@ impl World {
     }
 
     /// The members that the flags of the first starts list.
-    pub(crate) fn founders(&self) -> Vec<NodeId> {
+    pub(crate) fn bootstrap_ids(&self) -> Vec<NodeId> {
         (1..=self.parameters.members as u64).map(NodeId).collect()
     }
 
     /// The entries with which all founders start. As in etcd, they add each of them. Commands
     /// follow, like those of an earlier run.
-    fn founding_entries(&self) -> Vec<Entry> {
-        let members: Vec<state::Member> = self.founders().into_iter().map(described).collect();
+    fn bootstrap_entries(&self) -> Vec<Entry> {
+        let members: Vec<state::Member> =
+            self.bootstrap_ids().into_iter().map(member_record).collect();
         let (mut entries, term) = (state::bootstrap(&members), Term(1));
-        for command in self.former_commands() {
+        for command in self.initial_commands() {
             let (kind, index) = (EntryKind::Normal, Index(entries.len() as u64).next());
             entries.push(Entry { kind, term, index, data: state::encode(&command) });
         }
@@ -324,21 +332,24 @@ impl World {
     }
 
     /// Removes and returns all future events that match.
-    pub(crate) fn withdraw(&mut self, chosen: impl Fn(&WorldEvent) -> bool) -> Vec<WorldEvent> {
-        self.queue.extract_if(.., |_, event| chosen(event)).map(|(_, event)| event).collect()
+    pub(crate) fn remove_events(
+        &mut self,
+        filter: impl Fn(&WorldEvent) -> bool,
+    ) -> Vec<WorldEvent> {
+        self.queue.extract_if(.., |_, event| filter(event)).map(|(_, event)| event).collect()
     }
 
-    pub(crate) fn note(&mut self, what: &'static str) {
-        self.checks.tally.note(what);
+    pub(crate) fn count(&mut self, what: &'static str) {
+        self.checks.tally.count(what);
     }
 
     /// Creates a member with an ID that no member has had.
-    pub(crate) fn make(&mut self, id: NodeId) {
+    pub(crate) fn create_member(&mut self, id: NodeId) {
         let disk = self.root.stream("disk", id.0);
         let disk = crate::disk::Disk::new(self.parameters.segment_bytes, disk);
         let member = Member::new(id, disk, self.root.stream("member", id.0));
-        let former = self.members.insert(id, member);
-        assert!(former.is_none(), "member {id} exists already");
+        let previous = self.members.insert(id, member);
+        assert!(previous.is_none(), "member {id} exists already");
     }
 
     pub(crate) fn member(&mut self, id: NodeId) -> &mut Member {
@@ -346,7 +357,7 @@ impl World {
     }
 
     /// Whether clients use this member: it runs, and its data is right.
-    pub(crate) fn serves(&self, id: NodeId) -> bool {
+    pub(crate) fn is_serving(&self, id: NodeId) -> bool {
         self.running(id).is_some() && !self.members[&id].is_suspect
     }
 
@@ -356,14 +367,14 @@ impl World {
     }
 
     /// The newest configuration.
-    pub(crate) fn newest(&self) -> ConfState {
+    pub(crate) fn newest_conf(&self) -> ConfState {
         self.configuration.1.clone()
     }
 
     /// All members that may run now or later: those that are neither removed nor lost.
-    pub(crate) fn ids(&self) -> Vec<NodeId> {
-        let there = |member: &&Member| !member.removed && !member.lost;
-        self.members.values().filter(there).map(|member| member.id).collect()
+    pub(crate) fn live_ids(&self) -> Vec<NodeId> {
+        let is_live = |member: &&Member| !member.removed && !member.lost;
+        self.members.values().filter(is_live).map(|member| member.id).collect()
     }
 
     pub(crate) fn running(&self, id: NodeId) -> Option<NodeId> {
@@ -373,22 +384,27 @@ impl World {
 
     /// The index up to which a running member has applied.
     pub(crate) fn applied(&self, id: NodeId) -> Option<Index> {
-        Some(self.members.get(&id)?.running.as_ref()?.machine.index())
+        Some(self.members.get(&id)?.running.as_ref()?.store.index())
     }
 
-    pub(crate) fn after(&mut self, delay: Duration, event: WorldEvent) {
-        self.at(self.now + delay, event);
+    pub(crate) fn schedule_after(&mut self, delay: Duration, event: WorldEvent) {
+        self.schedule_at(self.now + delay, event);
     }
 
-    pub(crate) fn at(&mut self, at: Time, event: WorldEvent) {
+    pub(crate) fn schedule_at(&mut self, at: Time, event: WorldEvent) {
         // Events of the same moment happen in the order in which they were added.
-        self.counter += 1;
-        self.queue.insert((at, self.counter), event);
+        self.next_sequence += 1;
+        self.queue.insert((at, self.next_sequence), event);
     }
 
-    pub(crate) fn soon(&mut self, id: NodeId, range: RangeInclusive<Duration>, what: MemberEvent) {
+    pub(crate) fn schedule_for(
+        &mut self,
+        id: NodeId,
+        range: RangeInclusive<Duration>,
+        what: MemberEvent,
+    ) {
         let member = self.members.get_mut(&id).expect("members are never deleted");
         let (delay, incarnation) = (member.random.duration(&range), member.incarnation);
-        self.after(delay, WorldEvent::Member { node: id, incarnation, what });
+        self.schedule_after(delay, WorldEvent::Member { node: id, incarnation, what });
     }
 }

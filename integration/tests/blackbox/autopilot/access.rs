@@ -10,7 +10,7 @@ use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
 use super::check_fails;
-use super::identities::{Identity, exchange};
+use super::identities::{TlsClient, http_exchange};
 
 /// The callers that may make a call with authentication, and those that may without it:
 ///
@@ -49,18 +49,18 @@ const RPCS: &str = "
     upgrade.v1.Upgrade/Status                raunAU raun";
 
 /// The endpoints of the peer port that need a peer's certificate.
-const FOR_PEERS: [&str; 4] =
+const PEER_ENDPOINTS: [&str; 4] =
     ["GET /autopilot", "PUT /autopilot/members", "PUT /autopilot/report", "GET /timeline"];
 
 /// The endpoints for guests, and what they tell one that has no valid secret.
-const FOR_GUESTS: [(&str, &str, &str); 4] = [
+const JOIN_ENDPOINTS: [(&str, &str, &str); 4] = [
     ("GET /authority", "", "BEGIN CERTIFICATE"),
     ("PUT /certificates", r#"{WHO, "keys": [[], [], []], "replaces": true}"#, "does not know"),
     ("PUT /address", r#"[{WHO}, "commit"]"#, "does not know"),
     ("PUT /reachability", r#"{"secret": "x", "name": "a", "peer_url": ""}"#, "does not know"),
 ];
 
-const STRANGER: &str =
+const UNKNOWN_CREDENTIAL: &str =
     r#""credential": {"secret": "x", "name": "a", "peer_url": "https://a.invalid:1"}"#;
 
 /// The first field of `UsageRequest`, and the second of `BackupFactsRequest`. Others stay empty.
@@ -69,12 +69,12 @@ struct AnyRequest {
     #[prost(bytes = "vec", tag = "1")]
     key: Vec<u8>,
     #[prost(bool, tag = "2")]
-    wants_authorities: bool,
+    wants_ca_keys: bool,
 }
 
 struct Caller {
     letter: char,
-    identity: Identity,
+    identity: TlsClient,
     token: Option<String>,
 }
 
@@ -92,12 +92,15 @@ fn each_rpc_and_endpoint_serves_only_the_callers_in_the_table() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     for column in [1, 2] {
         for row in &rows {
-            let served = callers.iter().filter(|it| runtime.block_on(is_served(&a, it, row[0])));
+            let served =
+                callers.iter().filter(|it| runtime.block_on(is_authorized(&a, it, row[0])));
             assert_eq!(String::from_iter(served.map(|it| it.letter)), row[column], "{row:?}");
         }
         callers.iter().for_each(|caller| check_peer_port(&a, caller));
         etcdctl.run(&["auth", "disable"]);
-        until("a closed port", || Identity::of_file(None).request(&a, "GET /version", "").is_err());
+        until("a closed port", || {
+            TlsClient::from_pem(None).request(&a, "GET /version", "").is_err()
+        });
     }
     let user = a.issue("user", &a);
     user.run(&["put", "any", "1"]);
@@ -108,7 +111,7 @@ fn each_rpc_and_endpoint_serves_only_the_callers_in_the_table() {
 }
 
 fn callers(machine: &Machine) -> Vec<Caller> {
-    let anonymous = || Identity::of_file(None);
+    let anonymous = || TlsClient::from_pem(None);
     let [admin, user] =
         [("admin", "--role=root"), ("user", "--prefix=app/")].map(|(name, grant)| {
             machine.etcdctl().run(&["user", "add", &format!("{name}:secret")]);
@@ -117,16 +120,16 @@ fn callers(machine: &Machine) -> Vec<Caller> {
                 .request(machine, "POST /v3/auth/authenticate", &body)
                 .expect("no certificate is needed");
             (
-                Identity::issue(machine, name, &[grant]),
+                TlsClient::issue(machine, name, &[grant]),
                 response.rsplit('"').nth(1).map(str::to_owned),
             )
         });
     let callers = [
-        ('r', Identity::of_file(Some(machine.file("root.pem"))), None),
+        ('r', TlsClient::from_pem(Some(machine.file("root.pem"))), None),
         ('a', admin.0, None),
         ('u', user.0, None),
-        ('n', Identity::issue(machine, "root", &["--no-common-name"]), None),
-        ('p', Identity::of_file(Some(machine.file("peer.pem"))), None),
+        ('n', TlsClient::issue(machine, "root", &["--no-common-name"]), None),
+        ('p', TlsClient::from_pem(Some(machine.file("peer.pem"))), None),
         ('A', anonymous(), admin.1),
         ('U', anonymous(), user.1),
         ('0', anonymous(), None),
@@ -135,9 +138,9 @@ fn callers(machine: &Machine) -> Vec<Caller> {
 }
 
 /// Whether a call passes the checks of its caller.
-async fn is_served(machine: &Machine, caller: &Caller, name: &str) -> bool {
+async fn is_authorized(machine: &Machine, caller: &Caller, name: &str) -> bool {
     let key = if name.ends_with("/Usage") { "other".into() } else { Vec::new() };
-    let mut request = Request::new(AnyRequest { key, wants_authorities: name.ends_with("+keys") });
+    let mut request = Request::new(AnyRequest { key, wants_ca_keys: name.ends_with("+keys") });
     if let Some(token) = &caller.token {
         request.metadata_mut().insert("token", token.parse().expect("it is ASCII"));
     }
@@ -146,26 +149,27 @@ async fn is_served(machine: &Machine, caller: &Caller, name: &str) -> bool {
     grpc.ready().await.expect("the channel is lazy");
     let outcome = grpc.server_streaming(request, path, ProstCodec::<_, ()>::default()).await;
     !outcome.is_err_and(|status| {
-        let is_of_transport = std::error::Error::source(&status).is_some();
-        is_of_transport
+        let is_transport_error = std::error::Error::source(&status).is_some();
+        is_transport_error
             || status.code() == Code::PermissionDenied
             || status.message().contains("user name is empty")
     })
 }
 
 fn check_peer_port(machine: &Machine, Caller { letter, identity, .. }: &Caller) {
-    let identity = Identity(tls::Settings { trusts_any_server: true, ..identity.0.clone() });
+    let identity = TlsClient(tls::Settings { trusts_any_server: true, ..identity.0.clone() });
     let request = |protocol: &str, head: &str, body: &str| {
-        exchange(identity.connect(&machine.host, machine.port + 1, protocol)?, head, body)
+        http_exchange(identity.connect(&machine.host, machine.port + 1, protocol)?, head, body)
     };
     let exists = |response: Result<String, String>| response.is_ok_and(|it| !it.starts_with("404"));
-    for head in FOR_PEERS {
+    for head in PEER_ENDPOINTS {
         assert_eq!(exists(request("http/1.1", head, "")), *letter == 'p', "{letter} {head}");
         assert!(!exists(request("etcdd-join", head, "")), "{letter} {head}");
         assert!(!exists(identity.request(machine, head, "")), "{letter} {head}");
     }
-    for (head, body, expected) in FOR_GUESTS {
-        let response = request("etcdd-join", head, &body.replace("WHO", STRANGER)).expect(head);
+    for (head, body, expected) in JOIN_ENDPOINTS {
+        let response =
+            request("etcdd-join", head, &body.replace("WHO", UNKNOWN_CREDENTIAL)).expect(head);
         assert!(response.contains(expected) && !response.contains("KEY"), "{response}");
     }
 }

@@ -13,14 +13,14 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use fastrand::Rng;
 use harness::{READY_LINE, until};
-use integration::{Etcdctl, Machine, PATIENCE, eventually};
+use integration::{Etcdctl, Machine, WAIT_MAX, eventually};
 use jiff::Timestamp;
 use tempfile::TempDir;
 
-use self::model::{Holder, Model, PREFIXES, Phase};
-use super::identities::{Identity, certify};
+use self::model::{AccessModel, CertificateOwner, PREFIXES, RotationPhase};
+use super::identities::{TlsClient, make_certificate};
 use super::leaks::{BackupKey, StolenDisk};
-use super::{check_fails, put_and_wait_for_backup, remarks, three_machines, wait_for_roles};
+use super::{check_fails, put_and_wait_for_backup, run_for_stderr, three_machines, wait_for_roles};
 
 const USERS: [&str; 3] = ["al", "bo", "cy"];
 
@@ -32,11 +32,11 @@ type Operation = fn(&mut World);
 /// A step, and how often it is chosen.
 const OPERATIONS: [(&str, Operation, usize); 12] = [
     ("issue", World::issue, 4),
-    ("sign with openssl", World::sign_elsewhere, 3),
+    ("sign with openssl", World::sign_with_openssl, 3),
     ("renew", World::renew, 2),
     ("edit a role", World::edit_role, 2),
     ("revoke a serial number", World::revoke_serial, 2),
-    ("revoke or delete a user", World::end_user, 3),
+    ("revoke or delete a user", World::revoke_or_delete_user, 3),
     ("stop or start c", World::toggle_machine, 2),
     ("copy the disk of c", World::steal_disk, 2),
     ("replace c", World::replace_machine, 1),
@@ -48,16 +48,16 @@ const OPERATIONS: [(&str, Operation, usize); 12] = [
 /// The cluster, and the files that the model's numbers stand for.
 struct World {
     random: Rng,
-    model: Model,
+    model: AccessModel,
     machines: [Machine; 3],
     /// Each directory has the files of one certificate.
-    certificates: Vec<(PathBuf, Identity)>,
+    certificates: Vec<(PathBuf, TlsClient)>,
     disks: Vec<StolenDisk>,
     /// All but the last one have leaked.
     keys: Vec<BackupKey>,
-    folder: TempDir,
+    dir: TempDir,
     /// The target of the scheduled backups. Each restore has a new one.
-    scheduled: String,
+    backup_target: String,
 }
 
 #[test]
@@ -82,14 +82,14 @@ fn run(seed: u64) {
         let (name, operation, _) = choices[world.random.usize(..choices.len())];
         println!("{step}: {name}");
         operation(&mut world);
-        eventually(PATIENCE, "the access of the model", || world.compare());
+        eventually(WAIT_MAX, "the access of the model", || world.compare_with_model());
     }
 }
 
 impl World {
     fn start(seed: u64) -> Self {
-        let (folder, key) = (TempDir::new().expect("there is room"), BackupKey::generate());
-        let scheduled = new_directory(folder.path());
+        let (dir, key) = (TempDir::new().expect("there is room"), BackupKey::generate());
+        let scheduled = new_directory(dir.path());
         let target = format!("--backup-target={}", scheduled.display());
         let (machines, _) = three_machines(&[
             "--",
@@ -100,20 +100,21 @@ impl World {
         ]);
         Self {
             random: Rng::with_seed(seed),
-            model: Model::default(),
+            model: AccessModel::default(),
             machines,
             certificates: Vec::new(),
             disks: Vec::new(),
             keys: vec![key],
-            scheduled: scheduled.display().to_string(),
-            folder,
+            backup_target: scheduled.display().to_string(),
+            dir,
         }
     }
 
-    fn compare(&self) -> Result<(), String> {
+    fn compare_with_model(&self) -> Result<(), String> {
         for machine in self.machines.iter().filter(|it| it.process.is_some()) {
             for (number, (_, identity)) in self.certificates.iter().enumerate() {
-                let (found, expected) = (access(identity, machine), self.model.access(number));
+                let (found, expected) =
+                    (readable_prefixes(identity, machine), self.model.access(number));
                 if found != expected {
                     let what = format!("certificate {number} at {}", machine.name);
                     return Err(format!("{what}: {found:?}, not {expected:?}; {:?}", self.model));
@@ -122,14 +123,14 @@ impl World {
         }
         let [a, ..] = &self.machines;
         for (number, disk) in self.disks.iter().enumerate() {
-            if disk.gets_certificates(a) != self.model.admits_disk(number) {
+            if disk.can_get_certificates(a) != self.model.is_disk_valid(number) {
                 return Err(format!("disk {number}: {:?}", self.model));
             }
         }
-        let leaked = self.keys.iter().take(self.model.harmless_keys());
+        let leaked = self.keys.iter().take(self.model.retired_key_count());
         for (number, key) in leaked.enumerate() {
-            let mut targets = fs::read_dir(self.folder.path()).expect("it exists").flatten();
-            if targets.any(|target| key.reveals_key_of(a, &target.path())) {
+            let mut targets = fs::read_dir(self.dir.path()).expect("it exists").flatten();
+            if targets.any(|target| key.reveals_ca_key_of(a, &target.path())) {
                 return Err(format!("backup key {number} opens the present CA"));
             }
         }
@@ -137,40 +138,40 @@ impl World {
     }
 
     fn issue(&mut self) {
-        let (user, directory) = (self.any_user(), new_directory(self.folder.path()));
+        let (user, directory) = (self.any_user(), new_directory(self.dir.path()));
         let line =
             format!("cert issue {user} --prefix={} --dir={}", PREFIXES[0], directory.display());
-        remarks(&self.etcdctl(), &line);
+        run_for_stderr(&self.etcdctl(), &line);
         self.model.users.entry(user).or_default().insert(PREFIXES[0]);
         self.add_certificate(user, directory);
     }
 
     /// As an operator does who also uses the CA with other tools.
-    fn sign_elsewhere(&mut self) {
-        if self.model.phase != Phase::Idle {
+    fn sign_with_openssl(&mut self) {
+        if self.model.phase != RotationPhase::Idle {
             return;
         }
-        let (user, directory) = (self.any_user(), new_directory(self.folder.path()));
+        let (user, directory) = (self.any_user(), new_directory(self.dir.path()));
         let [ca, key] = ["ca.crt", "ca.key"].map(|name| self.machines[0].file(name));
-        let file = certify(directory.join("own.pem"), user, Some([&ca, &key]), &[]);
-        self.certificates.push((directory, Identity::of_file(Some(file))));
-        self.model.add_certificate(Holder::User(user));
+        let file = make_certificate(directory.join("own.pem"), user, Some([&ca, &key]), &[]);
+        self.certificates.push((directory, TlsClient::from_pem(Some(file))));
+        self.model.add_certificate(CertificateOwner::User(user));
     }
 
     fn renew(&mut self) {
         let Some((number, user)) = self.any_certificate() else { return };
-        let ((former, identity), copy) =
-            (&self.certificates[number], new_directory(self.folder.path()));
-        if !former.join("ca.crt").exists() {
+        let ((old_dir, identity), copy) =
+            (&self.certificates[number], new_directory(self.dir.path()));
+        if !old_dir.join("ca.crt").exists() {
             return;
         }
-        for file in fs::read_dir(former).expect("it exists").flatten() {
+        for file in fs::read_dir(old_dir).expect("it exists").flatten() {
             fs::copy(file.path(), copy.join(file.file_name())).expect("it is writable");
         }
         let directory = format!("--dir={}", copy.display());
-        match self.etcdctl().attempt(&["cert", "issue", user, "--renew", &directory]) {
+        match self.etcdctl().try_run(&["cert", "issue", user, "--renew", &directory]) {
             Ok(_) if self.model.revoked.contains(&number) => panic!("{number} is revoked"),
-            Ok(said) if said.contains(&identity.serial()) => {}
+            Ok(output) if output.contains(&identity.serial()) => {}
             Ok(_) => self.add_certificate(user, copy),
             Err(error) => assert!(self.model.access(number).is_none(), "{error}"),
         }
@@ -194,21 +195,21 @@ impl World {
         let mistyped =
             format!("{}{}", if serial.starts_with('7') { '6' } else { '7' }, &serial[1..]);
         check_fails(&etcdctl, &format!("cert revoke {mistyped}"), "no known certificate");
-        match etcdctl.attempt(&["cert", "revoke", &serial, "-wjson"]) {
-            Ok(said) => assert!(said.contains(&serial), "{said}"),
+        match etcdctl.try_run(&["cert", "revoke", &serial, "-wjson"]) {
+            Ok(output) => assert!(output.contains(&serial), "{output}"),
             Err(error) => assert!(error.contains("no known certificate"), "{error}"),
         }
         self.model.revoked.insert(number);
     }
 
-    fn end_user(&mut self) {
+    fn revoke_or_delete_user(&mut self) {
         let (user, etcdctl) = (self.any_user(), self.etcdctl());
         if self.random.bool() && self.model.users.remove(user).is_some() {
             etcdctl.run(&["user", "delete", user]);
-        } else if let Err(error) = etcdctl.attempt(&["cert", "revoke", user]) {
+        } else if let Err(error) = etcdctl.try_run(&["cert", "revoke", user]) {
             assert!(error.contains("unlisted ones are revoked"), "{error}");
         }
-        self.model.revoke(Holder::User(user));
+        self.model.revoke(CertificateOwner::User(user));
         // A certificate has its time only to the second.
         let second = Timestamp::now().as_second();
         until("the next second", || Timestamp::now().as_second() > second);
@@ -222,14 +223,14 @@ impl World {
     }
 
     fn steal_disk(&mut self) {
-        let (c, directory) = (&self.machines[2], new_directory(self.folder.path()));
+        let (c, directory) = (&self.machines[2], new_directory(self.dir.path()));
         if c.process.is_none() {
             return;
         }
         fs::copy(c.file("root.pem"), directory.join("own.pem")).expect("it is writable");
-        self.disks.push(StolenDisk::of(c));
+        self.disks.push(StolenDisk::copy_from(c));
         self.certificates
-            .push((directory.clone(), Identity::of_file(Some(directory.join("own.pem")))));
+            .push((directory.clone(), TlsClient::from_pem(Some(directory.join("own.pem")))));
         self.model.add_disk();
     }
 
@@ -237,16 +238,16 @@ impl World {
         self.machines[2].stop();
         let status = self.etcdctl().json(&["autopilot", "status"]);
         self.etcdctl().remove_member(status["members"][2]["id"].as_str().expect("c is listed"));
-        self.join_successor();
+        self.join_replacement();
     }
 
     fn rotate(&mut self) {
-        let (etcdctl, is_undone) = (self.etcdctl(), self.random.u8(..5) == 0);
-        let step = match (self.model.phase, is_undone) {
-            (Phase::Idle, _) => return self.start_rotation(),
+        let (etcdctl, should_abort) = (self.etcdctl(), self.random.u8(..5) == 0);
+        let step = match (self.model.phase, should_abort) {
+            (RotationPhase::Idle, _) => return self.start_rotation(),
             (_, true) => "abort",
-            (Phase::Trusting, _) => "reissue",
-            (Phase::Reissuing, _) => "finish",
+            (RotationPhase::Trusting, _) => "reissue",
+            (RotationPhase::Reissuing, _) => "finish",
         };
         println!("ca {step}");
         etcdctl.run(&["ca", step, "--force"]);
@@ -266,19 +267,19 @@ impl World {
         }
         println!("{line}");
         let etcdctl = self.etcdctl();
-        eventually(PATIENCE, &line, || etcdctl.attempt(&Vec::from_iter(line.split(' '))));
+        eventually(WAIT_MAX, &line, || etcdctl.try_run(&Vec::from_iter(line.split(' '))));
         self.model.start_rotation(self.keys.len() - 1);
         if is_lost {
-            self.join_successor();
+            self.join_replacement();
         }
         // A timer still has the first key.
-        let timer = self.folder.path().join(format!("timer-{}", self.model.backups.len()));
-        remarks(
+        let timer = self.dir.path().join(format!("timer-{}", self.model.backups.len()));
+        run_for_stderr(
             &etcdctl,
             &format!("backup save {} --encrypt-to={}", timer.display(), self.keys[0].recipient()),
         );
         self.save();
-        put_and_wait_for_backup(&etcdctl, "rotating", &self.scheduled);
+        put_and_wait_for_backup(&etcdctl, "rotating", &self.backup_target);
     }
 
     fn save(&mut self) {
@@ -300,16 +301,17 @@ impl World {
         let keys = String::from_iter(self.keys.iter().map(|key| key.private() + "\n"));
         let [target, identity] = ["manual", "identity"].map(|name| self.path(name));
         fs::write(&identity, keys).expect("it is writable");
-        self.scheduled = new_directory(self.folder.path()).display().to_string();
+        self.backup_target = new_directory(self.dir.path()).display().to_string();
         let point = format!("--number={number}");
         let flags = ["--restore", &target, &point, "--identity-file", &identity];
-        self.machines[0].init(&[&flags[..], &["--", "--backup-target", &self.scheduled]].concat());
+        self.machines[0]
+            .init(&[&flags[..], &["--", "--backup-target", &self.backup_target]].concat());
         self.model.restore(number);
         self.join(&[1, 2]);
     }
 
     /// Gives the address of the removed machine c to a new one, and saves the removal.
-    fn join_successor(&mut self) {
+    fn join_replacement(&mut self) {
         fs::remove_dir_all(self.machines[2].file("")).expect("it was set up");
         self.model.remove_machine();
         self.join(&[2]);
@@ -334,10 +336,10 @@ impl World {
     fn add_certificate(&mut self, user: &'static str, directory: PathBuf) {
         let [certificate, key] =
             ["crt", "key"].map(|it| directory.join(format!("client-{user}.{it}")));
-        let mut identity = Identity::of_file(None);
+        let mut identity = TlsClient::from_pem(None);
         identity.0.own = Some(tls::Pair { certificate, key });
         self.certificates.push((directory, identity));
-        self.model.add_certificate(Holder::User(user));
+        self.model.add_certificate(CertificateOwner::User(user));
     }
 
     fn any_user(&mut self) -> &'static str {
@@ -353,7 +355,7 @@ impl World {
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).display().to_string()
+        self.dir.path().join(name).display().to_string()
     }
 
     fn recipient(&self) -> String {
@@ -362,7 +364,7 @@ impl World {
 }
 
 /// The prefixes that a client can read at a member; `None` if it cannot connect.
-fn access(identity: &Identity, machine: &Machine) -> Option<BTreeSet<&'static str>> {
+fn readable_prefixes(identity: &TlsClient, machine: &Machine) -> Option<BTreeSet<&'static str>> {
     identity.request(machine, "GET /version", "").ok()?;
     let can_read = |prefix: &&str| {
         let body = format!(r#"{{"key":"{}"}}"#, BASE64_STANDARD.encode(prefix));

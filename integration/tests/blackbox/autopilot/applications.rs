@@ -5,16 +5,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use harness::until;
-use integration::{Cluster, Machine, PATIENCE, Server, succeed};
+use integration::{Cluster, Machine, Server, WAIT_MAX, succeed};
 
-use super::identities::{Identity, PUT, cert_issue, certify};
+use super::identities::{PUT, TlsClient, cert_issue, make_certificate};
 use super::{RECIPIENT, check_fails, identity_files};
 
 #[test]
-fn the_gateway_logs_in_by_certificate_and_refuses_other_origins() {
+fn the_gateway_authenticates_by_certificate_and_rejects_other_origins() {
     let mut a = Machine::new("a");
     a.init(&["--tls-san=Balancer.example", "--", "--cors=https://friend:443", "--enable-v2"]);
-    let mut user = Identity::issue(&a, "user", &["--prefix=app/"]);
+    let mut user = TlsClient::issue(&a, "user", &["--prefix=app/"]);
     user.0.server_name = Some("balancer.example".into());
     for (head, body, expected) in [
         ("POST /v3/kv/put", PUT, "revision"),
@@ -28,20 +28,21 @@ fn the_gateway_logs_in_by_certificate_and_refuses_other_origins() {
         let response = user.request(&a, head, body).unwrap();
         assert!(response.contains(expected), "{head}: {response}");
     }
-    assert!(Identity::of_file(None).request(&a, "GET /version", "").is_err());
+    assert!(TlsClient::from_pem(None).request(&a, "GET /version", "").is_err());
 
-    let mut etcdctl = Command::new(Server::under_test().beside("etcdctl"));
+    let mut etcdctl = Command::new(Server::under_test().sibling("etcdctl"));
     succeed(etcdctl.env("ETCDD_DIR", a.file("")).args(["get", "k", "--endpoints", &a.url()]));
 }
 
 #[test]
 fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
     let mut a = Machine::new("a");
-    let (folder, is_ca) = (a.folder.path().to_owned(), "basicConstraints=critical,CA:TRUE");
-    let root = certify(folder.join("company"), "Root", None, &[is_ca]);
+    let (dir, is_ca) = (a.dir.path().to_owned(), "basicConstraints=critical,CA:TRUE");
+    let root = make_certificate(dir.join("company"), "Root", None, &[is_ca]);
     let [first, second] = ["first", "second"].map(|name| {
         let limits = [is_ca, "nameConstraints=critical,permitted;DNS:corp.example"];
-        let own = certify(folder.join(name), "Team/DC=example/DC=corp", Some([&root; 2]), &limits);
+        let own =
+            make_certificate(dir.join(name), "Team/DC=example/DC=corp", Some([&root; 2]), &limits);
         let chain = own.with_extension("chain");
         fs::write(&chain, [&root, &own].map(|it| fs::read(it).unwrap()).concat()).unwrap();
         [
@@ -49,10 +50,10 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
             format!("--authority-key={}", own.display()),
         ]
     });
-    a.check_refused(&["init", &first[0], &first[1], "--tls-san=other.example"], "not authorized");
+    a.check_rejected(&["init", &first[0], &first[1], "--tls-san=other.example"], "not authorized");
     a.init(&[&first[0], &first[1], "--tls-san=etcd.corp.example"]);
     let check = |flag: &str| {
-        let [ca, certificate, key] = Identity::issue(&a, "user", &[flag]).files();
+        let [ca, certificate, key] = TlsClient::issue(&a, "user", &[flag]).files();
         for trusted in [&ca, &root.display().to_string()] {
             let mut openssl = Command::new(harness::installed("bin/openssl"));
             openssl.args([
@@ -69,8 +70,13 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
         }
     };
     check("--prefix=app/");
-    let [by_root, by_first] = [root.clone(), folder.join("first")].map(|ca| {
-        Identity::of_file(Some(certify(ca.with_extension("user"), "root", Some([&ca; 2]), &[])))
+    let [by_root, by_first] = [root.clone(), dir.join("first")].map(|ca| {
+        TlsClient::from_pem(Some(make_certificate(
+            ca.with_extension("user"),
+            "root",
+            Some([&ca; 2]),
+            &[],
+        )))
     });
     assert!(!by_root.can_put(&a) && by_first.can_put(&a));
 
@@ -89,16 +95,16 @@ fn openssl_accepts_an_intermediate_ca_whose_root_cannot_certify_users() {
     for step in ["start", "reissue", "finish"] {
         etcdctl.run(&["ca", step, "--force"]);
     }
-    let [ca, ..] = Identity::issue(&a, "user", &["--renew"]).files();
+    let [ca, ..] = TlsClient::issue(&a, "user", &["--renew"]).files();
     assert_eq!(fs::read_to_string(ca).unwrap().matches("BEGIN").count(), 1, "the root is gone");
 }
 
 #[test]
-fn a_timer_renews_in_place_until_the_user_is_deleted() {
+fn cert_issue_renews_in_place_until_the_user_is_deleted() {
     let mut a = Machine::new("a");
     a.init(&[]);
     let (user, etcdctl) =
-        (Identity::issue(&a, "user", &["--prefix=app/", "--life=1s"]), a.etcdctl());
+        (TlsClient::issue(&a, "user", &["--prefix=app/", "--life=1s"]), a.etcdctl());
     let warns = || {
         String::from_utf8_lossy(&etcdctl.output(&["doctor"], "").stdout)
             .contains("user certificates are expiring")
@@ -106,10 +112,10 @@ fn a_timer_renews_in_place_until_the_user_is_deleted() {
     until("a finding", warns);
     let [_, certificate, key] = user.files();
     fs::set_permissions(&certificate, Permissions::from_mode(0o640)).unwrap();
-    let former_key = fs::read(&key).unwrap();
+    let old_key = fs::read(&key).unwrap();
     assert_eq!(cert_issue(&a, "user", &["--renew", "--life=7d"])["changed"], true);
     assert_eq!(cert_issue(&a, "user", &["--renew"])["changed"], false);
-    assert_eq!(fs::read(&key).unwrap(), former_key);
+    assert_eq!(fs::read(&key).unwrap(), old_key);
     assert_eq!(fs::metadata(&certificate).unwrap().permissions().mode() & 0o777, 0o640);
     assert!(user.can_put(&a) && !warns());
 
@@ -119,25 +125,25 @@ fn a_timer_renews_in_place_until_the_user_is_deleted() {
     assert!(!user.can_put(&a));
     check_fails(
         &etcdctl,
-        &format!("cert issue user --renew --dir={}", a.folder.path().display()),
+        &format!("cert issue user --renew --dir={}", a.dir.path().display()),
         "is revoked",
     );
 }
 
 /// The registry also lacks a certificate that expired days ago.
 #[test]
-fn a_revocation_ends_the_watch_of_a_certificate_without_a_record() {
+fn revoking_an_unregistered_certificate_closes_its_watch() {
     let mut a = Machine::new("a");
     a.init(&[]);
-    let file = certify(
-        a.folder.path().join("own"),
+    let file = make_certificate(
+        a.dir.path().join("own"),
         "root",
         Some([&a.file("ca.crt"), &a.file("ca.key")]),
         &[],
     );
     let watcher = a.etcdctl_with(file.clone(), file).spawn(&["watch", "key", "--rev=1"]);
     a.etcdctl().run(&["put", "key", "first"]);
-    watcher.wait_for_line("first", PATIENCE).unwrap();
+    watcher.wait_for_line("first", WAIT_MAX).unwrap();
     assert_eq!(a.etcdctl().json(&["cert", "revoke", "root"])["revoked"], 1);
     a.wait_for("transport: certificate serial");
     a.etcdctl().run(&["put", "key", "second"]);
@@ -153,31 +159,31 @@ fn members_with_a_root_password_file_never_serve_without_authentication() {
     until("a refusal", || {
         cluster
             .own_etcdctl()
-            .attempt(&["put", "key", "1"])
+            .try_run(&["put", "key", "1"])
             .unwrap_err()
             .contains("user name is empty")
     });
-    let mut etcdctl = Command::new(Server::under_test().beside("etcdctl"));
+    let mut etcdctl = Command::new(Server::under_test().sibling("etcdctl"));
     etcdctl.env("ETCDD_PASSWORD_FILE", file.path()).args(["--user=root", "put", "key", "1"]);
     succeed(etcdctl.arg("--endpoints").arg(cluster.endpoints().join(",")));
 }
 
 #[test]
-fn revocations_cover_an_earlier_point_and_the_certificates_of_a_drill() {
-    let ([mut a, mut drill], folders) =
+fn revocations_apply_to_earlier_restore_points_and_to_certificates_from_a_drill() {
+    let ([mut a, mut drill], dirs) =
         (["a", "drill"].map(Machine::new), [(); 2].map(|()| tempfile::tempdir().unwrap()));
     let ([key, _], [target, own]) =
-        (identity_files(a.folder.path()), folders.each_ref().map(|it| it.path().to_str().unwrap()));
+        (identity_files(a.dir.path()), dirs.each_ref().map(|it| it.path().to_str().unwrap()));
     a.init(&[]);
     let (etcdctl, save) = (a.etcdctl(), ["backup", "save", target, "--encrypt-to", RECIPIENT]);
     cert_issue(&a, "web.a", &["--prefix=app/"]);
     check_fails(
         &etcdctl,
-        &format!("cert issue web_a --dir={}", a.folder.path().display()),
+        &format!("cert issue web_a --dir={}", a.dir.path().display()),
         "belongs to the user",
     );
     etcdctl.run(&save);
-    let later = Identity::issue(&a, "web.a", &[]);
+    let later = TlsClient::issue(&a, "web.a", &[]);
     etcdctl.run(&["cert", "revoke", &later.serial()]);
     etcdctl.run(&save);
     a.stop();
@@ -192,33 +198,38 @@ fn revocations_cover_an_earlier_point_and_the_certificates_of_a_drill() {
         "--backup-target",
     ];
     drill.init(&[&restore[1..], &[own]].concat());
-    let rehearsed = Identity::issue(&drill, "web.a", &[]);
-    assert!(rehearsed.can_put(&drill) && !later.can_put(&drill));
+    let drill_identity = TlsClient::issue(&drill, "web.a", &[]);
+    assert!(drill_identity.can_put(&drill) && !later.can_put(&drill));
     drill.spawn(&[&restore[..], &[target]].concat()).wait_for("has the data of a member");
 
     a.spawn(&["init"]).wait_for(harness::READY_LINE);
-    assert!(rehearsed.can_put(&a));
+    assert!(drill_identity.can_put(&a));
     etcdctl.run(&["cert", "revoke", "web.a"]);
-    until("the revocation", || !rehearsed.can_put(&a));
+    until("the revocation", || !drill_identity.can_put(&a));
 }
 
 #[test]
 fn a_certificate_from_a_second_ca_is_revoked_by_its_serial_number_or_its_user() {
     let mut a = Machine::new("a");
     a.init(&[]);
-    let folder = a.folder.path();
-    let ca = certify(folder.join("second"), "Second", None, &["basicConstraints=critical,CA:TRUE"]);
+    let dir = a.dir.path();
+    let ca = make_certificate(
+        dir.join("second"),
+        "Second",
+        None,
+        &["basicConstraints=critical,CA:TRUE"],
+    );
     let [own, second] = [&a.file("ca.crt"), &ca].map(|it| fs::read_to_string(it).unwrap());
     let without_key = &second[second.find("-----BEGIN CERTIFICATE").unwrap()..];
     fs::write(a.file("ca.crt"), own + without_key).unwrap();
     cert_issue(&a, "user", &["--prefix=app/"]);
     let [one, other] = ["one", "other"].map(|name| {
-        Identity::of_file(Some(certify(folder.join(name), "user", Some([&ca; 2]), &[])))
+        TlsClient::from_pem(Some(make_certificate(dir.join(name), "user", Some([&ca; 2]), &[])))
     });
     for (identity, name) in [(&one, one.serial()), (&other, "user".to_owned())] {
         assert!(identity.can_put(&a));
         // Only the user has a listed certificate.
-        assert_eq!(a.etcdctl().attempt(&["cert", "revoke", &name]).is_ok(), name == "user");
+        assert_eq!(a.etcdctl().try_run(&["cert", "revoke", &name]).is_ok(), name == "user");
         until("the revocation", || !identity.can_put(&a));
     }
 }

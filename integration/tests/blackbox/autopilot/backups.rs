@@ -8,14 +8,15 @@ use integration::{Cluster, Server, succeed};
 use tempfile::TempDir;
 
 use super::{
-    RECIPIENT, identity_files, is_stored, piloted, put_and_wait_for_backup, wait_for_line,
+    RECIPIENT, contains_on_disk, identity_files, prepare_with_autopilot, put_and_wait_for_backup,
+    wait_for_line,
 };
 use crate::debug::metric;
 use crate::disk_full::Disk;
 use crate::migration::put;
 
 #[test]
-fn a_start_removes_only_the_drafts_of_an_interrupted_backup_even_without_a_quorum() {
+fn startup_removes_only_the_temporary_files_of_a_backup_even_without_a_quorum() {
     let spill = TempDir::new().expect("there is room");
     let flag = format!("--backup-spill-dir={}", spill.path().display());
     let mut cluster = Cluster::start_with(2, &[&flag]);
@@ -23,23 +24,28 @@ fn a_start_removes_only_the_drafts_of_an_interrupted_backup_even_without_a_quoru
     let member = &cluster.members[0];
     let directories = [member.data_dir.join("member/backup"), spill.path().join(name)];
     cluster.members.iter_mut().for_each(integration::Member::kill);
-    let [drafts, others] = ["etcdctl-backup-a1b2c3", "manual.db"]
+    let [temp_files, others] = ["etcdctl-backup-a1b2c3", "manual.db"]
         .map(|name| directories.each_ref().map(|directory| directory.join(name)));
     directories.iter().try_for_each(fs::create_dir).expect("there is room");
-    drafts.iter().chain(&others).try_for_each(|it| fs::write(it, "data")).expect("there is room");
+    temp_files
+        .iter()
+        .chain(&others)
+        .try_for_each(|it| fs::write(it, "data"))
+        .expect("there is room");
     cluster.members[0].spawn();
-    harness::until("the drafts are gone", || !drafts.iter().any(|it| it.exists()));
+    harness::until("the drafts are gone", || !temp_files.iter().any(|it| it.exists()));
     assert!(others.iter().all(|it| it.exists()));
 }
 
 #[test]
 fn backups_continue_through_failures_and_no_empty_cluster_replaces_them() {
-    let folder = TempDir::new().expect("there is room");
-    let [target, away] = ["target", "away"].map(|it| folder.path().join(it).display().to_string());
+    let dir = TempDir::new().expect("there is room");
+    let [target, away] = ["target", "away"].map(|it| dir.path().join(it).display().to_string());
     fs::create_dir(&target).expect("the folder is writable");
-    let mut cluster = piloted(3, &[&format!("--backup-target={target}"), "--backup-interval=1s"]);
+    let mut cluster =
+        prepare_with_autopilot(3, &[&format!("--backup-target={target}"), "--backup-interval=1s"]);
     cluster.start_all();
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     put_and_wait_for_backup(&etcdctl, "first", &target);
     fs::rename(&target, &away).expect("the folder is writable");
     wait_for_line(&etcdctl, &["autopilot", "events"], &["failed to save a backup"]);
@@ -69,15 +75,15 @@ fn a_follower_saves_the_backups_if_the_leader_has_no_target() {
     cluster.members[1].add_flag("--backup-interval=1s".into());
     cluster.start_all();
     cluster.make_leader(0);
-    put_and_wait_for_backup(&cluster.own_etcdctl().patient(), "key", &target);
+    put_and_wait_for_backup(&cluster.own_etcdctl().with_long_timeout(), "key", &target);
 }
 
 #[test]
 fn scheduled_backups_do_not_count_toward_the_limits_of_root() {
-    let folder = TempDir::new().expect("there is room");
-    let target = &folder.path().display().to_string();
+    let dir = TempDir::new().expect("there is room");
+    let target = &dir.path().display().to_string();
     let cluster = Cluster::start_with(1, &["--backup-target", target, "--backup-interval=1s"]);
-    let mut etcdctl = cluster.own_etcdctl().patient();
+    let mut etcdctl = cluster.own_etcdctl().with_long_timeout();
     wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
     let setup = "user add root:p; user grant-role root root; user add b:p; user grant-role b root; \
                  limit set root --requests-per-second=1 --watchers=0; auth enable";
@@ -91,17 +97,17 @@ fn scheduled_backups_do_not_count_toward_the_limits_of_root() {
 }
 
 #[test]
-fn a_bare_mount_point_is_no_empty_target() {
+fn an_unmounted_mount_point_is_not_mistaken_for_an_empty_target() {
     let mut cluster =
         Cluster::prepare(Server::under_test(), 1, &["--autopilot", "--backup-interval=1s"]);
     let [target, away, table] =
         ["a disk", "away", "fstab"].map(|it| cluster.path().join(it).display().to_string());
     let row = format!("server:/backups\t{}/ nfs defaults 0 0\n", target.replace(' ', "\\040"));
     fs::create_dir(&target).and_then(|()| fs::write(&table, &row)).expect("it is writable");
-    let (etcdctl, member) = (cluster.own_etcdctl().patient(), &mut cluster.members[0]);
+    let (etcdctl, member) = (cluster.own_etcdctl().with_long_timeout(), &mut cluster.members[0]);
     member.add_flag(format!("--autopilot-founders={}", member.peer_url));
     member.add_flag(format!("--backup-target={target}"));
-    member.run_by(&["env", &format!("LIBMOUNT_FSTAB={table}")]);
+    member.set_launcher(&["env", &format!("LIBMOUNT_FSTAB={table}")]);
     member.spawn();
     member.wait_for_log(&["not serving clients yet", "is not mounted"]);
     fs::write(&table, format!("#{row}")).expect("it is writable");
@@ -116,14 +122,14 @@ fn a_bare_mount_point_is_no_empty_target() {
 }
 
 #[test]
-fn a_target_that_is_full_or_hangs_disturbs_no_client_and_no_stop() {
+fn a_full_or_hung_target_blocks_neither_clients_nor_shutdown() {
     harness::require_root();
     let disk = Disk::of_size("8m");
     let (target, filler) = (&disk.path().display().to_string(), disk.path().join("filler"));
     fs::write(&filler, vec![1; 9 << 20]).expect_err("the disk is smaller");
     chown(target, Some(379), None).expect("root can do that");
     let mut cluster = Cluster::start_with(1, &["--backup-target", target, "--backup-interval=1s"]);
-    let (etcdctl, member) = (cluster.own_etcdctl().patient(), &mut cluster.members[0]);
+    let (etcdctl, member) = (cluster.own_etcdctl().with_long_timeout(), &mut cluster.members[0]);
     member.wait_for_log(&["failed to save a backup", "space left"]);
     etcdctl.run(&["put", "full", "1"]);
     fs::remove_file(filler).expect("the file exists");
@@ -141,8 +147,8 @@ fn a_target_that_is_full_or_hangs_disturbs_no_client_and_no_stop() {
 #[test]
 fn encrypted_backups_expire_across_compactions_without_the_private_key() {
     let mut cluster = Cluster::start(1);
-    let (etcdctl, folder) = (cluster.own_etcdctl().patient(), cluster.path().to_owned());
-    let [target, file] = ["target", "file"].map(|it| folder.join(it).display().to_string());
+    let (etcdctl, dir) = (cluster.own_etcdctl().with_long_timeout(), cluster.path().to_owned());
+    let [target, file] = ["target", "file"].map(|it| dir.join(it).display().to_string());
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
     wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
     let compact = |puts: usize| {
@@ -157,12 +163,14 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
         assert!(etcdctl.run(&save).contains(" changes, encrypted"));
     }
     // A manifest lists the bytes of a key as numbers.
-    assert!(!is_stored(target.as_ref(), "hidden") && !is_stored(target.as_ref(), "104,105,100"));
-    etcdctl.wait_for_refusal(&save[..3], "has encrypted backups");
-    let ([right, wrong], restore) =
-        (identity_files(&folder), ["backup", "restore", &target, &file]);
-    etcdctl.wait_for_refusal(&restore, "no identity file");
-    etcdctl.wait_for_refusal(&[&restore[..], &["--identity-file", &wrong]].concat(), "wrong key");
+    assert!(
+        !contains_on_disk(target.as_ref(), "hidden")
+            && !contains_on_disk(target.as_ref(), "104,105,100")
+    );
+    etcdctl.wait_for_rejection(&save[..3], "has encrypted backups");
+    let ([right, wrong], restore) = (identity_files(&dir), ["backup", "restore", &target, &file]);
+    etcdctl.wait_for_rejection(&restore, "no identity file");
+    etcdctl.wait_for_rejection(&[&restore[..], &["--identity-file", &wrong]].concat(), "wrong key");
     etcdctl.run(&[&restore[..], &["--identity-file", &right]].concat());
     assert!(
         etcdctl.run(&["backup", "verify", &target, "--identity-file", &right]).contains("2 keys")
@@ -172,8 +180,8 @@ fn encrypted_backups_expire_across_compactions_without_the_private_key() {
     let member = &mut cluster.members[0];
     member.kill();
     member.wipe();
-    let etcdutl = Server::under_test().beside("etcdutl");
-    succeed(&mut member.restore_command(&etcdutl, file.as_ref(), &member.listing()));
+    let etcdutl = Server::under_test().sibling("etcdutl");
+    succeed(&mut member.restore_command(&etcdutl, file.as_ref(), &member.initial_cluster_entry()));
     member.start();
     compact(20);
     assert!(etcdctl.run(&save).contains("Deleted backups: 0"));

@@ -15,13 +15,13 @@ use crate::doctor::Report;
 use crate::doctor::members::set_faults;
 use crate::inspect::recorded_time;
 use crate::stale_logs::copy;
-use crate::timelines::{force, wait_for_timeline};
+use crate::timelines::{force_new_cluster, wait_for_timeline};
 
 /// One member that saves encrypted backups every second.
-fn saving_to(target: &str, flags: &[&str]) -> (Cluster, Etcdctl) {
+fn start_with_backups(target: &str, flags: &[&str]) -> (Cluster, Etcdctl) {
     let own = ["--backup-target", target, "--backup-interval=1s", "--backup-encrypt-to", RECIPIENT];
     let cluster = Cluster::start_with(1, &[&own, flags].concat());
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     put_and_wait_for_backup(&etcdctl, "first", target);
     (cluster, etcdctl)
 }
@@ -40,7 +40,7 @@ fn write_and_compact(etcdctl: &Etcdctl) {
 }
 
 /// Makes two writes and saves them. Then the member's disk returns to the time before.
-fn roll_back(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
+fn roll_back_disk(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
     let old = member.data_dir.with_extension("old");
     member.kill();
     copy(&member.data_dir, &old);
@@ -53,12 +53,12 @@ fn roll_back(member: &mut Member, etcdctl: &Etcdctl, save: impl FnOnce()) {
 }
 
 #[test]
-fn a_forced_member_starts_a_chain_and_an_emptied_one_is_refused() {
+fn a_forced_cluster_starts_a_new_chain_and_a_wiped_cluster_is_rejected() {
     let mut cluster = Cluster::start(3);
     wait_for_timeline(&mut cluster);
     cluster.make_leader(0);
-    let [first, last] =
-        [0, 2].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).patient());
+    let [first, last] = [0, 2]
+        .map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).with_long_timeout());
     let (target, [key, _]) =
         (cluster.path().join("backups").display().to_string(), identity_files(cluster.path()));
     let save = ["backup", "save", &target, "--encrypt-to", RECIPIENT];
@@ -69,7 +69,7 @@ fn a_forced_member_starts_a_chain_and_an_emptied_one_is_refused() {
     first.run(&save);
     cluster.members.iter_mut().for_each(Member::kill);
 
-    force(&mut cluster.members[2]);
+    force_new_cluster(&mut cluster.members[2]);
     write_and_compact(&last);
     let report = Report::wait_for(&last, &["--backup", &target], &["backup-missing"]);
     report.check_mentions("backup-missing", "another timeline");
@@ -85,17 +85,19 @@ fn a_forced_member_starts_a_chain_and_an_emptied_one_is_refused() {
     cluster.start_all();
     write_and_compact(&first);
     (0..20).for_each(|_| drop(first.run(&["put", "more", ""])));
-    assert!(first.attempt(&save).is_err_and(|it| it.contains("has another history")));
+    assert!(first.try_run(&save).is_err_and(|it| it.contains("has another history")));
 }
 
 #[test]
 fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
     let mut cluster = Cluster::start(1);
     wait_for_timeline(&mut cluster);
-    let (etcdctl, target) =
-        (cluster.own_etcdctl().patient(), cluster.path().join("backups").display().to_string());
+    let (etcdctl, target) = (
+        cluster.own_etcdctl().with_long_timeout(),
+        cluster.path().join("backups").display().to_string(),
+    );
     let save = ["backup", "save", &target, "--keep=1", "--encrypt-to", RECIPIENT];
-    roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
+    roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
     let output = etcdctl.run(&save);
     assert!(
         output.contains("may not continue") && output.contains("Deleted backups: 0"),
@@ -110,12 +112,12 @@ fn a_rolled_back_member_does_not_displace_its_backups_after_a_compaction() {
 fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
     let mut cluster = Cluster::start(1);
     wait_for_timeline(&mut cluster);
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     let [target, file] =
         ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
     let save = ["backup", "save", &target, "--full", "--keep=1"];
-    roll_back(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
-    force(&mut cluster.members[0]);
+    roll_back_disk(&mut cluster.members[0], &etcdctl, || drop(etcdctl.run(&save)));
+    force_new_cluster(&mut cluster.members[0]);
     (0..2).for_each(|_| drop(etcdctl.run(&["put", "filler", "current"])));
     recorded_time(&etcdctl);
     let time = format!("--time={}", etcdctl.json(&save[..3])["time"].as_str().unwrap());
@@ -126,19 +128,19 @@ fn pruning_does_not_make_a_revision_or_a_time_select_the_abandoned_history() {
 }
 
 #[test]
-fn a_time_before_a_force_selects_the_backups_that_the_survivor_lacks() {
+fn a_time_before_a_forced_start_selects_backups_with_writes_that_the_survivor_lost() {
     let mut cluster = Cluster::start(1);
     wait_for_timeline(&mut cluster);
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     let [target, file] =
         ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
     let (save, mut time) = (["backup", "save", &target], String::new());
     recorded_time(&etcdctl);
-    roll_back(&mut cluster.members[0], &etcdctl, || {
+    roll_back_disk(&mut cluster.members[0], &etcdctl, || {
         let saved = etcdctl.json(&save)["time"].as_str().unwrap().parse::<Timestamp>().unwrap();
         time = format!("--time={}", saved + Duration::from_millis(1));
     });
-    force(&mut cluster.members[0]);
+    force_new_cluster(&mut cluster.members[0]);
     recorded_time(&etcdctl);
     etcdctl.run(&save);
 
@@ -147,8 +149,8 @@ fn a_time_before_a_force_selects_the_backups_that_the_survivor_lacks() {
     let newest = etcdctl.output(&["backup", "restore", &target, &file], "");
     assert!(String::from_utf8_lossy(&newest.stderr).contains("backup 1 is ahead"), "{newest:?}");
     let get = ["get", "k", "--snapshot", &target, &time];
-    let said = Command::new(&etcdctl.path).args(get).output().unwrap().stderr;
-    assert!(String::from_utf8_lossy(&said).contains("of backup 1\n"), "{said:?}");
+    let stderr = Command::new(&etcdctl.path).args(get).output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&stderr).contains("of backup 1\n"), "{stderr:?}");
 }
 
 #[test]
@@ -156,18 +158,18 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
     for is_forced in [false, true] {
         let mut cluster = Cluster::start(1);
         wait_for_timeline(&mut cluster);
-        let etcdctl = cluster.own_etcdctl().patient();
+        let etcdctl = cluster.own_etcdctl().with_long_timeout();
         let [target, plan] =
             ["backups", "plan"].map(|it| cluster.path().join(it).display().to_string());
         let (save, mut time) = (["backup", "save", &target], String::new());
         recorded_time(&etcdctl);
-        roll_back(&mut cluster.members[0], &etcdctl, || {
+        roll_back_disk(&mut cluster.members[0], &etcdctl, || {
             time = recorded_time(&etcdctl);
             harness::until("the second has ended", || recorded_time(&etcdctl) > time);
             etcdctl.run(&save);
         });
         if is_forced {
-            force(&mut cluster.members[0]);
+            force_new_cluster(&mut cluster.members[0]);
         }
         recorded_time(&etcdctl);
         (0..3).for_each(|_| drop(etcdctl.run(&["put", "filler", "later"])));
@@ -176,7 +178,7 @@ fn a_rollback_by_time_finds_the_writes_that_a_disk_has_lost() {
         let rollback =
             ["rollback", "filler", "-y", "--from-backup", &target, "--time", &time, "--plan-file"];
         let rollback = [&rollback[..], &[&plan]].concat();
-        assert!(etcdctl.attempt(&rollback).unwrap_err().contains("pass --other-history"));
+        assert!(etcdctl.try_run(&rollback).unwrap_err().contains("pass --other-history"));
         etcdctl.run(&[&rollback[..], &["--other-history"]].concat());
         assert_eq!(etcdctl.run(&["get", "filler"]), "filler\nlost\n");
     }
@@ -187,7 +189,7 @@ fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     set_faults(&mut cluster, 0, &["FAULT_CLOCK_AHEAD_S=-600"]);
     cluster.start_all();
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     for (member, ahead_s) in [(0, "-600"), (1, "0")] {
         let [target, file] = ["backups", "file"]
             .map(|it| cluster.path().join(format!("{it}-{member}")).display().to_string());
@@ -198,8 +200,8 @@ fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
         save.env("FAULT_CLOCK_AHEAD_S", ahead_s).args(["backup", "save", &target, &endpoint]);
         integration::succeed(&mut save);
         let restore = ["backup", "restore", &target, &file, "--time=2999-01-01T00:00:00Z"];
-        let said = String::from_utf8(etcdctl.output(&restore, "").stderr).unwrap();
-        assert_eq!(said.contains("s behind other machines"), member == 0, "{said}");
+        let stderr = String::from_utf8(etcdctl.output(&restore, "").stderr).unwrap();
+        assert_eq!(stderr.contains("s behind other machines"), member == 0, "{stderr}");
     }
 
     let target = &cluster.path().join("backups-1").display().to_string();
@@ -220,17 +222,17 @@ fn a_restore_by_time_avoids_a_member_with_a_wrong_clock_or_warns() {
 }
 
 #[test]
-fn a_time_during_a_drill_needs_a_number_even_without_holds() {
+fn restoring_a_time_during_a_drill_requires_a_backup_number_even_without_holds() {
     let [mut production, mut drill] = [(); 2].map(|()| Cluster::start(1));
     wait_for_timeline(&mut production);
     production.members[0].terminate();
     drill.members[0].kill();
     copy(&production.members[0].data_dir, &drill.members[0].data_dir);
-    force(&mut drill.members[0]);
+    force_new_cluster(&mut drill.members[0]);
     production.members[0].start();
     let [target, file] = ["backups", "file"].map(|it| drill.path().join(it).display().to_string());
     let times = [&production, &drill, &drill, &production].map(|cluster| {
-        let etcdctl = cluster.own_etcdctl().patient();
+        let etcdctl = cluster.own_etcdctl().with_long_timeout();
         let revision = etcdctl.json(&["put", "key", "value"])["header"]["revision"].to_string();
         etcdctl.run(&["compaction", &revision]);
         let saved = etcdctl.json(&["backup", "save", &target, "--new-cluster"]);
@@ -238,23 +240,23 @@ fn a_time_during_a_drill_needs_a_number_even_without_holds() {
     });
     for time in &times[..3] {
         let time = format!("--time={}", *time + Duration::from_millis(1));
-        let restored = drill.own_etcdctl().attempt(&["backup", "restore", &target, &file, &time]);
+        let restored = drill.own_etcdctl().try_run(&["backup", "restore", &target, &file, &time]);
         assert!(restored.unwrap_err().contains("  backup 4:"));
     }
     let time = format!("--time={}", times[0] + Duration::from_millis(1));
     let first = format!(", from {}\n  backup 2:", production.members[0].peer_url);
     for (number, expected) in [("--number=4", &*first), ("--number=9", "has no backup 9")] {
         let restore = ["backup", "restore", &target, &file, &time, number];
-        let error = drill.own_etcdctl().attempt(&restore).unwrap_err();
+        let error = drill.own_etcdctl().try_run(&restore).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
-fn a_backup_from_a_clock_that_is_behind_misleads_no_restore_and_no_retention() {
+fn a_backup_from_a_slow_clock_affects_neither_restores_nor_retention() {
     let mut cluster = Cluster::start(1);
     set_faults(&mut cluster, 0, &[]);
-    let etcdctl = cluster.own_etcdctl().patient();
+    let etcdctl = cluster.own_etcdctl().with_long_timeout();
     let target = &cluster.path().join("backups").display().to_string();
     recorded_time(&etcdctl);
     etcdctl.run(&["backup", "save", target]);
@@ -277,7 +279,7 @@ fn a_backup_from_a_clock_that_is_behind_misleads_no_restore_and_no_retention() {
 fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
-    let (mut cluster, etcdctl) = saving_to(target, &[]);
+    let (mut cluster, etcdctl) = start_with_backups(target, &[]);
     etcdctl.run(&["role", "add", "starts-a-chain"]);
     put_and_wait_for_backup(&etcdctl, "second", target);
     let before = files(backups.path(), "json");
@@ -289,20 +291,20 @@ fn a_clock_that_is_ten_days_ahead_deletes_nothing() {
     assert!(files(backups.path(), "json").starts_with(&before));
     let file = format!("{target}/restored");
     let error = etcdctl
-        .attempt(&["backup", "restore", target, &file, "--time=2999-01-01T00:00:00Z"])
+        .try_run(&["backup", "restore", target, &file, "--time=2999-01-01T00:00:00Z"])
         .unwrap_err();
     assert!(error.contains("out of order") && error.contains("  backup "), "{error}");
 }
 
 #[test]
-fn a_truncated_or_altered_file_causes_a_finding_and_a_full_backup() {
+fn a_damaged_file_causes_a_doctor_finding_and_a_full_backup() {
     let truncate: fn(&mut Vec<u8>) = Vec::clear;
     for (extension, damage) in
         [("snapshot", truncate), ("snapshot", |it| it[500] ^= 1), ("json", truncate)]
     {
         let backups = TempDir::new().unwrap();
         let target = &backups.path().display().to_string();
-        let (mut cluster, etcdctl) = saving_to(target, &[]);
+        let (mut cluster, etcdctl) = start_with_backups(target, &[]);
         put_and_wait_for_backup(&etcdctl, "second", target);
         let file = files(backups.path(), extension).pop().unwrap();
         let mut bytes = fs::read(&file).unwrap();
@@ -316,11 +318,11 @@ fn a_truncated_or_altered_file_causes_a_finding_and_a_full_backup() {
 }
 
 #[test]
-fn expired_chains_make_room_in_a_full_target() {
+fn expired_chains_are_deleted_to_free_space_in_a_full_target() {
     harness::require_root();
     let disk = Disk::of_size("8m");
     let target = &disk.path().display().to_string();
-    let (mut cluster, etcdctl) = saving_to(target, &[]);
+    let (mut cluster, etcdctl) = start_with_backups(target, &[]);
     for role in ["one", "two", "three"] {
         etcdctl.run(&["role", "add", role]);
         put_and_wait_for_backup(&etcdctl, role, target);
@@ -338,11 +340,12 @@ fn expired_chains_make_room_in_a_full_target() {
 fn etcdctl_prunes_a_full_target_so_that_its_next_save_succeeds() {
     harness::require_root();
     let (disk, cluster) = (Disk::of_size("8m"), Cluster::start(1));
-    let (etcdctl, target) = (cluster.own_etcdctl().patient(), disk.path().display().to_string());
+    let (etcdctl, target) =
+        (cluster.own_etcdctl().with_long_timeout(), disk.path().display().to_string());
     let save = ["backup", "save", &target, "--full", "--keep-for=1ms"];
     (0..3).for_each(|_| drop(etcdctl.run(&save[..4])));
     fs::write(disk.path().join("filler"), vec![1; 9 << 20]).expect_err("the disk is smaller");
-    assert!(etcdctl.attempt(&save).is_err_and(|it| it.contains("space left")));
+    assert!(etcdctl.try_run(&save).is_err_and(|it| it.contains("space left")));
     etcdctl.run(&save);
 }
 
@@ -362,27 +365,29 @@ fn doctor_reports_a_target_that_is_local_to_each_machine() {
 /// That release extends an encrypted chain with the changes of a rolled-back member.
 #[test]
 fn a_restore_refuses_a_chain_that_release_0_1_3_has_spliced() {
-    let mut cluster = Cluster::start_of(&Server::of_release(integration::Release::V0_1_3), 1, &[]);
-    let present = cluster.own_etcdctl().patient();
-    let former = Etcdctl { path: cluster.members[0].server().beside("etcdctl"), ..present.clone() };
+    let mut cluster =
+        Cluster::start_server(&Server::of_release(integration::Release::V0_1_3), 1, &[]);
+    let new_etcdctl = cluster.own_etcdctl().with_long_timeout();
+    let old_etcdctl =
+        Etcdctl { path: cluster.members[0].server().sibling("etcdctl"), ..new_etcdctl.clone() };
     let [target, file] =
         ["backups", "file"].map(|it| cluster.path().join(it).display().to_string());
     let (save, [key, _]) =
         (["backup", "save", &target, "--encrypt-to", RECIPIENT], identity_files(cluster.path()));
-    wait_for_line(&former, &["upgrade", "status"], &["next: nothing"]);
-    former.run(&save);
+    wait_for_line(&old_etcdctl, &["upgrade", "status"], &["next: nothing"]);
+    old_etcdctl.run(&save);
     // Both releases read each other's manifests.
-    roll_back(&mut cluster.members[0], &former, || {
-        assert_eq!(present.json(&save)["kind"], "changes")
+    roll_back_disk(&mut cluster.members[0], &old_etcdctl, || {
+        assert_eq!(new_etcdctl.json(&save)["kind"], "changes")
     });
-    write_and_compact(&former);
-    assert_eq!(former.json(&save)["kind"], "changes");
+    write_and_compact(&old_etcdctl);
+    assert_eq!(old_etcdctl.json(&save)["kind"], "changes");
 
     let restore =
         ["backup", "restore", &target, &file, "--identity-file", &key, "--skip-hash-check"];
-    let error = present.attempt(&restore[..6]).unwrap_err();
+    let error = new_etcdctl.try_run(&restore[..6]).unwrap_err();
     assert!(error.contains("does not restore the state"), "{error}");
     let verify = ["backup", "verify", &target, "--identity-file", &key];
-    present.wait_for_refusal(&verify, "differs from the cluster");
-    present.run(&restore);
+    new_etcdctl.wait_for_rejection(&verify, "differs from the cluster");
+    new_etcdctl.run(&restore);
 }

@@ -8,11 +8,13 @@ use integration::{Cluster, Machine, Member, Server};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use super::{RECIPIENT, identity_files, piloted, put_and_wait_for_backup, wait_for_roles};
+use super::{
+    RECIPIENT, identity_files, prepare_with_autopilot, put_and_wait_for_backup, wait_for_roles,
+};
 use crate::migration::put;
-use crate::remedies::check_has;
+use crate::remedies::check_has_key;
 use crate::stale_logs::copy;
-use crate::timelines::{FENCED, FORCE, force};
+use crate::timelines::{FENCED, FORCE, force_new_cluster};
 
 /// Three voters from `etcdd init`.
 fn three_machines(flags: &[&str]) -> [Machine; 3] {
@@ -25,7 +27,7 @@ fn three_machines(flags: &[&str]) -> [Machine; 3] {
 }
 
 /// A member that restores if it has no data. It is not started.
-fn restorer(flags: &[&str]) -> Cluster {
+fn prepare_restoring_member(flags: &[&str]) -> Cluster {
     let flags = [&["--autopilot", "--autopilot-restore"], flags].concat();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &flags);
     let member = &mut cluster.members[0];
@@ -50,7 +52,7 @@ fn a_majority_stops_with_its_data_and_keys_when_a_partitioned_machine_is_forced(
 
 #[test]
 fn empty_members_with_the_force_flag_wait_for_the_one_with_data() {
-    let mut cluster = piloted(3, &["--strict-reconfig-check=false"]);
+    let mut cluster = prepare_with_autopilot(3, &["--strict-reconfig-check=false"]);
     cluster.start_all();
     wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
     put(&cluster.members[2], "kept");
@@ -61,16 +63,16 @@ fn empty_members_with_the_force_flag_wait_for_the_one_with_data() {
         member.spawn();
         member.wait_for_log(&["not serving clients yet"]);
     }
-    force(&mut cluster.members[2]);
+    force_new_cluster(&mut cluster.members[2]);
     wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
     cluster.members.iter_mut().for_each(Member::kill);
     cluster.start_all();
     wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
-    check_has(&cluster.members[0], "kept");
+    check_has_key(&cluster.members[0], "kept");
 }
 
 #[test]
-fn old_machines_stay_out_while_the_machine_with_an_earlier_revision_restarts() {
+fn old_machines_stay_fenced_while_a_machine_restored_to_an_earlier_revision_is_down() {
     let backups = TempDir::new().unwrap();
     let (target, [key, _]) =
         (&backups.path().display().to_string(), identity_files(backups.path()));
@@ -85,7 +87,7 @@ fn old_machines_stay_out_while_the_machine_with_an_earlier_revision_restarts() {
     put_and_wait_for_backup(&a.etcdctl(), "mistake", target);
     (a.process, b.process, c.process) = (None, None, None);
 
-    let log = a.folder.path().join("log");
+    let log = a.dir.path().join("log");
     copy(&a.file("data/member/wal"), &log);
     fs::remove_dir_all(a.file("data")).unwrap();
     let log_flag = format!("--wal-dir={}", log.display());
@@ -109,17 +111,17 @@ fn a_drill_and_a_forced_clone_only_read_the_target() {
     let target = &backups.path().display().to_string();
     let flags = ["--backup-target", target, "--backup-interval=1s"];
     let mut production = Cluster::start_with(1, &flags);
-    let etcdctl = production.own_etcdctl().patient();
+    let etcdctl = production.own_etcdctl().with_long_timeout();
     put_and_wait_for_backup(&etcdctl, "saved", target);
     production.members[0].kill();
     let listed = etcdctl.run(&["backup", "list", target]);
 
     let clone = Cluster::prepare(Server::under_test(), 1, &[&flags[..], &[FORCE]].concat());
     copy(&production.members[0].data_dir, &clone.members[0].data_dir);
-    let mut copies = [clone, restorer(&flags)];
+    let mut copies = [clone, prepare_restoring_member(&flags)];
     for member in copies.iter_mut().flat_map(|cluster| &mut cluster.members) {
         member.start();
-        check_has(member, "saved");
+        check_has_key(member, "saved");
         member.wait_for_log(&["failed to save a backup", "may be a copy"]);
     }
     assert_eq!(etcdctl.run(&["backup", "list", target]), listed);
@@ -131,7 +133,7 @@ fn a_drill_and_a_forced_clone_only_read_the_target() {
 fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
     let production = Cluster::start(1);
     let (etcdctl, source) = (
-        production.own_etcdctl().patient(),
+        production.own_etcdctl().with_long_timeout(),
         production.path().join("backups").display().to_string(),
     );
     let saved = ["1", "2", "3", "4"].map(|value| {
@@ -141,7 +143,7 @@ fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
     let time = format!("time={}", saved[2]["time"].as_str().expect("it is text"));
     for (point, expected) in [("number=1", "1"), ("rev=3", "2"), (&time, "3")] {
         let point = format!("--autopilot-restore-{point}");
-        let mut restored = restorer(&["--autopilot-restore-from", &source, &point]);
+        let mut restored = prepare_restoring_member(&["--autopilot-restore-from", &source, &point]);
         restored.start_all();
         assert_eq!(
             restored.own_etcdctl().run(&["get", "key", "--print-value-only"]).trim(),
@@ -149,8 +151,11 @@ fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
         );
     }
     assert_eq!(fs::read_dir(&source).unwrap().count(), 8);
-    let mut missing =
-        restorer(&["--autopilot-restore-from", &source, "--autopilot-restore-number=9"]);
+    let mut missing = prepare_restoring_member(&[
+        "--autopilot-restore-from",
+        &source,
+        "--autopilot-restore-number=9",
+    ]);
     missing.members[0].fail_to_start(&["has no backup 9"]);
 }
 
@@ -158,9 +163,10 @@ fn the_autopilot_restores_a_number_a_revision_or_a_time_from_another_source() {
 fn a_leftover_restore_point_is_refused_in_the_next_disaster() {
     let backups = TempDir::new().unwrap();
     let target = &backups.path().display().to_string();
-    let mut cluster = restorer(&["--backup-target", target, "--backup-interval=1s"]);
+    let mut cluster =
+        prepare_restoring_member(&["--backup-target", target, "--backup-interval=1s"]);
     cluster.start_all();
-    let (etcdctl, member) = (cluster.own_etcdctl().patient(), &mut cluster.members[0]);
+    let (etcdctl, member) = (cluster.own_etcdctl().with_long_timeout(), &mut cluster.members[0]);
     let revision = put_and_wait_for_backup(&etcdctl, "first", target);
     let number = etcdctl.run(&["backup", "list", target]).lines().count();
     member.add_flag(format!("--autopilot-restore-number={number}"));
@@ -182,7 +188,12 @@ fn a_leftover_source_does_not_replace_the_clusters_own_backups() {
     let [source, target] =
         [&origin.path().join("backups"), backups.path()].map(|it| it.display().to_string());
     origin.own_etcdctl().run(&["backup", "save", &source]);
-    let mut cluster = restorer(&["--autopilot-restore-from", &source, "--backup-target", &target]);
+    let mut cluster = prepare_restoring_member(&[
+        "--autopilot-restore-from",
+        &source,
+        "--backup-target",
+        &target,
+    ]);
     cluster.start_all();
     let member = &mut cluster.members[0];
     member.wait_for_log(&["saved a backup"]);
@@ -194,14 +205,14 @@ fn a_leftover_source_does_not_replace_the_clusters_own_backups() {
 }
 
 #[test]
-fn a_failed_restore_is_not_resumed_on_the_former_data() {
+fn a_failed_restore_is_not_resumed_on_the_old_data() {
     let (mut machine, backups) = (Machine::new("a"), TempDir::new().unwrap());
     let target = &backups.path().display().to_string();
     machine.init(&[]);
     let saved = machine.etcdctl().json(&["backup", "save", target]);
     until("the lineage", || machine.file("data/member/lineage.json").exists());
     machine.process = None;
-    let (data, away) = (machine.file("data"), machine.folder.path().join("away"));
+    let (data, away) = (machine.file("data"), machine.dir.path().join("away"));
     fs::rename(&data, &away).unwrap();
     let name = saved["file"].as_str().unwrap();
     fs::write(backups.path().join(name), "").unwrap();
@@ -233,13 +244,13 @@ fn a_restore_on_a_replica_fences_the_voter_until_it_is_unfenced() {
         a.spawn(&["join"]).wait_for(FENCED);
         b.process = None;
     }
-    let mut unfence = Command::new(Server::under_test().beside("etcdutl"));
+    let mut unfence = Command::new(Server::under_test().sibling("etcdutl"));
     integration::succeed(unfence.args(["unfence", "--data-dir"]).arg(a.file("data")));
     a.spawn(&["join"]).wait_for(READY_LINE);
 }
 
 #[test]
-fn a_force_flag_that_stays_in_a_join_command_acts_once() {
+fn a_leftover_force_flag_in_a_join_command_takes_effect_only_once() {
     let mut machine = Machine::new("a");
     machine.init(&[]);
     let force = &["join", "--", FORCE][..];
@@ -256,7 +267,7 @@ fn a_force_flag_that_stays_in_a_join_command_acts_once() {
 }
 
 #[test]
-fn an_early_point_is_restored_again_unless_its_cluster_or_data_exists() {
+fn an_old_backup_can_be_restored_again_unless_the_cluster_or_its_data_still_exists() {
     let backups = TempDir::new().unwrap();
     let (target, [key, _]) =
         (&backups.path().display().to_string(), identity_files(backups.path()));
@@ -267,7 +278,7 @@ fn an_early_point_is_restored_again_unless_its_cluster_or_data_exists() {
     super::wait_for_line(&b.etcdctl(), &["put", "without a", ""], &["OK"]);
     put_and_wait_for_backup(&b.etcdctl(), "later", target);
     let restore = ["init", "--restore", target, "--identity-file", &key, "--number=1"];
-    Machine::new("d").check_refused(&restore, "the cluster still works");
+    Machine::new("d").check_rejected(&restore, "the cluster still works");
 
     (b.process, c.process) = (None, None);
     fs::remove_dir_all(a.file("data")).unwrap();
@@ -290,8 +301,8 @@ fn a_salvaged_snapshot_is_restored_and_its_backups_continue() {
     machine.init(&["--", "--backup-target", target, "--backup-interval=1s"]);
     let revision = put_and_wait_for_backup(&machine.etcdctl(), "kept", target);
     machine.stop();
-    let file = machine.folder.path().join("salvaged.db").display().to_string();
-    let mut salvage = Command::new(Server::under_test().beside("etcdutl"));
+    let file = machine.dir.path().join("salvaged.db").display().to_string();
+    let mut salvage = Command::new(Server::under_test().sibling("etcdutl"));
     salvage.args(["snapshot", "salvage", &file, "--data-dir"]).arg(machine.file("data"));
     integration::succeed(&mut salvage);
     fs::remove_dir_all(machine.file("data")).unwrap();

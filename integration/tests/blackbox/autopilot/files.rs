@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, PATIENCE, Process, Server};
+use integration::{Machine, Process, Server, WAIT_MAX};
 
 use super::append_setting;
 
@@ -39,16 +39,16 @@ fn a_member_names_each_file_that_it_cannot_read() {
     }
     for command in ["verify", "join"] {
         let mut unprivileged = Command::new("setpriv");
-        unprivileged.args(["--bounding-set=-dac_override,-dac_read_search"]).arg(&a.program);
+        unprivileged.args(["--bounding-set=-dac_override,-dac_read_search"]).arg(&a.binary);
         let process = Process::spawn(unprivileged.args([command, "--dir"]).arg(a.file("")), None);
         process
-            .wait_for_line_with(&[&names[..], &["ermission denied"]].concat(), PATIENCE)
+            .wait_for_line_with(&[&names[..], &["ermission denied"]].concat(), WAIT_MAX)
             .unwrap();
     }
 }
 
 #[test]
-fn each_command_names_the_copy_of_a_lost_configuration() {
+fn each_command_points_to_the_backup_copy_of_a_missing_config_file() {
     let mut a = Machine::new("a");
     a.init(&[]);
     fs::remove_file(a.stop().file("etcdd.conf")).unwrap();
@@ -60,7 +60,7 @@ fn each_command_names_the_copy_of_a_lost_configuration() {
 }
 
 #[test]
-fn a_move_accepts_the_unknown_variables_that_a_member_ignores() {
+fn move_accepts_unknown_environment_variables_that_a_member_ignores() {
     let mut a = Machine::new("a");
     a.init(&[]);
     append_setting(&a, "ETCD_UNSUPPORTED_ARCH=arm");
@@ -71,7 +71,7 @@ fn a_move_accepts_the_unknown_variables_that_a_member_ignores() {
 
 /// The mount namespace has its own `/etc/etcdd`, and no systemd.
 #[test]
-fn each_command_reads_the_configuration_of_the_system() {
+fn each_command_reads_the_system_wide_config_file() {
     let script = r#"
         ip link set lo up && mkdir upper work
         mount -t overlay -o lowerdir=/etc,upperdir=upper,workdir=work none /etc
@@ -83,13 +83,13 @@ fn each_command_reads_the_configuration_of_the_system() {
         "$0" move --port 3379 --start=false
         exec "$0" join
     "#;
-    let (folder, mut shell) = (tempfile::tempdir().unwrap(), Command::new("unshare"));
+    let (dir, mut shell) = (tempfile::tempdir().unwrap(), Command::new("unshare"));
     shell.args(["--net", "--mount", "sh", "-ec", script]).arg(&Server::under_test().path);
     shell
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/etcdd.conf"))
         .env_remove("ETCDD_DIR");
-    let process = Process::spawn(shell.current_dir(&folder), None);
+    let process = Process::spawn(shell.current_dir(&dir), None);
     for text in ["--wal-dir is ignored", "This member is the only voter", "changed the address"] {
-        process.wait_for_line(text, PATIENCE).unwrap();
+        process.wait_for_line(text, WAIT_MAX).unwrap();
     }
 }

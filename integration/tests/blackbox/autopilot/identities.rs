@@ -13,9 +13,9 @@ use tonic::transport::{Channel, Endpoint};
 
 /// The TLS files of a client.
 #[derive(Clone)]
-pub(crate) struct Identity(pub(crate) Settings);
+pub(crate) struct TlsClient(pub(crate) Settings);
 
-impl Identity {
+impl TlsClient {
     /// Runs `cert issue` with these flags, into the issuer's temporary directory.
     pub(crate) fn issue(issuer: &Machine, user: &str, flags: &[&str]) -> Self {
         let files = cert_issue(issuer, user, flags);
@@ -29,7 +29,7 @@ impl Identity {
     }
 
     /// A client that accepts any server. The file has its certificate and its key.
-    pub(crate) fn of_file(file: Option<PathBuf>) -> Self {
+    pub(crate) fn from_pem(file: Option<PathBuf>) -> Self {
         let own = file.map(|key| Pair { certificate: key.clone(), key });
         Self(Settings { own, trusts_any_server: true, ..Settings::default() })
     }
@@ -55,7 +55,7 @@ impl Identity {
             Connector::new(&self.0, &[protocol.as_bytes()]).config().expect("the files exist");
         let name = self.0.server_name.clone().unwrap_or(host.into()).try_into().expect("a host");
         let socket = TcpStream::connect((host, port)).map_err(|error| error.to_string())?;
-        socket.set_read_timeout(Some(integration::PATIENCE)).expect("it is open");
+        socket.set_read_timeout(Some(integration::WAIT_MAX)).expect("it is open");
         Ok(StreamOwned::new(ClientConnection::new(config, name).expect("it is configured"), socket))
     }
 
@@ -66,7 +66,7 @@ impl Identity {
         head: &str,
         body: &str,
     ) -> Result<String, String> {
-        exchange(self.connect(&machine.host, machine.port, "http/1.1")?, head, body)
+        http_exchange(self.connect(&machine.host, machine.port, "http/1.1")?, head, body)
     }
 
     /// Whether a put of `app/` through the JSON gateway succeeds.
@@ -86,12 +86,12 @@ impl Identity {
 pub(crate) const PUT: &str = r#"{"key":"YXBwLw=="}"#;
 
 pub(crate) fn cert_issue(issuer: &Machine, user: &str, flags: &[&str]) -> Value {
-    let directory = format!("--dir={}", issuer.folder.path().display());
+    let directory = format!("--dir={}", issuer.dir.path().display());
     issuer.etcdctl().json(&[&["cert", "issue", user, &directory], flags].concat())
 }
 
 /// Headers can follow the first line of `head`. The response begins with its status code.
-pub(crate) fn exchange(
+pub(crate) fn http_exchange(
     mut stream: impl Read + Write,
     head: &str,
     body: &str,
@@ -106,7 +106,7 @@ pub(crate) fn exchange(
 }
 
 /// Writes a certificate and its key into one file. `issuer` has the files of a CA.
-pub(crate) fn certify(
+pub(crate) fn make_certificate(
     file: PathBuf,
     name: &str,
     issuer: Option<[&Path; 2]>,

@@ -3,9 +3,9 @@
 use std::fs;
 
 use harness::until;
-use integration::{Cluster, Consistency, Load, PATIENCE, Server, eventually};
+use integration::{Cluster, Consistency, Load, Server, WAIT_MAX, eventually};
 
-use super::{piloted, wait_for_line, wait_for_roles};
+use super::{prepare_with_autopilot, wait_for_line, wait_for_roles};
 use crate::doctor::members::set_faults;
 use crate::migration::put;
 
@@ -13,8 +13,8 @@ const EVENTS: [&str; 2] = ["autopilot", "events"];
 
 #[test]
 fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
-    let mut cluster = piloted(4, &["--autopilot-replace-after=15s"]);
-    cluster.start_these(&[2, 1, 0]);
+    let mut cluster = prepare_with_autopilot(4, &["--autopilot-replace-after=15s"]);
+    cluster.start_members(&[2, 1, 0]);
     let (etcdctl, load) = (cluster.own_etcdctl(), Load::start("k", cluster.endpoints(), 1));
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
     cluster.make_leader(1);
@@ -41,8 +41,8 @@ fn a_lost_disk_is_repaired_and_a_lost_machine_is_replaced() {
 }
 
 #[test]
-fn the_number_of_voters_follows_a_command() {
-    let mut cluster = piloted(5, &[]);
+fn autopilot_set_changes_the_number_of_voters() {
+    let mut cluster = prepare_with_autopilot(5, &[]);
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..3]);
     wait_for_roles(&etcdctl, "m0 m1 m2", "m3 m4");
@@ -54,7 +54,7 @@ fn the_number_of_voters_follows_a_command() {
     wait_for_roles(&etcdctl, "m0 m1 m2 m3 m4", "");
     put(&cluster.members[4], "kept");
     cluster.make_leader(4);
-    etcdctl.wait_for_refusal(&["autopilot", "set", "--members=m0"], "at least as many names");
+    etcdctl.wait_for_rejection(&["autopilot", "set", "--members=m0"], "at least as many names");
     etcdctl.run(&["autopilot", "set", "--voters=3", "--members=m0,m1,m2", "--wait=1m"]);
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
     cluster.members[4].wait_for_log(&["not serving clients yet", "not among those"]);
@@ -64,27 +64,27 @@ fn the_number_of_voters_follows_a_command() {
 }
 
 #[test]
-fn a_serving_member_returns_after_all_its_peers_were_replaced() {
-    let mut cluster = piloted(4, &["--strict-reconfig-check=false"]);
-    let (cut, spare) = (cluster.path().join("cut"), cluster.members[3].peer_url.clone());
-    set_faults(&mut cluster, 2, &[&format!("FAULT_CUT_BY={}", cut.display())]);
+fn a_partitioned_member_rejoins_after_all_its_peers_were_replaced() {
+    let mut cluster = prepare_with_autopilot(4, &["--strict-reconfig-check=false"]);
+    let (partition_file, spare) = (cluster.path().join("cut"), cluster.members[3].peer_url.clone());
+    set_faults(&mut cluster, 2, &[&format!("FAULT_CUT_BY={}", partition_file.display())]);
     cluster.members[2].add_flag(format!("--autopilot-peers={spare}"));
-    cluster.start_these(&[0, 1, 2]);
+    cluster.start_members(&[0, 1, 2]);
     wait_for_roles(&cluster.own_etcdctl(), "m0 m1 m2", "");
-    fs::write(&cut, "").expect("the folder is writable");
+    fs::write(&partition_file, "").expect("the folder is writable");
     cluster.members[3].start();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[3..]);
     etcdctl.run(&["autopilot", "set", "--voters=1", "--members=m3", "--wait=1m"]);
     cluster.members[..2].iter_mut().for_each(|member| member.kill());
     etcdctl.run(&["autopilot", "set", "--members="]);
-    fs::remove_file(&cut).expect("the file exists");
+    fs::remove_file(&partition_file).expect("the file exists");
     wait_for_roles(&etcdctl, "m3", "m2");
 }
 
 #[test]
-fn emptied_members_found_nothing_while_a_founder_is_silent_or_has_data() {
-    let mut cluster = piloted(4, &[]);
-    cluster.start_these(&[0, 1, 2]);
+fn wiped_members_do_not_bootstrap_while_a_bootstrap_member_is_down_or_has_data() {
+    let mut cluster = prepare_with_autopilot(4, &[]);
+    cluster.start_members(&[0, 1, 2]);
     put(&cluster.members[2], "kept");
     cluster.members[2].pause();
     cluster.members[..2].iter_mut().for_each(|member| member.kill());
@@ -92,8 +92,8 @@ fn emptied_members_found_nothing_while_a_founder_is_silent_or_has_data() {
     [0, 1, 3].into_iter().for_each(|position| cluster.members[position].spawn());
     cluster.members[0].wait_for_log(&["not serving clients yet", "is empty", "does not answer"]);
     cluster.members[2].resume();
-    eventually(PATIENCE, "the reason", || match cluster.members[0].client().page("readyz") {
-        Ok((503, page)) if page.contains("without a quorum") => Ok(()),
+    eventually(WAIT_MAX, "the reason", || match cluster.members[0].client().http_get("readyz") {
+        Ok((503, body)) if body.contains("without a quorum") => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert!([0, 1, 3].iter().all(|position| !cluster.members[*position].data_dir.exists()));
@@ -112,7 +112,7 @@ fn a_cluster_from_etcd_adopts_the_autopilot_and_backups_member_by_member() {
     }
     let etcdctl = cluster.own_etcdctl();
     wait_for_line(&etcdctl, &["autopilot", "status"], &["migrate finish"]);
-    eventually(PATIENCE, "the end of the move", || etcdctl.attempt(&["migrate", "finish"]));
+    eventually(WAIT_MAX, "the end of the move", || etcdctl.try_run(&["migrate", "finish"]));
     wait_for_roles(&etcdctl, "m0 m1 m2", "");
     let ledger = load.finish();
     until("a backup", || target.join("backup-0000000001.json").exists());
@@ -127,16 +127,16 @@ fn a_drained_member_loses_leadership_and_clients_until_it_starts_again() {
     let mut cluster = Cluster::start(3);
     let etcdctl = cluster.own_etcdctl();
     cluster.make_leader(0);
-    eventually(PATIENCE, "the drain", || etcdctl.attempt(&["member", "drain", "m0"]));
+    eventually(WAIT_MAX, "the drain", || etcdctl.try_run(&["member", "drain", "m0"]));
     assert_ne!(cluster.leader(), 0);
     cluster.members[0].wait_for_log(&["sending clients to other members", "drained"]);
-    etcdctl.wait_for_refusal(&["member", "drain", "m1"], "would cost the quorum");
+    etcdctl.wait_for_rejection(&["member", "drain", "m1"], "would cost the quorum");
     cluster.members[0].restart();
     wait_for_line(&etcdctl, &EVENTS, &["became the leader", "(m0) was drained"]);
-    eventually(PATIENCE, "the next drain", || etcdctl.attempt(&["member", "drain", "m1"]));
+    eventually(WAIT_MAX, "the next drain", || etcdctl.try_run(&["member", "drain", "m1"]));
     etcdctl.run(&["member", "drain", "--undo", "m1"]);
     cluster.members[2].kill();
-    etcdctl.wait_for_refusal(&["member", "drain", "m1"], "would cost the quorum");
+    etcdctl.wait_for_rejection(&["member", "drain", "m1"], "would cost the quorum");
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn the_preferred_member_leads_unless_its_disk_stalls() {
     let stall = cluster.path().join("stall");
     set_faults(&mut cluster, 2, &[&format!("FAULT_STALL_BY={}", stall.display())]);
     cluster.members[2].add_flag("--leader-priority=1".into());
-    cluster.start_these(&[0, 1]);
+    cluster.start_members(&[0, 1]);
     cluster.members[2].start();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..2]);
     wait_for_line(&etcdctl, &EVENTS, &["(m2) became the leader", "--leader-priority"]);
@@ -158,7 +158,7 @@ fn the_preferred_member_leads_unless_its_disk_stalls() {
 }
 
 #[test]
-fn a_force_with_an_id_is_not_repeated_after_a_normal_start() {
+fn a_forced_start_with_an_id_is_not_repeated_after_a_normal_start() {
     let mut cluster = Cluster::start(1);
     let member = &mut cluster.members[0];
     for (flag, line) in [
@@ -175,6 +175,6 @@ fn a_force_with_an_id_is_not_repeated_after_a_normal_start() {
         member.remove_flags("--force-new-cluster-on");
         member.add_flag(format!("--force-new-cluster-on={flag}"));
         member.start();
-        member.process().wait_for_line(line, PATIENCE).unwrap();
+        member.process().wait_for_line(line, WAIT_MAX).unwrap();
     }
 }

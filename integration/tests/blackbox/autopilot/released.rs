@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 use harness::READY_LINE;
-use integration::{Etcdctl, Machine, PATIENCE, Process, Server, eventually};
+use integration::{Etcdctl, Machine, Process, Server, WAIT_MAX, eventually};
 use tempfile::TempDir;
 
 use super::{identity_files, put_and_wait_for_backup};
@@ -26,7 +26,7 @@ const LOCK_ADDRESS: &str = "127.13.0.1:12378";
 /// These are one test, because a restore is refused while the original member runs.
 #[test]
 fn an_init_directory_opens_and_its_encrypted_backup_is_restored() {
-    let _lock = eventually(PATIENCE, "the address", || TcpListener::bind(LOCK_ADDRESS));
+    let _lock = eventually(WAIT_MAX, "the address", || TcpListener::bind(LOCK_ADDRESS));
     for check in [restart, restore] {
         let root = TempDir::new().expect("a temporary directory");
         unpack("format-3-init", root.path());
@@ -41,9 +41,10 @@ fn restart(root: &Path, backups: &str) {
     }
     let mut init = Command::new(&Server::under_test().path);
     let member = Process::spawn(init.args(["init", "--dir"]).arg(root.join("machine")), None);
-    member.wait_for_line(READY_LINE, PATIENCE).expect("the member starts");
+    member.wait_for_line(READY_LINE, WAIT_MAX).expect("the member starts");
     check_users(root, CLIENT_URL);
-    let admin = etcdctl(root, CLIENT_URL, "machine/root.pem", "machine/root.pem").patient();
+    let admin =
+        etcdctl(root, CLIENT_URL, "machine/root.pem", "machine/root.pem").with_long_timeout();
     check_hash(&admin, 5, 1_612_282_169);
     put_and_wait_for_backup(&admin, "later", backups);
     let recorded = admin.run(&["backup", "list", backups]).lines().count();
@@ -73,16 +74,16 @@ fn restore(root: &Path, backups: &str) {
 fn check_users(root: &Path, url: &str) {
     let [kept, revoked] = ["users/client-kept", "users/client-revoked"]
         .map(|stem| etcdctl(root, url, &format!("{stem}.crt"), &format!("{stem}.key")));
-    let keys = eventually(PATIENCE, "a read", || kept.attempt(&["get", "--prefix", "app/"]));
+    let keys = eventually(WAIT_MAX, "a read", || kept.try_run(&["get", "--prefix", "app/"]));
     assert_eq!(keys, "app/first\none\napp/last\ntwo\n");
-    kept.wait_for_refusal(&["get", "other"], "permission denied");
-    revoked.attempt(&["get", "app/first", "--command-timeout=2s"]).expect_err("it is revoked");
+    kept.wait_for_rejection(&["get", "other"], "permission denied");
+    revoked.try_run(&["get", "app/first", "--command-timeout=2s"]).expect_err("it is revoked");
 }
 
 fn etcdctl(root: &Path, url: &str, certificate: &str, key: &str) -> Etcdctl {
     let files = [("cacert", "users/ca.crt"), ("cert", certificate), ("key", key)];
     Etcdctl {
-        path: Server::under_test().beside("etcdctl"),
+        path: Server::under_test().sibling("etcdctl"),
         endpoints: vec![url.to_owned()],
         flags: files.map(|(flag, name)| format!("--{flag}={}", root.join(name).display())).into(),
     }

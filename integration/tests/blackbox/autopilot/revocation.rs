@@ -4,16 +4,16 @@ use std::fs;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, PATIENCE, Release, Server, eventually, succeed};
+use integration::{Machine, Release, Server, WAIT_MAX, eventually, succeed};
 
-use super::identities::{Identity, cert_issue, certify};
-use super::{check_fails, remarks, three_machines, wait_for_roles};
+use super::identities::{TlsClient, cert_issue, make_certificate};
+use super::{check_fails, run_for_stderr, three_machines, wait_for_roles};
 
 #[test]
-fn each_command_names_the_certificates_that_it_has_ended() {
+fn each_command_lists_the_certificates_that_it_has_revoked() {
     let ([a, b, mut c], _) = three_machines(&[]);
-    let (etcdctl, first) = (a.etcdctl(), Identity::issue(&a, "al", &["--prefix=app/"]).serial());
-    let second = Identity::issue(&a, "al", &[]);
+    let (etcdctl, first) = (a.etcdctl(), TlsClient::issue(&a, "al", &["--prefix=app/"]).serial());
+    let second = TlsClient::issue(&a, "al", &[]);
     etcdctl.run(&["user", "add", "bo:secret"]);
     check_fails(&etcdctl, "cert revoke bo", "password still works");
     let mistyped = format!("5{}", &second.serial()[1..]);
@@ -23,34 +23,37 @@ fn each_command_names_the_certificates_that_it_has_ended() {
         assert!(String::from_utf8_lossy(&output.stderr).contains("no known certificate"));
     }
     c.stop();
-    let said = remarks(&etcdctl, &format!("cert revoke serial={}", first.to_uppercase()));
-    assert!(said.contains(&format!("other valid certificates (1): {}", second.serial())), "{said}");
-    assert!(said.contains("member c has not confirmed") && second.can_put(&b), "{said}");
-    let said = remarks(&etcdctl, "user delete al");
-    let line = |serial: &str| said.lines().find(|line| line.contains(serial)).expect(&said);
+    let stderr = run_for_stderr(&etcdctl, &format!("cert revoke serial={}", first.to_uppercase()));
+    assert!(
+        stderr.contains(&format!("other valid certificates (1): {}", second.serial())),
+        "{stderr}"
+    );
+    assert!(stderr.contains("member c has not confirmed") && second.can_put(&b), "{stderr}");
+    let stderr = run_for_stderr(&etcdctl, "user delete al");
+    let line = |serial: &str| stderr.lines().find(|line| line.contains(serial)).expect(&stderr);
     assert!(line(&first).ends_with("revoked before") && line(&second.serial()).ends_with('Z'));
 
-    let root = Identity::of_file(Some(c.file("root.pem")));
+    let root = TlsClient::from_pem(Some(c.file("root.pem")));
     let id = etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
-    let said = remarks(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
+    let stderr = run_for_stderr(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
     assert!(
-        said.starts_with("Revoked the credential") && said.contains(&root.serial()[..24]),
-        "{said}"
+        stderr.starts_with("Revoked the credential") && stderr.contains(&root.serial()[..24]),
+        "{stderr}"
     );
     until("the revocation", || !root.can_put(&a));
 }
 
 #[test]
-fn a_machine_replaces_its_own_revoked_files() {
+fn a_machine_replaces_its_own_revoked_certificates() {
     let [mut a, mut b] = ["a", "b"].map(Machine::new);
     let token = a.init(&["--voters=1"]);
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     for (owner, other) in [(&a, &b), (&b, &a)] {
         for name in ["root.pem", "peer.pem", "server.pem"] {
             let (own, copy) =
-                (Identity::of_file(Some(owner.file(name))), owner.folder.path().join(name));
+                (TlsClient::from_pem(Some(owner.file(name))), owner.dir.path().join(name));
             fs::copy(owner.file(name), &copy).unwrap();
-            let leaked = Identity::of_file(Some(copy));
+            let leaked = TlsClient::from_pem(Some(copy));
             let report = other.etcdctl().json(&["cert", "revoke", &leaked.serial()]);
             let label = report["certificates"][0]["user"].as_str().unwrap();
             assert!(
@@ -67,16 +70,16 @@ fn a_machine_replaces_its_own_revoked_files() {
 
 /// Its peers also open connections to it, and one direction is enough for Raft.
 #[test]
-fn a_machine_that_was_installed_again_cannot_return_with_its_old_files() {
+fn a_reinstalled_machine_cannot_rejoin_with_its_old_files() {
     let ([mut a, b, mut c], token) = three_machines(&[]);
-    let (etcdctl, first) = (b.etcdctl(), a.folder.path().join("first"));
+    let (etcdctl, first) = (b.etcdctl(), a.dir.path().join("first"));
     fs::rename(c.stop().file(""), &first).unwrap();
     until("the new installation", || {
         c.command(&["join", &token, "--start=false"]).output().unwrap().status.success()
     });
     c.spawn(&["join"]).wait_for(READY_LINE);
     wait_for_roles(&etcdctl, "a b c", "");
-    let root = Identity::of_file(Some(c.file("root.pem"))).serial();
+    let root = TlsClient::from_pem(Some(c.file("root.pem"))).serial();
     let id = etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
     etcdctl.run(&["put", "key", "1"]);
     fs::remove_dir_all(c.stop().file("")).unwrap();
@@ -86,14 +89,14 @@ fn a_machine_that_was_installed_again_cannot_return_with_its_old_files() {
     b.wait_for("the server's certificate is revoked");
     a.spawn(&["init"]).wait_for(READY_LINE);
     c.wait_for("its credential is revoked");
-    let said = remarks(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
-    assert!(said.contains(&root[..24]), "{said}");
+    let stderr = run_for_stderr(&etcdctl, &format!("member remove {}", id.as_str().unwrap()));
+    assert!(stderr.contains(&root[..24]), "{stderr}");
 }
 
 #[test]
 fn a_voter_whose_certificate_was_revoked_in_its_absence_restores_the_quorum() {
     let ([a, mut b, mut c], _) = three_machines(&[]);
-    let serial = Identity::of_file(Some(b.stop().file("peer.pem"))).serial();
+    let serial = TlsClient::from_pem(Some(b.stop().file("peer.pem"))).serial();
     check_fails(&a.etcdctl(), &format!("cert revoke {serial}"), "it is revoked in case");
     c.stop();
     b.spawn(&["join"]).wait_for("one is revoked");
@@ -104,36 +107,36 @@ fn a_voter_whose_certificate_was_revoked_in_its_absence_restores_the_quorum() {
 fn a_revoked_certificate_of_release_0_1_4_keeps_the_quorum_until_upgrade_finish() {
     let [mut a, mut b] = ["a", "b"].map(Machine::new);
     for machine in [&mut a, &mut b] {
-        machine.program = Server::of_release(Release::V0_1_4).path;
+        machine.binary = Server::of_release(Release::V0_1_4).path;
     }
     let token = a.init(&["--voters=2"]);
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     wait_for_roles(&a.etcdctl(), "a b", "");
-    a.program.clone_from(&Server::under_test().path);
+    a.binary.clone_from(&Server::under_test().path);
     a.stop().spawn(&["init"]).wait_for(READY_LINE);
-    let serial = Identity::of_file(Some(b.file("peer.pem"))).serial();
+    let serial = TlsClient::from_pem(Some(b.file("peer.pem"))).serial();
     check_fails(&a.etcdctl(), &format!("cert revoke {serial}"), "until `etcdctl upgrade finish`");
-    eventually(PATIENCE, "a write", || a.etcdctl().attempt(&["put", "key", "1"]));
+    eventually(WAIT_MAX, "a write", || a.etcdctl().try_run(&["put", "key", "1"]));
 }
 
 #[test]
 fn before_upgrade_finish_the_commands_say_what_they_cannot_revoke() {
     let mut a = Machine::new("a");
-    a.program = Server::of_release(Release::V0_1_3).path;
+    a.binary = Server::of_release(Release::V0_1_3).path;
     a.init(&[]);
-    a.program.clone_from(&Server::under_test().path);
+    a.binary.clone_from(&Server::under_test().path);
     a.stop().spawn(&["init"]).wait_for(READY_LINE);
-    let (etcdctl, user) = (a.etcdctl(), Identity::issue(&a, "al", &["--prefix=app/"]));
-    assert!(remarks(&etcdctl, "user delete al").contains("this revokes no certificate"));
+    let (etcdctl, user) = (a.etcdctl(), TlsClient::issue(&a, "al", &["--prefix=app/"]));
+    assert!(run_for_stderr(&etcdctl, "user delete al").contains("this revokes no certificate"));
     check_fails(&etcdctl, "cert revoke 4123456789abcdef", "until `etcdctl upgrade finish`");
-    let own = Identity::of_file(Some(a.file("peer.pem"))).serial();
+    let own = TlsClient::from_pem(Some(a.file("peer.pem"))).serial();
     check_fails(&etcdctl, &format!("cert revoke {own}"), "cannot replace a revoked certificate");
-    assert!(remarks(&etcdctl, "cert revoke al").contains("until `etcdctl upgrade finish`"));
+    assert!(run_for_stderr(&etcdctl, "cert revoke al").contains("until `etcdctl upgrade finish`"));
     assert!(user.request(&a, "GET /version", "").is_err());
 }
 
 #[test]
-fn users_with_one_prefix_have_their_own_roles() {
+fn users_with_the_same_prefix_get_separate_roles() {
     let mut a = Machine::new("a");
     a.init(&[]);
     let etcdctl = a.etcdctl();
@@ -142,30 +145,30 @@ fn users_with_one_prefix_have_their_own_roles() {
         etcdctl.json(&["user", "get", user])["roles"].to_string()
     };
     assert_eq!([roles("al"), roles("al")], [r#"["prefix:app/"]"#; 2]);
-    remarks(&etcdctl, "role grant-permission prefix:app/ read app/ --prefix");
+    run_for_stderr(&etcdctl, "role grant-permission prefix:app/ read app/ --prefix");
     let edited = etcdctl.run(&["role", "get", "prefix:app/"]);
     assert_eq!([roles("bo"), roles("bo")], [r#"["prefix:app/:bo"]"#; 2]);
-    remarks(&etcdctl, "role grant-permission prefix:app/:bo read pay/ --prefix");
-    remarks(&etcdctl, "user delete bo");
+    run_for_stderr(&etcdctl, "role grant-permission prefix:app/:bo read pay/ --prefix");
+    run_for_stderr(&etcdctl, "user delete bo");
     assert_eq!(roles("bo"), r#"["prefix:app/:bo:2"]"#);
     assert_eq!(etcdctl.run(&["role", "get", "prefix:app/"]), edited);
 }
 
 #[test]
-fn a_constrained_ca_that_expires_first_sets_the_date_and_serves_a_dotted_name() {
+fn a_name_constrained_ca_caps_the_expiry_and_allows_a_dotted_member_name() {
     let mut a = Machine::new("ip-10-0-0-2.ec2.internal");
     let limits = [
         "basicConstraints=critical,CA:TRUE",
         "nameConstraints=critical,permitted;DNS:corp.example",
     ];
-    let ca = certify(a.folder.path().join("ca"), "Team", None, &limits);
+    let ca = make_certificate(a.dir.path().join("ca"), "Team", None, &limits);
     a.init(&["--authority-cert", ca.to_str().unwrap(), "--authority-key", ca.to_str().unwrap()]);
     let end = tls::ParsedCertificate::from_file(&ca).unwrap()[0].validity()[1];
     let end = jiff::Timestamp::try_from(end).unwrap().to_string();
     assert_eq!(cert_issue(&a, "al", &["--life=500d"])["expires"], end);
     assert_eq!(a.etcdctl().json(&["cert", "list"])[0]["expires"], end);
 
-    let [ca, certificate, key] = Identity::issue(&a, "bo", &[]).files();
+    let [ca, certificate, key] = TlsClient::issue(&a, "bo", &[]).files();
     let mut curl = Command::new("curl");
     curl.args(["-sSf", "--cacert", &ca, "--cert", &certificate, "--key", &key]);
     assert!(succeed(curl.arg(a.url() + "/version")).contains("etcdserver"));

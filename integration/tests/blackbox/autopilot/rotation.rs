@@ -5,38 +5,38 @@ use std::io::Write;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, PATIENCE, Release, Server, eventually, succeed};
+use integration::{Machine, Release, Server, WAIT_MAX, eventually, succeed};
 use proto::etcdserverpb::PutRequest;
 use proto::etcdserverpb::kv_client::KvClient;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use super::identities::{Identity, cert_issue, certify, exchange};
+use super::identities::{TlsClient, cert_issue, http_exchange, make_certificate};
 use super::leaks::StolenDisk;
 use super::{
-    RECIPIENT, check_fails, converse, identity_files, put_and_wait_for_backup, remarks,
-    three_machines, wait_for_line, wait_for_roles,
+    RECIPIENT, check_fails, identity_files, put_and_wait_for_backup, run_for_stderr,
+    run_interactive, three_machines, wait_for_line, wait_for_roles,
 };
 
 /// What the holder of a machine's present CA key can sign.
-fn forge(machine: &Machine, ca: &str) -> Identity {
+fn forge_root_certificate(machine: &Machine, ca: &str) -> TlsClient {
     let [certificate, key] = ["crt", "key"].map(|it| machine.file(&format!("{ca}.{it}")));
-    let file = machine.folder.path().join(format!("forged-{ca}"));
-    Identity::of_file(Some(certify(file, "root", Some([&certificate, &key]), &[])))
+    let file = machine.dir.path().join(format!("forged-{ca}"));
+    TlsClient::from_pem(Some(make_certificate(file, "root", Some([&certificate, &key]), &[])))
 }
 
 /// Writes through each member while `steps` runs, on one connection and on new ones.
-fn without_failures(machines: &[&Machine], user: &Identity, steps: impl FnOnce()) {
+fn check_writes_succeed_during(machines: &[&Machine], user: &TlsClient, steps: impl FnOnce()) {
     let (runtime, (stop, stopped)) =
         (Runtime::new().expect("threads start"), watch::channel(false));
     let write = |machine: &&Machine| {
         let (user, url, stopped) = (user.clone(), machine.url(), stopped.clone());
         runtime.spawn(async move {
-            let (kept, mut is_last) = (user.channel(&url), false);
+            let (persistent, mut is_last) = (user.channel(&url), false);
             while !is_last {
                 is_last = *stopped.borrow();
-                for channel in [kept.clone(), user.channel(&url)] {
+                for channel in [persistent.clone(), user.channel(&url)] {
                     KvClient::new(channel)
                         .put(PutRequest { key: "app/".into(), ..Default::default() })
                         .await
@@ -52,14 +52,15 @@ fn without_failures(machines: &[&Machine], user: &Identity, steps: impl FnOnce()
 }
 
 #[test]
-fn a_rotation_fails_no_request_and_ends_the_old_keys_and_tokens() {
+fn a_rotation_fails_no_request_and_invalidates_the_old_keys_and_tokens() {
     let (([a, mut b, c], token), mut d) = (three_machines(&[]), Machine::new("d"));
-    let (user, etcdctl) = (Identity::issue(&a, "user", &["--prefix=app/"]), a.etcdctl());
-    let (as_root, as_peer) = (forge(&c, "ca"), forge(&c, "peer-ca"));
+    let (user, etcdctl) = (TlsClient::issue(&a, "user", &["--prefix=app/"]), a.etcdctl());
+    let (as_root, as_peer) =
+        (forge_root_certificate(&c, "ca"), forge_root_certificate(&c, "peer-ca"));
     let connect_peer = || as_peer.connect(&a.host, a.port + 1, "http/1.1").unwrap();
-    assert!(as_root.can_put(&a) && exchange(connect_peer(), "GET /members", "").is_ok());
+    assert!(as_root.can_put(&a) && http_exchange(connect_peer(), "GET /members", "").is_ok());
     check_fails(&etcdctl, "ca finish", "no rotation");
-    without_failures(&[&a, &b, &c], &user, || {
+    check_writes_succeed_during(&[&a, &b, &c], &user, || {
         etcdctl.run(&["ca", "start"]);
         check_fails(&etcdctl, "ca reissue", &format!("revoke certificate {}", user.serial()));
         cert_issue(&a, "user", &["--renew"]);
@@ -71,28 +72,32 @@ fn a_rotation_fails_no_request_and_ends_the_old_keys_and_tokens() {
     d.spawn(&["join", &token]);
     wait_for_roles(&etcdctl, "a b c", "d");
 
-    let mut held = connect_peer();
-    without_failures(&[&a, &b, &c, &d], &user, || {
+    let mut open_stream = connect_peer();
+    check_writes_succeed_during(&[&a, &b, &c, &d], &user, || {
         for step in ["start", "reissue", "reissue", "finish", "finish"] {
             d.etcdctl().run(&["ca", step]);
             if step == "reissue" {
-                held = connect_peer();
-                held.flush().unwrap();
+                open_stream = connect_peer();
+                open_stream.flush().unwrap();
             }
         }
         assert_eq!(cert_issue(&a, "user", &["--renew"])["changed"], true);
     });
     assert!([&a, &b, &c, &d].iter().all(|machine| !as_root.can_put(machine)));
-    assert!([held, connect_peer()].into_iter().all(|it| exchange(it, "GET /members", "").is_err()));
+    assert!(
+        [open_stream, connect_peer()]
+            .into_iter()
+            .all(|it| http_exchange(it, "GET /members", "").is_err())
+    );
     for file in [user.files()[0].clone().into(), c.file("ca.key"), d.file("peer-ca.crt")] {
         assert_eq!(fs::read_to_string(file).unwrap().matches("BEGIN").count(), 1);
     }
-    Machine::new("e").check_refused(&["join", &token], "before a CA rotation");
+    Machine::new("e").check_rejected(&["join", &token], "before a CA rotation");
     b.spawn(&["join", &token]).wait_for(READY_LINE);
 }
 
 #[test]
-fn a_member_that_was_down_throughout_returns_with_a_new_token() {
+fn a_member_that_was_down_for_a_whole_rotation_rejoins_with_a_new_token() {
     let ([a, _b, mut c], _) = three_machines(&[]);
     let (etcdctl, members) = (a.etcdctl(), a.etcdctl().run(&["member", "list"]));
     c.stop();
@@ -112,7 +117,7 @@ fn a_member_that_was_down_throughout_returns_with_a_new_token() {
 #[test]
 fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
     let (mut a, backups) = (Machine::new("a"), TempDir::new().unwrap());
-    let ([key, _], target) = (identity_files(a.folder.path()), backups.path().to_str().unwrap());
+    let ([key, _], target) = (identity_files(a.dir.path()), backups.path().to_str().unwrap());
     a.init(&[
         "--",
         "--backup-target",
@@ -121,13 +126,14 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
         "--backup-encrypt-to",
         RECIPIENT,
     ]);
-    let (etcdctl, old, older) = (a.etcdctl(), forge(&a, "ca"), a.folder.path().join("older"));
+    let (etcdctl, old, older) =
+        (a.etcdctl(), forge_root_certificate(&a, "ca"), a.dir.path().join("older"));
     put_and_wait_for_backup(&etcdctl, "before", target);
     etcdctl.run(&["backup", "save", older.to_str().unwrap(), "--encrypt-to", RECIPIENT]);
     for step in ["start", "reissue", "finish"] {
         etcdctl.run(&["ca", step]);
     }
-    let new = Identity::issue(&a, "root", &[]);
+    let new = TlsClient::issue(&a, "root", &[]);
     put_and_wait_for_backup(&etcdctl, "after", target);
     fs::remove_dir_all(a.stop().file("data")).unwrap();
     let older = older.to_str().unwrap();
@@ -151,27 +157,28 @@ fn a_restore_of_an_older_backup_uses_the_newest_cas_that_it_can_find() {
 fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
     let [mut a, mut b, mut c] = ["a", "b", "c"].map(Machine::new);
     let old = Server::of_release(Release::V0_1_3).path;
-    (a.program, c.program) = (old.clone(), old);
+    (a.binary, c.binary) = (old.clone(), old);
     let token = a.init(&["--voters=1"]);
-    let [kept, deleted] = ["kept", "deleted"].map(|it| Identity::issue(&a, it, &["--prefix=app/"]));
+    let [kept, deleted] =
+        ["kept", "deleted"].map(|it| TlsClient::issue(&a, it, &["--prefix=app/"]));
     a.etcdctl().run(&["user", "delete", "deleted"]);
     b.spawn(&["join", &token]).wait_for(READY_LINE);
-    let first = Identity::of_file(Some(b.folder.path().join("first.pem")));
-    fs::copy(b.file("root.pem"), b.folder.path().join("first.pem")).unwrap();
-    a.program.clone_from(&b.program);
+    let first = TlsClient::from_pem(Some(b.dir.path().join("first.pem")));
+    fs::copy(b.file("root.pem"), b.dir.path().join("first.pem")).unwrap();
+    a.binary.clone_from(&b.binary);
     a.stop().spawn(&["init"]).wait_for(READY_LINE);
     c.spawn(&["join", &token]).wait_for(READY_LINE);
     let etcdctl = a.etcdctl();
     for line in ["ca start", "config set tls-san=a.example"] {
         check_fails(&etcdctl, line, "upgrade finish");
     }
-    c.program.clone_from(&b.program);
+    c.binary.clone_from(&b.binary);
     c.stop().spawn(&["join"]).wait_for(READY_LINE);
-    eventually(PATIENCE, "the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
+    eventually(WAIT_MAX, "the upgrade", || etcdctl.try_run(&["upgrade", "finish"]));
     wait_for_line(&etcdctl, &["cert", "list"], &[&deleted.serial(), "revoked"]);
 
     etcdctl.run(&["config", "set", "tls-san=a.example"]);
-    let second = Identity::of_file(Some(b.file("root.pem")));
+    let second = TlsClient::from_pem(Some(b.file("root.pem")));
     until("a new serial number", || second.serial() != first.serial());
     assert!(first.can_put(&a) && second.can_put(&a));
     let status = etcdctl.json(&["autopilot", "status"]);
@@ -189,12 +196,12 @@ fn machines_of_release_0_1_3_gain_rotation_and_settings_at_upgrade_finish() {
 #[test]
 fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
     let ([mut a, mut b], backups) = (["a", "b"].map(Machine::new), TempDir::new().unwrap());
-    let ([key, _], target) = (identity_files(a.folder.path()), backups.path().to_str().unwrap());
+    let ([key, _], target) = (identity_files(a.dir.path()), backups.path().to_str().unwrap());
     let (token, etcdctl) = (a.init(&["--voters=1"]), a.etcdctl());
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     let names = ["kept", "named", "numbered", "deleted", "stale"];
     let [kept, named, numbered, deleted, stale] =
-        names.map(|name| Identity::issue(&a, name, &["--prefix=app/"]));
+        names.map(|name| TlsClient::issue(&a, name, &["--prefix=app/"]));
     etcdctl.run(&["backup", "save", target, "--encrypt-to", RECIPIENT]);
     etcdctl.run(&["ca", "start"]);
     fs::remove_dir_all(b.stop().file("data")).unwrap();
@@ -223,7 +230,7 @@ fn a_restore_keeps_removed_machines_out_and_can_revoke_later_certificates() {
     assert!([&named, &numbered, &deleted].iter().all(|user| !user.can_put(&a)));
     check_fails(
         &etcdctl,
-        &format!("cert issue named --renew --dir={}", a.folder.path().display()),
+        &format!("cert issue named --renew --dir={}", a.dir.path().display()),
         "is revoked",
     );
     for (name, flag, user) in
@@ -254,7 +261,7 @@ fn a_voter_that_missed_a_rotation_completes_the_quorum_with_copied_keys() {
 fn an_expired_ca_is_replaced_on_one_voter() {
     let ([a, b, c], _) = three_machines(&[]);
     let (user, expired) =
-        (Identity::issue(&a, "user", &["--prefix=app/"]), a.folder.path().join("expired"));
+        (TlsClient::issue(&a, "user", &["--prefix=app/"]), a.dir.path().join("expired"));
     let mut openssl = Command::new(harness::installed("bin/openssl"));
     openssl
         .args(["x509", "-days", "0", "-in"])
@@ -266,7 +273,7 @@ fn an_expired_ca_is_replaced_on_one_voter() {
         fs::copy(&expired, machine.file("ca.crt")).unwrap();
     }
     until("the expiry", || !user.can_put(&b));
-    let ca = certify(b.folder.path().join("new"), "New", None, &["basicConstraints=CA:TRUE"]);
+    let ca = make_certificate(b.dir.path().join("new"), "New", None, &["basicConstraints=CA:TRUE"]);
     let ca = ca.to_str().unwrap();
     succeed(&mut b.command(&[
         "init",
@@ -286,18 +293,18 @@ fn a_reissue_is_undone_without_a_failed_request() {
     let (etcdctl, old_ca) = (a.etcdctl(), fs::read_to_string(a.file("ca.crt")).unwrap());
     cert_issue(&a, "user", &["--prefix=app/"]);
     etcdctl.run(&["ca", "start"]);
-    let user = Identity::issue(&a, "user", &["--renew"]);
+    let user = TlsClient::issue(&a, "user", &["--renew"]);
     // A Go client reads a renewed certificate, but keeps the CA from its start.
     let mut stale = user.clone();
-    fs::write(stale.0.trusted.insert(b.folder.path().join("old.crt")), &old_ca).unwrap();
-    without_failures(&[&a, &b, &c], &user, || {
-        let mut held = stale.connect(&b.host, b.port, "http/1.1").unwrap();
-        held.flush().unwrap();
+    fs::write(stale.0.trusted.insert(b.dir.path().join("old.crt")), &old_ca).unwrap();
+    check_writes_succeed_during(&[&a, &b, &c], &user, || {
+        let mut open_stream = stale.connect(&b.host, b.port, "http/1.1").unwrap();
+        open_stream.flush().unwrap();
         assert!(etcdctl.run(&["ca", "reissue"]).contains("cannot know which CAs"));
         assert!(!stale.can_put(&b));
-        let (has_finished, shown) = converse(&etcdctl, "ca finish", &["n"]);
-        assert!(!has_finished && shown.contains("restart them: {\"user\"}"), "{shown}");
-        assert!(remarks(&etcdctl, "ca abort").contains("return to the old CAs"));
+        let (has_finished, transcript) = run_interactive(&etcdctl, "ca finish", &["n"]);
+        assert!(!has_finished && transcript.contains("restart them: {\"user\"}"), "{transcript}");
+        assert!(run_for_stderr(&etcdctl, "ca abort").contains("return to the old CAs"));
         assert!([&a, &b, &c].iter().all(|it| stale.can_put(it) && user.can_put(it)));
     });
     c.stop();
@@ -305,7 +312,7 @@ fn a_reissue_is_undone_without_a_failed_request() {
     c.spawn(&["join"]).wait_for(READY_LINE);
     check_fails(&etcdctl, "ca abort", "has a certificate from the new CA");
     etcdctl.run(&["ca", "abort", "--force"]);
-    assert!(Identity::issue(&a, "user", &["--renew"]).can_put(&c));
+    assert!(TlsClient::issue(&a, "user", &["--renew"]).can_put(&c));
     assert_eq!(fs::read_to_string(c.file("ca.crt")).unwrap(), old_ca);
 }
 
@@ -317,9 +324,9 @@ fn a_rotation_renews_all_certificates_of_a_full_registry() {
     // Long names take the room of about 2,500 further certificates.
     let names = ["x", "y"].map(|it| format!("--members=a,{}", it.repeat(92_000)));
     etcdctl.run(&["autopilot", "set", &names[0], &names[1]]);
-    let directory = format!("--dir={}", a.folder.path().display());
+    let directory = format!("--dir={}", a.dir.path().display());
     let users = (0..).map(|number| format!("{number:064}"));
-    let is_issued = |user: &String| etcdctl.attempt(&["cert", "issue", user, &directory]).is_ok();
+    let is_issued = |user: &String| etcdctl.try_run(&["cert", "issue", user, &directory]).is_ok();
     let users = Vec::from_iter(users.take_while(is_issued));
     assert!(users.len() > 50, "{}", users.len());
     check_fails(&etcdctl, &format!("cert issue {:064} {directory}", 9_999), "too many");
@@ -333,32 +340,32 @@ fn a_rotation_renews_all_certificates_of_a_full_registry() {
 #[test]
 fn a_cluster_of_release_0_1_4_keeps_its_clients_and_then_locks_out_an_old_disk() {
     let mut machines = ["a", "b", "c"].map(Machine::new);
-    machines.iter_mut().for_each(|it| it.program = Server::of_release(Release::V0_1_4).path);
+    machines.iter_mut().for_each(|it| it.binary = Server::of_release(Release::V0_1_4).path);
     let token = machines[0].init(&[]);
     machines[1..].iter_mut().for_each(|it| _ = it.spawn(&["join", &token]));
     let etcdctl = machines[0].etcdctl();
     wait_for_roles(&etcdctl, "a b c", "");
-    let old_disk = StolenDisk::of(&machines[2]);
-    assert!(remarks(&etcdctl, "ca start").contains("--nothing-leaked"));
+    let old_disk = StolenDisk::copy_from(&machines[2]);
+    assert!(run_for_stderr(&etcdctl, "ca start").contains("--nothing-leaked"));
     for step in ["reissue", "finish"] {
         etcdctl.run(&["ca", step]);
     }
     cert_issue(&machines[0], "user", &["--prefix=app/"]);
-    assert!(remarks(&etcdctl, "cert revoke user").contains("older release"));
-    let target = format!("backup-target={}", machines[0].folder.path().display());
+    assert!(run_for_stderr(&etcdctl, "cert revoke user").contains("older release"));
+    let target = format!("backup-target={}", machines[0].dir.path().display());
     etcdctl.run(&["config", "set", &target, "backup-keep-for=2h"]);
     check_fails(&etcdctl, "config set backup-keep-for=1h", "pass --yes");
-    let user = Identity::issue(&machines[0], "user", &[]);
+    let user = TlsClient::issue(&machines[0], "user", &[]);
     for at in 0..3 {
         let [mut upgraded, one, other] = machines;
-        without_failures(&[&one, &other], &user, || {
-            upgraded.program.clone_from(&Server::under_test().path);
+        check_writes_succeed_during(&[&one, &other], &user, || {
+            upgraded.binary.clone_from(&Server::under_test().path);
             upgraded.stop().spawn(&["join"]).wait_for(READY_LINE);
         });
         assert!(user.can_put(&upgraded), "{at}");
         machines = [one, other, upgraded];
     }
-    eventually(PATIENCE, "the upgrade", || etcdctl.attempt(&["upgrade", "finish"]));
-    assert!(machines.iter().all(|it| user.can_put(it) && !old_disk.gets_certificates(it)));
-    assert!(StolenDisk::of(&machines[2]).gets_certificates(&machines[0]));
+    eventually(WAIT_MAX, "the upgrade", || etcdctl.try_run(&["upgrade", "finish"]));
+    assert!(machines.iter().all(|it| user.can_put(it) && !old_disk.can_get_certificates(it)));
+    assert!(StolenDisk::copy_from(&machines[2]).can_get_certificates(&machines[0]));
 }

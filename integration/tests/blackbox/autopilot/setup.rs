@@ -4,18 +4,18 @@ use std::fs;
 use std::process::Command;
 
 use harness::{READY_LINE, until};
-use integration::{Machine, PATIENCE, Process, Server, eventually, succeed};
+use integration::{Machine, Process, Server, WAIT_MAX, eventually, succeed};
 
-use super::{check_fails, in_terminal, three_machines, wait_for_roles};
+use super::{check_fails, spawn_in_terminal, three_machines, wait_for_roles};
 
 #[test]
 fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
     let ([a, mut b, mut c], token) = three_machines(&[]);
-    let (etcdctl, mut namesake) = (a.etcdctl(), Machine::new("c"));
+    let (etcdctl, mut same_name) = (a.etcdctl(), Machine::new("c"));
     let id = || etcdctl.json(&["autopilot", "status"])["members"][2]["id"].clone();
-    let former = id();
+    let old_id = id();
     c.change_address();
-    Process::spawn(&mut c.command(&["move"]), None).wait_for_line("still runs", PATIENCE).unwrap();
+    Process::spawn(&mut c.command(&["move"]), None).wait_for_line("still runs", WAIT_MAX).unwrap();
     b.stop();
     c.spawn(&["move", "--timeout=0s"]).wait_for("no quorum");
     b.spawn(&["join"]).wait_for(READY_LINE);
@@ -23,26 +23,27 @@ fn a_machine_moves_with_its_member_and_another_one_replaces_it() {
     until("the new address", || etcdctl.run(&["member", "list"]).contains(&c.host));
     c.spawn(&["move"]).wait_for(READY_LINE);
     wait_for_roles(&c.etcdctl(), "a b c", "");
-    assert_eq!(id(), former);
+    assert_eq!(id(), old_id);
 
-    namesake.check_refused(&["join", &token], "add --replace");
-    namesake.check_refused(&["join", &token, "--replace"], "still runs");
+    same_name.check_rejected(&["join", &token], "add --replace");
+    same_name.check_rejected(&["join", &token, "--replace"], "still runs");
     c.stop();
-    namesake.check_refused(&["join", &token, "--replace", "--", "--backup-interval=x"], "interval");
-    namesake.spawn(&["join", &token, "--replace"]).wait_for(READY_LINE);
-    wait_for_roles(&namesake.etcdctl(), "a b c", "");
-    assert!(c.spawn(&["join"]).process.take().unwrap().wait(PATIENCE).unwrap().success());
+    same_name
+        .check_rejected(&["join", &token, "--replace", "--", "--backup-interval=x"], "interval");
+    same_name.spawn(&["join", &token, "--replace"]).wait_for(READY_LINE);
+    wait_for_roles(&same_name.etcdctl(), "a b c", "");
+    assert!(c.spawn(&["join"]).process.take().unwrap().wait(WAIT_MAX).unwrap().success());
 }
 
 #[test]
-fn the_only_machine_moves_and_joins_are_checked() {
+fn a_single_machine_can_move_and_invalid_joins_are_rejected() {
     let [mut a, b, twin, mut c] = ["a", "b", "b", "c"].map(Machine::new);
     a.init(&[]);
     a.stop().change_address().spawn(&["move"]).wait_for("changed the address");
     let token = a.etcdctl().run(&["token", "create"]);
     let printed = succeed(&mut b.command(&["join", &token, "--start=false"]));
     assert!(printed.contains("Two voters tolerate no failure"), "{printed}");
-    twin.check_refused(&["join", &token], "has the name");
+    twin.check_rejected(&["join", &token], "has the name");
     for _ in 0..2 {
         c.spawn(&["join", &token, "--", "--peer-cert-allowed-cn=other"])
             .wait_for("a TLS connection to the peer port fails");
@@ -50,14 +51,14 @@ fn the_only_machine_moves_and_joins_are_checked() {
 }
 
 #[test]
-fn the_former_id_of_a_machine_that_has_returned_is_not_found() {
+fn removing_the_old_member_id_of_a_rejoined_machine_fails() {
     let [mut a, mut b] = ["a", "b"].map(Machine::new);
     let token = a.init(&["--voters=1", "--", "--strict-reconfig-check=false"]);
     b.spawn(&["join", &token]).wait_for(READY_LINE);
     let etcdctl = a.etcdctl();
     let status = etcdctl.json(&["autopilot", "status"]);
     let id = status["members"][1]["id"].as_str().unwrap();
-    eventually(PATIENCE, "a promotion", || etcdctl.attempt(&["member", "promote", id]));
+    eventually(WAIT_MAX, "a promotion", || etcdctl.try_run(&["member", "promote", id]));
     until("a removal", || !etcdctl.run(&["member", "list"]).contains(id));
     wait_for_roles(&etcdctl, "a", "b");
     check_fails(&etcdctl, &format!("member remove {id}"), "member not found");
@@ -66,14 +67,14 @@ fn the_former_id_of_a_machine_that_has_returned_is_not_found() {
 #[test]
 fn in_a_terminal_the_log_goes_to_a_file() {
     let a = Machine::new("a");
-    let terminal = in_terminal(&a.command(&["init"]));
-    terminal.wait_for_line("etcdd.log", PATIENCE).unwrap();
+    let terminal = spawn_in_terminal(&a.command(&["init"]));
+    terminal.wait_for_line("etcdd.log", WAIT_MAX).unwrap();
     until("the log", || fs::read_to_string(a.file("etcdd.log")).unwrap().contains(READY_LINE));
     assert!(terminal.lines().len() < 10, "{}", terminal.tail(20));
 }
 
 #[test]
-fn a_voter_that_the_quorum_needs_moves_by_force() {
+fn moving_a_voter_that_the_quorum_needs_requires_force() {
     let [mut a, mut b] = ["a", "b"].map(Machine::new);
     let token = a.init(&["--voters=2"]);
     b.spawn(&["join", &token]);
@@ -129,14 +130,14 @@ fn a_move_to_a_port_that_a_firewall_blocks_changes_nothing() {
         done
         ./etcdd move --dir b --port 3379 --start=false
     "#;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut shell = Command::new("unshare");
     shell
         .args(["--net", "--pid", "--kill-child", "sh", "-ec", script])
         .arg(&Server::under_test().path);
-    let ran = harness::output(shell.current_dir(&folder), "", PATIENCE);
-    let [said, errors] = [&ran.stdout, &ran.stderr].map(|it| String::from_utf8_lossy(it));
-    assert!(ran.status.success() && said.contains("has moved to"), "{errors}");
+    let output = harness::output(shell.current_dir(&dir), "", WAIT_MAX);
+    let [stdout, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success() && stdout.contains("has moved to"), "{errors}");
     for port in [3380, 3379] {
         assert!(errors.contains(&format!("cannot reach 127.0.0.2 at port {port}")), "{errors}");
     }

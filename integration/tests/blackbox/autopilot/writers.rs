@@ -4,24 +4,24 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Etcdctl, Member, PATIENCE, Server, eventually, succeed};
+use integration::{Cluster, Etcdctl, Member, Server, WAIT_MAX, eventually, succeed};
 use tempfile::TempDir;
 
 use super::{RECIPIENT, identity_files, put_and_wait_for_backup, wait_for_line};
 use crate::debug::metric;
 use crate::disk_full::Disk;
-use crate::doctor::{Report, commands_in, paste};
+use crate::doctor::{Report, commands_in, run_in_shell};
 use crate::stale_logs::copy;
-use crate::timelines::force;
+use crate::timelines::force_new_cluster;
 
 /// A directory whose name needs quotes, and the flags of the members that save to it.
-struct Target {
+struct BackupTarget {
     directory: TempDir,
     path: String,
     is_encrypted: bool,
 }
 
-impl Target {
+impl BackupTarget {
     fn plain_and_encrypted() -> [Self; 2] {
         [false, true].map(|is_encrypted| {
             let directory = TempDir::new().expect("there is room");
@@ -42,17 +42,17 @@ impl Target {
     fn start(&self, members: usize) -> (Cluster, Etcdctl) {
         let mut cluster = self.prepare(members);
         cluster.start_all();
-        let etcdctl = cluster.own_etcdctl().patient();
+        let etcdctl = cluster.own_etcdctl().with_long_timeout();
         wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
         put_and_wait_for_backup(&etcdctl, "first", &self.path);
         (cluster, etcdctl)
     }
 
     /// The numbers of the backups in whose JSON a field has this value.
-    fn numbers(&self, etcdctl: &Etcdctl, field: &str, value: &serde_json::Value) -> Vec<u64> {
+    fn numbers_where(&self, etcdctl: &Etcdctl, field: &str, value: &serde_json::Value) -> Vec<u64> {
         // Retention can delete a manifest between the listing and the read.
         let list = ["backup", "list", &self.path, "-wjson"];
-        let listed = eventually(PATIENCE, "the backups", || etcdctl.attempt(&list));
+        let listed = eventually(WAIT_MAX, "the backups", || etcdctl.try_run(&list));
         let backups = listed.lines().map(|it| it.parse::<serde_json::Value>().expect("it is JSON"));
         backups
             .filter(|it| it[field] == *value)
@@ -60,17 +60,17 @@ impl Target {
             .collect()
     }
 
-    fn held(&self, etcdctl: &Etcdctl) -> Vec<u64> {
-        self.numbers(etcdctl, "held", &true.into())
+    fn held_numbers(&self, etcdctl: &Etcdctl) -> Vec<u64> {
+        self.numbers_where(etcdctl, "held", &true.into())
     }
 
     /// The keys in the newest backup, or in the one that these flags select.
-    fn keys(&self, etcdctl: &Etcdctl, flags: &[&str]) -> Result<String, String> {
+    fn restore_keys(&self, etcdctl: &Etcdctl, flags: &[&str]) -> Result<String, String> {
         let [key, _] = identity_files(self.directory.path());
         let scratch = TempDir::new().expect("there is room");
         let file = scratch.path().join("db").display().to_string();
         let restore = ["backup", "restore", &self.path, &file, "--identity-file", &key];
-        etcdctl.attempt(&[&restore, flags].concat())?;
+        etcdctl.try_run(&[&restore, flags].concat())?;
         let get = ["get", "", "--prefix", "--keys-only", "--snapshot", &file];
         let keys = succeed(Command::new(&etcdctl.path).args(get));
         Ok(Vec::from_iter(keys.split_whitespace()).join(" "))
@@ -80,45 +80,49 @@ impl Target {
     fn check_healthy(&self, etcdctl: &Etcdctl, keys: &str) {
         let findings = ["!backup-refused", "!backup-second-writer", "!backup-retention"];
         Report::wait_for(etcdctl, &["--backup", &self.path], &findings);
-        let earlier = self.numbers(etcdctl, "held", &serde_json::Value::Null);
+        let earlier = self.numbers_where(etcdctl, "held", &serde_json::Value::Null);
         let oldest = Path::new(&self.path).join(format!("backup-{:010}.json", earlier[0]));
         harness::until("the oldest backup has expired", || !oldest.exists());
-        assert_eq!(eventually(PATIENCE, "a restore", || self.keys(etcdctl, &[])), keys);
-        let plain = self.numbers(etcdctl, "encryption", &serde_json::Value::Null);
+        assert_eq!(eventually(WAIT_MAX, "a restore", || self.restore_keys(etcdctl, &[])), keys);
+        let plain = self.numbers_where(etcdctl, "encryption", &serde_json::Value::Null);
         assert_eq!(plain.is_empty(), self.is_encrypted);
     }
 }
 
 /// Runs the command in a member's log line, as an operator on its machine would.
-fn follow_log(member: &mut Member, etcdctl: &Etcdctl, text: &str) {
+fn run_logged_command(member: &mut Member, etcdctl: &Etcdctl, text: &str) {
     let line = member.wait_for_log(&[text]);
     let command = commands_in(&line).next().expect("the line has a command");
-    paste(&format!("ETCDCTL_ENDPOINTS={} {command}", etcdctl.endpoints.join(",")));
+    run_in_shell(&format!("ETCDCTL_ENDPOINTS={} {command}", etcdctl.endpoints.join(",")));
 }
 
 #[test]
 fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
-    for (target, asks_doctor) in Target::plain_and_encrypted().iter().zip([true, false]) {
+    for (target, use_doctor) in BackupTarget::plain_and_encrypted().iter().zip([true, false]) {
         let (mut original, etcdctl) = target.start(1);
         original.members[0].terminate();
         let mut clone = target.prepare(1);
         copy(&original.members[0].data_dir, &clone.members[0].data_dir);
         clone.start_all();
-        put_and_wait_for_backup(&clone.own_etcdctl().patient(), "of-the-copy", &target.path);
+        put_and_wait_for_backup(
+            &clone.own_etcdctl().with_long_timeout(),
+            "of-the-copy",
+            &target.path,
+        );
         original.members[0].start();
         etcdctl.run(&["put", "of-the-original", ""]);
 
         let report = Report::wait_for(&etcdctl, &[], &["backup-second-writer"]);
         report.check_mentions("backup-second-writer", &clone.members[0].peer_url);
         assert!(metric(&original, r#"etcdd_backup_blocked{reason="second_writer"}"#) > 0.0);
-        let held = target.held(&etcdctl);
-        harness::until("they take turns", || target.held(&etcdctl).len() > held.len() + 6);
-        assert!(target.held(&etcdctl).starts_with(&held));
-        let error = target.keys(&etcdctl, &[]).unwrap_err();
+        let held = target.held_numbers(&etcdctl);
+        harness::until("they take turns", || target.held_numbers(&etcdctl).len() > held.len() + 6);
+        assert!(target.held_numbers(&etcdctl).starts_with(&held));
+        let error = target.restore_keys(&etcdctl, &[]).unwrap_err();
         let restore = |cluster: &Cluster| {
             let line = error.lines().rfind(|it| it.ends_with(&cluster.members[0].peer_url));
             let number = line.expect(&error).split([' ', ':']).nth(3).unwrap();
-            target.keys(&etcdctl, &["--number", number]).unwrap()
+            target.restore_keys(&etcdctl, &["--number", number]).unwrap()
         };
         assert_eq!(
             [&original, &clone].map(restore),
@@ -128,10 +132,10 @@ fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
         assert!(String::from_utf8_lossy(&listed.stderr).contains("two clusters save"));
 
         clone.members[0].kill();
-        if asks_doctor {
+        if use_doctor {
             report.follow("backup-second-writer", "save");
         } else {
-            follow_log(&mut original.members[0], &etcdctl, "two clusters save");
+            run_logged_command(&mut original.members[0], &etcdctl, "two clusters save");
         }
         target.check_healthy(&etcdctl, "first of-the-original");
     }
@@ -139,79 +143,79 @@ fn a_cold_copy_and_the_returning_original_both_keep_their_backups() {
 
 #[test]
 fn manual_backups_of_a_copy_do_not_postpone_those_of_the_original() {
-    let [target, _] = Target::plain_and_encrypted();
+    let [target, _] = BackupTarget::plain_and_encrypted();
     let (mut original, etcdctl) = target.start(1);
     original.members[0].terminate();
     let mut clone = Cluster::prepare(Server::under_test(), 1, &[]);
     copy(&original.members[0].data_dir, &clone.members[0].data_dir);
     clone.start_all();
-    let of_copy = clone.own_etcdctl().patient();
-    of_copy.run(&["put", "of-the-copy", ""]);
-    of_copy.run(&["backup", "save", &target.path]);
+    let clone_etcdctl = clone.own_etcdctl().with_long_timeout();
+    clone_etcdctl.run(&["put", "of-the-copy", ""]);
+    clone_etcdctl.run(&["backup", "save", &target.path]);
     original.members[0].add_flag("--backup-interval=1h".into());
     original.members[0].start();
-    harness::until("the original has saved", || !target.held(&etcdctl).is_empty());
-    assert_eq!(eventually(PATIENCE, "a restore", || target.keys(&etcdctl, &[])), "first");
+    harness::until("the original has saved", || !target.held_numbers(&etcdctl).is_empty());
+    assert_eq!(eventually(WAIT_MAX, "a restore", || target.restore_keys(&etcdctl, &[])), "first");
 
-    of_copy.run(&["backup", "save", &target.path]);
-    assert!(target.keys(&etcdctl, &[]).unwrap_err().contains("two clusters have saved"));
+    clone_etcdctl.run(&["backup", "save", &target.path]);
+    assert!(target.restore_keys(&etcdctl, &[]).unwrap_err().contains("two clusters have saved"));
 }
 
 #[test]
 fn backups_expire_although_manual_ones_are_saved_in_each_interval() {
-    let [target, _] = Target::plain_and_encrypted();
+    let [target, _] = BackupTarget::plain_and_encrypted();
     let (_cluster, etcdctl) = target.start(1);
     let first = Path::new(&target.path).join("backup-0000000001.json");
-    eventually(PATIENCE, "the first backup to expire", || {
+    eventually(WAIT_MAX, "the first backup to expire", || {
         // One of two concurrent saves fails.
-        let saved = etcdctl.attempt(&["backup", "save", &target.path]);
+        let saved = etcdctl.try_run(&["backup", "save", &target.path]);
         if first.exists() { Err(format!("{saved:?}")) } else { Ok(()) }
     });
 }
 
 #[test]
 fn a_forced_survivor_warns_that_the_backups_are_ahead() {
-    for (target, asks_doctor) in Target::plain_and_encrypted().iter().zip([false, true]) {
+    for (target, use_doctor) in BackupTarget::plain_and_encrypted().iter().zip([false, true]) {
         let (mut cluster, _) = target.start(3);
         cluster.make_leader(0);
-        let [first, last] =
-            [0, 2].map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).patient());
+        let [first, last] = [0, 2]
+            .map(|at| cluster.own_etcdctl().to(&cluster.endpoints()[at..=at]).with_long_timeout());
         last.run(&["get", "first"]);
         cluster.members[2].kill();
         (0..4).for_each(|_| drop(first.run(&["put", "lost", ""])));
         put_and_wait_for_backup(&first, "lost", &target.path);
         cluster.members.iter_mut().for_each(Member::kill);
-        force(&mut cluster.members[2]);
+        force_new_cluster(&mut cluster.members[2]);
 
         let ahead = "is ahead, with writes that the newest lacks: 5";
         let report = Report::wait_for(&last, &[], &["backup-retention"]);
         report.check_mentions("backup-retention", ahead);
-        let number = target.held(&last).pop().unwrap().to_string();
-        assert_eq!(target.keys(&last, &["--number", &number]).unwrap(), "first lost");
-        if asks_doctor {
+        let number = target.held_numbers(&last).pop().unwrap().to_string();
+        assert_eq!(target.restore_keys(&last, &["--number", &number]).unwrap(), "first lost");
+        if use_doctor {
             report.follow("backup-retention", "prune");
         } else {
-            follow_log(&mut cluster.members[2], &last, ahead);
+            run_logged_command(&mut cluster.members[2], &last, ahead);
         }
         target.check_healthy(&last, "first");
     }
 }
 
 #[test]
-fn an_emptied_cluster_is_refused_until_an_operator_accepts_it() {
-    for asks_doctor in [true, false] {
-        for target in Target::plain_and_encrypted() {
+fn a_target_rejects_a_wiped_cluster_until_an_operator_accepts_it() {
+    for use_doctor in [true, false] {
+        for target in BackupTarget::plain_and_encrypted() {
             let (mut cluster, etcdctl) = target.start(1);
             cluster.members[0].kill();
             cluster.members[0].wipe();
             cluster.members[0].start();
             etcdctl.run(&["put", "second", ""]);
             let report = Report::wait_for(&etcdctl, &[], &["backup-refused"]);
-            assert_eq!(target.keys(&etcdctl, &[]).unwrap(), "first");
-            if asks_doctor {
+            assert_eq!(target.restore_keys(&etcdctl, &[]).unwrap(), "first");
+            if use_doctor {
                 report.follow("backup-refused", "save");
             } else {
-                follow_log(&mut cluster.members[0], &etcdctl, "refuses this cluster");
+                run_logged_command(&mut cluster.members[0], &etcdctl, "refuses this cluster");
             }
             target.check_healthy(&etcdctl, "second");
         }
@@ -220,7 +224,7 @@ fn an_emptied_cluster_is_refused_until_an_operator_accepts_it() {
 
 #[test]
 fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
-    let [target, _] = Target::plain_and_encrypted();
+    let [target, _] = BackupTarget::plain_and_encrypted();
     let (mut cluster, etcdctl) = target.start(1);
     let member = &mut cluster.members[0];
     let old = member.data_dir.with_extension("old");
@@ -232,23 +236,23 @@ fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
         member.kill();
         copy(&old, &member.data_dir);
     }
-    let earlier = target.held(&etcdctl).len();
+    let earlier = target.held_numbers(&etcdctl).len();
     member.start();
-    harness::until("it has placed a second hold", || target.held(&etcdctl).len() > earlier);
+    harness::until("it has placed a second hold", || target.held_numbers(&etcdctl).len() > earlier);
 
     Report::wait_for(&etcdctl, &[], &["backup-retention", "!backup-second-writer"]);
-    let held = target.held(&etcdctl);
+    let held = target.held_numbers(&etcdctl);
     let own = Path::new(&target.path).join(format!("backup-{:010}.json", held[held.len() - 1] + 1));
     harness::until("its first backup has expired", || !own.exists());
-    assert_eq!(target.held(&etcdctl), held);
-    assert_eq!(eventually(PATIENCE, "a restore", || target.keys(&etcdctl, &[])), "first");
+    assert_eq!(target.held_numbers(&etcdctl), held);
+    assert_eq!(eventually(WAIT_MAX, "a restore", || target.restore_keys(&etcdctl, &[])), "first");
 
     // A held manifest that cannot be read stops neither backups nor restores.
     let last_held = own.with_file_name(format!("backup-{:010}.json", held[held.len() - 1]));
     fs::remove_file(&last_held).unwrap();
     fs::create_dir(&last_held).unwrap();
     etcdctl.run(&["put", "last", ""]);
-    let is_saved = || target.keys(&etcdctl, &[]).is_ok_and(|keys| keys == "first last");
+    let is_saved = || target.restore_keys(&etcdctl, &[]).is_ok_and(|keys| keys == "first last");
     harness::until("the key is saved", is_saved);
     let report = Report::wait_for(&etcdctl, &[], &["backup-retention"]);
     report.check_mentions("backup-retention", "an earlier writer is unknown");
@@ -256,7 +260,7 @@ fn a_disk_that_is_rolled_back_twice_prunes_only_its_own_backups() {
 
 #[test]
 fn doctor_reports_backups_that_cannot_be_deleted() {
-    let [target, _] = Target::plain_and_encrypted();
+    let [target, _] = BackupTarget::plain_and_encrypted();
     // Retention first tries to delete this name, and even root cannot unlink a directory.
     let obstacle = Path::new(&target.path).join("backup-0000000000.hold");
     fs::create_dir(&obstacle).unwrap();
@@ -268,9 +272,9 @@ fn doctor_reports_backups_that_cannot_be_deleted() {
 }
 
 #[test]
-fn an_unmounted_disk_needs_a_command_but_a_new_one_does_not() {
+fn an_unmounted_target_needs_an_operator_but_a_replaced_disk_does_not() {
     harness::require_root();
-    for mut target in Target::plain_and_encrypted() {
+    for mut target in BackupTarget::plain_and_encrypted() {
         let disk = Disk::of_size("8m");
         target.path = disk.path().display().to_string();
         let (mut cluster, etcdctl) = target.start(1);
@@ -289,11 +293,11 @@ fn an_unmounted_disk_needs_a_command_but_a_new_one_does_not() {
         cluster.members[0].start();
         cluster.members[0].wait_for_log(&["is not mounted"]);
         assert_eq!(fs::read_dir(&target.path).unwrap().count(), 0);
-        let mut by_timer = vec!["backup", "save", &target.path];
-        by_timer.extend(["--encrypt-to", RECIPIENT].iter().filter(|_| target.is_encrypted));
-        etcdctl.run(&by_timer);
+        let mut manual_save = vec!["backup", "save", &target.path];
+        manual_save.extend(["--encrypt-to", RECIPIENT].iter().filter(|_| target.is_encrypted));
+        etcdctl.run(&manual_save);
         cluster.members[0].restart();
-        follow_log(&mut cluster.members[0], &etcdctl, "is not mounted");
+        run_logged_command(&mut cluster.members[0], &etcdctl, "is not mounted");
         target.check_healthy(&etcdctl, "first second");
         cluster.members[0].kill();
         run("mount -t tmpfs tmpfs");
@@ -315,13 +319,17 @@ fn a_follower_saves_while_the_leader_cannot_use_the_target() {
         }
         cluster.start_all();
         cluster.make_leader(0);
-        put_and_wait_for_backup(&cluster.own_etcdctl().patient(), "key", target.to_str().unwrap());
+        put_and_wait_for_backup(
+            &cluster.own_etcdctl().with_long_timeout(),
+            "key",
+            target.to_str().unwrap(),
+        );
     }
 }
 
 #[test]
-fn the_lock_of_a_dead_machine_stops_no_backup() {
-    let [target, _] = Target::plain_and_encrypted();
+fn a_lock_left_by_a_dead_machine_does_not_block_backups() {
+    let [target, _] = BackupTarget::plain_and_encrypted();
     let unfinished = ["backup-next.part", "backup-0000000001.json.part"]
         .map(|name| Path::new(&target.path).join(name));
     let locks = unfinished.each_ref().map(|path| File::create(path).unwrap());
@@ -334,30 +342,30 @@ fn the_lock_of_a_dead_machine_stops_no_backup() {
 }
 
 #[test]
-fn a_repair_starts_a_chain_and_marks_the_backups_of_that_member() {
-    let [target, _] = Target::plain_and_encrypted();
-    let mut cluster = crate::repair::restored([0, 1, 1], &[]);
+fn a_repair_starts_a_new_chain_and_marks_the_members_backups_as_suspect() {
+    let [target, _] = BackupTarget::plain_and_encrypted();
+    let mut cluster = crate::repair::restore_from_snapshots([0, 1, 1], &[]);
     cluster.start_all();
-    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]).patient();
+    let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]).with_long_timeout();
     wait_for_line(&etcdctl, &["upgrade", "status"], &["next: nothing"]);
     let save = ["backup", "save", &target.path];
     etcdctl.run(&["put", "more", ""]);
     etcdctl.run(&save);
     etcdctl.run(&["compaction", "--physical", "2"]);
     let repair = ["member", "repair", &format!("{:x}", cluster.member_id(0))];
-    eventually(PATIENCE, "the repair", || etcdctl.attempt(&repair));
+    eventually(WAIT_MAX, "the repair", || etcdctl.try_run(&repair));
 
     assert!(etcdctl.run(&save).contains("full (a member was corrupt"));
     assert!(etcdctl.run(&save).contains("changes"));
-    assert_eq!(target.keys(&etcdctl, &[]).unwrap(), "key more");
-    assert_eq!(target.numbers(&etcdctl, "suspect", &true.into()), [1]);
+    assert_eq!(target.restore_keys(&etcdctl, &[]).unwrap(), "key more");
+    assert_eq!(target.numbers_where(&etcdctl, "suspect", &true.into()), [1]);
     let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
     assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
 
     // The mark needs neither a hold, nor the newest backup's timeline.
     let other = Cluster::start(1);
-    other.own_etcdctl().patient().run(&[&save[..], &["--new-cluster"]].concat());
-    assert_eq!(target.numbers(&etcdctl, "suspect", &true.into()), [1]);
+    other.own_etcdctl().with_long_timeout().run(&[&save[..], &["--new-cluster"]].concat());
+    assert_eq!(target.numbers_where(&etcdctl, "suspect", &true.into()), [1]);
     let verified = etcdctl.output(&["backup", "verify", &target.path, "--number=1"], "");
     assert!(String::from_utf8_lossy(&verified.stderr).contains("later found corrupt"));
 }

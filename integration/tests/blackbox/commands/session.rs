@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Output};
 
-use integration::{Cluster, Etcdctl, PATIENCE, Process, Server, Tools, eventually};
+use integration::{Cluster, Etcdctl, Process, Server, Tools, WAIT_MAX, eventually};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -31,7 +31,7 @@ const VOLATILE: [&str; 14] = [
 ];
 
 /// A line of the script.
-pub(super) struct Step {
+pub(super) struct ScriptStep {
     verb: &'static str,
     pub(super) command: &'static str,
     input: &'static str,
@@ -39,7 +39,7 @@ pub(super) struct Step {
     ignored: &'static str,
 }
 
-impl Step {
+impl ScriptStep {
     /// Returns `None` for comments, and for lines that are restricted to other tags.
     pub(super) fn parse(mut line: &'static str, tags: &[&str]) -> Option<Self> {
         if let Some((only, rest)) = line.strip_prefix('[').and_then(|line| line.split_once("] ")) {
@@ -59,25 +59,25 @@ impl Step {
     }
 }
 
-pub(super) struct Session<'a> {
+pub(super) struct ScriptSession<'a> {
     cluster: &'a mut Cluster,
     ctl: Etcdctl,
     variables: BTreeMap<String, String>,
     background: Vec<Process>,
 }
 
-impl<'a> Session<'a> {
+impl<'a> ScriptSession<'a> {
     /// Returns the result of each step.
     pub(super) fn run(
         cluster: &'a mut Cluster,
         server: &Server,
         release: &str,
-        steps: &[Step],
+        steps: &[ScriptStep],
     ) -> Vec<String> {
         let dir = TempDir::new_in(cluster.path()).expect("a temporary folder");
         let mut variables = BTreeMap::from([("$DIR".to_owned(), dir.path().display().to_string())]);
         for (position, member) in cluster.members.iter_mut().enumerate() {
-            member.replace_program(server);
+            member.replace_binary(server);
             member.data_dir = dir.path().join(&member.name);
             variables.insert(format!("$URL{position}"), member.client_url.clone());
             variables.insert(format!("$PEER{position}"), member.peer_url.clone());
@@ -87,37 +87,39 @@ impl<'a> Session<'a> {
         let mut session = Self { cluster, ctl, variables, background: Vec::new() };
         let results = Vec::from_iter(steps.iter().map(|step| {
             let result = session.execute(step);
-            session.comparable(step, &result)
+            session.normalize(step, &result)
         }));
         session.cluster.members.iter_mut().for_each(|member| member.kill());
         results
     }
 
-    fn execute(&mut self, step: &Step) -> String {
+    fn execute(&mut self, step: &ScriptStep) -> String {
         let command = self.expand(step.command);
         let arguments = Vec::from_iter(command.split(' ').map(|word| word.trim_matches('\'')));
         let position = || command.parse::<usize>().expect("the position of a member");
         match step.verb {
-            "ok" | "fails" => return self.attempt(step, &arguments).expect(step.command),
-            "retry" => return eventually(PATIENCE, &command, || self.attempt(step, &arguments)),
-            "await" => drop(eventually(PATIENCE, &command, || self.attempt(step, &arguments))),
+            "ok" | "fails" => return self.try_command(step, &arguments).expect(step.command),
+            "retry" => {
+                return eventually(WAIT_MAX, &command, || self.try_command(step, &arguments));
+            }
+            "await" => drop(eventually(WAIT_MAX, &command, || self.try_command(step, &arguments))),
             "storage-version" => {
                 let newest = self.cluster.etcdctl("3.7").to(&self.ctl.endpoints);
                 harness::until("the storage version", || {
                     newest.json(&["endpoint", "status"])[0]["Status"]["storageVersion"] == command
                 });
             }
-            "timed" => return self.timed(&arguments),
+            "timed" => return self.run_check_perf(&arguments),
             "spawn" => self.background.push(self.ctl.spawn(&arguments)),
             "read" => {
                 let process = self.background.last().expect("a command was spawned");
-                process.wait_for_line(&command, PATIENCE).expect("the line is printed");
+                process.wait_for_line(&command, WAIT_MAX).expect("the line is printed");
                 return process.lines().join("\n");
             }
             "interrupt" => {
                 let mut process = self.background.pop().expect("a command was spawned");
                 process.signal(Signal::INT);
-                return process.wait(PATIENCE).expect("the command ends").to_string();
+                return process.wait(WAIT_MAX).expect("the command ends").to_string();
             }
             "kill" => drop(self.background.pop().expect("a command was spawned")),
             "start" => {
@@ -132,7 +134,7 @@ impl<'a> Session<'a> {
     }
 
     /// Runs a command. The result is an error if it is not the one that the step expects.
-    fn attempt(&mut self, step: &Step, arguments: &[&str]) -> Result<String, String> {
+    fn try_command(&mut self, step: &ScriptStep, arguments: &[&str]) -> Result<String, String> {
         let Output { status, stdout, stderr } = match arguments {
             ["etcdutl", arguments @ ..] => {
                 let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
@@ -158,7 +160,7 @@ impl<'a> Session<'a> {
     }
 
     /// Runs `check perf`. Its verdict depends on the machine, so it is printed and not compared.
-    fn timed(&self, arguments: &[&str]) -> String {
+    fn run_check_perf(&self, arguments: &[&str]) -> String {
         let out = String::from_utf8_lossy(&self.ctl.output(arguments, "").stdout).into_owned();
         let lines = Vec::from_iter(out.lines().filter(|line| !is_noise(line)));
         let (rest, verdict) = lines.split_last_chunk::<4>().expect("a verdict has four lines");
@@ -172,7 +174,7 @@ impl<'a> Session<'a> {
     }
 
     /// A result without the parts that differ between two runs.
-    fn comparable(&self, step: &Step, result: &str) -> String {
+    fn normalize(&self, step: &ScriptStep, result: &str) -> String {
         let mut text = result.to_owned();
         for (name, value) in &self.variables {
             text = text.replace(value, name);
@@ -183,9 +185,11 @@ impl<'a> Session<'a> {
         }
         let is_value = |letter: char| letter.is_alphanumeric() || ".-".contains(letter);
         for label in VOLATILE.into_iter().chain(step.ignored.split_whitespace()) {
-            let mut pieces = Vec::from_iter(text.split(label));
-            pieces[1..].iter_mut().for_each(|piece| *piece = piece.trim_start_matches(is_value));
-            text = pieces.join(label);
+            let mut segments = Vec::from_iter(text.split(label));
+            segments[1..]
+                .iter_mut()
+                .for_each(|segment| *segment = segment.trim_start_matches(is_value));
+            text = segments.join(label);
         }
         let mut lines = Vec::from_iter(text.lines().filter(|line| !is_noise(line)));
         if step.ignored == "order" {

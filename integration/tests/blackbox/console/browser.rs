@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use harness::installed;
-use integration::{Cluster, Server, Tools, User, repeat_if_spoiled, run_script, succeed};
+use integration::{Cluster, Server, Tools, User, retry_if_flaky, run_script, succeed};
 
 use super::ENABLE;
 
@@ -15,23 +15,23 @@ const FLAGS: [&str; 2] = [ENABLE, "--bcrypt-cost=4"];
 
 #[test]
 fn the_pages_work_without_authentication() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &FLAGS);
-        let mut command = suite("without-login", &cluster);
+        let mut command = suite_command("without-login", &cluster);
         println!("{}", run_script(&mut cluster, &mut command).join("\n"));
     });
 }
 
 #[test]
 fn the_pages_work_with_authentication() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(3, &FLAGS);
         let ctl = cluster.own_etcdctl();
         ctl.run(&["user", "add", "root:root"]);
         ctl.run(&["user", "grant-role", "root", "root"]);
         ctl.run(&["auth", "enable"]);
         cluster.user = Some(User("root"));
-        let mut command = suite("with-login", &cluster);
+        let mut command = suite_command("with-login", &cluster);
         command.env("ROOT_PASSWORD", "root");
         println!("{}", run_script(&mut cluster, &mut command).join("\n"));
     });
@@ -40,23 +40,23 @@ fn the_pages_work_with_authentication() {
 #[test]
 fn etcdctl_serves_the_pages_for_etcd() {
     let etcd = Server::at(Tools::installed().etcd_3_7());
-    run("etcd", || Cluster::start_of(&etcd, 3, &[]));
+    run_suite("etcd", || Cluster::start_server(&etcd, 3, &[]));
 }
 
 #[test]
 fn etcdctl_serves_the_pages_for_a_snapshot() {
-    run("snapshot", || with_backups(&FLAGS));
+    run_suite("snapshot", || start_with_backups(&FLAGS));
 }
 
 /// The program that `ETCDD_CHROMIUM` names, or else `chromium` in the search path.
 fn chromium() -> Option<PathBuf> {
     env::var_os("ETCDD_CHROMIUM").map(PathBuf::from).or_else(|| {
-        let folders = env::var_os("PATH")?;
-        env::split_paths(&folders).map(|folder| folder.join("chromium")).find(|path| path.is_file())
+        let dirs = env::var_os("PATH")?;
+        env::split_paths(&dirs).map(|dir| dir.join("chromium")).find(|path| path.is_file())
     })
 }
 
-fn with_backups(flags: &[&str]) -> Cluster {
+fn start_with_backups(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, flags);
     let target = cluster.path().join("backups");
     std::fs::create_dir(&target).expect("the folder of the cluster is writable");
@@ -66,14 +66,14 @@ fn with_backups(flags: &[&str]) -> Cluster {
 }
 
 /// Runs a suite that asks for no fault.
-fn run(name: &str, start: impl Fn() -> Cluster) {
-    repeat_if_spoiled(|| {
+fn run_suite(name: &str, start: impl Fn() -> Cluster) {
+    retry_if_flaky(|| {
         let cluster = start();
-        print!("{}", succeed(&mut suite(name, &cluster)));
+        print!("{}", succeed(&mut suite_command(name, &cluster)));
     });
 }
 
-fn suite(name: &str, cluster: &Cluster) -> Command {
+fn suite_command(name: &str, cluster: &Cluster) -> Command {
     let script =
         concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/api/console/pages/browser/main.mjs");
     let mut command = Command::new(installed("bin/node"));

@@ -21,9 +21,9 @@ impl NameServer {
         let udp = UdpSocket::bind(&address).expect("the address is free");
         let tcp = TcpListener::bind(&address).expect("the address is free");
         let records: Vec<_> = records.iter().map(|(name, url)| record(name, url)).collect();
-        let same = records.clone();
+        let tcp_records = records.clone();
         thread::spawn(move || serve_udp(&udp, &records).expect("the socket works"));
-        thread::spawn(move || serve_tcp(&tcp, &same).expect("the socket works"));
+        thread::spawn(move || serve_tcp(&tcp, &tcp_records).expect("the socket works"));
         Self { address }
     }
 
@@ -52,10 +52,10 @@ fn serve_udp(socket: &UdpSocket, records: &[ResourceRecord<'_>]) -> io::Result<(
     loop {
         let (length, from) = socket.recv_from(&mut query)?;
         // The client must skip this answer, because it has another id.
-        let mut stray = answer(&query[..length], &[], 1);
+        let mut stray = build_response(&query[..length], &[], 1);
         stray[0] ^= 1;
         socket.send_to(&stray, from)?;
-        socket.send_to(&answer(&query[..length], records, 1), from)?;
+        socket.send_to(&build_response(&query[..length], records, 1), from)?;
     }
 }
 
@@ -65,13 +65,13 @@ fn serve_tcp(listener: &TcpListener, records: &[ResourceRecord<'_>]) -> io::Resu
         stream.read_exact(&mut length)?;
         let mut query = vec![0; u16::from_be_bytes(length).into()];
         stream.read_exact(&mut query)?;
-        let answer = answer(&query, records, usize::MAX);
-        stream.write_all(&u16::try_from(answer.len()).expect("it is short").to_be_bytes())?;
-        stream.write_all(&answer)?;
+        let response = build_response(&query, records, usize::MAX);
+        stream.write_all(&u16::try_from(response.len()).expect("it is short").to_be_bytes())?;
+        stream.write_all(&response)?;
     }
 }
 
-fn answer(query: &[u8], records: &[ResourceRecord<'_>], records_max: usize) -> Vec<u8> {
+fn build_response(query: &[u8], records: &[ResourceRecord<'_>], records_max: usize) -> Vec<u8> {
     let mut reply = Packet::parse(query).expect("the query is valid").into_reply();
     let name = &reply.questions[0].qname;
     reply.answers = records.iter().filter(|record| record.name == *name).cloned().collect();

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
-use harness::{PATIENCE, eventually};
+use harness::{WAIT_MAX, eventually};
 use integration::Server;
 use tempfile::TempDir;
 
@@ -78,7 +78,7 @@ impl Machines {
         for machine in machines {
             let what = format!("{}: {machine}$ {}", step.heading, step.command);
             if RETRIED.iter().any(|command| step.command.contains(command)) {
-                eventually(PATIENCE, &what, || self.attempt(machine, step));
+                eventually(WAIT_MAX, &what, || self.attempt(machine, step));
             } else if let Err(error) = self.attempt(machine, step) {
                 panic!("{what}: {error}");
             }
@@ -97,7 +97,7 @@ impl Machines {
         let read = |extension: &str| {
             fs::read_to_string(script.with_extension(extension)).unwrap_or_default()
         };
-        let status: i32 = eventually(PATIENCE, &step.command, || {
+        let status: i32 = eventually(WAIT_MAX, &step.command, || {
             read("status").trim().parse().map_err(|_| read("output"))
         });
         let output = read("output");

@@ -2,19 +2,19 @@
 
 use std::fs;
 
-use harness::{output, own_host};
+use harness::{loopback_ip, output};
 use integration::{
-    Cluster, Member, PATIENCE, Server, Tools, User, eventually, free_address, succeed,
+    Cluster, Member, Server, Tools, User, WAIT_MAX, eventually, free_address, succeed,
 };
 
 use super::data::{QUOTA, fill_quota, put_large};
 use super::members::set_faults;
-use super::{Report, paste, restart, shell};
+use super::{Report, restart, run_in_shell, shell};
 use crate::migration::put;
 use crate::secured::Certificates;
 
 #[test]
-fn a_full_cluster_with_a_member_down_recovers_in_both_ways_and_no_other_is_changed() {
+fn both_nospace_fixes_work_with_a_member_down_and_change_no_other_cluster() {
     let (mut cluster, other) = (Cluster::start_with(3, &[QUOTA]), Cluster::start(1));
     cluster.make_leader(0);
     cluster.members[2].kill();
@@ -28,18 +28,18 @@ fn a_full_cluster_with_a_member_down_recovers_in_both_ways_and_no_other_is_chang
 
     (0..100).for_each(|_| put(&other.members[0], "key"));
     for command in report.commands("alarm-nospace").iter().filter(|it| !it.starts_with("etcdd ")) {
-        output(shell(command).env("ETCDCTL_ENDPOINTS", &other.endpoints()[0]), "", PATIENCE);
+        output(shell(command).env("ETCDCTL_ENDPOINTS", &other.endpoints()[0]), "", WAIT_MAX);
     }
     other.own_etcdctl().run(&["get", "key", "--rev=2"]);
 
-    paste(report.commands("alarm-nospace")[0]);
+    run_in_shell(report.commands("alarm-nospace")[0]);
     put(&cluster.members[0], "writes resume");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace"]);
     fill_quota(&mut client);
     let report = Report::wait_for(&etcdctl, &[], &["alarm-nospace"]);
     cluster.members[2].start();
     report.restart_all("alarm-nospace", "--quota-backend-bytes", &mut cluster);
-    paste(report.commands("alarm-nospace").last().expect("it disarms the alarm"));
+    run_in_shell(report.commands("alarm-nospace").last().expect("it disarms the alarm"));
     put(&cluster.members[0], "afterwards");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace", "!member-down", "!settings-differ"]);
     assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
@@ -50,7 +50,7 @@ fn peers_move_to_tls_while_all_members_serve() {
     let (mut cluster, certificates) = (Cluster::start(3), Certificates::new());
     let etcdctl = cluster.own_etcdctl();
     let restart = |member: &mut Member, command: &str| {
-        let files = certificates.of_member(&member.name);
+        let files = certificates.member_flags(&member.name);
         let fill = |word: &str| match word.strip_suffix("FILE") {
             Some(name) => files.iter().find(|own| own.starts_with(name)).expect(word).clone(),
             None => word.replace("ADDRESS:PORT", member.peer_url.trim_start_matches("http://")),
@@ -73,7 +73,7 @@ fn peers_move_to_tls_while_all_members_serve() {
 }
 
 #[test]
-fn a_backup_without_its_file_or_of_another_cluster_is_none() {
+fn a_backup_without_its_file_or_from_another_cluster_counts_as_missing() {
     let (cluster, other) = (Cluster::start(1), Cluster::start(1));
     let (etcdctl, target) = (cluster.own_etcdctl(), cluster.path().join("my backups"));
     let flag = format!("--backup={}", target.display());
@@ -92,26 +92,30 @@ fn a_backup_without_its_file_or_of_another_cluster_is_none() {
 }
 
 #[test]
-fn a_full_prefix_is_found_and_a_flag_hides_its_name() {
+fn an_exceeded_prefix_quota_is_reported_even_with_hidden_tenant_metrics() {
     let mut cluster = Cluster::start(1);
     let etcdctl = cluster.own_etcdctl();
-    eventually(PATIENCE, "a quota", || etcdctl.attempt(&["quota", "set", "/team/", "--keys=0"]));
-    etcdctl.wait_for_refusal(&["put", "/team/a", "1"], "quota of prefix");
+    eventually(WAIT_MAX, "a quota", || etcdctl.try_run(&["quota", "set", "/team/", "--keys=0"]));
+    etcdctl.wait_for_rejection(&["put", "/team/a", "1"], "quota of prefix");
     let report = Report::wait_for(&etcdctl, &[], &["requests-refused m0"]);
     assert_eq!(report.finding("requests-refused")["severity"], "warning");
     report.follow("requests-refused", "quota list");
     cluster.members[0].add_flag("--hide-tenant-metrics".to_owned());
     cluster.members[0].restart();
-    let (_, page) = eventually(PATIENCE, "the metrics", || cluster.client().page("metrics"));
+    let (_, page) = eventually(WAIT_MAX, "the metrics", || cluster.client().http_get("metrics"));
     assert!(page.contains("etcdd_build_info") && !page.contains("/team/"), "{page}");
-    etcdctl.wait_for_refusal(&["put", "/team/a", "1"], "quota of prefix");
+    etcdctl.wait_for_rejection(&["put", "/team/a", "1"], "quota of prefix");
     let report = Report::wait_for(&etcdctl, &[], &["requests-refused m0"]);
-    paste(&report.command("requests-refused", "quota set", &[("PREFIX", "/team/"), ("KEYS", "1")]));
+    run_in_shell(&report.command(
+        "requests-refused",
+        "quota set",
+        &[("PREFIX", "/team/"), ("KEYS", "1")],
+    ));
     etcdctl.run(&["put", "/team/a", "1"]);
 }
 
 #[test]
-fn history_quota_settings_and_authentication_are_mended_with_a_member_down() {
+fn history_quota_settings_and_authentication_are_fixed_with_a_member_down() {
     const LOW: &str = "--threshold=history-revisions=10,quota-percent=20,prefix-size=500kB";
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[QUOTA, "--bcrypt-cost=4"]);
     cluster.members[0].add_flag("--max-txn-ops=100".to_owned());
@@ -145,7 +149,7 @@ fn history_quota_settings_and_authentication_are_mended_with_a_member_down() {
 }
 
 #[test]
-fn a_user_s_limit_is_raised() {
+fn a_per_user_rate_limit_is_raised() {
     let cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
     let mut etcdctl = cluster.own_etcdctl();
     for line in ["user add root:root", "user add u:u", "user grant-role u root", "auth enable"] {
@@ -154,29 +158,33 @@ fn a_user_s_limit_is_raised() {
     let mut user = cluster.client().with_user(Some(User("u")));
     etcdctl.flags.push("--user=root:root".to_owned());
     etcdctl.run(&["limit", "set", "u", "--requests-per-second=1"]);
-    eventually(PATIENCE, "a refusal", || user.put("a", "").err().ok_or("it was served"));
+    eventually(WAIT_MAX, "a refusal", || user.put("a", "").err().ok_or("it was served"));
     let report = Report::wait_for(&etcdctl, &[], &["requests-refused m0"]);
     assert!(report.follow("requests-refused", "limit list").contains('u'));
-    paste(&report.command("requests-refused", "limit set", &[("USER", "u"), ("RATE", "100000")]));
+    run_in_shell(&report.command(
+        "requests-refused",
+        "limit set",
+        &[("USER", "u"), ("RATE", "100000")],
+    ));
     (0..20).for_each(|_| assert!(user.put("a", "").is_ok()));
 }
 
 #[test]
-fn a_lost_member_is_replaced_and_a_lost_quorum_is_forced() {
+fn a_lost_member_is_replaced_and_a_forced_start_recovers_from_quorum_loss() {
     let mut cluster = Cluster::start(3);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     put(&cluster.members[0], "kept");
     cluster.members[2].kill();
     cluster.members[2].wipe();
     let report = Report::wait_for(&etcdctl, &[], &["member-down m2", "no-fault-tolerance"]);
-    let health = output(&mut shell(report.commands("no-fault-tolerance")[0]), "", PATIENCE);
+    let health = output(&mut shell(report.commands("no-fault-tolerance")[0]), "", WAIT_MAX);
     assert!(String::from_utf8_lossy(&health.stderr).contains("is unhealthy"), "{health:?}");
     report.follow("member-down", "member remove");
 
     let new = [("NAME", "m2"), ("URL", &cluster.members[2].peer_url.clone())];
     for (finding, is_wanted) in [("no-fault-tolerance", false), ("even-voters", true)] {
         let report = Report::wait_for(&etcdctl, &[], &[finding, "!member-unstarted"]);
-        paste(&report.command(finding, "member add", &new));
+        run_in_shell(&report.command(finding, "member add", &new));
         let report = Report::wait_for(&etcdctl, &[], &["member-unstarted"]);
         match is_wanted {
             true => restart(&mut cluster.members[2], report.commands("member-unstarted")[0]),
@@ -199,7 +207,7 @@ fn a_wrong_peer_url_is_corrected() {
     let mut cluster = Cluster::start(3);
     let (etcdctl, id) = (cluster.own_etcdctl().to(&cluster.endpoints()[..1]), cluster.member_id(2));
     let (id, wrong) = (format!("{id:x}"), format!("--peer-urls=http://{}", free_address()));
-    eventually(PATIENCE, "an update", || etcdctl.attempt(&["member", "update", &id, &wrong]));
+    eventually(WAIT_MAX, "an update", || etcdctl.try_run(&["member", "update", &id, &wrong]));
     cluster.members[..2].iter().for_each(|member| put(member, "updated"));
     // A killed member can forget that the update is committed, and connect to the former URL.
     for position in 0..2 {
@@ -210,12 +218,12 @@ fn a_wrong_peer_url_is_corrected() {
     put(&cluster.members[2], "it serves");
     let right = [("URL", cluster.members[2].peer_url.as_str())];
     let update = report.command("one-way-link", "member update", &right);
-    paste(&update);
+    run_in_shell(&update);
     assert!(report.follow("one-way-link", "member list").contains(right[0].1));
 }
 
 #[test]
-fn a_slow_disk_gets_longer_timers_or_is_left() {
+fn a_slow_disk_is_fixed_by_longer_timeouts_or_by_moving_the_wal() {
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &["--heartbeat-interval=20"]);
     set_faults(&mut cluster, 0, &["FAULT_SYNC_MS=70"]);
     cluster.start_all();
@@ -232,25 +240,25 @@ fn a_slow_disk_gets_longer_timers_or_is_left() {
     let [old, new] = [cluster.members[0].data_dir.clone(), cluster.path().join("fast")];
     let [old, new] = [&old, &new].map(|path| path.to_str().expect("the path is text"));
     let places = [("DATA_DIRECTORY", old), ("NEW_DIRECTORY", new)];
-    paste(&report.command("slow-syncs", "mv ", &places));
+    run_in_shell(&report.command("slow-syncs", "mv ", &places));
     restart(&mut cluster.members[0], &report.command("slow-syncs", "--wal-dir", &places));
     assert_eq!(etcdctl.json(&["get", "kept"])["kvs"][0]["version"], 24);
 }
 
 #[test]
-fn a_certificate_is_issued_again() {
+fn an_expiring_certificate_is_reissued() {
     const KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     let mut cluster = Cluster::prepare_secured(Server::under_test(), 1, &["--peer-auto-tls"]);
-    let folder = cluster.path().to_owned();
-    let run = |line: &str| succeed(shell(line).current_dir(&folder));
+    let directory = cluster.path().to_owned();
+    let run = |line: &str| succeed(shell(line).current_dir(&directory));
     run(&format!(
         "openssl req -x509 {KEY} -subj /CN=ca -days 900 -keyout ca.key -out ca.pem && \
          openssl req {KEY} -subj /CN=m0 -addext subjectAltName=IP:{} -keyout m.key -out m.csr && \
          openssl x509 -req -in m.csr -CA ca.pem -CAkey ca.key -copy_extensions copy -days 1 \
          -out m.pem",
-        own_host()
+        loopback_ip()
     ));
-    let flag = |name: &str, file: &str| format!("--{name}={}", folder.join(file).display());
+    let flag = |name: &str, file: &str| format!("--{name}={}", directory.join(file).display());
     cluster.members[0].add_flag(flag("cert-file", "m.pem"));
     cluster.members[0].add_flag(flag("key-file", "m.key"));
     cluster.start_all();
@@ -268,9 +276,9 @@ fn a_certificate_is_issued_again() {
 }
 
 #[test]
-fn a_setting_that_etcd_does_not_show_is_unknown() {
+fn a_setting_that_etcd_does_not_expose_is_listed_as_unchecked() {
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 1, &[]);
-    cluster.members[0].run_by(&["env", "ETCD_AUTO_COMPACTION_RETENTION=72h"]);
+    cluster.members[0].set_launcher(&["env", "ETCD_AUTO_COMPACTION_RETENTION=72h"]);
     cluster.start_etcd();
     (0..3).for_each(|_| put(&cluster.members[0], "key"));
     let flags = ["--threshold=history-revisions=1"];

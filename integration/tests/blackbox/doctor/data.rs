@@ -1,10 +1,10 @@
 //! Findings about the keyspace, its size, and its clients.
 
-use integration::{Client, Cluster, Load, PATIENCE, Server, Tools, eventually};
+use integration::{Client, Cluster, Load, Server, Tools, WAIT_MAX, eventually};
 
-use super::{Report, paste};
+use super::{Report, run_in_shell};
 use crate::disk_full::Disk;
-use crate::repair::{CHECK, restored};
+use crate::repair::{HASH_CHECK_FLAG, restore_from_snapshots};
 
 pub(super) const QUOTA: &str = "--quota-backend-bytes=4000000";
 
@@ -14,7 +14,7 @@ const VALUE_BYTES: usize = 100_000;
 const LOW_THRESHOLDS: &str = "--threshold=history-revisions=10,prefix-size=500kB,client-rate=5";
 
 #[test]
-fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
+fn growth_history_large_prefixes_busy_clients_and_a_full_quota_are_reported() {
     let cluster = Cluster::start_with(1, &[QUOTA]);
     let (etcdctl, mut client) = (cluster.own_etcdctl(), cluster.client());
     let setup = ["auth-disabled", "no-fault-tolerance", "!dominant-client"];
@@ -33,7 +33,7 @@ fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
     put_large(&mut client);
     let report = Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &["large-prefix", "!quota-filling"]);
     report.check_mentions("large-prefix", "large/");
-    let revision = eventually(PATIENCE, "a status", || client.status()).revision;
+    let revision = eventually(WAIT_MAX, "a status", || client.status()).revision;
     etcdctl.run(&["compaction", &revision.to_string()]);
     Report::wait_for(&etcdctl, &[LOW_THRESHOLDS], &["!history-uncompacted"]);
     Report::wait_for(&etcdctl, &["--threshold=quota-percent=20"], &["quota-filling"]);
@@ -41,13 +41,13 @@ fn growth_history_prefixes_clients_and_a_full_quota_are_found() {
     fill_quota(&mut client);
     Report::wait_for(&etcdctl, &[], &["alarm-nospace m0"]).follow("alarm-nospace", "compaction");
     Report::wait_for(&etcdctl, &[], &["!alarm-nospace"]);
-    eventually(PATIENCE, "a put below the quota", || client.put("again", "written"));
+    eventually(WAIT_MAX, "a put below the quota", || client.put("again", "written"));
 }
 
 /// etcd 3.4 lacks several calls and fields that later releases have.
 #[test]
-fn history_prefixes_and_a_full_quota_are_found_in_etcd_3_4() {
-    let cluster = Cluster::start_of(
+fn history_large_prefixes_and_a_full_quota_are_reported_for_etcd_3_4() {
+    let cluster = Cluster::start_server(
         &Server::at(Tools::installed().etcd("3.4.23")),
         1,
         &[QUOTA, "--auto-compaction-retention=0"],
@@ -62,7 +62,7 @@ fn history_prefixes_and_a_full_quota_are_found_in_etcd_3_4() {
 }
 
 #[test]
-fn a_disk_with_little_free_space_is_found() {
+fn low_disk_space_is_reported() {
     harness::require_root();
     let disk = Disk::new();
     let mut cluster = Cluster::prepare(Server::under_test(), 1, &[]);
@@ -77,23 +77,24 @@ fn a_disk_with_little_free_space_is_found() {
         report.finding("disk-filling")["severity"] == "critical"
     });
     let directory = cluster.members[0].data_dir.to_str().expect("the path is text");
-    let usage = paste(&report.command("disk-filling", "df", &[("DATA_DIRECTORY", directory)]));
+    let usage =
+        run_in_shell(&report.command("disk-filling", "df", &[("DATA_DIRECTORY", directory)]));
     assert!(usage.contains("tmpfs"), "{usage}");
-    disk.make_room();
+    disk.free_space();
     Report::wait_for(&etcdctl, &flags, &["!disk-filling"]);
 }
 
 #[test]
-fn a_member_with_other_data_is_found_and_repaired() {
-    let mut cluster = restored([1, 0, 0], &[]);
+fn a_diverged_member_is_reported_and_repaired() {
+    let mut cluster = restore_from_snapshots([1, 0, 0], &[]);
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
     // So far, the history of the others is the beginning of the first member's.
-    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "other", "value"]));
+    eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "other", "value"]));
     Report::wait_for(&etcdctl, &[], &["hashes-differ m0", "!hashes-differ m1", "!alarm-corrupt"]);
     Report::wait_for(&etcdctl, &["--threshold=hash-size=1B"], &["!hashes-differ"]);
 
-    cluster.members[0].add_flag(CHECK.to_owned());
+    cluster.members[0].add_flag(HASH_CHECK_FLAG.to_owned());
     cluster.members[0].restart();
     cluster.make_leader(0);
     Report::wait_for(&etcdctl, &[], &["alarm-corrupt m0"]).follow("alarm-corrupt", "repair");
@@ -102,10 +103,10 @@ fn a_member_with_other_data_is_found_and_repaired() {
 
 #[test]
 fn different_hashes_are_repaired_without_an_alarm() {
-    let mut cluster = restored([1, 0, 0], &[]);
+    let mut cluster = restore_from_snapshots([1, 0, 0], &[]);
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[1..]);
-    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "other", "value"]));
+    eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "other", "value"]));
     Report::wait_for(&etcdctl, &[], &["hashes-differ m0"]).follow("hashes-differ", "repair");
     cluster.check_same_data();
     assert_eq!(etcdctl.run(&["get", "key"]), "key\n0\n");
@@ -115,15 +116,15 @@ fn different_hashes_are_repaired_without_an_alarm() {
 pub(super) fn put_large(client: &mut Client) {
     let value = "x".repeat(VALUE_BYTES);
     for number in 0..10 {
-        eventually(PATIENCE, "a put", || client.put(&format!("large/{number}"), &value));
+        eventually(WAIT_MAX, "a put", || client.put(&format!("large/{number}"), &value));
     }
 }
 
 /// Overwrites one key until the history has filled the quota.
 pub(super) fn fill_quota(client: &mut Client) {
     let value = "x".repeat(VALUE_BYTES);
-    eventually(PATIENCE, "a full quota", || match client.put("filler", &value) {
-        Err(failure) if failure.says("database space exceeded") => Ok(()),
+    eventually(WAIT_MAX, "a full quota", || match client.put("filler", &value) {
+        Err(failure) if failure.has_message("database space exceeded") => Ok(()),
         other => Err(format!("{other:?}")),
     });
 }

@@ -1,10 +1,10 @@
 //! A cluster that is set up for production, and its certificates and backups.
 
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually};
 use serde_json::Value;
 
 use super::{INTERVAL, Report};
-use crate::secured::{Certificates, prepare_of};
+use crate::secured::{Certificates, prepare_with_server};
 
 /// Other tests use the same disk and processors, so the timers allow slow syncs and round trips.
 const FLAGS: [&str; 3] =
@@ -26,7 +26,7 @@ fn a_healthy_cluster_has_no_finding_until_its_backup_or_certificates_are_old() {
     etcdctl.run(&["backup", "save", &target]);
 
     let report = check_healthy_and_unchanged(&etcdctl, &[SHORT_LIFE, &backup]);
-    assert_eq!(unchecked(&report), 0, "{:#}", report.0);
+    assert_eq!(unchecked_count(&report), 0, "{:#}", report.0);
 
     let flags = [&*backup, "--threshold=backup-age=1ms"];
     Report::wait_for(&etcdctl, &flags, &["backup-old", "!backup-missing", "certificate-expiry"]);
@@ -37,14 +37,14 @@ fn a_healthy_cluster_has_no_finding_until_its_backup_or_certificates_are_old() {
 
     // A check that the user may not make is listed, and is no finding.
     etcdctl.run(&["user", "revoke-role", "client", "root"]);
-    eventually(PATIENCE, "omitted checks", || {
+    eventually(WAIT_MAX, "omitted checks", || {
         let report = without_findings(&etcdctl, &[SHORT_LIFE, &backup])?;
-        if unchecked(&report) > 0 { Ok(()) } else { Err(format!("{:#}", report.0)) }
+        if unchecked_count(&report) > 0 { Ok(()) } else { Err(format!("{:#}", report.0)) }
     });
 }
 
 #[test]
-fn a_healthy_cluster_of_etcd_has_no_finding() {
+fn a_healthy_etcd_cluster_has_no_finding() {
     let certificates = Certificates::new();
     let (_cluster, etcdctl) = start(&Server::at(Tools::installed().etcd("3.7")), &certificates);
     check_healthy_and_unchanged(&etcdctl, &[SHORT_LIFE]);
@@ -54,10 +54,10 @@ fn a_healthy_cluster_of_etcd_has_no_finding() {
 /// Starts three members with TLS and authentication. The `etcdctl` has one of them as its endpoint,
 /// and a user with the role `root`. It uses a certificate, because a login would be a raft entry.
 fn start(server: &Server, certificates: &Certificates) -> (Cluster, Etcdctl) {
-    let mut cluster = prepare_of(server, certificates, 3, &FLAGS);
+    let mut cluster = prepare_with_server(server, certificates, 3, &FLAGS);
     cluster.start_all();
     let mut etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
-    etcdctl.flags = certificates.of_client("client");
+    etcdctl.flags = certificates.client_flags("client");
     etcdctl.run(&["put", "app/key", "value"]);
     etcdctl.run(&["role", "add", "root"]);
     for user in ["root", "client"] {
@@ -72,26 +72,26 @@ fn start(server: &Server, certificates: &Certificates) -> (Cluster, Etcdctl) {
 /// cluster writes some entries by itself, so the first run may not be one.
 #[track_caller]
 fn check_healthy_and_unchanged(etcdctl: &Etcdctl, flags: &[&str]) -> Report {
-    eventually(PATIENCE, "a run without findings and changes", || {
-        let before = position(etcdctl);
+    eventually(WAIT_MAX, "a run without findings and changes", || {
+        let before = revision_and_index(etcdctl);
         let report = without_findings(etcdctl, flags)?;
-        let after = position(etcdctl);
+        let after = revision_and_index(etcdctl);
         if before == after { Ok(report) } else { Err(format!("{before:?} became {after:?}")) }
     })
 }
 
 fn without_findings(etcdctl: &Etcdctl, flags: &[&str]) -> Result<Report, String> {
-    let report = Report::of(etcdctl, &[&[SHARED_DISK], flags].concat())?;
+    let report = Report::run(etcdctl, &[&[SHARED_DISK], flags].concat())?;
     if report.findings().is_empty() { Ok(report) } else { Err(format!("{:#}", report.0)) }
 }
 
 /// The revision and the raft index of the endpoint.
-fn position(etcdctl: &Etcdctl) -> [u64; 2] {
+fn revision_and_index(etcdctl: &Etcdctl) -> [u64; 2] {
     let status = &etcdctl.json(&["endpoint", "status"])[0]["Status"];
     let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("{status}"));
     [number(&status["header"]["revision"]), number(&status["raftIndex"])]
 }
 
-fn unchecked(report: &Report) -> usize {
+fn unchecked_count(report: &Report) -> usize {
     report.0["unchecked"].as_array().expect("the omitted checks are a list").len()
 }

@@ -2,28 +2,28 @@
 
 use std::thread;
 
-use harness::{output, tools_folder};
+use harness::{output, tools_dir};
 use integration::postgres::Postgres;
-use integration::{Cluster, PATIENCE, eventually};
+use integration::{Cluster, WAIT_MAX, eventually};
 
-use super::{Report, paste, shell};
+use super::{Report, run_in_shell, shell};
 use crate::migration::put;
 
 /// A command of a finding, for a machine with PostgreSQL's programs.
 fn command(report: &Report, finding: &str, database: &Postgres) -> String {
     let line = report.command(finding, "JOURNAL_URL", &[("JOURNAL_URL", &database.url())]);
-    format!("PATH={}/postgresql/bin:$PATH {line}", tools_folder().display())
+    format!("PATH={}/postgresql/bin:$PATH {line}", tools_dir().display())
 }
 
 #[test]
-fn a_stopped_and_a_read_only_database_are_found() {
+fn a_stopped_or_read_only_database_is_reported() {
     let mut database = Postgres::start();
     let mut cluster = Cluster::start_journaled(&database.url(), 2, &[]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     put(&cluster.members[0], "kept");
     cluster.members[1].kill();
     let found = |text: &str| {
-        eventually(PATIENCE, text, || {
+        eventually(WAIT_MAX, text, || {
             let report = Report::wait_for(&etcdctl, &["--command-timeout=1s"], &["journal-fault"]);
             let summary = report.finding("journal-fault")["summary"].to_string();
             if summary.contains(text) { Ok(report) } else { Err(summary) }
@@ -31,34 +31,36 @@ fn a_stopped_and_a_read_only_database_are_found() {
     };
 
     database.kill();
-    let asking = command(&found("cannot be reached"), "journal-fault", &database);
-    let answer = output(&mut shell(&asking), "", PATIENCE);
-    assert!(String::from_utf8_lossy(&answer.stdout).contains("no response"), "{answer:?}");
+    let probe = command(&found("cannot be reached"), "journal-fault", &database);
+    let result = output(&mut shell(&probe), "", WAIT_MAX);
+    assert!(String::from_utf8_lossy(&result.stdout).contains("no response"), "{result:?}");
     database.restart();
-    paste(&asking);
+    run_in_shell(&probe);
 
     database.set("default_transaction_read_only", "on");
-    assert!(paste(&command(&found("read-only"), "journal-fault", &database)).contains(" on"));
+    assert!(
+        run_in_shell(&command(&found("read-only"), "journal-fault", &database)).contains(" on")
+    );
     database.set("default_transaction_read_only", "off");
     Report::wait_for(&etcdctl, &[], &["!journal-fault", "!no-leader", "!member-down"]);
     assert!(etcdctl.run(&["get", "kept"]).starts_with("kept"));
 }
 
 #[test]
-fn a_long_transaction_is_found_and_named() {
-    const HOLDING: &str = "begin isolation level repeatable read; select pg_sleep(600)";
-    const OTHERS: &str = "do $$ begin for number in 1..5000 loop \
+fn a_long_transaction_is_reported_and_its_session_is_listed() {
+    const LONG_TRANSACTION: &str = "begin isolation level repeatable read; select pg_sleep(600)";
+    const SHORT_TRANSACTIONS: &str = "do $$ begin for number in 1..5000 loop \
         perform txid_current(); commit; end loop; end $$";
     let database = Postgres::start();
     let cluster = Cluster::start_journaled(&database.url(), 1, &[]);
     let etcdctl = cluster.own_etcdctl();
     let holder = "from pg_stat_activity where wait_event = 'PgSleep'";
     thread::scope(|scope| {
-        scope.spawn(|| database.try_sql(HOLDING));
+        scope.spawn(|| database.try_sql(LONG_TRANSACTION));
         database.wait_for(&format!("select count(*) {holder}"), "1");
-        database.sql(OTHERS);
+        database.sql(SHORT_TRANSACTIONS);
         let report = Report::wait_for(&etcdctl, &[], &["journal-slow"]);
-        let sessions = paste(&command(&report, "journal-slow", &database));
+        let sessions = run_in_shell(&command(&report, "journal-slow", &database));
         database.sql(&format!("select pg_terminate_backend(pid) {holder}"));
         let mut ages =
             sessions.lines().filter_map(|row| row.rsplit('|').next()?.trim().parse().ok());

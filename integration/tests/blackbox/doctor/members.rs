@@ -3,23 +3,23 @@
 use std::fs;
 use std::process::Command;
 
-use integration::{Cluster, Joining, Load, PATIENCE, Server, Tools, eventually, succeed};
+use integration::{Cluster, JoinMode, Load, Server, Tools, WAIT_MAX, eventually, succeed};
 
 use super::{INTERVAL, Report};
 
 /// The time after which a member that does not answer counts as down.
-const IMPATIENT: &str = "--command-timeout=1s";
+const SHORT_TIMEOUT: &str = "--command-timeout=1s";
 
 #[test]
-fn learners_an_even_number_of_voters_and_lost_members_are_found() {
+fn learners_an_even_voter_count_and_down_members_are_reported() {
     // Without this flag, members can be added only after some seconds.
     let mut cluster = Cluster::start_with(3, &["--strict-reconfig-check=false"]);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[..1]);
     let young = ["--threshold=learner-age=100ms"];
-    let sound = ["peers-without-tls", "!no-fault-tolerance", "!even-voters", "!learner-for-long"];
-    Report::wait_for(&etcdctl, &young, &sound);
+    let healthy = ["peers-without-tls", "!no-fault-tolerance", "!even-voters", "!learner-for-long"];
+    Report::wait_for(&etcdctl, &young, &healthy);
 
-    let learner = cluster.add(Joining::AsLearner);
+    let learner = cluster.add(JoinMode::AsLearner);
     Report::wait_for(&etcdctl, &[], &["member-unstarted", "!member-down"]);
     cluster.members[learner].start();
     Report::wait_for(&etcdctl, &[], &["!member-unstarted", "!learner-for-long", "!even-voters"]);
@@ -36,24 +36,24 @@ fn learners_an_even_number_of_voters_and_lost_members_are_found() {
     Report::wait_for(&etcdctl, &[], &one_lost);
     cluster.members[2].pause();
     let two_lost = ["member-down m2", "member-down m3", "quorum-lost"];
-    let report = Report::wait_for(&etcdctl, &[IMPATIENT], &two_lost);
+    let report = Report::wait_for(&etcdctl, &[SHORT_TIMEOUT], &two_lost);
     assert_eq!(report.findings()[0]["severity"], "critical", "{:#}", report.0);
     // The advised command must work without a quorum.
     let command = report.finding("quorum-lost")["command"].as_str().expect("it is a text");
-    let words: Vec<&str> = command.split(' ').skip(1).chain([IMPATIENT]).collect();
-    eventually(PATIENCE, command, || {
+    let words: Vec<&str> = command.split(' ').skip(1).chain([SHORT_TIMEOUT]).collect();
+    eventually(WAIT_MAX, command, || {
         let output = etcdctl.output(&words, "");
         let has_row = String::from_utf8_lossy(&output.stdout).contains(&cluster.endpoints()[0]);
         if has_row { Ok(()) } else { Err(format!("{output:?}")) }
     });
 
     cluster.members[0].kill();
-    let output = etcdctl.output(&["doctor", INTERVAL, IMPATIENT, "--dial-timeout=1s"], "");
+    let output = etcdctl.output(&["doctor", INTERVAL, SHORT_TIMEOUT, "--dial-timeout=1s"], "");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
 }
 
 #[test]
-fn changes_of_leader_and_an_isolated_member_are_found() {
+fn leader_changes_and_an_isolated_member_are_reported() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     let cut = cluster.path().join("cut");
     set_faults(&mut cluster, 2, &[&format!("FAULT_CUT_BY={}", cut.display())]);
@@ -66,14 +66,14 @@ fn changes_of_leader_and_an_isolated_member_are_found() {
 
     fs::write(&cut, "").expect("the file can be written");
     let isolated = ["member-isolated m2", "!member-down", "!quorum-lost"];
-    let report = Report::wait_for(&etcdctl, &[IMPATIENT], &isolated);
+    let report = Report::wait_for(&etcdctl, &[SHORT_TIMEOUT], &isolated);
     fs::remove_file(&cut).expect("the file can be removed");
     report.restart_all("leader-changes", "--election-timeout", &mut cluster);
     Report::wait_for(&etcdctl, &[], &["!leader-changes", "!member-isolated", "!settings-differ"]);
 }
 
 #[test]
-fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
+fn clock_skew_a_slow_disk_a_slow_network_and_differing_settings_are_reported() {
     let mut cluster = Cluster::prepare(Server::under_test(), 3, &[]);
     set_faults(&mut cluster, 1, &["FAULT_CLOCK_AHEAD_S=3600"]);
     let stall = cluster.path().join("stall");
@@ -102,7 +102,7 @@ fn a_wrong_clock_a_slow_disk_a_slow_network_and_other_settings_are_found() {
 }
 
 #[test]
-fn other_settings_of_etcd_and_an_unfinished_migration_are_found() {
+fn differing_etcd_settings_and_an_unfinished_migration_are_reported() {
     let mut cluster = Cluster::prepare(&Server::at(Tools::installed().etcd("3.6")), 2, &[]);
     for (member, operations) in cluster.members.iter_mut().zip([100, 200]) {
         member.add_flag(format!("--max-txn-ops={operations}"));
@@ -136,5 +136,5 @@ pub(crate) fn set_faults(cluster: &mut Cluster, position: usize, faults: &[&str]
     let (_, port) = member.client_url.rsplit_once(':').expect("the URL has a port");
     let (port, preload) =
         (format!("CLIENT_PORT={port}"), format!("LD_PRELOAD={}", library.display()));
-    member.run_by(&[&["env", port.as_str(), preload.as_str()], faults].concat());
+    member.set_launcher(&[&["env", port.as_str(), preload.as_str()], faults].concat());
 }

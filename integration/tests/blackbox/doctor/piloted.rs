@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
-use integration::{Cluster, Etcdctl, PATIENCE, Process, Server, eventually, free_address};
+use integration::{Cluster, Etcdctl, Process, Server, WAIT_MAX, eventually, free_address};
 use tempfile::TempDir;
 
 use super::Report;
@@ -18,22 +18,22 @@ const IGNORE: &str =
 pub(crate) struct Machines {
     processes: Vec<Process>,
     endpoints: Vec<String>,
-    folder: TempDir,
+    temp_dir: TempDir,
 }
 
 impl Machines {
     /// Starts one machine after the other. The flags are those of all members.
     pub(crate) fn start(count: usize, flags: &[&str]) -> Self {
-        let (server, folder) = (Server::under_test(), TempDir::new().expect("a folder is made"));
-        let mut this = Self { processes: Vec::new(), endpoints: Vec::new(), folder };
+        let (server, temp_dir) = (Server::under_test(), TempDir::new().expect("a folder is made"));
+        let mut this = Self { processes: Vec::new(), endpoints: Vec::new(), temp_dir };
         for position in 0..count {
-            let address = eventually(PATIENCE, "two adjacent ports", || {
+            let address = eventually(WAIT_MAX, "two adjacent ports", || {
                 let free = || free_address().parse::<SocketAddr>().expect("it is an address");
                 let (clients, peers) = (free(), free());
                 if clients.port() + 1 == peers.port() { Ok(clients) } else { Err(peers) }
             });
-            let mut command = Command::new(server.beside("etcdd"));
-            command.current_dir(&this.folder).arg(if position == 0 { "init" } else { "join" });
+            let mut command = Command::new(server.sibling("etcdd"));
+            command.current_dir(&this.temp_dir).arg(if position == 0 { "init" } else { "join" });
             command.args([format!("--name=m{position}"), format!("--dir=m{position}")]);
             command.args([
                 format!("--address={}", address.ip()),
@@ -41,7 +41,7 @@ impl Machines {
             ]);
             let process =
                 Process::spawn(command.args(["--token-file=token", "--"]).args(flags), None);
-            process.wait_for_line(server.ready_line(), PATIENCE).expect("the member starts");
+            process.wait_for_line(server.ready_line(), WAIT_MAX).expect("the member starts");
             this.processes.push(process);
             this.endpoints.push(format!("https://{address}"));
         }
@@ -49,24 +49,24 @@ impl Machines {
     }
 
     pub(crate) fn directory(&self, position: usize) -> PathBuf {
-        self.folder.path().join(format!("m{position}"))
+        self.temp_dir.path().join(format!("m{position}"))
     }
 
     /// `etcdctl` with these files of the first machine.
     fn etcdctl(&self, certificate: &str, key: &str) -> Etcdctl {
         let files = [("cacert", "ca.crt"), ("cert", certificate), ("key", key)];
         let flag = |(flag, file)| format!("--{flag}={}", self.directory(0).join(file).display());
-        let path = Server::under_test().beside("etcdctl");
+        let path = Server::under_test().sibling("etcdctl");
         Etcdctl { path, endpoints: self.endpoints[..1].to_vec(), flags: files.map(flag).into() }
     }
 }
 
 #[test]
-fn the_advice_for_a_cluster_of_init_agrees_with_its_autopilot() {
+fn the_advice_for_an_init_cluster_does_not_conflict_with_its_autopilot() {
     let mut machines = Machines::start(4, &["--certificate-life=1h"]);
     let ctl = machines.etcdctl("root.pem", "root.pem");
-    let report = eventually(PATIENCE, "all checks without a finding", || {
-        let report = Report::of(&ctl, &[IGNORE])?;
+    let report = eventually(WAIT_MAX, "all checks without a finding", || {
+        let report = Report::run(&ctl, &[IGNORE])?;
         let is_clean = report.findings().is_empty() && report.0["unchecked"][0].is_null();
         if is_clean { Ok(report) } else { Err(report.0.to_string()) }
     });
@@ -77,9 +77,9 @@ fn the_advice_for_a_cluster_of_init_agrees_with_its_autopilot() {
     let app = machines.etcdctl("client-app.crt", "client-app.key");
     let expiring = Report::wait_for(&app, &[], &["certificate-expiry"]);
     let filled = [("--dir=DIRECTORY", directory.as_str())];
-    super::paste(&expiring.command("certificate-expiry", "cert issue", &filled));
+    super::run_in_shell(&expiring.command("certificate-expiry", "cert issue", &filled));
 
-    eventually(PATIENCE, "a drain", || ctl.attempt(&["member", "drain", "m0"]));
+    eventually(WAIT_MAX, "a drain", || ctl.try_run(&["member", "drain", "m0"]));
     let patterns = ["member-drained m0", "!member-down", "!certificate-expiry"];
     Report::wait_for(&app, &[], &patterns).follow("member-drained", "--undo");
 
@@ -91,7 +91,7 @@ fn the_advice_for_a_cluster_of_init_agrees_with_its_autopilot() {
     for id in ["member-down", "even-voters", "no-fault-tolerance"] {
         assert!(!report.commands(id).concat().contains(" member "), "{:#}", report.finding(id));
     }
-    super::paste(&report.command("even-voters", "autopilot set", &[("NUMBER", "3")]));
+    super::run_in_shell(&report.command("even-voters", "autopilot set", &[("NUMBER", "3")]));
     Report::wait_for(&ctl, &[], &["!even-voters"]);
 }
 
@@ -111,14 +111,14 @@ fn scheduled_backups_are_checked_without_a_flag() {
     assert!(report.0["facts"].to_string().contains("the newest scheduled backup is"), "{report:?}");
 
     // A backup that has just begun could make the directory again.
-    eventually(PATIENCE, "a file in place of the target", || {
+    eventually(WAIT_MAX, "a file in place of the target", || {
         fs::remove_dir_all(&target).and_then(|()| fs::write(&target, ""))
     });
     Report::wait_for(&ctl, &[], &["backup-old"]).check_mentions("backup-old", "seconds old");
 }
 
 #[test]
-fn a_member_that_cannot_read_the_backups_is_found() {
+fn a_member_that_cannot_read_the_backups_is_reported() {
     let mut cluster = Cluster::prepare(Server::under_test(), 2, &["--backup-keep-for=7d"]);
     let targets = [cluster.path().to_owned(), cluster.path().join("missing")];
     for (member, target) in cluster.members.iter_mut().zip(targets) {

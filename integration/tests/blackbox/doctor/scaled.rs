@@ -7,10 +7,11 @@ use super::Report;
 use crate::replicas::add_replica;
 
 /// The findings that concern only raft.
-const NOT_RAFT: [&str; 4] = ["!quorum-lost", "!no-fault-tolerance", "!even-voters", "!slow-syncs"];
+const NO_RAFT_FINDINGS: [&str; 4] =
+    ["!quorum-lost", "!no-fault-tolerance", "!even-voters", "!slow-syncs"];
 
 #[test]
-fn a_journal_has_no_quorum_and_its_faults_are_found() {
+fn a_journal_cluster_gets_journal_findings_but_no_quorum_findings() {
     let mut database = Postgres::start();
     let journal = format!("--journal={}", database.url());
     let flags = ["--consensus=journal", &journal, "--journal-cluster=doctor"];
@@ -21,7 +22,11 @@ fn a_journal_has_no_quorum_and_its_faults_are_found() {
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl();
     let wait_for = |patterns: &[&str]| {
-        Report::wait_for(&etcdctl, &["--command-timeout=2s"], &[patterns, &NOT_RAFT[..]].concat())
+        Report::wait_for(
+            &etcdctl,
+            &["--command-timeout=2s"],
+            &[patterns, &NO_RAFT_FINDINGS[..]].concat(),
+        )
     };
     let healthy = ["!journal-fault", "!no-leader", "!member-down"];
     assert_eq!(wait_for(&healthy).0["survey"]["hasJournal"], true);
@@ -33,11 +38,11 @@ fn a_journal_has_no_quorum_and_its_faults_are_found() {
 }
 
 #[test]
-fn a_replica_may_stay_a_learner_and_is_enough_as_an_endpoint() {
+fn a_read_replica_may_stay_a_learner_and_suffices_as_the_only_endpoint() {
     let mut cluster = Cluster::start_with(1, &["--strict-reconfig-check=false"]);
     let replica = add_replica(&mut cluster);
     let etcdctl = cluster.own_etcdctl().to(&cluster.endpoints()[replica..]);
-    let sound = ["!learner-for-long", "!member-down", "!hashes-differ", "!even-voters"];
-    let report = Report::wait_for(&etcdctl, &["--threshold=learner-age=1ms"], &sound);
+    let healthy = ["!learner-for-long", "!member-down", "!hashes-differ", "!even-voters"];
+    let report = Report::wait_for(&etcdctl, &["--threshold=learner-age=1ms"], &healthy);
     assert_eq!(report.0["survey"]["members"][1]["isReplica"], true, "{:#}", report.0);
 }

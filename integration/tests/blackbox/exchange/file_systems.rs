@@ -6,28 +6,28 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-use integration::{PATIENCE, eventually, succeed};
+use integration::{WAIT_MAX, eventually, succeed};
 
 use super::host::{Host, Keys, remove};
-use super::{Programs, flag};
+use super::{Binaries, flag};
 
 /// Writes more than the size from which removed files are emptied in steps, and restarts.
 fn write_and_restart(host: &mut Host) {
-    let (ours, mut keys) = (Programs::ours(), Keys::new());
+    let (ours, mut keys) = (Binaries::ours(), Keys::new());
     for _ in 0..2 {
-        host.serve(&ours, &keys);
+        host.start_and_check(&ours, &keys);
         host.put(&mut keys, &"v".repeat(300_000));
         // A stop writes the engine's files.
         assert!(host.member().terminate().success(), "{}", host.member().log_tail(3));
     }
-    host.serve(&ours, &keys);
+    host.start_and_check(&ours, &keys);
 }
 
 #[test]
-fn a_link_count_of_zero_empties_no_file() {
+fn a_file_system_that_reports_a_link_count_of_zero_loses_no_data() {
     let mut host = Host::new(&[]);
     host.set_fault("FAULT_NO_LINK_COUNT=1");
-    host.serve(&Programs::ours(), &Keys::new());
+    host.start_and_check(&Binaries::ours(), &Keys::new());
     // A file is emptied from its end, so its length shows that long before data is lost.
     let segment = host.root.join("member/wal/0000000000000000-0000000000000000.wal");
     assert_eq!(fs::metadata(segment).expect("the log exists").len(), 8_000_000);
@@ -36,26 +36,26 @@ fn a_link_count_of_zero_empties_no_file() {
 }
 
 #[test]
-fn directories_that_cannot_be_synced_are_no_fault() {
-    let ours = Programs::ours();
+fn directories_that_cannot_be_synced_are_tolerated() {
+    let ours = Binaries::ours();
     let mut host = Host::new(&[]);
     host.set_fault("FAULT_NO_DIRECTORY_SYNC=1");
     write_and_restart(&mut host);
-    let (folder, stopped) = (host.path("drop"), flag("data-dir", &host.path("drop/stopped")));
-    let [first, second] = ["1.db", "2.db"].map(|name| folder.join(name).display().to_string());
+    let (directory, stopped) = (host.path("drop"), flag("data-dir", &host.path("drop/stopped")));
+    let [first, second] = ["1.db", "2.db"].map(|name| directory.join(name).display().to_string());
     let endpoints = format!("--endpoints={}", host.member().client_url);
     for fault in
-        [format!("FAULT_UNREADABLE={}", folder.display()), "FAULT_NO_DIRECTORY_SYNC=1".into()]
+        [format!("FAULT_UNREADABLE={}", directory.display()), "FAULT_NO_DIRECTORY_SYNC=1".into()]
     {
-        remove(&folder);
-        fs::create_dir(&folder).expect("there is room");
-        let [env, settings @ ..] = host.with_fault(&fault);
-        for (program, arguments) in [
+        remove(&directory);
+        fs::create_dir(&directory).expect("there is room");
+        let [env, settings @ ..] = host.fault_prefix(&fault);
+        for (binary, arguments) in [
             (&ours.etcdctl, ["snapshot", "save", &endpoints, &first]),
             (&ours.etcdutl, ["snapshot", "restore", &stopped, &first]),
             (&ours.etcdutl, ["snapshot", "save", &stopped, &second]),
         ] {
-            succeed(Command::new(&env).env_clear().args(&settings).arg(program).args(arguments));
+            succeed(Command::new(&env).env_clear().args(&settings).arg(binary).args(arguments));
         }
     }
 }
@@ -63,16 +63,17 @@ fn directories_that_cannot_be_synced_are_no_fault() {
 /// `kubeadm upgrade` makes such a copy. With `ETCDD_COPIES`, the member has 150 MB, and fewer than
 /// one copy in 200 may fail.
 #[test]
-fn a_copy_of_a_running_member_has_a_state_that_existed_or_is_refused() {
-    let asked = std::env::var("ETCDD_COPIES").ok().map(|count| count.parse().expect("a number"));
-    let (copies, values) = asked.map_or((3, 10), |copies| (copies, 1_500));
+fn a_copy_of_a_live_data_directory_has_a_consistent_state_or_fails_to_start() {
+    let requested =
+        std::env::var("ETCDD_COPIES").ok().map(|count| count.parse().expect("a number"));
+    let (copies, values) = requested.map_or((3, 10), |copies| (copies, 1_500));
     let (mut host, mut other) = (Host::new(&[]), Host::new(&[]));
-    host.serve(&Programs::ours(), &Keys::new());
+    host.start_and_check(&Binaries::ours(), &Keys::new());
     let (mut client, mut random) = (host.member().client(), fastrand::Rng::with_seed(1));
     let mut put = move || {
         let value: String = (0..100_000).map(|_| random.alphanumeric()).collect();
         let key = format!("load/{}", random.u32(..values));
-        eventually(PATIENCE, "a put", || client.put(&key, &value));
+        eventually(WAIT_MAX, "a put", || client.put(&key, &value));
     };
     (0..values).for_each(|_| put());
     let (stop, stopped) = channel::<()>();
@@ -89,18 +90,18 @@ fn a_copy_of_a_running_member_has_a_state_that_existed_or_is_refused() {
         if !copied.expect("it starts").success() {
             failed += 1;
         } else if nth < 3 || nth % 20 == 0 {
-            refused += usize::from(!serves_a_former_state(&mut other, &host));
+            refused += usize::from(!serves_an_earlier_state(&mut other, &host));
         }
     }
     drop(stop);
     writer.join().expect("the writes succeed");
     println!("{failed} of {copies} copies failed, and {refused} of the started ones were refused");
-    assert!(asked.is_none() || failed * 200 < copies);
+    assert!(requested.is_none() || failed * 200 < copies);
 }
 
 /// Starts the copy, and compares it with the original. Returns `false` if it is refused.
-fn serves_a_former_state(copy: &mut Host, original: &Host) -> bool {
-    if let Err(log) = copy.attempt(&Programs::ours()) {
+fn serves_an_earlier_state(copy: &mut Host, original: &Host) -> bool {
+    if let Err(log) = copy.try_start(&Binaries::ours()) {
         assert!(log.contains(copy.root.to_str().expect("it is UTF-8")), "{log}");
         return false;
     }

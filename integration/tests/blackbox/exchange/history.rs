@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use fastrand::Rng;
-use integration::{Etcdctl, Member, PATIENCE, Tools, eventually};
+use integration::{Etcdctl, Member, Tools, WAIT_MAX, eventually};
 use serde_json::{Value, json};
 use ureq::Agent;
 
-/// The flag with which `etcdctl` logs in after [`Session::enable_users`].
+/// The flag with which `etcdctl` logs in after [`Session::enable_auth`].
 pub(super) const AS_ROOT: &str = "--user=root:secret";
 
 /// The requests of one history.
@@ -24,19 +24,19 @@ impl Session {
     /// A client of a cluster without users.
     pub(super) fn new(member: &Member) -> Self {
         let config = Agent::config_builder().http_status_as_error(false).proxy(None);
-        let agent = config.timeout_global(Some(PATIENCE)).build().new_agent();
+        let agent = config.timeout_global(Some(WAIT_MAX)).build().new_agent();
         Self { agent, url: member.client_url.clone(), token: None }
     }
 
     /// A client of `root`. Logging in succeeds only if authentication is enabled.
-    pub(super) fn of_root(member: &Member) -> Self {
+    pub(super) fn as_root(member: &Member) -> Self {
         let session = Self::new(member);
-        let answer =
+        let response =
             session.call("auth/authenticate", &json!({"name": "root", "password": "secret"}));
-        Self { token: answer["token"].as_str().map(str::to_owned), ..session }
+        Self { token: response["token"].as_str().map(str::to_owned), ..session }
     }
 
-    pub(super) fn enable_users(&self) {
+    pub(super) fn enable_auth(&self) {
         let permission = json!({"permType": "READ", "key": "YQ==", "range_end": "eg=="});
         for name in ["root", "reader"] {
             self.call("auth/user/add", &json!({"name": name, "password": "secret"}));
@@ -58,7 +58,7 @@ impl Session {
             let value = STANDARD.encode(vec![random.u8(..); length]);
             let put =
                 json!({"key": key(random), "value": value, "lease": leases[random.usize(..3)]});
-            let answer = match random.u8(..12) {
+            let response = match random.u8(..12) {
                 0 => self
                     .call("kv/deleterange", &json!({"key": key(random), "range_end": key(random)})),
                 1 | 2 => self.call("kv/deleterange", &json!({"key": key(random)})),
@@ -76,7 +76,7 @@ impl Session {
             if step == STEPS / 2 {
                 self.call("kv/compaction", &json!({"revision": revision, "physical": true}));
             }
-            revision = number(&answer["header"]["revision"]);
+            revision = number(&response["header"]["revision"]);
         }
         self.call("kv/put", &json!({"key": "bGFzdA=="}));
     }
@@ -114,7 +114,7 @@ impl Session {
 
     /// Sends a request until it succeeds.
     pub(super) fn call(&self, path: &str, request: &Value) -> Value {
-        eventually(PATIENCE, path, || {
+        eventually(WAIT_MAX, path, || {
             let mut post = self.agent.post(format!("{}/v3/{path}", self.url));
             if let Some(token) = &self.token {
                 post = post.header("Authorization", token);

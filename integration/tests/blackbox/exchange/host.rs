@@ -6,9 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Member, PATIENCE, eventually, succeed};
+use integration::{Cluster, Consistency, Member, WAIT_MAX, eventually, succeed};
 
-use super::{Programs, flag};
+use super::{Binaries, flag};
 
 /// The keys below `k/`, with their values.
 pub(super) type Keys = BTreeMap<String, String>;
@@ -21,7 +21,7 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(flags: &[&str]) -> Self {
-        let cluster = Cluster::prepare(&Programs::ours().server, 1, flags);
+        let cluster = Cluster::prepare(&Binaries::ours().server, 1, flags);
         Self { root: cluster.members[0].data_dir.clone(), cluster }
     }
 
@@ -35,41 +35,41 @@ impl Host {
     }
 
     /// Starts a server. Returns its keys, or the end of its log if it ends instead.
-    pub(super) fn attempt(&mut self, programs: &Programs) -> Result<Keys, String> {
+    pub(super) fn try_start(&mut self, binaries: &Binaries) -> Result<Keys, String> {
         let member = self.member();
-        member.replace_program(&programs.server);
+        member.replace_binary(&binaries.server);
         member.spawn();
-        if member.process().wait_for_line(programs.server.ready_line(), PATIENCE).is_err() {
-            assert!(!member.wait_for_end().success(), "a refusal is a failure");
+        if member.process().wait_for_line(binaries.server.ready_line(), WAIT_MAX).is_err() {
+            assert!(!member.wait_for_exit().success(), "a refusal is a failure");
             return Err(member.process().lines().join("\n"));
         }
         let mut client = member.client();
-        let read = eventually(PATIENCE, "keys", || client.prefix("k/", Consistency::Linearizable));
+        let read = eventually(WAIT_MAX, "keys", || client.prefix("k/", Consistency::Linearizable));
         Ok(read.1.into_iter().map(|record| (record.key, record.value)).collect())
     }
 
     /// Starts a server that must have exactly these keys.
     #[track_caller]
-    pub(super) fn serve(&mut self, programs: &Programs, expected: &Keys) {
-        assert_eq!(&self.attempt(programs).unwrap_or_else(|log| panic!("{log}")), expected);
+    pub(super) fn start_and_check(&mut self, binaries: &Binaries, expected: &Keys) {
+        assert_eq!(&self.try_start(binaries).unwrap_or_else(|log| panic!("{log}")), expected);
     }
 
     /// Starts a server that must end with this text in its log.
     #[track_caller]
-    pub(super) fn refuse(&mut self, programs: &Programs, text: &str) {
-        let log = self.attempt(programs).expect_err("the start is refused");
+    pub(super) fn check_start_fails(&mut self, binaries: &Binaries, text: &str) {
+        let log = self.try_start(binaries).expect_err("the start is refused");
         assert!(log.contains(text), "{log}");
     }
 
     /// Writes a new key to the running server, and adds it to `keys`.
     pub(super) fn put(&mut self, keys: &mut Keys, value: &str) {
         let (key, mut client) = (format!("k/{}", keys.len()), self.member().client());
-        eventually(PATIENCE, "a put", || client.put(&key, value));
+        eventually(WAIT_MAX, "a put", || client.put(&key, value));
         keys.insert(key, value.to_owned());
     }
 
     /// The command that runs a program with a fault of `faults.c`.
-    pub(super) fn with_fault(&self, setting: &str) -> [String; 3] {
+    pub(super) fn fault_prefix(&self, setting: &str) -> [String; 3] {
         let library = self.path("faults.so");
         if !library.exists() {
             let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/blackbox/exchange/faults.c");
@@ -82,46 +82,46 @@ impl Host {
 
     /// Gives the following starts a fault of `faults.c`.
     pub(super) fn set_fault(&mut self, setting: &str) {
-        let prefix = self.with_fault(setting);
-        self.member().run_by(&prefix.each_ref().map(String::as_str));
+        let prefix = self.fault_prefix(setting);
+        self.member().set_launcher(&prefix.each_ref().map(String::as_str));
     }
 
     /// Starts etcdd, and kills it at a rename. Returns whether that was before it served.
     pub(super) fn crash_at(&mut self, rename: usize) -> bool {
-        let ours = Programs::ours();
+        let ours = Binaries::ours();
         self.set_fault(&format!("FAULT_CRASH_AT={rename}"));
         let member = self.member();
-        member.replace_program(&ours.server);
+        member.replace_binary(&ours.server);
         member.spawn();
-        let is_early = member.process().wait_for_line(ours.server.ready_line(), PATIENCE).is_err();
+        let is_early = member.process().wait_for_line(ours.server.ready_line(), WAIT_MAX).is_err();
         if is_early {
-            assert_eq!(member.wait_for_end().code(), None, "{}", member.log_tail(5));
+            assert_eq!(member.wait_for_exit().code(), None, "{}", member.log_tail(5));
         }
         member.kill();
-        member.run_by(&[]);
+        member.set_launcher(&[]);
         is_early
     }
 
     /// Runs `etcdutl snapshot save` on the data directory.
     pub(super) fn save(&self, file: &Path) -> Result<String, (Option<i32>, String)> {
         let file = file.to_str().expect("it is UTF-8");
-        Programs::ours().attempt(&["snapshot", "save", &flag("data-dir", &self.root), file])
+        Binaries::ours().attempt(&["snapshot", "save", &flag("data-dir", &self.root), file])
     }
 
     /// Runs `etcdutl snapshot restore` into the data directory.
     pub(super) fn restore(
         &self,
-        programs: &Programs,
+        binaries: &Binaries,
         file: &Path,
     ) -> Result<String, (Option<i32>, String)> {
         let member = &self.cluster.members[0];
-        programs.attempt(&[
+        binaries.attempt(&[
             "snapshot",
             "restore",
             file.to_str().expect("it is UTF-8"),
             &flag("data-dir", &self.root),
             &format!("--name={}", member.name),
-            &format!("--initial-cluster={}", member.listing()),
+            &format!("--initial-cluster={}", member.initial_cluster_entry()),
             &format!("--initial-advertise-peer-urls={}", member.peer_url),
         ])
     }
@@ -134,7 +134,7 @@ impl Host {
 
 pub(crate) fn has_placeholder(root: &Path) -> bool {
     let db = root.join("member/snap/db");
-    db.metadata().is_ok_and(|about| about.len() < 4096)
+    db.metadata().is_ok_and(|metadata| metadata.len() < 4096)
         && fs::read_to_string(db).is_ok_and(|text| text.contains("etcdutl snapshot save"))
 }
 

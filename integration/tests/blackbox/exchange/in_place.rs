@@ -4,16 +4,16 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{PATIENCE, eventually, succeed};
+use integration::{WAIT_MAX, eventually, succeed};
 use tempfile::TempDir;
 
 use super::host::{Host, Keys, copy, remove};
-use super::{Programs, digests, flag};
+use super::{Binaries, digests, flag};
 
 /// A host on which etcd has written a key and has stopped.
 fn after_etcd(release: &str, flags: &[&str]) -> (Host, Keys) {
     let (mut host, mut keys) = (Host::new(flags), Keys::new());
-    host.serve(&Programs::of(release), &keys);
+    host.start_and_check(&Binaries::of(release), &keys);
     host.put(&mut keys, "by etcd");
     host.member().terminate();
     (host, keys)
@@ -21,41 +21,41 @@ fn after_etcd(release: &str, flags: &[&str]) -> (Host, Keys) {
 
 /// Lets etcdd serve the keys, write another one, and die.
 fn continue_with_etcdd(host: &mut Host, keys: &mut Keys) {
-    host.serve(&Programs::ours(), keys);
+    host.start_and_check(&Binaries::ours(), keys);
     host.put(keys, "by etcdd");
     host.member().kill();
 }
 
 #[test]
-fn a_second_restore_gives_the_data_of_the_snapshot() {
+fn a_second_restore_yields_the_snapshot_data_again() {
     let (mut host, saved) = after_etcd("3.7", &[]);
     let file = host.path("saved.db");
     host.save(&file).expect("a directory of etcd is saved, too");
     for _ in 0..2 {
         remove(&host.root);
-        host.restore(&Programs::of("3.7"), &file).expect("it is restored");
+        host.restore(&Binaries::of("3.7"), &file).expect("it is restored");
         continue_with_etcdd(&mut host, &mut saved.clone());
     }
 }
 
 #[test]
-fn no_etcd_starts_on_a_directory_that_was_moved_or_founded() {
+fn etcd_cannot_start_on_a_directory_that_etcdd_converted_or_created() {
     for (mut host, mut keys) in [after_etcd("3.4.23", &[]), (Host::new(&[]), Keys::new())] {
         continue_with_etcdd(&mut host, &mut keys);
         // Init containers take a member without this file for a lost one.
         assert!(host.has_placeholder());
         let before = digests(&host.root);
         for release in ["3.4.23", "3.5.1", "3.6", "3.7"] {
-            host.refuse(&Programs::of(release), "member/snap/db");
+            host.check_start_fails(&Binaries::of(release), "member/snap/db");
         }
         assert_eq!(digests(&host.root), before);
-        host.serve(&Programs::ours(), &keys);
+        host.start_and_check(&Binaries::ours(), &keys);
     }
 }
 
 #[test]
 fn the_placeholder_names_the_command_that_saves_the_current_data() {
-    let ours = Programs::ours();
+    let ours = Binaries::ours();
     let (mut host, mut keys) = after_etcd("3.6", &[]);
     continue_with_etcdd(&mut host, &mut keys);
     let (db, file) = (host.root.join("member/snap/db"), host.path("saved.db"));
@@ -76,80 +76,80 @@ fn the_placeholder_names_the_command_that_saves_the_current_data() {
     assert!(digests(&host.root) == before && !host.path("saved.db.work").exists());
 
     fs::copy(&file, &db).expect("there is room");
-    host.refuse(&ours, "restore it to an empty directory");
+    host.check_start_fails(&ours, "restore it to an empty directory");
     remove(&host.root.join("member/snap"));
-    host.serve(&ours, &keys);
+    host.start_and_check(&ours, &keys);
     assert!(host.has_placeholder());
     let running = ["snapshot", "save", "--timeout=1ms", &flag("data-dir", &host.root), name];
     assert!(ours.attempt(&running).expect_err("it runs").1.contains("etcdctl snapshot save"));
     host.member().kill();
     remove(&host.root);
-    host.restore(&Programs::of("3.7"), &file).expect("etcd accepts the file");
-    host.serve(&Programs::of("3.7"), &keys);
+    host.restore(&Binaries::of("3.7"), &file).expect("etcd accepts the file");
+    host.start_and_check(&Binaries::of("3.7"), &keys);
 }
 
 #[test]
-fn a_failed_restore_of_the_placeholder_founds_no_cluster() {
-    let (mut host, ours) = (Host::new(&[]), Programs::ours());
+fn a_failed_restore_of_the_placeholder_bootstraps_no_cluster() {
+    let (mut host, ours) = (Host::new(&[]), Binaries::ours());
     continue_with_etcdd(&mut host, &mut Keys::new());
     let (db, failed) = (host.root.join("member/snap/db"), host.path("failed"));
     let target = flag("data-dir", &failed);
     let arguments = ["snapshot", "restore", "--skip-hash-check", &target, db.to_str().unwrap()];
-    Programs::of("3.7").attempt(&arguments).expect_err("it is no database");
+    Binaries::of("3.7").attempt(&arguments).expect_err("it is no database");
     host.member().data_dir = failed;
-    host.refuse(&ours, "etcdutl snapshot save --data-dir");
+    host.check_start_fails(&ours, "etcdutl snapshot save --data-dir");
 }
 
 /// `kubeadm` undoes a failed upgrade in this way.
 #[test]
-fn a_backup_of_etcd_that_is_copied_over_the_directory_serves_again() {
+fn an_etcd_backup_copied_over_a_converted_directory_works_again() {
     let (mut host, mut keys) = after_etcd("3.7", &[]);
-    let (ours, backup) = (Programs::ours(), host.path("backup"));
+    let (ours, backup) = (Binaries::ours(), host.path("backup"));
     copy(&host.root, &backup);
     continue_with_etcdd(&mut host, &mut keys.clone());
     let log = fs::read_dir(host.root.join("member/wal")).expect("there is a log");
     let mut lengths = log.map(|file| file.and_then(|file| file.metadata()).expect("a file").len());
     assert!(lengths.any(|length| length == 64_000_000), "the segment has etcd's length");
     succeed(Command::new("cp").arg("-r").args([&backup.join("member"), &host.root]));
-    host.serve(&Programs::of("3.7"), &keys);
+    host.start_and_check(&Binaries::of("3.7"), &keys);
     host.put(&mut keys, "after the rollback");
     host.member().terminate();
-    host.refuse(&ours, "if etcd has run on that backup since");
+    host.check_start_fails(&ours, "if etcd has run on that backup since");
     ["member/parts", "member/lsm"].iter().for_each(|name| remove(&host.root.join(name)));
-    host.serve(&ours, &keys);
+    host.start_and_check(&ours, &keys);
 }
 
 #[test]
-fn the_summary_of_a_conversion_has_labels() {
+fn the_conversion_summary_labels_its_values() {
     let mut host = Host::new(&[]);
     continue_with_etcdd(&mut host, &mut Keys::new());
     let (from, to) = (flag("data-dir", &host.root), flag("output-dir", &host.path("new")));
-    let summary = Programs::ours().run(&["convert", &from, &to]);
+    let summary = Binaries::ours().run(&["convert", &from, &to]);
     let labels = summary.lines().filter_map(|line| Some(line.split_once(": ")?.0));
     let expected = ["hash", "revision", "compact revision", "records", "raft log entries"];
     assert!(labels.eq(expected), "{summary}");
 }
 
 #[test]
-fn the_former_files_are_named_and_one_command_removes_them() {
-    let ours = Programs::ours();
+fn the_old_etcd_files_are_logged_and_etcdutl_cleanup_removes_them() {
+    let ours = Binaries::ours();
     let (mut host, keys) = after_etcd("3.7", &[]);
     let (cleanup, former) = (flag("data-dir", &host.root), host.root.join("member/etcd-former"));
     ours.attempt(&["cleanup", &cleanup]).expect_err("etcd's files are the only data");
-    host.serve(&ours, &keys);
+    host.start_and_check(&ours, &keys);
     host.member().wait_for_log(&[former.to_str().unwrap(), "etcdutl cleanup --data-dir"]);
     assert!(former.join("snap/db").exists());
     ours.run(&["cleanup", &cleanup]);
     assert!(!former.exists());
     host.member().kill();
-    host.serve(&ours, &keys);
+    host.start_and_check(&ours, &keys);
 }
 
 #[test]
 fn a_conversion_continues_after_a_crash_at_any_rename() {
     let (mut host, keys) = after_etcd("3.7", &[]);
     let root = host.root.clone();
-    crash_everywhere(&mut host, &keys, &[&root]);
+    crash_at_every_rename(&mut host, &keys, &[&root]);
 }
 
 #[test]
@@ -161,24 +161,24 @@ fn a_conversion_with_the_log_on_another_disk_continues_after_a_crash() {
     let wal = disk.path().join("wal");
     let (mut host, keys) = after_etcd("3.7", &[&flag("wal-dir", &wal)]);
     let root = host.root.clone();
-    crash_everywhere(&mut host, &keys, &[&root, &wal]);
+    crash_at_every_rename(&mut host, &keys, &[&root, &wal]);
     assert!(!root.join("member/wal").exists());
     assert_eq!(fs::read_dir(root.join("member/etcd-former/wal")).expect("it exists").count(), 1);
 }
 
 /// Kills the first start of etcdd at each of its renames in turn. The next start must serve the
 /// keys. Before each turn, the directories get their present content back.
-pub(super) fn crash_everywhere(host: &mut Host, keys: &Keys, directories: &[&Path]) {
-    let kept = |nth: usize| format!("kept-{nth}");
+pub(super) fn crash_at_every_rename(host: &mut Host, keys: &Keys, directories: &[&Path]) {
+    let backup_name = |nth: usize| format!("kept-{nth}");
     for (nth, directory) in directories.iter().enumerate() {
-        copy(directory, &host.path(&kept(nth)));
+        copy(directory, &host.path(&backup_name(nth)));
     }
     for rename in 1.. {
         for (nth, directory) in directories.iter().enumerate() {
-            copy(&host.path(&kept(nth)), directory);
+            copy(&host.path(&backup_name(nth)), directory);
         }
         let is_early = host.crash_at(rename);
-        host.serve(&Programs::ours(), keys);
+        host.start_and_check(&Binaries::ours(), keys);
         host.member().kill();
         assert!(host.root.join("member/etcd-former/snap/db").exists(), "rename {rename}");
         assert!(!host.root.join("member/converting").exists(), "rename {rename}");
@@ -190,10 +190,10 @@ pub(super) fn crash_everywhere(host: &mut Host, keys: &Keys, directories: &[&Pat
 }
 
 #[test]
-fn keys_of_the_v2_api_move_with_the_directory() {
-    let (ours, theirs) = (Programs::ours(), Programs::of("3.4.23"));
+fn v2_keys_survive_the_conversion() {
+    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.4.23"));
     let (mut host, keys) = after_etcd("3.4.23", &["--enable-v2"]);
-    host.serve(&theirs, &keys);
+    host.start_and_check(&theirs, &keys);
     let endpoints = format!("--endpoints={}", host.member().client_url);
     for command in ["set dir/kept value", "mkdir empty", "set old value", "rm old"] {
         let mut etcdctl = Command::new(&theirs.etcdctl);
@@ -204,13 +204,13 @@ fn keys_of_the_v2_api_move_with_the_directory() {
         succeed(etcdctl.args(command.split(' ')));
     }
     // The commit index becomes durable with the next entry.
-    eventually(PATIENCE, "a put", || host.member().client().put("other", ""));
+    eventually(WAIT_MAX, "a put", || host.member().client().put("other", ""));
     let all = "v2/keys/?recursive=true&sorted=true";
-    let expected = host.member().client().page(all).expect("etcd answers");
+    let expected = host.member().client().http_get(all).expect("etcd answers");
     assert!(expected.1.contains("/dir/kept"), "{expected:?}");
     host.member().terminate();
-    host.serve(&ours, &keys);
-    assert_eq!(host.member().client().page(all), Ok(expected));
+    host.start_and_check(&ours, &keys);
+    assert_eq!(host.member().client().http_get(all), Ok(expected));
 }
 
 #[test]
@@ -218,10 +218,10 @@ fn a_lost_database_is_rebuilt_from_a_complete_log() {
     for lost in ["member/snap/db", "member/snap"] {
         let (mut host, keys) = after_etcd("3.4.23", &[]);
         remove(&host.root.join(lost));
-        host.serve(&Programs::ours(), &keys);
+        host.start_and_check(&Binaries::ours(), &keys);
     }
 
     let (mut host, _) = after_etcd("3.4.23", &["--snapshot-count=1"]);
     remove(&host.root.join("member/snap/db"));
-    host.refuse(&Programs::ours(), "of the backend is missing");
+    host.check_start_fails(&Binaries::ours(), "of the backend is missing");
 }

@@ -4,7 +4,7 @@
 use fastrand::Rng;
 
 use super::host::{Host, Keys, copy, remove};
-use super::{Programs, digests, flag, seeds};
+use super::{Binaries, digests, flag, seeds};
 
 /// The steps of one seed. Each kind has its turn in every [`KINDS`] steps.
 const STEPS: usize = 40;
@@ -13,7 +13,7 @@ const KINDS: [fn(&mut Operator); 10] = [
     Operator::start_etcd,
     Operator::start_etcd,
     Operator::start_etcdd,
-    Operator::kill_in_the_middle,
+    Operator::kill_during_startup,
     Operator::copy,
     Operator::put_copy_back,
     Operator::remove,
@@ -24,7 +24,7 @@ const KINDS: [fn(&mut Operator); 10] = [
 
 /// What the operator believes about a directory.
 #[derive(Clone, Debug, Default)]
-struct Belief {
+struct ExpectedState {
     keys: Keys,
     /// Whether a server has served on it, or a restore has written it.
     has_member: bool,
@@ -37,22 +37,22 @@ struct Belief {
 struct Operator {
     host: Host,
     random: Rng,
-    ours: Programs,
-    theirs: Programs,
-    directory: Belief,
-    copied: Option<Belief>,
+    ours: Binaries,
+    theirs: Binaries,
+    directory: ExpectedState,
+    copied: Option<ExpectedState>,
     saved: Option<Keys>,
 }
 
 #[test]
-fn random_steps_of_an_operator_never_give_unexpected_data() {
+fn random_operator_actions_never_yield_unexpected_data() {
     for seed in seeds() {
         let mut operator = Operator {
             host: Host::new(&["--heartbeat-interval=20", "--election-timeout=200"]),
             random: Rng::with_seed(seed),
-            ours: Programs::ours(),
-            theirs: Programs::of("3.7"),
-            directory: Belief::default(),
+            ours: Binaries::ours(),
+            theirs: Binaries::of("3.7"),
+            directory: ExpectedState::default(),
             copied: None,
             saved: None,
         };
@@ -64,21 +64,21 @@ fn random_steps_of_an_operator_never_give_unexpected_data() {
             let kind = kinds[step % KINDS.len()];
             println!("seed {seed}, step {step} of kind {kind}: {:?}", operator.directory);
             KINDS[kind](&mut operator);
-            operator.check_a_copy();
+            operator.check_copy();
         }
     }
 }
 
 impl Operator {
     /// Checks what etcdd would serve, without changing the directory.
-    fn check_a_copy(&mut self) {
+    fn check_copy(&mut self) {
         let probe = self.host.path("probe");
         remove(&probe);
         if self.host.root.exists() {
             copy(&self.host.root, &probe);
         }
         self.host.member().data_dir = probe;
-        self.host.serve(&self.ours, &self.directory.keys);
+        self.host.start_and_check(&self.ours, &self.directory.keys);
         self.host.member().kill();
         self.host.member().data_dir = self.host.root.clone();
     }
@@ -94,26 +94,26 @@ impl Operator {
     }
 
     fn start_etcd(&mut self) {
-        let Belief { is_ours, is_interrupted, .. } = self.directory;
+        let ExpectedState { is_ours, is_interrupted, .. } = self.directory;
         if is_ours || is_interrupted && self.host.has_placeholder() {
             let before = digests(&self.host.root);
             let release = ["3.4.23", "3.5.1", "3.6", "3.7"][self.random.usize(..4)];
-            self.host.refuse(&Programs::of(release), "member/snap/db");
+            self.host.check_start_fails(&Binaries::of(release), "member/snap/db");
             assert_eq!(digests(&self.host.root), before, "etcd has changed the directory");
         } else {
-            self.host.serve(&self.theirs, &self.directory.keys);
+            self.host.start_and_check(&self.theirs, &self.directory.keys);
             self.write_and_stop();
         }
     }
 
     fn start_etcdd(&mut self) {
-        self.host.serve(&self.ours, &self.directory.keys);
+        self.host.start_and_check(&self.ours, &self.directory.keys);
         assert!(self.host.has_placeholder());
         self.directory.is_ours = true;
         self.write_and_stop();
     }
 
-    fn kill_in_the_middle(&mut self) {
+    fn kill_during_startup(&mut self) {
         self.host.crash_at(self.random.usize(1..30));
         self.directory.is_interrupted = true;
     }
@@ -135,11 +135,11 @@ impl Operator {
     fn remove(&mut self) {
         let root = &self.host.root;
         remove(&if self.random.bool() { root.clone() } else { root.join("member") });
-        self.directory = Belief::default();
+        self.directory = ExpectedState::default();
     }
 
     fn save(&mut self) {
-        let Belief { keys, has_member, is_interrupted, .. } = &self.directory;
+        let ExpectedState { keys, has_member, is_interrupted, .. } = &self.directory;
         match self.host.save(&self.host.path("saved.db")) {
             Ok(_) => self.saved = Some(keys.clone()),
             Err((_, error)) => {
@@ -153,19 +153,19 @@ impl Operator {
         let Some(keys) = self.saved.clone() else { return };
         let (is_ours, file) = (self.random.bool(), self.host.path("saved.db"));
         if self.directory.has_member {
-            let programs = if is_ours { &self.ours } else { &self.theirs };
-            let (_, error) = self.host.restore(programs, &file).expect_err("it has data");
+            let binaries = if is_ours { &self.ours } else { &self.theirs };
+            let (_, error) = self.host.restore(binaries, &file).expect_err("it has data");
             assert!(error.contains("not empty"), "{error}");
         }
         self.remove();
-        let programs = if is_ours { &self.ours } else { &self.theirs };
-        self.host.restore(programs, &file).expect("it is restored");
-        self.directory = Belief { keys, has_member: true, is_ours, is_interrupted: false };
+        let binaries = if is_ours { &self.ours } else { &self.theirs };
+        self.host.restore(binaries, &file).expect("it is restored");
+        self.directory = ExpectedState { keys, has_member: true, is_ours, is_interrupted: false };
     }
 
     fn clean_up(&mut self) {
         let cleaned = self.ours.attempt(&["cleanup", &flag("data-dir", &self.host.root)]);
-        let Belief { is_ours, is_interrupted, .. } = self.directory;
+        let ExpectedState { is_ours, is_interrupted, .. } = self.directory;
         assert!(cleaned.is_ok() == is_ours || is_interrupted, "{cleaned:?}");
         assert!(cleaned.is_err() || !self.host.root.join("member/etcd-former").exists());
     }

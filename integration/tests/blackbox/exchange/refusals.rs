@@ -5,33 +5,33 @@ use std::path::Path;
 use std::process::Command;
 
 use fastrand::Rng;
-use integration::{Cluster, PATIENCE, Process};
+use integration::{Cluster, Process, WAIT_MAX};
 
 use super::host::copy;
-use super::{Programs, check, digests, flag, write};
+use super::{Binaries, digests, flag, start_and_check, write_history};
 use crate::disk_full::Disk;
 use crate::gateway;
 
 #[test]
-fn bad_files_are_named_and_leave_nothing() {
-    let ours = Programs::ours();
+fn a_bad_snapshot_file_is_named_in_the_error_and_leaves_no_directory() {
+    let ours = Binaries::ours();
     let cluster = ours.start(1);
-    write(&cluster, &mut Rng::with_seed(5));
+    write_history(&cluster, &mut Rng::with_seed(5));
     let file = ours.save(&cluster);
-    let sound = fs::read(&file).expect("it was saved");
+    let intact = fs::read(&file).expect("it was saved");
     let changed = |from: &[u8], to: &[u8]| {
-        let at = sound.windows(from.len()).rposition(|bytes| bytes == from).expect("it is there");
-        [&sound[..at], to, &sound[at + to.len()..]].concat()
+        let at = intact.windows(from.len()).rposition(|bytes| bytes == from).expect("it is there");
+        [&intact[..at], to, &intact[at + to.len()..]].concat()
     };
-    let mut zeroed = sound.clone();
-    zeroed[2 * 4096..sound.len() / 2].fill(0);
+    let mut zeroed = intact.clone();
+    zeroed[2 * 4096..intact.len() / 2].fill(0);
     let (checked, unchecked) = ("--skip-hash-check=false", "--skip-hash-check");
     let target = cluster.path().join("new");
     for (content, check, expected) in [
         (Vec::new(), unchecked, "empty"),
         (b"no database\n".repeat(1000), unchecked, "not a"),
-        (sound[..sound.len() / 2].to_vec(), unchecked, "truncated"),
-        (sound[..sound.len() - 32].to_vec(), checked, "snapshot missing hash"),
+        (intact[..intact.len() / 2].to_vec(), unchecked, "truncated"),
+        (intact[..intact.len() - 32].to_vec(), checked, "snapshot missing hash"),
         (changed(b"last", b"lost"), checked, "expected sha256"),
         (changed(b"\x0a\x04last", b"\x0a\x7f"), unchecked, "its KeyValue is malformed"),
         (changed(b"3.6.0", b"3.9.0"), unchecked, "version \"3.9.0\" is not supported"),
@@ -46,11 +46,11 @@ fn bad_files_are_named_and_leave_nothing() {
 }
 
 #[test]
-fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
-    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+fn an_etcd_directory_is_converted_once_and_only_if_it_is_intact() {
+    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
     let mut random = Rng::with_seed(6);
     let mut cluster = theirs.start(1);
-    let content = write(&cluster, &mut random);
+    let content = write_history(&cluster, &mut random);
     let old = cluster.members[0].data_dir.clone();
     let new = old.join("member/converting");
     let mut second = Cluster::prepare(&ours.server, 1, &[]);
@@ -58,39 +58,39 @@ fn a_directory_of_etcd_is_converted_once_and_only_if_it_is_sound() {
     second.members[0].fail_to_start(&["is in use by another process"]);
     cluster.terminate(0);
 
-    cluster.members[0].replace_program(&ours.server);
+    cluster.members[0].replace_binary(&ours.server);
     for name in ["snap/db", "wal/0000000000000000-0000000000000000.wal"] {
         let path = old.join("member").join(name);
-        let sound = fs::read(&path).expect("etcd wrote it");
-        let mut damaged = sound.clone();
+        let intact = fs::read(&path).expect("etcd wrote it");
+        let mut damaged = intact.clone();
         damaged[8192..200_000].fill(0x55);
         fs::write(&path, damaged).expect("there is room");
         cluster.members[0].fail_to_start(&[path.to_str().unwrap()]);
         assert!(!new.exists());
-        fs::write(&path, sound).expect("there is room");
+        fs::write(&path, intact).expect("there is room");
     }
-    let kept = cluster.path().join("kept");
-    copy(&old, &kept);
+    let backup = cluster.path().join("kept");
+    copy(&old, &backup);
     for step in ["copying the source", "writing the new database", "verifying"] {
         let member = &mut cluster.members[0];
         member.spawn();
         member.wait_for_log(&[step]);
         member.kill();
-        check(&mut cluster, &content);
+        start_and_check(&mut cluster, &content);
         cluster.members[0].kill();
-        copy(&kept, &old);
+        copy(&backup, &old);
     }
     cluster.start_all();
-    let later = write(&cluster, &mut random);
+    let later = write_history(&cluster, &mut random);
     cluster.members[0].kill();
-    check(&mut cluster, &later);
+    start_and_check(&mut cluster, &later);
 }
 
 #[test]
-fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
-    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+fn both_servers_reject_the_output_of_an_interrupted_command_until_it_is_rerun() {
+    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
     let mut cluster = ours.start(1);
-    let content = write(&cluster, &mut Rng::with_seed(7));
+    let content = write_history(&cluster, &mut Rng::with_seed(7));
     let file = ours.save(&cluster);
     cluster.terminate(0);
     let (from, new) = (flag("data-dir", &cluster.members[0].data_dir), cluster.path().join("new"));
@@ -99,9 +99,9 @@ fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
         (["snapshot", "restore", &file, &flag("data-dir", &new)], &ours),
         (["convert", "--to=etcd", &from, &flag("output-dir", &new)], &theirs),
     ] {
-        integration::eventually(PATIENCE, "a kill in the middle", || {
+        integration::eventually(WAIT_MAX, "a kill in the middle", || {
             let mut process = Process::spawn(Command::new(&ours.etcdutl).args(arguments), None);
-            process.wait_for_line("writing the new database", PATIENCE).expect("it shows progress");
+            process.wait_for_line("writing the new database", WAIT_MAX).expect("it shows progress");
             process.kill();
             if new.join("proxy").exists() && new.join("member/parts").exists() {
                 return Ok(());
@@ -109,29 +109,29 @@ fn an_interrupted_command_is_refused_by_both_servers_and_can_be_repeated() {
             fs::remove_dir_all(&new).expect("it was made");
             Err("the command had ended")
         });
-        for (programs, text) in [(&ours, "is not finished"), (&theirs, "invalid datadir")] {
-            cluster.members[0].replace_program(&programs.server);
+        for (binaries, text) in [(&ours, "is not finished"), (&theirs, "invalid datadir")] {
+            cluster.members[0].replace_binary(&binaries.server);
             cluster.members[0].fail_to_start(&[text]);
         }
         ours.run(&arguments);
         assert!(ours.attempt(&arguments).expect_err("it exists").1.contains("not empty"));
-        cluster.members[0].replace_program(&owner.server);
-        check(&mut cluster, &content);
+        cluster.members[0].replace_binary(&owner.server);
+        start_and_check(&mut cluster, &content);
         cluster.members[0].kill();
         cluster.members[0].wipe();
     }
 }
 
 #[test]
-fn a_disk_that_fills_keeps_nothing_half_made() {
+fn a_full_disk_leaves_no_partial_output() {
     harness::require_root();
-    let (ours, theirs) = (Programs::ours(), Programs::of("3.7"));
+    let (ours, theirs) = (Binaries::ours(), Binaries::of("3.7"));
     let (volume, small) = (Disk::new(), Disk::of_size("40k"));
     let mut cluster = Cluster::prepare(&theirs.server, 1, &super::FLAGS);
     volume.path().clone_into(&mut cluster.members[0].data_dir);
     cluster.start_all();
-    super::Session::new(&cluster.members[0]).enable_users();
-    let content = write(&cluster, &mut Rng::with_seed(8));
+    super::Session::new(&cluster.members[0]).enable_auth();
+    let content = write_history(&cluster, &mut Rng::with_seed(8));
     let file = ours.save(&cluster);
     cluster.terminate(0);
 
@@ -140,11 +140,11 @@ fn a_disk_that_fills_keeps_nothing_half_made() {
     let (before, from) = (digests(&old), flag("data-dir", volume.path()));
     volume.fill();
     assert!(ours.attempt(&["defrag", &from]).expect_err("it is full").1.contains("no space left"));
-    cluster.members[0].replace_program(&ours.server);
+    cluster.members[0].replace_binary(&ours.server);
     cluster.members[0].fail_to_start(&["no space left"]);
     assert!(!new.exists() && digests(&old) == before);
-    volume.make_room();
-    check(&mut cluster, &content);
+    volume.free_space();
+    start_and_check(&mut cluster, &content);
     assert!(new.exists());
     cluster.terminate(0);
 
@@ -161,7 +161,7 @@ fn a_disk_that_fills_keeps_nothing_half_made() {
 
 #[test]
 fn a_permission_with_an_empty_key_from_etcd_3_4_gives_no_access() {
-    let mut cluster = Cluster::start_of(&Programs::of("3.4.23").server, 1, &super::FLAGS);
+    let mut cluster = Cluster::start_server(&Binaries::of("3.4.23").server, 1, &super::FLAGS);
     let url = cluster.members[0].client_url.clone();
     for (path, request) in [
         ("auth/role/add", r#"{"name":"all"}"#),
@@ -174,13 +174,13 @@ fn a_permission_with_an_empty_key_from_etcd_3_4_gives_no_access() {
     gateway::log_in(&url);
     let is_denied = |cluster: &Cluster| {
         for command in [&["get", "a"][..], &["del", "--from-key", "a"], &["put", "a", "1"]] {
-            let done = cluster.etcdctl("3.5.1").attempt(&[&["--user=ann:a"], command].concat());
+            let done = cluster.etcdctl("3.5.1").try_run(&[&["--user=ann:a"], command].concat());
             assert!(done.as_ref().is_err_and(|it| it.contains("permission denied")), "{done:?}");
         }
     };
     is_denied(&cluster);
     cluster.terminate(0);
-    cluster.members[0].replace_program(&Programs::ours().server);
+    cluster.members[0].replace_binary(&Binaries::ours().server);
     cluster.start_all();
     is_denied(&cluster);
     assert_eq!(cluster.etcdctl("3.5.1").run(&["--user=root:r", "get", "a"]), "");

@@ -18,36 +18,36 @@ use std::fs::{self, File};
 use std::time::SystemTime;
 
 use integration::postgres::Postgres;
-use integration::{Cluster, Etcdctl, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually};
 
 use super::history::AS_ROOT;
 use super::host::{Host, Keys, has_placeholder};
-use super::in_place::crash_everywhere;
-use super::{Programs, flag};
+use super::in_place::crash_at_every_rename;
+use super::{Binaries, flag};
 use crate::fixtures::{check_hash, unpack};
 
 /// The members of an archive, which have not been started.
-fn unpacked(name: &str, members: usize, flags: &[&str]) -> Cluster {
-    let mut cluster = Cluster::prepare(&Programs::ours().server, members, flags);
-    let folder = cluster.path().to_owned();
-    unpack(name, &folder);
+fn unpack_cluster(name: &str, members: usize, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(&Binaries::ours().server, members, flags);
+    let directory = cluster.path().to_owned();
+    unpack(name, &directory);
     for member in &mut cluster.members {
         member.peer_url = format!("unix://{}:2380", member.name);
         member.remove_flags("--initial-cluster=");
-        member.run_by(&["env", "-C", folder.to_str().expect("temporary paths are UTF-8")]);
+        member.set_launcher(&["env", "-C", directory.to_str().expect("temporary paths are UTF-8")]);
     }
     cluster
 }
 
 #[test]
-fn quotas_limits_and_keys_of_the_v2_api_open_whole() {
-    let mut cluster = unpacked("format-3-member", 1, &["--enable-v2"]);
+fn quotas_rate_limits_and_v2_keys_are_preserved() {
+    let mut cluster = unpack_cluster("format-3-member", 1, &["--enable-v2"]);
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl();
     check_hash(&etcdctl, 4, 881_419_417);
     let quotas = etcdctl.run(&["quota", "list"]);
     assert_eq!(quotas, "\"/tenant/\": bytes 24 B of 1.0 MB, keys 2 of 2\n");
-    let refusal = etcdctl.attempt(&["put", "/tenant/c", "x"]).expect_err("the quota is reached");
+    let refusal = etcdctl.try_run(&["put", "/tenant/c", "x"]).expect_err("the quota is reached");
     assert!(refusal.contains("quota"), "{refusal}");
     assert_eq!(etcdctl.run(&["limit", "list"]), "\"ann\": requests per second 100, watchers 5\n");
     for (path, text) in [
@@ -57,20 +57,20 @@ fn quotas_limits_and_keys_of_the_v2_api_open_whole() {
         ("last", r#""value":"four","modifiedIndex":8"#),
         ("dir/key?wait=true&waitIndex=1", r#""value":"old""#),
     ] {
-        let page = cluster.members[0].client().page(&format!("v2/keys/{path}"));
+        let page = cluster.members[0].client().http_get(&format!("v2/keys/{path}"));
         assert!(matches!(&page, Ok((200, node)) if node.contains(text)), "{path}: {page:?}");
     }
 }
 
 #[test]
-fn the_redo_file_the_force_token_and_the_fence_of_release_0_1_4_are_kept() {
-    let mut cluster = unpacked("format-3-timelines", 2, &[]);
+fn the_redo_file_force_token_and_fence_of_release_0_1_4_are_preserved() {
+    let mut cluster = unpack_cluster("format-3-timelines", 2, &[]);
     // Without the log, the writes up to revision 59 are only in the redo file.
-    let (folder, forced) = (cluster.path().to_owned(), &mut cluster.members[0]);
-    let (no_log, file) = (flag("wal-dir", &folder.join("none")), folder.join("salvaged.db"));
+    let (directory, forced) = (cluster.path().to_owned(), &mut cluster.members[0]);
+    let (no_log, file) = (flag("wal-dir", &directory.join("none")), directory.join("salvaged.db"));
     let data_dir = flag("data-dir", &forced.data_dir);
-    Programs::ours().run(&["snapshot", "salvage", &data_dir, &no_log, file.to_str().unwrap()]);
-    let status = Programs::ours().run(&["snapshot", "status", file.to_str().unwrap()]);
+    Binaries::ours().run(&["snapshot", "salvage", &data_dir, &no_log, file.to_str().unwrap()]);
+    let status = Binaries::ours().run(&["snapshot", "status", file.to_str().unwrap()]);
     assert_eq!(status.split(", ").nth(1), Some("59"), "{status}");
 
     forced.add_flag("--force-new-cluster".into());
@@ -83,50 +83,51 @@ fn the_redo_file_the_force_token_and_the_fence_of_release_0_1_4_are_kept() {
 }
 
 #[test]
-fn an_open_cluster_continues_beside_etcd() {
-    let mut cluster = unpacked("format-3-open", 2, &[]);
-    cluster.members[0].replace_program(&Server::at(Tools::installed().etcd("3.6")));
+fn an_open_cluster_continues_alongside_etcd() {
+    let mut cluster = unpack_cluster("format-3-open", 2, &[]);
+    cluster.members[0].replace_binary(&Server::at(Tools::installed().etcd("3.6")));
     cluster.start_all();
     let etcdctl = cluster.own_etcdctl();
     check_hash(&etcdctl.to(&cluster.endpoints()[1..]), 3, 2_769_455_453);
-    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "later", "three"]));
+    eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "later", "three"]));
     cluster.wait_for_same_hashes();
-    let status = eventually(PATIENCE, "the status", || etcdctl.attempt(&["migrate", "status"]));
+    let status = eventually(WAIT_MAX, "the status", || etcdctl.try_run(&["migrate", "status"]));
     assert!(status.contains("cluster: open for etcd 3.6\n"), "{status}");
 }
 
 #[test]
-fn a_journal_with_a_checkpoint_opens_whole() {
-    let (database, folder) = (Postgres::start(), tempfile::tempdir().expect("a temporary folder"));
-    unpack("format-3-journal", folder.path());
-    database.sql(&fs::read_to_string(folder.path().join("journal.sql")).expect("it is text"));
+fn a_journal_with_a_checkpoint_opens_with_all_its_data() {
+    let (database, directory) =
+        (Postgres::start(), tempfile::tempdir().expect("a temporary folder"));
+    unpack("format-3-journal", directory.path());
+    database.sql(&fs::read_to_string(directory.path().join("journal.sql")).expect("it is text"));
     assert_ne!(database.sql("select count(*) from etcdd_pieces").trim(), "0");
     let cluster = Cluster::start_journaled(&database.url(), 1, &[]);
     let etcdctl = cluster.etcdctl("3.7");
-    eventually(PATIENCE, "a read", || etcdctl.attempt(&["get", "any"]));
+    eventually(WAIT_MAX, "a read", || etcdctl.try_run(&["get", "any"]));
     check_hash(&etcdctl, 68, 4_203_092_180);
-    eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "later", "three"]));
+    eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "later", "three"]));
 }
 
 #[test]
-fn a_cluster_with_users_opens_whole() {
-    let mut cluster = unpacked("format-2-cluster", 3, &[]);
+fn a_cluster_with_users_opens_with_all_its_data() {
+    let mut cluster = unpack_cluster("format-2-cluster", 3, &[]);
     cluster.start_all();
     let by = |user: &str| Etcdctl { flags: vec![user.to_owned()], ..cluster.etcdctl("3.7") };
-    let finish = || cluster.own_etcdctl().attempt(&[AS_ROOT, "upgrade", "finish"]);
-    eventually(PATIENCE, "the end of the upgrade", finish);
+    let finish = || cluster.own_etcdctl().try_run(&[AS_ROOT, "upgrade", "finish"]);
+    eventually(WAIT_MAX, "the end of the upgrade", finish);
     for member in &cluster.members {
         check_hash(&by(AS_ROOT).to(std::slice::from_ref(&member.client_url)), 9, 774_865_401);
         let is_protected = || has_placeholder(&member.data_dir).then_some(()).ok_or("no file");
-        eventually(PATIENCE, "the placeholder", is_protected);
+        eventually(WAIT_MAX, "the placeholder", is_protected);
     }
     let reader = by("--user=reader:secret");
     assert_eq!(reader.run(&["get", "a/key1"]), "a/key1\nsecond\n");
-    assert!(reader.attempt(&["put", "a/key1", "x"]).expect_err("it reads").contains("denied"));
+    assert!(reader.try_run(&["put", "a/key1", "x"]).expect_err("it reads").contains("denied"));
     assert!(by(AS_ROOT).run(&["lease", "list"]).starts_with("found 1 leases"));
 }
 
-fn moved() -> Host {
+fn host_with_separate_directory() -> Host {
     let host = Host::new(&[]);
     unpack("format-2-moved", host.cluster.path());
     host
@@ -134,9 +135,9 @@ fn moved() -> Host {
 
 #[test]
 fn a_separate_directory_is_moved_into_the_data_directory() {
-    for (place, wal_dir) in [("m0.etcdd", None), ("m0/etcdd", Some("wal"))] {
-        let mut host = moved();
-        fs::rename(host.path("m0.etcdd"), host.path(place)).expect("it can be renamed");
+    for (location, wal_dir) in [("m0.etcdd", None), ("m0/etcdd", Some("wal"))] {
+        let mut host = host_with_separate_directory();
+        fs::rename(host.path("m0.etcdd"), host.path(location)).expect("it can be renamed");
         let log = wal_dir.map_or(host.root.join("member/wal"), |name| host.path(name));
         if wal_dir.is_some() {
             fs::rename(host.root.join("member/wal"), &log).expect("it can be renamed");
@@ -144,45 +145,45 @@ fn a_separate_directory_is_moved_into_the_data_directory() {
         }
         let file = host.path("saved.db");
         host.save(&file).expect("it is saved");
-        let hashed = Programs::ours().run(&["hashkv", file.to_str().unwrap()]);
+        let hashed = Binaries::ours().run(&["hashkv", file.to_str().unwrap()]);
         assert_eq!(hashed, "1507352231, 13, 4\n");
         for _ in 0..2 {
-            host.serve(&Programs::ours(), &Keys::new());
+            host.start_and_check(&Binaries::ours(), &Keys::new());
             check_hash(&host.cluster.etcdctl("3.7"), 13, 1_507_352_231);
             host.member().kill();
         }
-        assert!(!host.path(place).exists() && host.root.join("member/etcd-former/wal").exists());
+        assert!(!host.path(location).exists() && host.root.join("member/etcd-former/wal").exists());
         assert!(log.join("0000000000000002-000000000000000b.wal").exists());
     }
 }
 
 #[test]
 fn moving_a_separate_directory_continues_after_a_crash_at_any_rename() {
-    let (mut host, mut keys) = (moved(), Keys::new());
+    let (mut host, mut keys) = (host_with_separate_directory(), Keys::new());
     let (root, separate) = (host.root.clone(), host.path("m0.etcdd"));
     host.member().data_dir.clone_from(&separate);
-    host.serve(&Programs::ours(), &keys);
+    host.start_and_check(&Binaries::ours(), &keys);
     host.put(&mut keys, "only in the separate directory");
     host.member().kill();
     host.member().data_dir.clone_from(&root);
-    crash_everywhere(&mut host, &keys, &[&root, &separate]);
+    crash_at_every_rename(&mut host, &keys, &[&root, &separate]);
 }
 
 #[test]
 fn a_separate_directory_does_not_replace_a_later_restore() {
-    let ours = Programs::ours();
-    for place in ["m0.etcdd", "m0/etcdd"] {
-        let mut host = moved();
-        fs::rename(host.path("m0.etcdd"), host.path(place)).expect("it can be renamed");
+    let ours = Binaries::ours();
+    for location in ["m0.etcdd", "m0/etcdd"] {
+        let mut host = host_with_separate_directory();
+        fs::rename(host.path("m0.etcdd"), host.path(location)).expect("it can be renamed");
         let db = File::options().write(true).open(host.root.join("member/snap/db"));
         db.and_then(|db| db.set_modified(SystemTime::now())).expect("the database exists");
-        host.refuse(&ours, "run touch");
+        host.check_start_fails(&ours, "run touch");
         fs::rename(host.root.join("member"), host.path("old")).expect("it can be renamed");
-        host.refuse(&ours, "without --wal-dir");
+        host.check_start_fails(&ours, "without --wal-dir");
         // etcd's log has the ids of the member, but not its later entries.
-        let (separate, outdated) = (host.path(place), flag("wal-dir", &host.path("old/wal")));
+        let (separate, outdated) = (host.path(location), flag("wal-dir", &host.path("old/wal")));
         host.member().data_dir = separate;
         host.member().add_flag(outdated);
-        host.refuse(&ours, "leave out --wal-dir");
+        host.check_start_fails(&ours, "leave out --wal-dir");
     }
 }

@@ -2,7 +2,7 @@
 //! cap that does not depend on how much that is.
 
 use futures_util::{StreamExt, stream};
-use integration::{Cluster, Member, PATIENCE, eventually};
+use integration::{Cluster, Member, WAIT_MAX, eventually};
 use prost::Message;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
@@ -18,8 +18,8 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 use super::{MIB, check_peak, reset_peak};
-use crate::chaos::variable;
-use crate::frames::{Frames, prefixed};
+use crate::chaos::env_number;
+use crate::frames::{RawHttp2Client, length_prefixed};
 
 /// The number of keys if `ETCDD_KEYS` is not set. Their deletion takes two batches.
 const KEYS: usize = 13_000;
@@ -33,13 +33,13 @@ const UNSENT_BYTES_MAX: usize = 2 * 32 * MIB;
 const FLAGS: [&str; 2] = ["--unsafe-no-fsync", "--max-txn-ops=1000"];
 
 /// A connection to one member.
-struct Link {
+struct Connection {
     runtime: Runtime,
     channel: Channel,
 }
 
-impl Link {
-    fn to(member: &Member) -> Self {
+impl Connection {
+    fn connect(member: &Member) -> Self {
         let runtime = Runtime::new().expect("threads can be started");
         let endpoint = Endpoint::from_shared(member.client_url.clone()).expect("it is a URL");
         let channel = runtime.block_on(endpoint.connect()).expect("the member listens");
@@ -49,15 +49,16 @@ impl Link {
     fn txn(&self, ops: impl IntoIterator<Item = Request>) -> Result<TxnResponse, Status> {
         let success = ops.into_iter().map(|op| RequestOp { request: Some(op) }).collect();
         let mut kv = KvClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let answer = self.runtime.block_on(kv.txn(TxnRequest { success, ..TxnRequest::default() }));
-        answer.map(tonic::Response::into_inner)
+        let response =
+            self.runtime.block_on(kv.txn(TxnRequest { success, ..TxnRequest::default() }));
+        response.map(tonic::Response::into_inner)
     }
 
     /// Puts so many values of 1 MiB.
     fn put_large_values(&self, count: usize) {
         for number in 0..count {
             let large = PutRequest { value: vec![7; MIB].into(), ..put(number) };
-            eventually(PATIENCE, "a put", || self.txn([Request::RequestPut(large.clone())]));
+            eventually(WAIT_MAX, "a put", || self.txn([Request::RequestPut(large.clone())]));
         }
     }
 
@@ -65,7 +66,7 @@ impl Link {
     fn watch(&self, create: WatchCreateRequest) -> Streaming<WatchResponse> {
         let mut watch =
             WatchClient::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let requests = stream::iter([creation(create)]).chain(stream::pending());
+        let requests = stream::iter([create_request(create)]).chain(stream::pending());
         let opened = self.runtime.block_on(watch.watch(requests));
         let mut responses = opened.expect("the member serves").into_inner();
         assert!(self.next(&mut responses).created);
@@ -74,7 +75,7 @@ impl Link {
 
     fn next(&self, responses: &mut Streaming<WatchResponse>) -> WatchResponse {
         // The largest form of these tests takes minutes in a debug build.
-        let next = async { tokio::time::timeout(10 * PATIENCE, responses.message()).await };
+        let next = async { tokio::time::timeout(10 * WAIT_MAX, responses.message()).await };
         let next = self.runtime.block_on(next).expect("a response arrives");
         next.expect("the stream lasts").expect("the stream lasts")
     }
@@ -84,30 +85,30 @@ fn put(number: usize) -> PutRequest {
     PutRequest { key: format!("/k/{number:061}").into(), ..PutRequest::default() }
 }
 
-fn creation(create: WatchCreateRequest) -> WatchRequest {
+fn create_request(create: WatchCreateRequest) -> WatchRequest {
     WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
-fn deletion() -> Request {
+fn delete_all() -> Request {
     let (key, range_end) = ("/k/".into(), "/k0".into());
     Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })
 }
 
 #[test]
-fn ranges_in_a_transaction_are_read_only_by_the_member_that_answers() {
+fn ranges_in_a_transaction_are_read_only_by_the_member_that_responds() {
     const VALUES: usize = 8;
     let mut cluster = Cluster::start_with(2, &FLAGS);
-    let link = Link::to(&cluster.members[0]);
-    link.put_large_values(VALUES);
+    let connection = Connection::connect(&cluster.members[0]);
+    connection.put_large_values(VALUES);
     cluster.check_same_data();
     let before = reset_peak(&mut cluster.members[1]);
     let with_ranges = |key: &'static str, count| {
         let put = Request::RequestPut(PutRequest { key: key.into(), ..PutRequest::default() });
         let all = RangeRequest { key: "/k/".into(), range_end: "/k0".into(), ..Default::default() };
-        link.txn([put].into_iter().chain(vec![Request::RequestRange(all); count]))
+        connection.txn([put].into_iter().chain(vec![Request::RequestRange(all); count]))
     };
-    let answer = with_ranges("answered", 20).expect("the answer is below the limit");
-    assert!(answer.encoded_len() > 20 * VALUES * MIB);
+    let response = with_ranges("answered", 20).expect("the answer is below the limit");
+    assert!(response.encoded_len() > 20 * VALUES * MIB);
     let refused = with_ranges("refused", 400).map(drop).expect_err("the answer is too large");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
     assert_eq!(cluster.etcdctl("3.5.1").run(&["get", "refused"]), "");
@@ -120,37 +121,42 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
     /// The changes of a piece with their batch, eight memtables, and the cached heads.
     const DELETION_BYTES_MAX: usize = CACHE_BYTES + (32 + 8 * 16 + 32) * MIB;
     const TXN_KEYS: usize = 1_000;
-    let keys = variable("ETCDD_KEYS").unwrap_or(KEYS);
+    let keys = env_number("ETCDD_KEYS").unwrap_or(KEYS);
     let mut cluster = Cluster::start_with(2, &FLAGS);
-    let etcdctl = cluster.etcdctl("3.5.1").patient();
+    let etcdctl = cluster.etcdctl("3.5.1").with_long_timeout();
     let leader = cluster.leader();
-    let [link, follower] = [leader, 1 - leader].map(|at| Link::to(&cluster.members[at]));
-    let mut leases = LeaseClient::new(link.channel.clone());
+    let [connection, follower] =
+        [leader, 1 - leader].map(|at| Connection::connect(&cluster.members[at]));
+    let mut leases = LeaseClient::new(connection.channel.clone());
     let granted =
-        link.runtime.block_on(leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 86_400 }));
+        connection.runtime.block_on(leases.lease_grant(LeaseGrantRequest { id: 1, ttl: 86_400 }));
     granted.expect("the member serves");
     for (what, lease) in [("a deletion", 0), ("a revocation", 1)] {
         for first in (0..keys).step_by(TXN_KEYS) {
             let puts = (first..keys.min(first + TXN_KEYS))
                 .map(|number| Request::RequestPut(PutRequest { lease, ..put(number) }));
-            eventually(PATIENCE, "puts", || link.txn(puts.clone()));
+            eventually(WAIT_MAX, "puts", || connection.txn(puts.clone()));
         }
         etcdctl.check_same_data();
         let last =
             WatchCreateRequest { key: put(keys - 1).key, prev_kv: true, ..Default::default() };
-        let mut watchers = [&link, &follower].map(|link| (link, link.watch(last.clone())));
+        let mut watchers =
+            [&connection, &follower].map(|connection| (connection, connection.watch(last.clone())));
         let before: Vec<_> = cluster.members.iter_mut().map(reset_peak).collect();
         let done = match lease {
-            0 => link.txn([deletion()]).map(drop),
-            id => link.runtime.block_on(leases.lease_revoke(LeaseRevokeRequest { id })).map(drop),
+            0 => connection.txn([delete_all()]).map(drop),
+            id => connection
+                .runtime
+                .block_on(leases.lease_revoke(LeaseRevokeRequest { id }))
+                .map(drop),
         };
         // On a slow machine, the request times out while it is applied.
         assert!(
             done.as_ref().err().is_none_or(|it| it.message().contains("timed out")),
             "{done:?}"
         );
-        for (link, responses) in &mut watchers {
-            let events = link.next(responses).events;
+        for (connection, responses) in &mut watchers {
+            let events = connection.next(responses).events;
             assert!(events.len() == 1 && events[0].r#type == 1 && events[0].prev_kv.is_some());
         }
         for (member, before) in cluster.members.iter_mut().zip(before) {
@@ -158,7 +164,7 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
         }
         etcdctl.check_same_data();
         let left = ["get", "--prefix", "/k/", "--limit=1"];
-        assert_eq!(eventually(PATIENCE, "a range", || etcdctl.attempt(&left)), "");
+        assert_eq!(eventually(WAIT_MAX, "a range", || etcdctl.try_run(&left)), "");
     }
 }
 
@@ -166,31 +172,34 @@ fn many_keys_are_deleted_and_revoked_in_bounded_memory() {
 const UNREAD_VALUES: usize = 40;
 const UNREAD_STREAMS: u32 = 12;
 
-fn member_with_large_values() -> (Cluster, Link) {
+fn member_with_large_values() -> (Cluster, Connection) {
     let cluster = Cluster::start_with(1, &FLAGS);
-    let link = Link::to(&cluster.members[0]);
-    link.put_large_values(UNREAD_VALUES);
-    (cluster, link)
+    let connection = Connection::connect(&cluster.members[0]);
+    connection.put_large_values(UNREAD_VALUES);
+    (cluster, connection)
 }
 
 #[test]
-fn previous_values_that_are_never_read() {
-    let (mut cluster, link) = member_with_large_values();
-    let deleted = link.txn([deletion()]).expect("the member serves");
+fn unread_watch_events_with_previous_values_use_bounded_memory() {
+    let (mut cluster, connection) = member_with_large_values();
+    let deleted = connection.txn([delete_all()]).expect("the member serves");
     let start_revision = deleted.header.expect("there is one").revision;
     let before = reset_peak(&mut cluster.members[0]);
     let (key, range_end) = ("/k/".into(), "/k0".into());
     let create =
         WatchCreateRequest { key, range_end, start_revision, prev_kv: true, ..Default::default() };
-    let mut unread = Frames::connect(&cluster.members[0].client_url);
+    let mut unread = RawHttp2Client::connect(&cluster.members[0].client_url);
     let first = unread.open("/etcdserverpb.Watch/Watch", UNREAD_STREAMS);
     for number in 0..UNREAD_STREAMS {
-        unread.send(first + 2 * number, &prefixed(&creation(create.clone()).encode_to_vec()));
+        unread.send(
+            first + 2 * number,
+            &length_prefixed(&create_request(create.clone()).encode_to_vec()),
+        );
     }
-    unread.settle();
+    unread.ping();
     // A client that reads gets one message. Meanwhile the member has the time to serve the others.
     for _ in 0..2 {
-        let response = link.next(&mut link.watch(create.clone()));
+        let response = connection.next(&mut connection.watch(create.clone()));
         let values = response.events.iter().filter_map(|event| event.prev_kv.as_ref());
         assert!(
             values.map(|previous| previous.value.len()).eq([MIB; UNREAD_VALUES])
@@ -202,26 +211,26 @@ fn previous_values_that_are_never_read() {
 }
 
 #[test]
-fn rewritten_values_that_are_never_read() {
-    let (mut cluster, link) = member_with_large_values();
+fn unread_watch_events_of_ignore_value_puts_use_bounded_memory() {
+    let (mut cluster, connection) = member_with_large_values();
     let (key, range_end) = ("/k/".into(), "/k0".into());
     let all = WatchCreateRequest { key, range_end, ..Default::default() };
-    let mut live = link.watch(all.clone());
-    let kept = |number| Request::RequestPut(PutRequest { ignore_value: true, ..put(number) });
-    let rewritten = link.txn((0..UNREAD_VALUES).map(kept)).expect("the member serves");
+    let mut live = connection.watch(all.clone());
+    let rewrite = |number| Request::RequestPut(PutRequest { ignore_value: true, ..put(number) });
+    let rewritten = connection.txn((0..UNREAD_VALUES).map(rewrite)).expect("the member serves");
     let start_revision = rewritten.header.expect("there is one").revision;
-    let values = link.next(&mut live).events.into_iter().filter_map(|event| event.kv);
+    let values = connection.next(&mut live).events.into_iter().filter_map(|event| event.kv);
     assert!(values.map(|kv| kv.value.len()).eq([MIB; UNREAD_VALUES]));
     let before = reset_peak(&mut cluster.members[0]);
-    let create = creation(WatchCreateRequest { start_revision, ..all }).encode_to_vec();
-    let mut unread = Frames::connect(&cluster.members[0].client_url);
+    let create = create_request(WatchCreateRequest { start_revision, ..all }).encode_to_vec();
+    let mut unread = RawHttp2Client::connect(&cluster.members[0].client_url);
     let first = unread.open("/etcdserverpb.Watch/Watch", UNREAD_STREAMS);
     for number in 0..UNREAD_STREAMS {
-        unread.send(first + 2 * number, &prefixed(&create));
-        unread.settle();
+        unread.send(first + 2 * number, &length_prefixed(&create));
+        unread.ping();
         // This waits for a read of the revision, so that the streams do not all share one.
         let one = WatchCreateRequest { key: put(0).key, start_revision, ..Default::default() };
-        assert_eq!(link.next(&mut link.watch(one)).events.len(), 1);
+        assert_eq!(connection.next(&mut connection.watch(one)).events.len(), 1);
     }
     let bytes_max = CACHE_BYTES + UNSENT_BYTES_MAX;
     check_peak(&mut cluster.members[0], "unread values", before, bytes_max);

@@ -5,7 +5,7 @@ use std::fs;
 use integration::Etcdctl;
 use serde_json::{Value, json};
 
-use super::{POD, etcd, etcdd, fails, fill, rows};
+use super::{POD, check_fails, etcd, etcdd, fill, rows};
 
 fn revision(ctl: &Etcdctl) -> Value {
     ctl.json(&["get", "none"])["header"]["revision"].clone()
@@ -33,7 +33,7 @@ fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
     import("--keep-existing", "201 created, 0 updated, 1 unchanged");
     let other = format!("--to-endpoints={}", genuine.endpoints[0]);
     assert_eq!(ours.run(&["diff", &other]), "~ n/7  [21 B -> 5 B]\n");
-    fails(&ours, &["diff", &other, "--exit-code"], "status: 1");
+    check_fails(&ours, &["diff", &other, "--exit-code"], "status: 1");
     import("--", "0 created, 1 updated, 201 unchanged");
     let before = revision(&genuine);
     import("--", "0 created, 0 updated, 202 unchanged");
@@ -43,7 +43,7 @@ fn keys_move_to_etcd_and_a_repeated_import_writes_nothing() {
     let last = &genuine.json(&["get", "z", "--from-key"])["kvs"][0];
     assert!(last["key"] == "//8=" && last["value"] == "gA==" && last["lease"] == -16, "{last}");
 
-    fails(&ours, &["export", "-o", &file, "--rev=999"], "future revision");
+    check_fails(&ours, &["export", "-o", &file, "--rev=999"], "future revision");
     assert_eq!(fs::read_to_string(&file).unwrap(), exported);
 }
 
@@ -71,11 +71,11 @@ fn old_revisions_are_compared_and_exported() {
     assert!(ctl.run_with_input(&["import", "-"], &old).contains("1 expired"));
     assert!(ctl.run_with_input(&["import", "-", "--ignore-leases"], &old).contains("1 created"));
     ctl.run(&["compaction", "5"]);
-    fails(&ctl, &["diff", "--from-rev=3"], "has been compacted");
+    check_fails(&ctl, &["diff", "--from-rev=3"], "has been compacted");
 }
 
 #[test]
-fn a_bad_line_is_named_and_nothing_is_written() {
+fn an_import_reports_a_bad_line_and_writes_nothing() {
     let (_cluster, ctl) = etcdd();
     let good = "\u{feff}{\"key\":\"a\",\"value\":\"1\"}\r\n \r\n";
     let large = |bytes| json!({"key": "b", "value": "x".repeat(bytes)}).to_string();
@@ -96,13 +96,13 @@ fn a_bad_line_is_named_and_nothing_is_written() {
         (&large(20_000), "larger than --max-request-bytes"),
     ] {
         let import = ["import", "-", "--max-request-bytes=1000"];
-        let error = ctl.attempt_with_input(&import, &format!("{good}{line}")).unwrap_err();
+        let error = ctl.try_run_with_input(&import, &format!("{good}{line}")).unwrap_err();
         assert!(error.contains("status: 3") && error.contains("nothing was imported"), "{error}");
         assert!(error.contains(&format!("line 3: {text}")), "{error}");
     }
     assert_eq!(revision(&ctl), 1);
     let input = format!("{good}{}", large(1_600_000));
-    let error = ctl.attempt_with_input(&["import", "-"], &input).unwrap_err();
+    let error = ctl.try_run_with_input(&["import", "-"], &input).unwrap_err();
     assert!(error.contains("stopped at line 3") && error.contains("too large"), "{error}");
     assert_eq!(ctl.run(&["get", "a"]), "a\n1\n");
 }

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use integration::{Etcdctl, PATIENCE, Server, Tools, eventually};
+use integration::{Etcdctl, Server, Tools, WAIT_MAX, eventually};
 
-use super::{etcd, etcdd, fails, fill, recorded_time, rows, run, start};
+use super::{check_fails, etcd, etcdd, fill, recorded_time, rows, run, start};
 
 fn changes(ctl: &Etcdctl, arguments: &[&str]) -> Vec<String> {
     let rows = rows(ctl, &[&["history"], arguments].concat());
@@ -14,7 +14,7 @@ fn changes(ctl: &Etcdctl, arguments: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn a_history_has_deletions_and_names_its_compaction() {
+fn history_lists_deletions_and_reports_the_compacted_revision() {
     let old = start(&Server::at(Tools::installed().etcd("3.4.23")), 1, &[]);
     for (_cluster, ctl) in [etcdd(), etcd(&[]), old] {
         for line in ["put /ab 1", "put /a 1", "put /a 2", "del /a", "put /a 3", "put other 1"] {
@@ -30,8 +30,8 @@ fn a_history_has_deletions_and_names_its_compaction() {
             changes(&ctl, &["/a", "--prefix", "--to-rev=5"]),
             ["2 created /ab", "4 updated /a", "5 deleted /a"]
         );
-        let [listed, said] = run(&ctl, "history none");
-        assert!(listed.is_empty() && said.contains("The history before revision 4"), "{said}");
+        let [listed, stderr] = run(&ctl, "history none");
+        assert!(listed.is_empty() && stderr.contains("The history before revision 4"), "{stderr}");
     }
 }
 
@@ -60,17 +60,17 @@ fn a_time_selects_a_revision_in_each_command_and_survives_a_restart() {
         ("history k --from-time", "updated"),
         ("rollback k --dry-run --time", "revert"),
     ] {
-        let [printed, said] = run(&ctl, &format!("{command}={time}"));
+        let [printed, stderr] = run(&ctl, &format!("{command}={time}"));
         assert!(
-            printed.contains(expected) && said.starts_with(&chosen),
-            "{command}: {printed}{said}"
+            printed.contains(expected) && stderr.starts_with(&chosen),
+            "{command}: {printed}{stderr}"
         );
     }
-    fails(&ctl, &["get", "k", "--time=1d"], "before the first recorded time");
-    fails(&ctl, &["get", "k", "--time=2999-01-01"], "is in the future");
-    fails(&ctl, &["get", "k", "--time=1s", "--rev=2"], "not both");
+    check_fails(&ctl, &["get", "k", "--time=1d"], "before the first recorded time");
+    check_fails(&ctl, &["get", "k", "--time=2999-01-01"], "is in the future");
+    check_fails(&ctl, &["get", "k", "--time=1s", "--rev=2"], "not both");
     // A starved member skips samples, so a single write may have no time.
-    eventually(PATIENCE, "a change with a time", || {
+    eventually(WAIT_MAX, "a change with a time", || {
         run(&ctl, "put timed 1");
         rows(&ctl, &["history", "timed"])
             .iter()
@@ -101,13 +101,13 @@ fn a_member_that_has_missed_writes_does_not_guess_their_times() {
     cluster.members[absent].resume();
     recorded_time(&lagging);
     for text in ["is ambiguous", "--rev 1 ", "--rev 5 "] {
-        fails(&lagging, &["get", "k", &times[1]], text);
+        check_fails(&lagging, &["get", "k", &times[1]], text);
     }
     assert_eq!(all.run(&["get", "k", &times[1]]), "k\nb\n");
 }
 
 #[test]
-fn etcd_has_no_times() {
+fn selecting_a_revision_by_time_fails_on_etcd() {
     let (_cluster, ctl) = etcd(&[]);
-    fails(&ctl, &["get", "k", "--time=1s"], "has no times of revisions; pass --rev");
+    check_fails(&ctl, &["get", "k", "--time=1s"], "has no times of revisions; pass --rev");
 }

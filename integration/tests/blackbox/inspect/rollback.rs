@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use integration::{Etcdctl, PATIENCE, Server, succeed};
+use integration::{Etcdctl, Server, WAIT_MAX, succeed};
 
-use super::{etcd, etcdd, fails, fill, recorded_time, rows, run, start};
+use super::{check_fails, etcd, etcdd, fill, recorded_time, rows, run, start};
 use crate::autopilot::{RECIPIENT, identity_files};
 
 fn contents(ctl: &Etcdctl) -> String {
@@ -14,8 +14,9 @@ fn contents(ctl: &Etcdctl) -> String {
 }
 
 /// Runs the command that a rollback has printed, as a shell reads it.
-fn undo(ctl: &Etcdctl, said: &str) {
-    let command = said.lines().find_map(|line| line.strip_prefix("To undo: etcdctl")).expect(said);
+fn undo(ctl: &Etcdctl, stderr: &str) {
+    let command =
+        stderr.lines().find_map(|line| line.strip_prefix("To undo: etcdctl")).expect(stderr);
     succeed(Command::new("bash").args(["-c", &format!("echo y | \"$0\"{command}")]).arg(&ctl.path));
 }
 
@@ -26,12 +27,15 @@ fn a_small_rollback_is_one_transaction_and_prints_its_undo() {
         fill(&ctl, [("/a/changed", "2"), ("/a/new", "2"), ("/b", "2")]);
         run(&ctl, "del --prefix -- -");
         let before = contents(&ctl);
-        let [plan, said] = run(&ctl, "rollback --rev=2 --yes -- /a/ /a/c -'\t$x/");
+        let [plan, stderr] = run(&ctl, "rollback --rev=2 --yes -- /a/ /a/c -'\t$x/");
         assert_eq!(plan, "restore  -'\\t$x/gone\nrevert   /a/changed\ndelete   /a/new\n");
-        assert!(said.contains("3 written, 0 already done, 0 left alone, at revision 5"), "{said}");
+        assert!(
+            stderr.contains("3 written, 0 already done, 0 left alone, at revision 5"),
+            "{stderr}"
+        );
         assert_eq!(contents(&ctl), "-'\t$x/gone 1 /a/changed 1 /b 2");
         run(&ctl, "put /a/later 3");
-        undo(&ctl, &said);
+        undo(&ctl, &stderr);
         assert_eq!(contents(&ctl), before.replace("/a/new", "/a/later 3 /a/new"));
     }
 }
@@ -58,23 +62,31 @@ fn revisions_are_undone_from_the_newest_to_the_oldest() {
     for line in ["put k 1", "put k 2", "put k 3"] {
         run(&ctl, line);
     }
-    fails(&ctl, &["rollback", "k", "--undo-rev=3", "-y"], "0 to revert, 0 to delete, 1 to skip");
-    fails(&ctl, &["rollback", "k", "--undo-rev=4", "-y", "--max-request-bytes=50"], "of at least");
+    check_fails(
+        &ctl,
+        &["rollback", "k", "--undo-rev=3", "-y"],
+        "0 to revert, 0 to delete, 1 to skip",
+    );
+    check_fails(
+        &ctl,
+        &["rollback", "k", "--undo-rev=4", "-y", "--max-request-bytes=50"],
+        "of at least",
+    );
     run(&ctl, "rollback k --undo-rev=4 -y");
     run(&ctl, "rollback k --undo-rev=3 -y");
     assert_eq!(contents(&ctl), "k 1");
 }
 
 #[test]
-fn nothing_is_written_without_a_scope_a_revision_and_consent() {
+fn nothing_is_written_without_a_scope_a_revision_and_confirmation() {
     let (_cluster, ctl) = etcdd();
     fill(&ctl, [("a", "1"), ("ab", "1")]);
-    fails(&ctl, &["rollback", "--rev=1", "-y"], "--all for the whole keyspace");
-    fails(&ctl, &["rollback", "a", "", "--rev=1", "-y"], "--all for the whole keyspace");
-    fails(&ctl, &["rollback", "a", "-y"], "rollback needs --rev");
-    fails(&ctl, &["rollback", "a", "--rev=9", "-y"], "future revision");
-    fails(&ctl, &["rollback", "a", "--rev=1", "--from-backup=", "-y"], "empty string");
-    fails(&ctl, &["rollback", "a", "--rev=1"], "not confirmed");
+    check_fails(&ctl, &["rollback", "--rev=1", "-y"], "--all for the whole keyspace");
+    check_fails(&ctl, &["rollback", "a", "", "--rev=1", "-y"], "--all for the whole keyspace");
+    check_fails(&ctl, &["rollback", "a", "-y"], "rollback needs --rev");
+    check_fails(&ctl, &["rollback", "a", "--rev=9", "-y"], "future revision");
+    check_fails(&ctl, &["rollback", "a", "--rev=1", "--from-backup=", "-y"], "empty string");
+    check_fails(&ctl, &["rollback", "a", "--rev=1"], "not confirmed");
     assert_eq!(rows(&ctl, &["rollback", "--all", "--rev=1", "--dry-run", "-y"]).len(), 2);
     assert_eq!(contents(&ctl), "a 1 ab 1");
     run(&ctl, "rollback a --exact --rev=1 -y");
@@ -87,11 +99,11 @@ fn a_key_that_changes_after_the_plan_is_reported_and_left_alone() {
     fill(&ctl, [("/a", "1"), ("/b", "1")]);
     run(&ctl, "del / --prefix");
     let mut rollback = ctl.spawn(&["rollback", "/", "--rev=2"]);
-    rollback.wait_for_line("are atomic", PATIENCE).expect("it has planned");
+    rollback.wait_for_line("are atomic", WAIT_MAX).expect("it has planned");
     run(&ctl, "put /a newer");
-    rollback.tell("y");
-    rollback.wait_for_line("conflict /a", PATIENCE).expect("it reports the key");
-    assert_eq!(rollback.wait(PATIENCE).expect("it exits").code(), Some(1));
+    rollback.write_line("y");
+    rollback.wait_for_line("conflict /a", WAIT_MAX).expect("it reports the key");
+    assert_eq!(rollback.wait(WAIT_MAX).expect("it exits").code(), Some(1));
     assert_eq!(contents(&ctl), "/a newer /b 1");
 }
 
@@ -108,8 +120,8 @@ fn leased_keys_are_listed_and_never_outlive_their_lease() {
     ctl.run(&["lease", "revoke", &ended]);
     assert_eq!(run(&ctl, "rollback / --rev=3 -y")[0].matches("(leased;").count(), 2);
     run(&ctl, "put /plain 1");
-    let [_, said] = run(&ctl, "rollback / --prefix --rev=3 -y");
-    assert!(said.contains("1 written, 0 already done, 2 left alone"), "{said}");
+    let [_, stderr] = run(&ctl, "rollback / --prefix --rev=3 -y");
+    assert!(stderr.contains("1 written, 0 already done, 2 left alone"), "{stderr}");
     let output = ctl.output(&["rollback", "/", "--rev=3", "-y", "--include-leased"], "");
     assert_eq!(output.stdout, b"restore  /alive\nskip     /ended  (its lease has ended)\n");
     assert_eq!(output.status.code(), Some(1));
@@ -123,34 +135,34 @@ fn a_stopped_rollback_is_resumed_and_undone_from_its_file_after_a_compaction() {
     run(&ctl, "del / --prefix");
     run(&ctl, "quota set / --keys=4");
     let file = cluster.path().join("plan").display().to_string();
-    fails(
+    check_fails(
         &ctl,
         &["rollback", "/", "--rev=2", "-y", "--max-txn-ops=2", "--plan-file", &file],
         "Stopped: 4 written",
     );
     assert_eq!(fs::metadata(&file).expect("it is saved").permissions().mode() & 0o777, 0o600);
     let (_other_cluster, other) = etcdd();
-    fails(&other, &["rollback", "--resume", &file, "-y"], "another cluster");
+    check_fails(&other, &["rollback", "--resume", &file, "-y"], "another cluster");
 
     for line in ["quota delete /", "del /0", "put /1 newer", "compaction 7"] {
         run(&ctl, line);
     }
     let resume = ["rollback", "-y", "--resume", &file];
-    fails(&ctl, &resume, "6 written, 0 already done, 2 left alone");
+    check_fails(&ctl, &resume, "6 written, 0 already done, 2 left alone");
     assert_eq!(contents(&ctl), "/1 newer /2 v /3 v /4 v /5 v /6 v /7 v /8 v /9 v");
-    fails(
+    check_fails(
         &ctl,
         &["rollback", "-y", "--undo", &file, &format!("--plan-file={file}.undo")],
         "not rolled back: 1",
     );
-    fails(&ctl, &resume, "keys that were not rolled back: 10");
+    check_fails(&ctl, &resume, "keys that were not rolled back: 10");
     assert_eq!(contents(&ctl), "/1 newer");
 }
 
 #[test]
 fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
     let (mut cluster, ctl) = etcdd();
-    integration::eventually(PATIENCE, "a timeline", || {
+    integration::eventually(WAIT_MAX, "a timeline", || {
         let status = ctl.run(&["upgrade", "status"]);
         if status.contains("next: nothing") { Ok(()) } else { Err(status) }
     });
@@ -169,19 +181,19 @@ fn a_history_that_a_restore_has_discarded_is_used_only_on_request() {
     member.kill();
     member.wipe();
     succeed(&mut member.restore_command(
-        &member.server().beside("etcdutl"),
+        &member.server().sibling("etcdutl"),
         db.as_ref(),
-        &member.listing(),
+        &member.initial_cluster_entry(),
     ));
     member.start();
     run(&ctl, "put k new");
-    fails(&ctl, &["rollback", "-y", "--resume", &plan], "before this one was restored");
-    fails(
+    check_fails(&ctl, &["rollback", "-y", "--resume", &plan], "before this one was restored");
+    check_fails(
         &ctl,
         &["rollback", "k", "-y", "--from-snapshot", &db, "--time", &recorded_time(&ctl)],
         "no times",
     );
-    fails(&ctl, &["rollback", "k", "-y", "--from-backup", &backups], "pass --other-history");
+    check_fails(&ctl, &["rollback", "k", "-y", "--from-backup", &backups], "pass --other-history");
     for (flags, expected) in
         [("--rev=2", "k shared"), ("--number=1 --other-history", "k discarded")]
     {
@@ -206,8 +218,8 @@ fn the_keys_reveal_a_plan_or_a_snapshot_of_another_history() {
     cluster.members[0].wipe();
     cluster.members[0].start();
     run(&ctl, "put k new");
-    fails(&ctl, &["rollback", "-y", "--resume", &plan], "another cluster");
-    fails(&ctl, &["rollback", "k", "-y", "--from-snapshot", &db], "pass --other-history");
+    check_fails(&ctl, &["rollback", "-y", "--resume", &plan], "another cluster");
+    check_fails(&ctl, &["rollback", "k", "-y", "--from-snapshot", &db], "pass --other-history");
     assert_eq!(contents(&ctl), "k new");
 }
 
@@ -218,7 +230,7 @@ fn a_snapshot_of_another_cluster_is_used_only_on_request() {
         run(&other, &format!("snapshot save {db}"));
         run(&ctl, "put /app/k precious");
         let rollback = ["rollback", "/app/", "-y", "--from-snapshot", &db, "--other-history"];
-        fails(&ctl, &rollback[..5], "pass --other-history");
+        check_fails(&ctl, &rollback[..5], "pass --other-history");
         assert_eq!(contents(&ctl), "/app/k precious");
         ctl.run(&rollback);
         assert_eq!(contents(&ctl), "");
@@ -258,7 +270,7 @@ fn a_quota_blocks_an_import_of_kubernetes_objects_only_if_the_result_does_not_fi
 
     run(&ctl, "del /registry/t/a");
     run(&ctl, "quota set /registry/t/ --bytes=500");
-    fails(&ctl, &["import", &file], "stopped at line 1");
+    check_fails(&ctl, &["import", &file], "stopped at line 1");
 }
 
 /// The number of keys that each revision has written last, oldest revision first.
@@ -281,13 +293,13 @@ fn each_kubernetes_object_gets_a_revision_and_other_keys_share_one() {
     let ([exported, _], before) = (run(&ctl, "export"), contents(&ctl));
     run(&ctl, "del / --prefix");
     let file = cluster.path().join("plan").display().to_string();
-    let [_, said] = run(&ctl, &format!("rollback / --rev=7 -y --plan-file={file}"));
-    assert!(said.contains("Kubernetes objects: 3;") && said.contains("share one"), "{said}");
+    let [_, stderr] = run(&ctl, &format!("rollback / --rev=7 -y --plan-file={file}"));
+    assert!(stderr.contains("Kubernetes objects: 3;") && stderr.contains("share one"), "{stderr}");
     assert_eq!((keys_per_revision(&ctl), contents(&ctl)), (vec![3, 1, 1, 1], before));
 
     run(&ctl, "del / --prefix");
-    let said = String::from_utf8(ctl.output(&["import", "-"], &exported).stderr).expect("text");
-    assert!(said.contains("Kubernetes objects: 3;"), "{said}");
+    let stderr = String::from_utf8(ctl.output(&["import", "-"], &exported).stderr).expect("text");
+    assert!(stderr.contains("Kubernetes objects: 3;"), "{stderr}");
     assert_eq!(keys_per_revision(&ctl), [1, 1, 1, 3]);
 }
 
@@ -296,9 +308,9 @@ fn a_plan_warns_about_an_encryption_key_that_no_current_object_uses() {
     let (_cluster, ctl) = etcdd();
     let put = |key: &str, value: &str| run(&ctl, &format!("put /registry/{key} {value}"));
     let warnings = |revision: i64| {
-        let [_, said] =
+        let [_, stderr] =
             run(&ctl, &format!("rollback /registry/secrets/ --dry-run --rev={revision}"));
-        String::from_iter(said.lines().filter(|line| line.starts_with("Warning")))
+        String::from_iter(stderr.lines().filter(|line| line.starts_with("Warning")))
     };
     for value in ["plain", "k8s:enc:aescbc:v1:old:1", "k8s:enc:aescbc:v1:new:1"] {
         put("secrets/shop/login", value);
@@ -315,20 +327,20 @@ fn a_plan_warns_about_an_encryption_key_that_no_current_object_uses() {
 }
 
 #[test]
-fn a_plan_of_release_0_1_4_is_resumed_where_it_has_stopped() {
+fn a_plan_of_release_0_1_4_is_resumed_where_it_stopped() {
     let (cluster, ctl) = etcdd();
     let released = Server::of_release(integration::Release::V0_1_4);
-    let former = Etcdctl { path: released.beside("etcdctl"), ..ctl.clone() };
+    let former = Etcdctl { path: released.sibling("etcdctl"), ..ctl.clone() };
     fill(&ctl, (0..6).map(|at| (format!("/{at}"), "v")));
     for line in ["del / --prefix", "put /later v", "quota set / --keys=3"] {
         run(&ctl, line);
     }
     let file = cluster.path().join("plan").display().to_string();
     let rollback = ["rollback", "/", "--rev=2", "-y", "--max-txn-ops=2", "--plan-file", &file];
-    fails(&former, &rollback, "Stopped: 2 written");
+    check_fails(&former, &rollback, "Stopped: 2 written");
     run(&ctl, "quota delete /");
-    let [_, said] = run(&ctl, &format!("rollback -y --resume={file}"));
-    assert!(said.contains("5 written, 0 already done, 0 left alone"), "{said}");
+    let [_, stderr] = run(&ctl, &format!("rollback -y --resume={file}"));
+    assert!(stderr.contains("5 written, 0 already done, 0 left alone"), "{stderr}");
 }
 
 #[test]
@@ -341,14 +353,14 @@ fn a_namespace_works_with_the_history_but_not_with_backups() {
         run(&inside, line);
     }
     assert_eq!(contents(&ctl), "/t/k 1");
-    fails(&inside, &["rollback", "k", "--from-backup=backups"], "this proxy has a namespace");
+    check_fails(&inside, &["rollback", "k", "--from-backup=backups"], "this proxy has a namespace");
 }
 
 #[test]
 fn lower_server_limits_never_split_an_atomic_rollback() {
     let (cluster, ctl) = start(Server::under_test(), 1, &["--max-txn-ops=3"]);
     fill(&ctl, (0..10).map(|at| (format!("/{at}"), "v")));
-    fails(&ctl, &["rollback", "/", "--rev=1", "-y"], "lower --max-txn-ops");
+    check_fails(&ctl, &["rollback", "/", "--rev=1", "-y"], "lower --max-txn-ops");
     assert_eq!(rows(&ctl, &["export"]).len(), 10);
     run(
         &ctl,
@@ -372,7 +384,7 @@ fn compacted_keys_come_from_a_snapshot_or_from_encrypted_backups() {
     for line in ["del k", &save, "compaction 4", &format!("{save} --full")] {
         run(&ctl, line);
     }
-    fails(&ctl, &["rollback", "k", "--time", &time], "pass --from-backup");
+    check_fails(&ctl, &["rollback", "k", "--time", &time], "pass --from-backup");
     let flags = format!("{dir}/backups --identity-file={identity} --time={time}");
     run(&ctl, &format!("rollback k -y --from-backup={flags}"));
     assert_eq!(contents(&ctl), "k second");
@@ -394,7 +406,7 @@ fn old_keys_are_streamed_across_pages() {
             &format!("rollback / --rev={} --dry-run", revision.as_i64().expect("a number") - 1),
         );
         assert_eq!(plan, String::from_iter((0..2_000).map(|at| format!("restore  /{at:04}\n"))));
-        let (_, metrics) = cluster.client().page("/metrics").expect("the member responds");
+        let (_, metrics) = cluster.client().http_get("/metrics").expect("the member responds");
         let ranges = metrics
             .lines()
             .find(|it| it.starts_with("grpc_server_started_total{grpc_method=\"Range\""));
@@ -403,7 +415,7 @@ fn old_keys_are_streamed_across_pages() {
 }
 
 #[test]
-fn permission_for_the_keys_is_enough() {
+fn a_rollback_needs_permission_only_for_its_keys() {
     for (_cluster, mut ctl) in [etcdd(), etcd(&[])] {
         for line in [
             "put k 1",
@@ -418,7 +430,7 @@ fn permission_for_the_keys_is_enough() {
             run(&ctl, line);
         }
         ctl.flags.push("--user=app:pw".to_owned());
-        fails(&ctl, &["rollback", "k", "--rev=2", "-y"], "permission denied");
+        check_fails(&ctl, &["rollback", "k", "--rev=2", "-y"], "permission denied");
         assert!(!run(&ctl, "rollback k --exact --rev=2 -y")[1].contains(":pw"));
         assert_eq!(rows(&ctl, &["history", "k"]).len(), 3);
     }
@@ -428,7 +440,7 @@ fn permission_for_the_keys_is_enough() {
 fn a_few_changes_among_many_keys_are_found_without_a_scan() {
     let (cluster, ctl) = etcdd();
     let has_scanned = || {
-        let (_, page) = cluster.client().page("/metrics").expect("the member responds");
+        let (_, page) = cluster.client().http_get("/metrics").expect("the member responds");
         let mut started = page.lines().filter(|it| it.starts_with("grpc_server_started_total"));
         started.any(|line| line.contains("\"RangeStream\"") && !line.ends_with(" 0"))
     };

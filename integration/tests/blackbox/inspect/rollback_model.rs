@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use integration::{Client, Cluster, Etcdctl, PATIENCE};
+use integration::{Client, Cluster, Etcdctl, WAIT_MAX};
 use prost::Message;
 use proto::Method;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest};
@@ -69,7 +69,7 @@ impl Writer {
     }
 }
 
-fn stored(ctl: &Etcdctl, prefix: &str) -> State {
+fn stored_state(ctl: &Etcdctl, prefix: &str) -> State {
     let text = |value: &serde_json::Value| value.as_str().expect("it is text").to_owned();
     rows(ctl, &["export", prefix])
         .iter()
@@ -77,7 +77,7 @@ fn stored(ctl: &Etcdctl, prefix: &str) -> State {
         .collect()
 }
 
-fn copy(key: &str, from: &State, to: &mut State) {
+fn copy_key(key: &str, from: &State, to: &mut State) {
     to.remove(key);
     to.extend(from.get(key).map(|entry| (key.to_owned(), entry.clone())));
 }
@@ -114,32 +114,32 @@ fn check(cluster: &Cluster, ctl: &Etcdctl, seed: u64) {
     );
     let (mut rollback, mut touched) =
         (ctl.spawn(&Vec::from_iter(line.split(' '))), BTreeSet::new());
-    rollback.wait_for_line("Plan: ", PATIENCE).expect("it has planned");
+    rollback.wait_for_line("Plan: ", WAIT_MAX).expect("it has planned");
     writer.interfere(&planned, &mut touched);
     if !writes.is_empty() {
-        rollback.tell("y");
+        rollback.write_line("y");
     }
     writer.interfere(&planned, &mut touched);
-    rollback.wait(PATIENCE).expect("it exits");
+    rollback.wait(WAIT_MAX).expect("it exits");
 
     let mut model = writer.state;
     for key in writes.iter().filter(|key| !touched.contains(**key)) {
-        copy(key, &earlier, &mut model);
+        copy_key(key, &earlier, &mut model);
     }
-    assert_eq!(stored(ctl, &root), model, "seed {seed}: {line}\n{}", rollback.tail(50));
+    assert_eq!(stored_state(ctl, &root), model, "seed {seed}: {line}\n{}", rollback.tail(50));
     if !writes.is_empty() {
         let undone =
-            ctl.attempt(&["rollback", "-y", "--undo", &file, &format!("--plan-file={file}.undo")]);
+            ctl.try_run(&["rollback", "-y", "--undo", &file, &format!("--plan-file={file}.undo")]);
         let is_known =
             |key: &&String| [&earlier, &planned].iter().any(|it| it.get(*key) == model.get(*key));
         assert_eq!(undone.is_ok(), writes.iter().all(is_known), "seed {seed}: {undone:?}");
     }
     for key in writes {
         if model.get(key) == earlier.get(key) {
-            copy(key, &planned, &mut model);
+            copy_key(key, &planned, &mut model);
         }
     }
-    assert_eq!(stored(ctl, &root), model, "seed {seed}, after the undo");
+    assert_eq!(stored_state(ctl, &root), model, "seed {seed}, after the undo");
 }
 
 #[test]

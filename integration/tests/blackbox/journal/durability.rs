@@ -2,10 +2,10 @@
 //! applied twice, and all members have the same hash.
 
 use harness::until;
-use integration::postgres::{PgBouncer, Postgres, Replication, url_of};
+use integration::postgres::{PgBouncer, Postgres, Replication, url_for};
 use integration::{Cluster, Load, Member};
 
-use super::{QUICK, metric};
+use super::{SHORT_TIMEOUTS, metric};
 
 const WRITERS: usize = 4;
 
@@ -16,9 +16,9 @@ const WRITES: u64 = 50;
 const EARLY_CHECKPOINTS: &str = "--journal-checkpoint-bytes=4096";
 
 #[test]
-fn acknowledged_writes_outlive_leaders() {
+fn acknowledged_writes_survive_leader_failures() {
     let database = Postgres::start().with_standby();
-    let mut cluster = Cluster::start_journaled(&database.url(), 3, &QUICK);
+    let mut cluster = Cluster::start_journaled(&database.url(), 3, &SHORT_TIMEOUTS);
     let load = start_load(&cluster);
     for _ in 0..2 {
         cluster.kill_leader();
@@ -29,12 +29,12 @@ fn acknowledged_writes_outlive_leaders() {
 }
 
 #[test]
-fn acknowledged_writes_outlive_the_primary_on_its_synchronous_standby() {
+fn acknowledged_writes_survive_a_failover_to_a_synchronous_standby() {
     let mut primary = Postgres::start();
     let standby = primary.standby(Replication::Synchronous);
     // Members must pass over the standby while it is one.
-    let url = url_of(&[standby.address(), primary.address()]);
-    let mut cluster = Cluster::start_journaled(&url, 3, &QUICK);
+    let url = url_for(&[standby.address(), primary.address()]);
+    let mut cluster = Cluster::start_journaled(&url, 3, &SHORT_TIMEOUTS);
     let load = start_load(&cluster);
     primary.kill();
     standby.promote();
@@ -48,16 +48,16 @@ fn acknowledged_writes_outlive_the_primary_on_its_synchronous_standby() {
 }
 
 #[test]
-fn acknowledged_writes_outlive_all_members_and_their_disks() {
+fn acknowledged_writes_survive_the_loss_of_all_members_and_their_disks() {
     let database = Postgres::start().with_standby();
-    lose_all_disks_twice(Cluster::start_journaled(&database.url(), 3, &QUICK), &database);
+    lose_all_disks_twice(Cluster::start_journaled(&database.url(), 3, &SHORT_TIMEOUTS), &database);
 }
 
 #[test]
 fn entries_and_checkpoints_pass_through_pgbouncer() {
     let database = Postgres::start();
     let pooler = PgBouncer::start(&database);
-    lose_all_disks_twice(Cluster::start_journaled(&pooler.url(), 2, &QUICK), &database);
+    lose_all_disks_twice(Cluster::start_journaled(&pooler.url(), 2, &SHORT_TIMEOUTS), &database);
 }
 
 /// Replaces all members under load, before and after the first checkpoint.

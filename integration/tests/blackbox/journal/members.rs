@@ -1,24 +1,24 @@
 //! Members come and go without `member add`, and the list of members follows.
 
 use integration::postgres::Postgres;
-use integration::{Cluster, PATIENCE, eventually, free_address};
+use integration::{Cluster, WAIT_MAX, eventually, free_address};
 
-use super::{QUICK, etcdctl_at, has, put};
+use super::{SHORT_TIMEOUTS, etcdctl_at, has_key, put};
 
 #[test]
-fn members_come_and_go_down_to_none() {
+fn members_join_and_leave_and_data_survives_with_no_members() {
     let database = Postgres::start();
-    let mut cluster = Cluster::prepare_journaled(&database.url(), 4, &QUICK);
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 4, &SHORT_TIMEOUTS);
     for (position, listed) in ["m0", "m0 m1", "m0 m1 m2"].into_iter().enumerate() {
         cluster.members[position].start();
         wait_for_list(&cluster, 0, listed);
     }
     put(&cluster.members[2], "with-three");
     let url = format!("--peer-urls=http://{}", free_address());
-    etcdctl_at(&cluster, 1).wait_for_refusal(&["member", "add", "other", &url], "not capable");
+    etcdctl_at(&cluster, 1).wait_for_rejection(&["member", "add", "other", &url], "not capable");
 
     // A member that stops has left the list when it exits, unless it had no leader then.
-    eventually(PATIENCE, "a member that unregisters", || {
+    eventually(WAIT_MAX, "a member that unregisters", || {
         if !cluster.members[0].is_running() {
             cluster.members[0].start();
         }
@@ -32,7 +32,7 @@ fn members_come_and_go_down_to_none() {
 
     cluster.terminate(2);
     cluster.members[3].start();
-    assert!(has(&cluster.members[3], "with-three") && has(&cluster.members[3], "with-one"));
+    assert!(has_key(&cluster.members[3], "with-three") && has_key(&cluster.members[3], "with-one"));
     wait_for_list(&cluster, 3, "m3");
     cluster.start_all();
     wait_for_list(&cluster, 1, "m0 m1 m2 m3");
@@ -42,7 +42,7 @@ fn members_come_and_go_down_to_none() {
 #[test]
 fn a_leader_that_was_frozen_beyond_its_expiry_returns_as_a_new_member() {
     let database = Postgres::start();
-    let mut cluster = Cluster::start_journaled(&database.url(), 2, &QUICK);
+    let mut cluster = Cluster::start_journaled(&database.url(), 2, &SHORT_TIMEOUTS);
     let frozen = cluster.leader();
     let (other, former_id) = (1 - frozen, cluster.member_id(frozen));
     cluster.members[frozen].pause();
@@ -50,7 +50,7 @@ fn a_leader_that_was_frozen_beyond_its_expiry_returns_as_a_new_member() {
     wait_for_list(&cluster, other, &format!("m{other}"));
 
     cluster.members[frozen].resume();
-    assert!(has(&cluster.members[frozen], "meanwhile"), "the former leader's read is stale");
+    assert!(has_key(&cluster.members[frozen], "meanwhile"), "the former leader's read is stale");
     cluster.members[frozen].wait_for_log(&["starting again as a new member"]);
     wait_for_list(&cluster, frozen, "m0 m1");
     assert_ne!(cluster.member_id(frozen), former_id);
@@ -61,7 +61,7 @@ fn a_leader_that_was_frozen_beyond_its_expiry_returns_as_a_new_member() {
 #[test]
 fn a_member_with_an_engine_in_memory_loads_its_state_at_each_start() {
     let database = Postgres::start();
-    let flags = [QUICK[0], QUICK[1], "--backend=memory"];
+    let flags = [SHORT_TIMEOUTS[0], SHORT_TIMEOUTS[1], "--backend=memory"];
     let mut cluster = Cluster::start_journaled(&database.url(), 1, &flags);
     put(&cluster.members[0], "before-a-kill");
     cluster.members[0].kill();
@@ -69,17 +69,20 @@ fn a_member_with_an_engine_in_memory_loads_its_state_at_each_start() {
     put(&cluster.members[0], "before-a-stop");
     cluster.terminate(0);
     cluster.start_all();
-    assert!(has(&cluster.members[0], "before-a-kill") && has(&cluster.members[0], "before-a-stop"));
+    assert!(
+        has_key(&cluster.members[0], "before-a-kill")
+            && has_key(&cluster.members[0], "before-a-stop")
+    );
 }
 
 #[track_caller]
 fn wait_for_list(cluster: &Cluster, position: usize, expected: &str) {
-    eventually(PATIENCE, expected, || check_list(cluster, position, expected));
+    eventually(WAIT_MAX, expected, || check_list(cluster, position, expected));
 }
 
 /// Checks that a member lists exactly these names, which are sorted.
 fn check_list(cluster: &Cluster, position: usize, expected: &str) -> Result<(), String> {
-    let listed = etcdctl_at(cluster, position).attempt(&["member", "list"])?;
+    let listed = etcdctl_at(cluster, position).try_run(&["member", "list"])?;
     let mut names: Vec<&str> = listed.lines().filter_map(|line| line.split(", ").nth(2)).collect();
     names.sort_unstable();
     if names.join(" ") == expected { Ok(()) } else { Err(listed) }
@@ -88,7 +91,7 @@ fn check_list(cluster: &Cluster, position: usize, expected: &str) -> Result<(), 
 #[test]
 fn a_member_that_only_joins_creates_nothing_in_an_empty_database() {
     let database = Postgres::start();
-    let mut cluster = Cluster::prepare_journaled(&database.url(), 1, &QUICK);
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 1, &SHORT_TIMEOUTS);
     let member = &mut cluster.members[0];
     member.add_flag("--initial-cluster-state=existing".to_owned());
     member.fail_to_start(&["fatal", "existing"]);
@@ -105,9 +108,9 @@ fn a_mistyped_cluster_name_gets_a_warning_with_the_other_names() {
 }
 
 #[test]
-fn a_member_that_no_other_reaches_names_its_peer_url() {
+fn an_unreachable_member_logs_its_peer_url() {
     let database = Postgres::start();
-    let mut cluster = Cluster::prepare_journaled(&database.url(), 2, &QUICK);
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 2, &SHORT_TIMEOUTS);
     cluster.members[0].start();
     let (member, url) = (&mut cluster.members[1], format!("http://{}", free_address()));
     member.add_flag(format!("--initial-advertise-peer-urls={url}"));

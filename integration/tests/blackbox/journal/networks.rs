@@ -6,31 +6,31 @@ use std::os::unix::fs::PermissionsExt;
 use integration::postgres::{PASSWORD, Postgres, USER};
 use integration::{Cluster, Relay, Server, free_address};
 
-use super::{QUICK, has, put};
+use super::{SHORT_TIMEOUTS, has_key, put};
 use crate::doctor::members::set_faults;
 
 #[test]
-fn the_others_serve_if_the_peer_url_of_the_leader_stops_answering() {
+fn followers_serve_if_the_leader_becomes_unreachable_at_its_peer_url() {
     let database = Postgres::start();
-    let mut cluster = Cluster::prepare_journaled(&database.url(), 3, &QUICK);
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 3, &SHORT_TIMEOUTS);
     let (inner, member) = (free_address(), &mut cluster.members[0]);
     member.add_flag(format!("--listen-peer-urls=http://{inner}"));
     let outer = member.peer_url.trim_start_matches("http://").to_owned();
     let relay = Relay::gateway_at(&outer, Server::under_test(), &[inner], &[]);
     // The gateway avoids an endpoint for a minute after a refused connection.
-    cluster.start_these(&[0]);
-    cluster.start_these(&[1, 2]);
+    cluster.start_members(&[0]);
+    cluster.start_members(&[1, 2]);
     cluster.make_leader(0);
     drop(relay);
     put(&cluster.members[1], "afterwards");
-    assert!(has(&cluster.members[2], "afterwards"));
+    assert!(has_key(&cluster.members[2], "afterwards"));
 }
 
 #[test]
-fn the_others_serve_if_the_leader_reaches_only_the_database() {
+fn followers_serve_if_the_leader_reaches_only_the_database() {
     let database = Postgres::start();
     database.sql(&format!("create database {USER} owner {USER}"));
-    let mut cluster = Cluster::prepare_journaled(&database.socket_url(), 3, &QUICK);
+    let mut cluster = Cluster::prepare_journaled(&database.socket_url(), 3, &SHORT_TIMEOUTS);
     let cut = cluster.path().join("cut");
     set_faults(&mut cluster, 0, &[&format!("FAULT_CUT_BY={}", cut.display())]);
     cluster.start_all();
@@ -38,7 +38,7 @@ fn the_others_serve_if_the_leader_reaches_only_the_database() {
     cluster.members.iter().for_each(|member| put(member, "connected"));
     fs::write(&cut, "").expect("the folder is writable");
     put(&cluster.members[1], "afterwards");
-    assert!(has(&cluster.members[2], "afterwards"));
+    assert!(has_key(&cluster.members[2], "afterwards"));
 }
 
 #[test]
@@ -55,35 +55,35 @@ fn a_slow_database_makes_writes_slow_and_is_named_in_a_warning() {
 }
 
 #[test]
-fn variables_and_files_count_as_for_psql_and_an_earlier_cluster_is_found() {
+fn pg_env_vars_and_pgpass_work_as_in_psql_and_an_existing_cluster_is_found() {
     let database = Postgres::start();
     for name in [USER, "other"] {
         database.sql(&format!("create database {name} owner {USER}"));
     }
     let url = format!("postgres://{}", database.address());
-    let mut cluster = Cluster::prepare_journaled(&url, 1, &QUICK);
+    let mut cluster = Cluster::prepare_journaled(&url, 1, &SHORT_TIMEOUTS);
     let (home, file) =
         (format!("HOME={}", cluster.path().display()), cluster.path().join(".pgpass"));
     fs::write(&file, format!("*:*:*:{USER}:{PASSWORD}\r\n")).expect("the folder is writable");
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("it exists");
     let (member, user) = (&mut cluster.members[0], format!("PGUSER={USER}"));
-    member.run_by(&["env", &home, &user, "PGSSLMODE=require"]);
+    member.set_launcher(&["env", &home, &user, "PGSSLMODE=require"]);
     member.fail_to_start(&["refuses this member"]);
-    member.run_by(&["env", &home, &user]);
+    member.set_launcher(&["env", &home, &user]);
     member.start();
     put(member, "key");
 
     member.terminate();
     member.add_flag(format!("--journal={}&keepalives=1&connect_timeout=0", database.socket_url()));
-    member.run_by(&["env", "PGDATABASE=other"]);
+    member.set_launcher(&["env", "PGDATABASE=other"]);
     member.start();
-    assert!(has(member, "key"));
+    assert!(has_key(member, "key"));
 
     member.terminate();
     member.wipe();
     member.add_flag("--journal-cluster=new".to_owned());
     member.start();
     member.terminate();
-    member.run_by(&["env"]);
+    member.set_launcher(&["env"]);
     member.fail_to_start(&["has no cluster with this name"]);
 }

@@ -8,10 +8,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use harness::until;
 use integration::postgres::Postgres;
-use integration::{Client, Cluster, Consistency, Member, PATIENCE, eventually};
+use integration::{Client, Cluster, Consistency, Member, WAIT_MAX, eventually};
 use serde_json::json;
 
-use super::{QUICK, has, metric, put};
+use super::{SHORT_TIMEOUTS, has_key, metric, put};
 use crate::gateway::connect;
 use crate::paths::request;
 
@@ -33,7 +33,7 @@ const FREE: &str = "create or replace function check_space() returns trigger lan
     as $$ begin return null; end $$";
 
 /// A request that needs the database fails after any time, so a short one is enough.
-const IMPATIENCE: Duration = Duration::from_millis(300);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A watcher of all revisions, at the JSON gateway. `etcdctl watch` would require a leader.
 struct Watcher(BufReader<TcpStream>);
@@ -41,11 +41,11 @@ struct Watcher(BufReader<TcpStream>);
 #[test]
 fn without_its_database_a_cluster_serves_serializable_reads_and_watches() {
     let mut database = Postgres::start();
-    let mut cluster = Cluster::prepare_journaled(&database.url(), 3, &QUICK);
-    cluster.start_these(&[0, 1]);
+    let mut cluster = Cluster::prepare_journaled(&database.url(), 3, &SHORT_TIMEOUTS);
+    cluster.start_members(&[0, 1]);
     put(&cluster.members[0], "before");
-    assert!(has(&cluster.members[1], "before"));
-    let mut watcher = Watcher::at(&cluster.members[1]);
+    assert!(has_key(&cluster.members[1], "before"));
+    let mut watcher = Watcher::connect(&cluster.members[1]);
     watcher.wait_for("before");
 
     database.freeze();
@@ -72,14 +72,14 @@ fn without_its_database_a_cluster_serves_serializable_reads_and_watches() {
 #[test]
 fn a_read_only_or_full_database_is_named_in_the_errors() {
     let database = Postgres::start();
-    let mut cluster = Cluster::start_journaled(&database.url(), 2, &QUICK);
+    let mut cluster = Cluster::start_journaled(&database.url(), 2, &SHORT_TIMEOUTS);
     put(&cluster.members[0], "before");
-    assert!(has(&cluster.members[1], "before"));
+    assert!(has_key(&cluster.members[1], "before"));
 
     database.set("default_transaction_read_only", "on");
     for member in &cluster.members {
         wait_for_fault(member, "read_only", "is read-only");
-        check_refusal(member, "the journal's database is read-only");
+        check_requests_fail(member, "the journal's database is read-only");
     }
     database.set("default_transaction_read_only", "off");
     cluster.members.iter().for_each(wait_for_health);
@@ -88,7 +88,7 @@ fn a_read_only_or_full_database_is_named_in_the_errors() {
     database.sql(FILL);
     for member in &cluster.members {
         wait_for_fault(member, "full", "No space left on device");
-        check_refusal(member, "the journal's database is full");
+        check_requests_fail(member, "the journal's database is full");
     }
     database.sql(FREE);
     cluster.members.iter().for_each(wait_for_health);
@@ -96,9 +96,9 @@ fn a_read_only_or_full_database_is_named_in_the_errors() {
 }
 
 #[test]
-fn a_database_with_room_only_for_new_terms_is_named_in_the_errors_of_followers() {
+fn followers_report_a_database_that_has_space_only_for_new_terms() {
     let database = Postgres::start();
-    let mut cluster = Cluster::start_journaled(&database.url(), 2, &QUICK);
+    let mut cluster = Cluster::start_journaled(&database.url(), 2, &SHORT_TIMEOUTS);
     cluster.members.iter().for_each(wait_for_health);
     let leader = cluster.leader();
 
@@ -106,9 +106,9 @@ fn a_database_with_room_only_for_new_terms_is_named_in_the_errors_of_followers()
     database.sql(FILL_NEARLY);
     for position in [1 - leader, leader] {
         let mut client = cluster.members[position].client();
-        eventually(PATIENCE, "the error of a full database", || {
+        eventually(WAIT_MAX, "the error of a full database", || {
             let write = client.put("refused", "value").expect_err("a write");
-            if write.says("the journal's database is full") { Ok(()) } else { Err(write) }
+            if write.has_message("the journal's database is full") { Ok(()) } else { Err(write) }
         });
     }
     database.sql(FREE);
@@ -117,7 +117,7 @@ fn a_database_with_room_only_for_new_terms_is_named_in_the_errors_of_followers()
 }
 
 impl Watcher {
-    fn at(member: &Member) -> Self {
+    fn connect(member: &Member) -> Self {
         let (key, range_end) = (STANDARD.encode("a"), STANDARD.encode("z"));
         let create = json!({ "key": key, "range_end": range_end, "start_revision": 1 });
         let body = json!({ "create_request": create }).to_string();
@@ -140,32 +140,33 @@ fn check_without_leader(member: &Member) {
     until("no leader", || member.client().status().is_ok_and(|status| status.leader == 0));
     let read = member.client().get("before", Consistency::Serializable);
     assert!(matches!(read, Ok(Some(_))), "{read:?}");
-    Watcher::at(member).wait_for("before");
-    let mut client = Client::with_timeout(vec![member.client_url.clone()], IMPATIENCE);
+    Watcher::connect(member).wait_for("before");
+    let mut client = Client::with_timeout(vec![member.client_url.clone()], SHORT_TIMEOUT);
     client.get("before", Consistency::Linearizable).expect_err("a linearizable read");
 }
 
 /// Waits until the metrics of a member show this kind of fault, and its status has these words.
 #[track_caller]
-fn wait_for_fault(member: &Member, kind: &str, words: &str) {
+fn wait_for_fault(member: &Member, kind: &str, text: &str) {
     let series = format!("etcdd_journal_fault{{kind=\"{kind}\"}}");
     until(&series, || metric(member, &series) > 0.0);
     until("an unhealthy journal", || metric(member, "etcdd_journal_healthy") < 1.0);
-    eventually(PATIENCE, words, || match member.client().status() {
-        Ok(status) if status.errors.iter().any(|error| error.contains(words)) => Ok(()),
+    eventually(WAIT_MAX, text, || match member.client().status() {
+        Ok(status) if status.errors.iter().any(|error| error.contains(text)) => Ok(()),
         other => Err(format!("{other:?}")),
     });
 }
 
 /// Checks that writes, linearizable reads and `/health` fail with this text.
 #[track_caller]
-fn check_refusal(member: &Member, text: &str) {
+fn check_requests_fail(member: &Member, text: &str) {
     let mut client = member.client();
-    eventually(PATIENCE, text, || {
+    eventually(WAIT_MAX, text, || {
         let write = client.put("refused", "value").expect_err("a write");
         let read = client.get("before", Consistency::Linearizable).expect_err("a read");
-        let (_, health) = client.page("health").map_err(|failure| failure.to_string())?;
-        let is_named = write.says(text) && read.says(text) && health.contains("JOURNAL ERROR");
+        let (_, health) = client.http_get("health").map_err(|failure| failure.to_string())?;
+        let is_named =
+            write.has_message(text) && read.has_message(text) && health.contains("JOURNAL ERROR");
         if is_named { Ok(()) } else { Err(format!("{write}; {read}; {health}")) }
     });
     let read = client.get("before", Consistency::Serializable);

@@ -3,28 +3,29 @@
 use std::fs;
 
 use harness::until;
-use integration::postgres::{PASSWORD, Postgres, ServerTls, url_of, without_password};
-use integration::{Cluster, Member, PATIENCE, Server, Tools, eventually, free_address};
+use integration::postgres::{PASSWORD, Postgres, ServerTls, url_for, without_password};
+use integration::{Cluster, Member, Server, Tools, WAIT_MAX, eventually, free_address};
 
-use super::{QUICK, has, metric, put};
+use super::{SHORT_TIMEOUTS, has_key, metric, put};
 
 /// The pages that can show settings or faults.
-const PAGES: [&str; 4] = ["metrics", "health", "debug/vars", "debug/pprof/cmdline"];
+const HTTP_ENDPOINTS: [&str; 4] = ["metrics", "health", "debug/vars", "debug/pprof/cmdline"];
 
 #[test]
-fn clusters_in_one_database_are_separate_and_refuse_each_others_directories() {
+fn clusters_in_one_database_are_isolated_and_reject_foreign_data_directories() {
     const ODD_NAME: &str = "--journal-cluster=team's \"prod\"; 100% é";
     let database = Postgres::start();
-    let [mut one, mut other] = ["--journal-cluster=team", ODD_NAME]
-        .map(|name| Cluster::start_journaled(&database.url(), 1, &[&QUICK[..], &[name]].concat()));
+    let [mut one, mut other] = ["--journal-cluster=team", ODD_NAME].map(|name| {
+        Cluster::start_journaled(&database.url(), 1, &[&SHORT_TIMEOUTS[..], &[name]].concat())
+    });
     let (one, other) = (&mut one.members[0], &mut other.members[0]);
     put(one, "of-one");
     put(other, "of-the-other");
     other.kill();
     other.wipe();
     other.start();
-    assert!(has(one, "of-one") && !has(one, "of-the-other"));
-    assert!(has(other, "of-the-other") && !has(other, "of-one"));
+    assert!(has_key(one, "of-one") && !has_key(one, "of-the-other"));
+    assert!(has_key(other, "of-the-other") && !has_key(other, "of-one"));
 
     one.terminate();
     one.add_flag(ODD_NAME.to_owned());
@@ -43,16 +44,16 @@ fn clusters_in_one_database_are_separate_and_refuse_each_others_directories() {
 }
 
 #[test]
-fn a_password_comes_from_the_url_a_file_or_the_variable_and_is_never_shown() {
+fn a_password_from_the_url_a_file_or_the_environment_works_and_never_leaks() {
     let mut database = Postgres::start();
-    let flags = [&QUICK[..], &["--log-level=debug", "--enable-pprof"]].concat();
+    let flags = [&SHORT_TIMEOUTS[..], &["--log-level=debug", "--enable-pprof"]].concat();
     let mut cluster = Cluster::prepare_journaled(&without_password(&database.url()), 4, &flags);
     let file = cluster.path().join("password");
     fs::write(&file, format!("{PASSWORD}\n")).expect("the folder is writable");
     cluster.members[0].add_flag(format!("--journal={}", database.url()));
     cluster.members[1].add_flag(format!("--journal-password-file={}", file.display()));
-    cluster.members[2].run_by(&["env", &format!("PGPASSWORD={PASSWORD}")]);
-    cluster.start_these(&[0, 1, 2]);
+    cluster.members[2].set_launcher(&["env", &format!("PGPASSWORD={PASSWORD}")]);
+    cluster.start_members(&[0, 1, 2]);
 
     let wrong = database.url().replace(PASSWORD, &format!("not-{PASSWORD}"));
     cluster.members[3].add_flag(format!("--journal={wrong}"));
@@ -63,25 +64,25 @@ fn a_password_comes_from_the_url_a_file_or_the_variable_and_is_never_shown() {
     for member in &cluster.members[..3] {
         until("a fault", || metric(member, "etcdd_journal_healthy") < 1.0);
         let mut client = member.client();
-        for path in PAGES {
-            let (code, page) = eventually(PATIENCE, path, || client.page(path));
+        for path in HTTP_ENDPOINTS {
+            let (code, page) = eventually(WAIT_MAX, path, || client.http_get(path));
             assert!(code != 404 && !page.contains(PASSWORD), "{path}: {code} {page}");
         }
-        let status = eventually(PATIENCE, "a status", || client.status());
+        let status = eventually(WAIT_MAX, "a status", || client.status());
         assert!(!status.errors.concat().contains(PASSWORD), "{status:?}");
     }
-    cluster.members.iter().for_each(check_log);
+    cluster.members.iter().for_each(check_log_has_no_password);
 }
 
 #[test]
-fn a_member_verifies_the_database_and_shows_its_certificate() {
+fn a_member_connects_to_the_database_with_mutual_tls() {
     let database = Postgres::start_with(ServerTls::Mutual, &[]);
-    let folder = database.data_dir().display().to_string();
-    let url = format!("{}?sslmode=verify-full&sslrootcert={folder}/ca.pem", database.url());
-    let mut cluster = Cluster::prepare_journaled(&url, 1, &QUICK);
+    let directory = database.data_dir().display().to_string();
+    let url = format!("{}?sslmode=verify-full&sslrootcert={directory}/ca.pem", database.url());
+    let mut cluster = Cluster::prepare_journaled(&url, 1, &SHORT_TIMEOUTS);
     let member = &mut cluster.members[0];
     member.fail_to_start(&["refuses this member", "certificate"]);
-    let own = format!("sslcert={folder}/client.pem&sslkey={folder}/client-key.pem");
+    let own = format!("sslcert={directory}/client.pem&sslkey={directory}/client-key.pem");
     member.add_flag(format!("--journal={url}&{own}"));
     member.start();
     put(member, "key");
@@ -90,7 +91,7 @@ fn a_member_verifies_the_database_and_shows_its_certificate() {
 #[test]
 fn bad_flags_are_refused_before_any_connection() {
     // No server listens at this address. A member that connects would wait for it.
-    let url = url_of(&[&free_address()]);
+    let url = url_for(&[&free_address()]);
     let peers = format!("--initial-cluster=<own>,m1=http://{}", free_address());
     let with_url = |url: &str| format!("--journal={url}");
     let rows: [(&str, &str); 12] = [
@@ -110,34 +111,34 @@ fn bad_flags_are_refused_before_any_connection() {
     for (flag, message) in rows {
         let mut cluster = Cluster::prepare_journaled(&url, 1, &[]);
         let member = &mut cluster.members[0];
-        member.add_flag(flag.replace("<own>", &member.listing()));
+        member.add_flag(flag.replace("<own>", &member.initial_cluster_entry()));
         member.fail_to_start(&[message]);
-        check_log(member);
+        check_log_has_no_password(member);
     }
 }
 
 #[test]
 fn the_directory_of_a_member_with_a_raft_log_is_refused_and_stays_usable() {
     for server in [Server::under_test().clone(), Server::at(Tools::installed().etcd_3_7())] {
-        let mut cluster = Cluster::start_of(&server, 1, &QUICK);
+        let mut cluster = Cluster::start_server(&server, 1, &SHORT_TIMEOUTS);
         let member = &mut cluster.members[0];
         put(member, "key");
         member.terminate();
-        member.replace_program(Server::under_test());
+        member.replace_binary(Server::under_test());
         member.add_flag("--consensus=journal".to_owned());
-        member.add_flag(format!("--journal={}", url_of(&[&free_address()])));
+        member.add_flag(format!("--journal={}", url_for(&[&free_address()])));
         member.add_flag("--journal-cluster=test".to_owned());
         member.fail_to_start(&["a member with a raft log", "etcdutl snapshot restore --journal"]);
         member.remove_flags("--consensus");
         member.remove_flags("--journal");
-        member.replace_program(&server);
+        member.replace_binary(&server);
         member.start();
-        assert!(has(member, "key"));
+        assert!(has_key(member, "key"));
     }
 }
 
-fn check_log(member: &Member) {
+fn check_log_has_no_password(member: &Member) {
     let log = member.log_tail(usize::MAX);
-    let shown: Vec<&str> = log.lines().filter(|line| line.contains(PASSWORD)).collect();
-    assert!(!log.is_empty() && shown.is_empty(), "{} has logged {shown:#?}", member.name);
+    let leaks: Vec<&str> = log.lines().filter(|line| line.contains(PASSWORD)).collect();
+    assert!(!log.is_empty() && leaks.is_empty(), "{} has logged {leaks:#?}", member.name);
 }

@@ -1,19 +1,17 @@
 //! Snapshots into a journal and out of it, backups, `doctor`, the console and the metrics.
 
 use integration::postgres::{PASSWORD, Postgres};
-use integration::{
-    Cluster, Etcdctl, PATIENCE, Server, Tools, eventually, repeat_if_spoiled, succeed,
-};
+use integration::{Cluster, Etcdctl, Server, Tools, WAIT_MAX, eventually, retry_if_flaky, succeed};
 use serde_json::Value;
 
 use super::{etcdctl_at, metric, put, restore_command};
 use crate::gateway::{connect, exchange};
 
 #[test]
-fn a_snapshot_of_etcd_moves_into_a_journal_and_back() {
+fn an_etcd_snapshot_moves_into_a_journal_and_back() {
     let etcd = Server::at(Tools::installed().etcd_3_7());
-    repeat_if_spoiled(|| {
-        let source = Cluster::start_of(&etcd, 1, &[]);
+    retry_if_flaky(|| {
+        let source = Cluster::start_server(&etcd, 1, &[]);
         let (ctl, file) = (source.etcdctl("3.7"), source.path().join("in.db"));
         let lease = ctl.json(&["lease", "grant", "600"])["ID"].as_i64().expect("a lease has an id");
         let lease = format!("{lease:x}");
@@ -37,7 +35,7 @@ fn a_snapshot_of_etcd_moves_into_a_journal_and_back() {
         journaled.run(&["snapshot", "save", &file.to_string_lossy()]);
         let mut back = Cluster::prepare(&etcd, 1, &[]);
         let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
-        succeed(&mut back.members[0].restore_command(&etcdutl, &file, &back.listing()));
+        succeed(&mut back.members[0].restore_command(&etcdutl, &file, &back.initial_cluster()));
         back.start_all();
         let ctl = back.etcdctl("3.7");
         assert_eq!(state(&ctl), state(&journaled));
@@ -48,7 +46,7 @@ fn a_snapshot_of_etcd_moves_into_a_journal_and_back() {
 
 #[test]
 fn a_backup_is_restored_as_another_cluster_in_the_same_database() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let database = Postgres::start();
         let mut cluster = Cluster::start_journaled(&database.url(), 1, &[]);
         let (ctl, file) = (cluster.own_etcdctl(), cluster.path().join("restored.db"));
@@ -72,25 +70,25 @@ fn a_backup_is_restored_as_another_cluster_in_the_same_database() {
 fn doctor_the_console_and_the_metrics_show_a_healthy_journal() {
     let database = Postgres::start();
     let mut cluster = Cluster::start_journaled(&database.url(), 2, &["--enable-console"]);
-    eventually(PATIENCE, "a report without quorums", || {
+    eventually(WAIT_MAX, "a report without quorums", || {
         let output = cluster.own_etcdctl().output(&["doctor", "--interval=100ms"], "");
         let report = String::from_utf8_lossy(&output.stdout).into_owned();
         let is_right = report.contains("a journal orders the entries of 2 available members")
             && !["quorum", "voter"].iter().any(|word| report.contains(word));
         if is_right { Ok(()) } else { Err(report) }
     });
-    eventually(PATIENCE, "the console's survey", || {
-        let survey = survey(&cluster.members[0].client_url)?;
-        assert!(!survey.to_string().contains(PASSWORD), "{survey}");
-        let members = survey["members"].as_array().map(Vec::len);
-        if survey["has_journal"] == true && members == Some(2) {
+    eventually(WAIT_MAX, "the console's survey", || {
+        let cluster_report = cluster_report(&cluster.members[0].client_url)?;
+        assert!(!cluster_report.to_string().contains(PASSWORD), "{cluster_report}");
+        let members = cluster_report["members"].as_array().map(Vec::len);
+        if cluster_report["has_journal"] == true && members == Some(2) {
             Ok(())
         } else {
-            Err(survey.to_string())
+            Err(cluster_report.to_string())
         }
     });
     // A follower calls the journal only if it misses messages of the leader.
-    eventually(PATIENCE, "writes without calls of the follower", || {
+    eventually(WAIT_MAX, "writes without calls of the follower", || {
         let leader = cluster.leader();
         let (follower, leader) = (&cluster.members[1 - leader], &cluster.members[leader]);
         let counts = || {
@@ -101,12 +99,12 @@ fn doctor_the_console_and_the_metrics_show_a_healthy_journal() {
         let before = counts();
         (0..10).for_each(|_| put(follower, "key"));
         let after = counts();
-        let figures = ["healthy", "bytes", "append_duration_seconds_count"]
+        let values = ["healthy", "bytes", "append_duration_seconds_count"]
             .map(|name| metric(leader, &format!("etcdd_journal_{name}")));
         let is_right = after.0 >= before.0 + 10.0
             && after.1 <= before.1
-            && figures.iter().all(|figure| *figure > 0.0);
-        if is_right { Ok(()) } else { Err(format!("{before:?}, {after:?}, {figures:?}")) }
+            && values.iter().all(|value| *value > 0.0);
+        if is_right { Ok(()) } else { Err(format!("{before:?}, {after:?}, {values:?}")) }
     });
 }
 
@@ -120,20 +118,21 @@ fn run_all(ctl: &Etcdctl, commands: &str) {
 
 /// The revision, the compacted revision and the hash of the first endpoint.
 fn state(ctl: &Etcdctl) -> [Value; 3] {
-    let answer = &ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
-    assert!(answer["hash"].is_u64(), "{answer}");
-    [&answer["header"]["revision"], &answer["compact_revision"], &answer["hash"]].map(Value::clone)
+    let response = &ctl.json(&["endpoint", "hashkv"])[0]["HashKV"];
+    assert!(response["hash"].is_u64(), "{response}");
+    [&response["header"]["revision"], &response["compact_revision"], &response["hash"]]
+        .map(Value::clone)
 }
 
 /// What the console's page of the cluster shows.
-fn survey(url: &str) -> Result<Value, String> {
+fn cluster_report(url: &str) -> Result<Value, String> {
     let host = url.trim_start_matches("http://");
     // With HTTP/1.0, the body of the answer has no chunks.
     let request = format!(
         "POST /console/api/survey HTTP/1.0\r\nHost: {host}\r\nOrigin: {url}\r\nX-Console: 1\r\n\
          Content-Length: 2\r\n\r\n{{}}"
     );
-    let answer = exchange(connect(url), &request);
-    let (_, body) = answer.split_once("\r\n\r\n").expect("a body follows the head");
-    serde_json::from_str(body).map_err(|error| format!("{error}: {answer}"))
+    let response = exchange(connect(url), &request);
+    let (_, body) = response.split_once("\r\n\r\n").expect("a body follows the head");
+    serde_json::from_str(body).map_err(|error| format!("{error}: {response}"))
 }

@@ -7,41 +7,41 @@ use std::process::Command;
 use std::sync::mpsc::{self, TryRecvError};
 use std::thread;
 
-use harness::{READY_LINE, installed, own_host};
-use integration::{Machine, PATIENCE, Process, eventually, free_address};
+use harness::{READY_LINE, installed, loopback_ip};
+use integration::{Machine, Process, WAIT_MAX, eventually, free_address};
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::{Api, Node, START_TIMEOUT};
-use crate::autopilot::identities::{Identity, cert_issue, certify, exchange};
+use super::{EtcdApi, PatroniNode, START_TIMEOUT};
+use crate::autopilot::identities::{TlsClient, cert_issue, http_exchange, make_certificate};
 use crate::autopilot::{three_machines, wait_for_roles};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[test]
-fn patroni_and_kubernetes_outlast_a_rotation_a_new_quota_a_move_and_a_replacement() {
-    let (folder, mut spare, mut balancer) =
+fn patroni_and_kubernetes_survive_ca_rotation_reconfiguration_and_machine_changes() {
+    let (directory, mut spare, mut balancer) =
         (TempDir::new().unwrap(), Machine::new("c"), Machine::new("balancer"));
     let address = balancer.change_address().url().replace("https://", "");
     let ([a, mut b, mut c], _) = three_machines(&["--tls-san", &balancer.host]);
     let urls = [a.url(), b.url(), c.url(), b.change_address().url(), spare.url()];
-    let _haproxy = start_haproxy(folder.path(), &address, &urls);
+    let _haproxy = start_haproxy(directory.path(), &address, &urls);
 
-    let patroni = Identity::issue(&a, "patroni", &["--prefix=/service/"]);
+    let patroni = TlsClient::issue(&a, "patroni", &["--prefix=/service/"]);
     let [cacert, cert, key] = patroni.files();
     let connection = json!({
         "hosts": [address], "use_proxies": true, "protocol": "https", "cacert": cacert,
         "cert": cert, "key": key,
     });
-    let mut database = Node::new("first", folder.path(), Api::V3, connection);
+    let mut database = PatroniNode::new("first", directory.path(), EtcdApi::V3, connection);
     database.start();
-    let kubernetes = Identity::issue(&a, "kubernetes", &["--kubeadm"]);
-    certify(folder.path().join("accounts.pem"), "accounts", None, &[]);
+    let kubernetes = TlsClient::issue(&a, "kubernetes", &["--kubeadm"]);
+    make_certificate(directory.path().join("accounts.pem"), "accounts", None, &[]);
     let ports = [(); 2].map(|()| free_address().rsplit(':').next().unwrap().parse().unwrap());
-    let start = |port: u16| start_api_server(folder.path(), port, &address, &kubernetes);
+    let start = |port: u16| start_api_server(directory.path(), port, &address, &kubernetes);
     let mut api_server = start(ports[0]);
-    eventually(START_TIMEOUT, "a primary", || database.is("primary"));
-    eventually(PATIENCE, "a table", || database.run("create table entries (name text)"));
+    eventually(START_TIMEOUT, "a primary", || database.check_role("primary"));
+    eventually(WAIT_MAX, "a table", || database.run_sql("create table entries (name text)"));
     let etcdctl = a.etcdctl();
     let leader_key = || {
         etcdctl.json(&["get", "/service/pair/leader"])["kvs"][0]["create_revision"]
@@ -56,20 +56,20 @@ fn patroni_and_kubernetes_outlast_a_rotation_a_new_quota_a_move_and_a_replacemen
             let numbers = (0..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty));
             numbers.inspect(|number| write(database, ports, *number)).count()
         });
-        let former = patroni.serial();
+        let old_serial = patroni.serial();
         etcdctl.run(&["ca", "start"]);
         cert_issue(&a, "patroni", &["--renew"]);
         // Patroni reads its files for each connection, but an API server reads its CA only once.
-        etcdctl.run(&["cert", "revoke", &former]);
+        etcdctl.run(&["cert", "revoke", &old_serial]);
         cert_issue(&a, "kubernetes", &["--renew", "--kubeadm"]);
         api_server = start(ports[1]);
         for step in ["reissue", "finish"] {
-            eventually(PATIENCE, step, || etcdctl.attempt(&["ca", step]));
+            eventually(WAIT_MAX, step, || etcdctl.try_run(&["ca", step]));
         }
         etcdctl.run(&["config", "set", "quota-backend-bytes=4000000000"]);
         b.stop().spawn(&["move"]).wait_for(READY_LINE);
         c.process = None;
-        let token = eventually(PATIENCE, "a token", || etcdctl.attempt(&["token", "create"]));
+        let token = eventually(WAIT_MAX, "a token", || etcdctl.try_run(&["token", "create"]));
         spare.spawn(&["join", &token, "--replace"]).wait_for(READY_LINE);
         wait_for_roles(&etcdctl, "a b c", "");
         drop(running);
@@ -84,12 +84,12 @@ fn patroni_and_kubernetes_outlast_a_rotation_a_new_quota_a_move_and_a_replacemen
     harness::until("a round of Patroni", || {
         process.lines()[seen..].concat().contains("the leader with the lock")
     });
-    assert!(leader_key() == elected && !api_server.has_ended());
+    assert!(leader_key() == elected && !api_server.has_exited());
 }
 
 /// The database must accept each write at once. Clients of Kubernetes retry.
-fn write(database: &Node, ports: [u16; 2], number: usize) {
-    database.run("insert into entries values ('one')").expect("Patroni keeps its primary");
+fn write(database: &PatroniNode, ports: [u16; 2], number: usize) {
+    database.run_sql("insert into entries values ('one')").expect("Patroni keeps its primary");
     let body = json!({ "metadata": { "name": format!("n-{number}") } }).to_string();
     harness::until("a config map", || {
         let mut responses =
@@ -100,27 +100,27 @@ fn write(database: &Node, ports: [u16; 2], number: usize) {
 
 fn call(port: u16, head: &str, body: &str) -> Result<String, String> {
     let head = format!("{head}\nAuthorization: Bearer token\nContent-Type: application/json");
-    exchange(Identity::of_file(None).connect(&own_host(), port, "http/1.1")?, &head, body)
+    http_exchange(TlsClient::from_pem(None).connect(&loopback_ip(), port, "http/1.1")?, &head, body)
 }
 
-fn start_haproxy(folder: &Path, address: &str, urls: &[String]) -> Process {
+fn start_haproxy(directory: &Path, address: &str, urls: &[String]) -> Process {
     let mut settings =
         format!("listen etcd\nmode tcp\nbind {address}\noption redispatch 1\nretries 5\n");
     for (number, url) in urls.iter().enumerate() {
         settings += &format!("server s{number} {} check\n", url.replace("https://", ""));
     }
-    fs::write(folder.join("haproxy"), settings).expect("the folder is writable");
+    fs::write(directory.join("haproxy"), settings).expect("the folder is writable");
     Process::spawn(
         Command::new(installed("proxies/bin/haproxy"))
             .args(["-n", "450", "-f"])
-            .arg(folder.join("haproxy")),
+            .arg(directory.join("haproxy")),
         None,
     )
 }
 
-fn start_api_server(folder: &Path, port: u16, address: &str, identity: &Identity) -> Process {
-    fs::write(folder.join("tokens"), "token,admin,1,system:masters\n").expect("it is writable");
-    let ([ca, certificate, key], host) = (identity.files(), own_host());
+fn start_api_server(directory: &Path, port: u16, address: &str, identity: &TlsClient) -> Process {
+    fs::write(directory.join("tokens"), "token,admin,1,system:masters\n").expect("it is writable");
+    let ([ca, certificate, key], host) = (identity.files(), loopback_ip());
     let flags = format!(
         "--etcd-servers=https://{address} --etcd-cafile={ca} --etcd-certfile={certificate} \
          --etcd-keyfile={key} --bind-address={host} --advertise-address={host} \
@@ -129,7 +129,7 @@ fn start_api_server(folder: &Path, port: u16, address: &str, identity: &Identity
          --service-account-key-file=accounts.pem --service-account-signing-key-file=accounts.pem"
     );
     let mut command = Command::new(installed("kubernetes/bin/kube-apiserver"));
-    let process = Process::spawn(command.args(flags.split(' ')).current_dir(folder), None);
+    let process = Process::spawn(command.args(flags.split(' ')).current_dir(directory), None);
     eventually(START_TIMEOUT, "an API server", || {
         call(port, "GET /readyz", "")
             .ok()

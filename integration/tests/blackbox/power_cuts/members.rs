@@ -4,10 +4,10 @@ use std::path::Path;
 use std::{fs, thread};
 
 use harness::until;
-use integration::{Member, PATIENCE, Server, Tools, eventually};
+use integration::{Member, Server, Tools, WAIT_MAX, eventually};
 use powercut::Disk;
 
-use super::site::{Outcome, Site};
+use super::site::{RecordedCluster, ScenarioResult};
 use crate::large_stores::put_megabytes;
 
 /// The engine is flushed and the log is trimmed after a few entries.
@@ -15,23 +15,23 @@ const SHORT_LOG: [&str; 2] = ["--snapshot-count=5", "--snapshot-catchup-entries=
 
 const FIRST_SEGMENT: &str = "wal/0000000000000000-0000000000000000.wal";
 
-pub(super) fn first_start(disk: &Disk) -> Outcome {
+pub(super) fn first_start(disk: &Disk) -> ScenarioResult {
     first_start_with(disk, &[])
 }
 
-pub(super) fn first_start_with(disk: &Disk, flags: &[&str]) -> Outcome {
-    let mut site = Site::new(disk, 1, flags);
-    site.record();
+pub(super) fn first_start_with(disk: &Disk, flags: &[&str]) -> ScenarioResult {
+    let mut site = RecordedCluster::new(disk, 1, flags);
+    site.start_recording();
     site.member().start();
     site.write(3);
-    site.after_cuts(10, |site, cut| site.recovers(&[0], cut))
+    site.check_after_cuts(10, |site, cut| site.check_recovery(&[0], cut))
 }
 
-pub(super) fn flush_merge_and_trim(disk: &Disk) -> Outcome {
-    let mut site = Site::new(disk, 1, &SHORT_LOG);
+pub(super) fn flush_merge_and_trim(disk: &Disk) -> ScenarioResult {
+    let mut site = RecordedCluster::new(disk, 1, &SHORT_LOG);
     site.member().start();
     let (mut client, megabyte) = (site.member().client(), "x".repeat(1_000_000));
-    let mut put_megabyte = || eventually(PATIENCE, "a put", || client.put("large", &megabyte));
+    let mut put_megabyte = || eventually(WAIT_MAX, "a put", || client.put("large", &megabyte));
     let member = site.member().data_dir.join("member");
     let segment = member.join(FIRST_SEGMENT);
     let files = || {
@@ -39,24 +39,24 @@ pub(super) fn flush_merge_and_trim(disk: &Disk) -> Outcome {
         files.map(|file| file.expect("it is listed").path()).collect::<Vec<_>>()
     };
     site.write(3);
-    assert!(is_used(&segment));
-    site.record();
+    assert!(has_data(&segment));
+    site.start_recording();
     // A segment has 8 MB.
     let revision = (0..9).map(|_| put_megabyte()).max().expect("there are puts");
     site.write(12);
-    until("the first segment is trimmed", || !is_used(&segment));
-    let flushed: Vec<_> = files().into_iter().filter(is_used).collect();
-    let etcdctl = site.cluster.own_etcdctl().patient();
+    until("the first segment is trimmed", || !has_data(&segment));
+    let flushed: Vec<_> = files().into_iter().filter(has_data).collect();
+    let etcdctl = site.cluster.own_etcdctl().with_long_timeout();
     etcdctl.run(&["compaction", "--physical", &revision.to_string()]);
     etcdctl.run(&["defrag"]);
-    until("a file is merged", || !flushed.iter().all(is_used));
+    until("a file is merged", || !flushed.iter().all(has_data));
     site.write(2);
     site.member().terminate();
-    site.after_cuts(10, |site, cut| site.recovers(&[0], cut))
+    site.check_after_cuts(10, |site, cut| site.check_recovery(&[0], cut))
 }
 
-pub(super) fn install_snapshot(disk: &Disk) -> Outcome {
-    let mut site = Site::new(disk, 3, &SHORT_LOG);
+pub(super) fn install_snapshot(disk: &Disk) -> ScenarioResult {
+    let mut site = RecordedCluster::new(disk, 3, &SHORT_LOG);
     site.cluster.start_all();
     // The leader trims its log in the background, so an attempt can end without a snapshot.
     let mut missed = 10;
@@ -64,7 +64,7 @@ pub(super) fn install_snapshot(disk: &Disk) -> Outcome {
         site.member().terminate();
         missed *= 2;
         site.write(missed);
-        site.record();
+        site.start_recording();
         site.member().start();
         site.write(1);
         site.member().snapshots_applied() > 0
@@ -72,11 +72,12 @@ pub(super) fn install_snapshot(disk: &Disk) -> Outcome {
     // Of the two members that start again, only the first one has these keys.
     site.cluster.members[2].kill();
     site.write(2);
-    site.after_cuts(5, |site, cut| site.recovers(&[0, 2], cut))
+    site.check_after_cuts(5, |site, cut| site.check_recovery(&[0, 2], cut))
 }
 
-pub(super) fn keep_log_for_follower(disk: &Disk) -> Outcome {
-    let mut site = Site::new(disk, 3, &["--snapshot-count=500", "--election-timeout=3000"]);
+pub(super) fn keep_log_for_follower(disk: &Disk) -> ScenarioResult {
+    let mut site =
+        RecordedCluster::new(disk, 3, &["--snapshot-count=500", "--election-timeout=3000"]);
     site.cluster.start_all();
     site.cluster.make_leader(0);
     // The log is kept up to the size of the store, and a segment has 8 MB.
@@ -87,28 +88,28 @@ pub(super) fn keep_log_for_follower(disk: &Disk) -> Outcome {
     put_small_keys(site.member(), 7_000);
     site.write(3);
     let segment = site.member().data_dir.join("member").join(FIRST_SEGMENT);
-    assert!(is_used(&segment));
-    site.record();
+    assert!(has_data(&segment));
+    site.start_recording();
     site.cluster.members[2].start();
     until("the first segment is trimmed", || {
         site.write(1);
-        !is_used(&segment)
+        !has_data(&segment)
     });
     assert_eq!(site.cluster.members[2].snapshots_applied(), 0);
-    site.after_cuts(3, |site, cut| site.recovers(&[0, 1, 2], cut))
+    site.check_after_cuts(3, |site, cut| site.check_recovery(&[0, 1, 2], cut))
 }
 
 /// Repairs a running member, one whose engine is damaged, and one without any data.
-pub(super) fn repair(disk: &Disk) -> Outcome {
-    let mut site = Site::new(disk, 3, &["--auto-repair"]);
+pub(super) fn repair(disk: &Disk) -> ScenarioResult {
+    let mut site = RecordedCluster::new(disk, 3, &["--auto-repair"]);
     site.cluster.start_all();
     site.write(3);
     let id = format!("{:x}", site.cluster.member_id(0));
-    let etcdctl = site.cluster.own_etcdctl().patient();
+    let etcdctl = site.cluster.own_etcdctl().with_long_timeout();
     site.member().remove_flags("--initial-cluster-state");
     site.member().add_flag("--initial-cluster-state=existing".to_owned());
-    site.record();
-    eventually(PATIENCE, "the repair", || etcdctl.attempt(&["member", "repair", &id]));
+    site.start_recording();
+    eventually(WAIT_MAX, "the repair", || etcdctl.try_run(&["member", "repair", &id]));
     for is_wiped in [false, true] {
         site.member().terminate();
         if is_wiped {
@@ -124,25 +125,26 @@ pub(super) fn repair(disk: &Disk) -> Outcome {
         site.write(1);
     }
     // A member without data ends if no peer answers.
-    site.after_cuts(3, |site, cut| {
-        site.start(&[1, 2]).and_then(|()| site.recovers(&[0, 1, 2], cut))
+    site.check_after_cuts(3, |site, cut| {
+        site.start(&[1, 2]).and_then(|()| site.check_recovery(&[0, 1, 2], cut))
     })
 }
 
-pub(super) fn convert_from_etcd(disk: &Disk) -> Outcome {
-    let mut site = Site::of(&Server::at(Tools::installed().etcd("3.6")), disk, 1, &[]);
+pub(super) fn convert_from_etcd(disk: &Disk) -> ScenarioResult {
+    let mut site =
+        RecordedCluster::with_server(&Server::at(Tools::installed().etcd("3.6")), disk, 1, &[]);
     site.cluster.start_etcd();
     site.write(3);
     site.member().terminate();
-    site.member().replace_program(Server::under_test());
-    site.record();
+    site.member().replace_binary(Server::under_test());
+    site.start_recording();
     site.member().start();
     site.write(2);
-    site.after_cuts(6, |site, cut| site.recovers(&[0], cut))
+    site.check_after_cuts(6, |site, cut| site.check_recovery(&[0], cut))
 }
 
-fn is_used(file: &impl AsRef<Path>) -> bool {
-    fs::metadata(file).is_ok_and(|about| about.len() > 0)
+fn has_data(file: &impl AsRef<Path>) -> bool {
+    fs::metadata(file).is_ok_and(|metadata| metadata.len() > 0)
 }
 
 /// Concurrent puts share their syncs.
@@ -152,7 +154,7 @@ fn put_small_keys(member: &Member, count: usize) {
         for mut client in (0..CLIENTS).map(|_| member.client()) {
             scope.spawn(move || {
                 for _ in 0..count / CLIENTS {
-                    eventually(PATIENCE, "a put", || client.put("small", ""));
+                    eventually(WAIT_MAX, "a put", || client.put("small", ""));
                 }
             });
         }

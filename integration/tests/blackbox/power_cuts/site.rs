@@ -2,28 +2,33 @@
 
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually};
+use integration::{Cluster, Consistency, Member, Server, WAIT_MAX, eventually};
 use powercut::{Cut, Disk, LOSE_ALL, cuts};
 
 /// The number of power cuts that a scenario has passed, or its first failure.
-pub(super) type Outcome = Result<usize, String>;
-pub(super) type Check = Result<(), String>;
+pub(super) type ScenarioResult = Result<usize, String>;
+pub(super) type CheckResult = Result<(), String>;
 
 /// All members are on the same disk. A power cut thus returns all of them to the same moment, and
 /// none remembers a later acknowledgement of another one.
-pub(super) struct Site<'a> {
+pub(super) struct RecordedCluster<'a> {
     pub(super) cluster: Cluster,
     pub(super) disk: &'a Disk,
     /// Each key is its own value. The number is that of the disk's syncs after its put.
     acknowledged: Vec<(String, u64)>,
 }
 
-impl<'a> Site<'a> {
+impl<'a> RecordedCluster<'a> {
     pub(super) fn new(disk: &'a Disk, members: usize, flags: &[&str]) -> Self {
-        Self::of(Server::under_test(), disk, members, flags)
+        Self::with_server(Server::under_test(), disk, members, flags)
     }
 
-    pub(super) fn of(server: &Server, disk: &'a Disk, members: usize, flags: &[&str]) -> Self {
+    pub(super) fn with_server(
+        server: &Server,
+        disk: &'a Disk,
+        members: usize,
+        flags: &[&str],
+    ) -> Self {
         let mut cluster = Cluster::prepare(server, members, flags);
         for member in &mut cluster.members {
             member.data_dir = disk.path().join("lib").join(&member.name);
@@ -42,24 +47,24 @@ impl<'a> Site<'a> {
         let mut client = self.cluster.members[position].client();
         for _ in 0..count {
             let key = format!("key/{}", self.acknowledged.len());
-            eventually(PATIENCE, "a put", || client.put(&key, &key));
+            eventually(WAIT_MAX, "a put", || client.put(&key, &key));
             self.acknowledged.push((key, self.disk.syncs()));
         }
     }
 
     /// Begins the recording. Everything before it is durable.
-    pub(super) fn record(&self) {
+    pub(super) fn start_recording(&self) {
         self.disk.write_back();
         self.disk.record();
     }
 
     /// Ends the recording, and runs a check after each power cut. The short form of the tests has
     /// at most `short_max` of them.
-    pub(super) fn after_cuts(
+    pub(super) fn check_after_cuts(
         &mut self,
         short_max: usize,
-        mut check: impl FnMut(&mut Self, &Cut<'_>) -> Check,
-    ) -> Outcome {
+        mut check: impl FnMut(&mut Self, &Cut<'_>) -> CheckResult,
+    ) -> ScenarioResult {
         self.kill();
         let (mut images, mut count) = (self.disk.images(), 0);
         for other in &self.cluster.members[1..] {
@@ -76,16 +81,16 @@ impl<'a> Site<'a> {
 
     /// Checks that these members start, and that the first member has the acknowledged keys. It
     /// must then keep a further key through a second power cut.
-    pub(super) fn recovers(&mut self, positions: &[usize], cut: &Cut<'_>) -> Check {
+    pub(super) fn check_recovery(&mut self, positions: &[usize], cut: &Cut<'_>) -> CheckResult {
         self.start(positions)?;
-        self.has_keys(cut)?;
+        self.check_keys(cut)?;
         let mut client = self.member().client();
-        eventually(PATIENCE, "a put", || client.put("further", "further"));
+        eventually(WAIT_MAX, "a put", || client.put("further", "further"));
         self.crash();
         self.start(positions).map_err(|failure| format!("after a second power cut: {failure}"))?;
-        self.has_keys(cut)?;
+        self.check_keys(cut)?;
         let found =
-            eventually(PATIENCE, "a get", || client.get("further", Consistency::Linearizable));
+            eventually(WAIT_MAX, "a get", || client.get("further", Consistency::Linearizable));
         if positions.len() > 1 {
             self.cluster.wait_for_same_hashes();
         }
@@ -98,7 +103,7 @@ impl<'a> Site<'a> {
         disk.crash(LOSE_ALL, || self.kill());
     }
 
-    pub(super) fn start(&mut self, positions: &[usize]) -> Check {
+    pub(super) fn start(&mut self, positions: &[usize]) -> CheckResult {
         let running = self.cluster.running();
         for position in positions.iter().filter(|position| !running.contains(position)) {
             self.cluster.members[*position].spawn();
@@ -106,16 +111,16 @@ impl<'a> Site<'a> {
         positions.iter().try_for_each(|position| {
             let member = &mut self.cluster.members[*position];
             let ready = member.server().ready_line();
-            let started = member.process().wait_for_line(ready, PATIENCE);
+            let started = member.process().wait_for_line(ready, WAIT_MAX);
             started.map(drop).map_err(|_| format!("{} fails: {}", member.name, member.log_tail(1)))
         })
     }
 
     /// Checks that the first member has the keys that were acknowledged before a power cut.
-    pub(super) fn has_keys(&mut self, cut: &Cut<'_>) -> Check {
+    pub(super) fn check_keys(&mut self, cut: &Cut<'_>) -> CheckResult {
         let mut client = self.member().client();
         let (_, found) =
-            eventually(PATIENCE, "a range", || client.prefix("key/", Consistency::Linearizable));
+            eventually(WAIT_MAX, "a range", || client.prefix("key/", Consistency::Linearizable));
         let is_there = |key: &str| found.iter().any(|found| found.key == key && found.value == key);
         let lost = self
             .acknowledged
@@ -130,8 +135,8 @@ impl<'a> Site<'a> {
 }
 
 /// Runs a command. The error is what it has printed.
-pub(super) fn attempt(command: &mut Command) -> Check {
-    let output = harness::output(command, "", PATIENCE);
+pub(super) fn try_run(command: &mut Command) -> CheckResult {
+    let output = harness::output(command, "", WAIT_MAX);
     let failure = || format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     output.status.success().then_some(()).ok_or_else(failure)
 }

@@ -14,10 +14,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use integration::{Cluster, Machine, PATIENCE, Server, eventually, repeat_if_spoiled};
+use integration::{Cluster, Machine, Server, WAIT_MAX, eventually, retry_if_flaky};
 use serde_json::Value;
 
-use super::{is_recording, read_record, write_record};
+use super::{is_recording, read_baseline, write_baseline};
 use crate::autopilot::wait_for_roles;
 
 /// The beginning of each line below a command.
@@ -25,11 +25,11 @@ const INDENT: &str = "    ";
 
 #[test]
 fn released_commands_keep_their_output_and_exit_codes() {
-    repeat_if_spoiled(|| {
+    retry_if_flaky(|| {
         let mut cluster = Cluster::start_with(1, &["--bcrypt-cost=4"]);
         // The leader raises the command level shortly after the start.
         let etcdctl = cluster.own_etcdctl();
-        eventually(PATIENCE, "the level", || etcdctl.attempt(&["quota", "set", "x", "--keys=1"]));
+        eventually(WAIT_MAX, "the level", || etcdctl.try_run(&["quota", "set", "x", "--keys=1"]));
         let (directory, url) = (cluster.path().to_owned(), cluster.members[0].client_url.clone());
         replay("commands", |line| {
             if line == "stop the member" {
@@ -47,14 +47,14 @@ fn released_commands_of_an_init_cluster_keep_their_output_and_exit_codes() {
     machine.init(&["--voters=1"]);
     wait_for_roles(&machine.etcdctl(), "one", "");
     let directory = machine.file("").display().to_string();
-    replay("init-commands", |line| run(line, machine.folder.path(), ("ETCDD_DIR", &directory)));
+    replay("init-commands", |line| run(line, machine.dir.path(), ("ETCDD_DIR", &directory)));
 }
 
 /// Compares the result of each line of a record with the recorded one.
 fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
-    let record = read_record(name);
+    let baseline = read_baseline(name);
     let mut steps: Vec<(&str, Vec<&str>)> = Vec::new();
-    for line in record.lines() {
+    for line in baseline.lines() {
         match (line.strip_prefix(INDENT), steps.last_mut()) {
             (Some(printed), Some((_, expected))) => expected.push(printed),
             _ => steps.push((line, Vec::new())),
@@ -63,16 +63,16 @@ fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
     let (mut recorded, mut changes) = (String::new(), String::new());
     for (line, expected) in &steps {
         let printed = run(line);
-        let is_kept = match line.starts_with(['+', '{']) {
+        let is_unchanged = match line.starts_with(['+', '{']) {
             true => expected.iter().all(|one| printed.iter().any(|other| one == other)),
             false => printed == *expected,
         };
         let step = printed.iter().fold(format!("{line}\n"), |all, one| all + INDENT + one + "\n");
-        changes += if is_kept { "" } else { &step };
+        changes += if is_unchanged { "" } else { &step };
         recorded += &step;
     }
     if is_recording() {
-        write_record(name, &recorded);
+        write_baseline(name, &recorded);
     } else {
         assert!(changes.is_empty(), "these results differ from {name}.txt:\n{changes}");
     }
@@ -80,25 +80,25 @@ fn replay(name: &str, mut run: impl FnMut(&str) -> Vec<String>) {
 
 /// Runs a line of the record. Returns the lines that belong below it.
 fn run(line: &str, directory: &Path, (variable, value): (&str, &str)) -> Vec<String> {
-    let Some((sign @ ("$" | "~" | "+" | "{"), command)) = line.split_once(' ') else {
+    let Some((marker @ ("$" | "~" | "+" | "{"), command)) = line.split_once(' ') else {
         assert!(line.is_empty() || line.starts_with('#'), "{line} is no command");
         return Vec::new();
     };
     let mut words = command.split(' ');
-    let program = words.next().expect("a command has a program");
-    let mut command = Command::new(Server::under_test().beside(program));
+    let binary = words.next().expect("a command has a program");
+    let mut command = Command::new(Server::under_test().sibling(binary));
     command.args(words).current_dir(directory).env(variable, value);
-    let output = harness::output(command.env("ETCDCTL_COMMAND_TIMEOUT", "1m"), "", 2 * PATIENCE);
+    let output = harness::output(command.env("ETCDCTL_COMMAND_TIMEOUT", "1m"), "", 2 * WAIT_MAX);
     // The test shows this only if it fails.
     println!("{line}\n{}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout);
     let mut lines = vec![output.status.to_string()];
-    match sign {
+    match marker {
         "$" => lines.extend(text.lines().map(str::to_owned)),
         "{" => {
             let mut paths = BTreeSet::new();
             for value in serde_json::Deserializer::from_str(&text).into_iter() {
-                describe(&value.expect("the output is JSON"), "", &mut paths);
+                collect_json_paths(&value.expect("the output is JSON"), "", &mut paths);
             }
             lines.extend(paths);
         }
@@ -125,14 +125,16 @@ fn without_numbers(line: &str) -> String {
     Vec::from_iter(words).join(" ").replace('─', "")
 }
 
-fn describe(value: &Value, path: &str, paths: &mut BTreeSet<String>) {
+fn collect_json_paths(value: &Value, path: &str, paths: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Array(items) => {
-            items.iter().for_each(|item| describe(item, &format!("{path}[]"), paths));
+            items.iter().for_each(|item| collect_json_paths(item, &format!("{path}[]"), paths));
             "array"
         }
         Value::Object(fields) => {
-            fields.iter().for_each(|(name, it)| describe(it, &format!("{path}.{name}"), paths));
+            fields
+                .iter()
+                .for_each(|(name, it)| collect_json_paths(it, &format!("{path}.{name}"), paths));
             return;
         }
         Value::Bool(_) => "boolean",

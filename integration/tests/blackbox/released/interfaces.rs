@@ -6,18 +6,18 @@ use std::process::Command;
 use futures_util::stream;
 use harness::help;
 use integration::postgres::Postgres;
-use integration::{Cluster, Member, PATIENCE, Process, Server, eventually, free_address};
+use integration::{Cluster, Member, Process, Server, WAIT_MAX, eventually, free_address};
 use proto::{Method, OwnMethod};
 use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;
 
-use super::{check_lines, read_record};
+use super::{check_lines, read_baseline};
 use crate::paths::send;
 
 /// The flags that add routes and metrics.
-const ALL_PAGES: [&str; 5] = [
+const ALL_ENDPOINT_FLAGS: [&str; 5] = [
     "--enable-console",
     "--enable-pprof",
     "--enable-v2",
@@ -29,7 +29,7 @@ const ALL_PAGES: [&str; 5] = [
 fn released_flags_keep_their_names_types_and_defaults() {
     let server = Server::under_test();
     check_lines("flags", || {
-        let page = help::page(&server.path, "--help");
+        let page = help::help_text(&server.path, "--help");
         let flags = page.lines().filter(|line| line.starts_with("  --"));
         let mut lines = BTreeSet::from_iter(flags.map(|flag| format!("etcdd {}", flag.trim())));
         let mut pages = Vec::from(
@@ -37,11 +37,13 @@ fn released_flags_keep_their_names_types_and_defaults() {
                 .map(|command| ("etcdd", command.into())),
         );
         for name in ["etcdctl", "etcdutl"] {
-            pages.extend(help::leaves(&server.beside(name)).into_iter().map(|leaf| (name, leaf)));
+            pages.extend(
+                help::leaf_commands(&server.sibling(name)).into_iter().map(|leaf| (name, leaf)),
+            );
         }
         for (name, command) in pages {
-            let ending = if command == "options" { "" } else { " --help" };
-            let flags = help::flags(&server.beside(name), &format!("{command}{ending}"));
+            let suffix = if command == "options" { "" } else { " --help" };
+            let flags = help::flags(&server.sibling(name), &format!("{command}{suffix}"));
             lines.insert(format!("{name} {command}"));
             lines.extend(flags.iter().map(|flag| format!("{name} {command} {flag}")));
         }
@@ -52,13 +54,13 @@ fn released_flags_keep_their_names_types_and_defaults() {
 /// A line of the record has the kind of address, the request, and the status and the content type
 /// of the answer.
 #[test]
-fn released_http_paths_answer_in_the_same_way() {
+fn released_http_paths_keep_their_status_and_content_type() {
     let metrics_url = format!("http://{}", free_address());
     let metrics_flag = format!("--listen-metrics-urls={metrics_url}");
-    let cluster = Cluster::start_with(1, &[&ALL_PAGES[..], &[&metrics_flag]].concat());
+    let cluster = Cluster::start_with(1, &[&ALL_ENDPOINT_FLAGS[..], &[&metrics_flag]].concat());
     let member = &cluster.members[0];
     let (_proxy, proxy_url) = start_proxy(member);
-    let answered = |line: &str| {
+    let describe_response = |line: &str| {
         let [kind, method, path, ..] = Vec::from_iter(line.split(' '))[..] else {
             panic!("{line} has no request")
         };
@@ -69,13 +71,13 @@ fn released_http_paths_answer_in_the_same_way() {
             "proxy" => &proxy_url,
             other => panic!("{other} is no kind of address"),
         };
-        let answer = send(url, method, path, "");
-        let status = answer.split(' ').nth(1).expect("an answer has a status");
-        let mut head = answer.lines().take_while(|line| !line.is_empty());
-        let content = head.find_map(|line| line.strip_prefix("content-type: ")).unwrap_or("-");
+        let response = send(url, method, path, "");
+        let status = response.split(' ').nth(1).expect("an answer has a status");
+        let mut headers = response.lines().take_while(|line| !line.is_empty());
+        let content = headers.find_map(|line| line.strip_prefix("content-type: ")).unwrap_or("-");
         format!("{kind} {method} {path} => {status} {content}")
     };
-    check_lines("paths", || read_record("paths").lines().map(answered).collect());
+    check_lines("paths", || read_baseline("paths").lines().map(describe_response).collect());
 }
 
 #[test]
@@ -86,12 +88,12 @@ fn released_grpc_methods_are_served() {
     let mut grpc = Grpc::new(runtime.block_on(endpoint.connect()).expect("the member listens"));
     // A call without a message changes nothing.
     let mut is_served = |path: &'static str| {
-        let answer = runtime.block_on(async {
+        let response = runtime.block_on(async {
             grpc.ready().await.expect("the connection is open");
             let (request, path) = (Request::new(stream::empty()), path.parse().expect("a path"));
             grpc.streaming(request, path, ProstCodec::<(), ()>::default()).await
         });
-        !answer.is_err_and(|status| status.code() == Code::Unimplemented)
+        !response.is_err_and(|status| status.code() == Code::Unimplemented)
     };
     assert!(!is_served("/etcdserverpb.KV/Unknown"));
     let served = Method::all()
@@ -104,15 +106,15 @@ fn released_grpc_methods_are_served() {
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
-    let mut cluster = Cluster::start_with(2, &ALL_PAGES);
+    let mut cluster = Cluster::start_with(2, &ALL_ENDPOINT_FLAGS);
     let etcdctl = cluster.own_etcdctl();
     for command in ["user add ann:secret", "limit set ann --watchers=9", "quota set a --keys=9"] {
-        eventually(PATIENCE, command, || etcdctl.attempt(&Vec::from_iter(command.split(' '))));
+        eventually(WAIT_MAX, command, || etcdctl.try_run(&Vec::from_iter(command.split(' '))));
     }
     let leader = cluster.leader();
     let (_proxy, proxy_url) = start_proxy(&cluster.members[leader]);
     check_lines("metrics", || {
-        eventually(PATIENCE, "a put", || etcdctl.attempt(&["put", "a", "1"]));
+        eventually(WAIT_MAX, "a put", || etcdctl.try_run(&["put", "a", "1"]));
         let of_members = cluster.members.iter().flat_map(|one| metrics("member", &one.client_url));
         of_members.chain(metrics("proxy", &proxy_url)).collect()
     });
@@ -133,7 +135,7 @@ fn start_proxy(member: &Member) -> (Process, String) {
     let mut command = Command::new(&Server::under_test().path);
     command.args(["grpc-proxy", "start", "--listen-addr", &address]);
     let proxy = Process::spawn(command.args(["--endpoints", &member.client_url]), None);
-    eventually(PATIENCE, "the proxy", || std::net::TcpStream::connect(&address));
+    eventually(WAIT_MAX, "the proxy", || std::net::TcpStream::connect(&address));
     (proxy, format!("http://{address}"))
 }
 

@@ -3,21 +3,21 @@
 use std::fs;
 use std::process::Command;
 
-use integration::{Cluster, Consistency, Member, PATIENCE, Server, eventually, succeed};
+use integration::{Cluster, Consistency, Member, Server, WAIT_MAX, eventually, succeed};
 
 use super::{REPAIRED, value};
 
 /// Only the leader that has received an acknowledgement can show that it was forgotten, so a busy
 /// machine must not cause an election.
-const STEADY: &str = "--election-timeout=5000";
+const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=5000";
 
 /// Writes through a member, so that it has acknowledged the entry or a later one.
 fn write(member: &Member, value: &str) {
-    eventually(PATIENCE, "a put", || member.client().put("key", value));
-    eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Linearizable));
+    eventually(WAIT_MAX, "a put", || member.client().put("key", value));
+    eventually(WAIT_MAX, "a read", || member.client().get("key", Consistency::Linearizable));
 }
 
-fn check_refused(member: &mut Member, reason: &str) {
+fn check_start_fails(member: &mut Member, reason: &str) {
     member.fail_to_start(&["fatal", reason, "--auto-repair"]);
 }
 
@@ -28,7 +28,7 @@ fn check_repaired(member: &mut Member, expected: &str) {
 }
 
 #[test]
-fn an_emptied_member_ends_or_is_repaired() {
+fn a_wiped_member_exits_or_is_repaired() {
     let mut cluster = Cluster::start(3);
     let (id, member) = (cluster.member_id(0), &mut cluster.members[0]);
     write(member, "1");
@@ -36,7 +36,7 @@ fn an_emptied_member_ends_or_is_repaired() {
     member.wipe();
     member.remove_flags("--initial-cluster-state");
     member.add_flag("--initial-cluster-state=existing".to_owned());
-    check_refused(member, "has already been bootstrapped");
+    check_start_fails(member, "has already been bootstrapped");
     assert!(!member.data_dir.join("member/wal").exists());
 
     // Without this member the others have no quorum, and it must not help to form one.
@@ -55,20 +55,20 @@ fn an_emptied_member_ends_or_is_repaired() {
 }
 
 #[test]
-fn a_member_with_an_old_copy_ends_or_is_repaired() {
+fn a_member_with_an_old_copy_exits_or_is_repaired() {
     start_from_an_old_copy("--consensus=raft");
 }
 
 #[test]
-fn a_member_with_an_old_copy_ends_or_is_repaired_with_raftrs() {
+fn a_member_with_an_old_copy_exits_or_is_repaired_with_raftrs() {
     start_from_an_old_copy("--consensus=raftrs");
 }
 
 fn start_from_an_old_copy(consensus: &str) {
-    let mut cluster = Cluster::start_with(3, &[consensus, STEADY]);
+    let mut cluster = Cluster::start_with(3, &[consensus, LONG_ELECTION_TIMEOUT]);
     let (copy, leader) = (cluster.path().join("copy"), cluster.leader());
     let member = &mut cluster.members[(leader + 1) % 3];
-    let go_back = |member: &mut Member, value| {
+    let revert_to_old_copy = |member: &mut Member, value| {
         member.terminate();
         succeed(Command::new("cp").arg("-r").args([&member.data_dir, &copy]));
         member.start();
@@ -77,26 +77,26 @@ fn start_from_an_old_copy(consensus: &str) {
         member.wipe();
         fs::rename(&copy, &member.data_dir).expect("the copy exists");
     };
-    go_back(member, "1");
-    check_refused(member, "the member failed");
+    revert_to_old_copy(member, "1");
+    check_start_fails(member, "the member failed");
     // The second start has the note of the first, and needs no leader.
-    check_refused(member, "discovery failed");
+    check_start_fails(member, "discovery failed");
     member.add_flag("--auto-repair".to_owned());
     check_repaired(member, "1");
 
-    go_back(member, "2");
+    revert_to_old_copy(member, "2");
     check_repaired(member, "2");
     cluster.check_same_data();
 }
 
 #[test]
 fn a_restored_member_is_not_repaired_from_the_old_cluster() {
-    let mut cluster = Cluster::start_with(3, &[STEADY, "--auto-repair"]);
+    let mut cluster = Cluster::start_with(3, &[LONG_ELECTION_TIMEOUT, "--auto-repair"]);
     let (file, leader) = (cluster.path().join("saved.db"), cluster.leader());
     write(&cluster.members[leader], "saved");
     let etcdctl = cluster.etcdctl("3.7").to(&cluster.endpoints()[leader..=leader]);
     etcdctl.run(&["snapshot", "save", file.to_str().unwrap()]);
-    let (etcdutl, listing) = (Server::under_test().beside("etcdutl"), cluster.listing());
+    let (etcdutl, listing) = (Server::under_test().sibling("etcdutl"), cluster.initial_cluster());
     let restore = |member: &mut Member| {
         member.kill();
         member.wipe();
@@ -106,11 +106,11 @@ fn a_restored_member_is_not_repaired_from_the_old_cluster() {
     let first = &mut cluster.members[(leader + 1) % 3];
     write(first, "unwanted");
     restore(first);
-    check_refused(first, "stop all members of the old cluster");
+    check_start_fails(first, "stop all members of the old cluster");
     [leader, (leader + 2) % 3].into_iter().for_each(|nth| restore(&mut cluster.members[nth]));
     cluster.start_all();
     for member in &cluster.members {
-        eventually(PATIENCE, "a read", || member.client().get("key", Consistency::Linearizable));
+        eventually(WAIT_MAX, "a read", || member.client().get("key", Consistency::Linearizable));
         assert_eq!(value(member), "saved");
     }
 }

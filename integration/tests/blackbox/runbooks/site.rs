@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
 
-use integration::{Cluster, Etcdctl, Member, PATIENCE, Server, Tools, eventually, succeed};
+use integration::{Cluster, Etcdctl, Member, Server, Tools, WAIT_MAX, eventually, succeed};
 
 use crate::timelines::{CONFLICT, FORCE, wait_for_timeline};
 
@@ -17,10 +17,10 @@ const FLAGS: &[&str] = &["--strict-reconfig-check=false"];
 const READ_TIMEOUT: &str = "--command-timeout=3s";
 
 /// What was checked, and the keys of each serving member.
-pub(super) type Keys = (String, Vec<(char, String)>);
+pub(super) type CheckResult = (String, Vec<(char, String)>);
 
 /// A cluster of etcd or of etcdd.
-pub(super) struct Site {
+pub(super) struct RunbookCluster {
     cluster: Cluster,
     etcdutl: PathBuf,
     /// The members that were declared dead, and still have their old data.
@@ -29,16 +29,16 @@ pub(super) struct Site {
     snapshots: usize,
 }
 
-impl Site {
-    pub(super) fn of_etcd() -> Self {
+impl RunbookCluster {
+    pub(super) fn start_etcd() -> Self {
         let etcdutl = Tools::installed().etcdctl("3.7").with_file_name("etcdutl");
         Self::new(Cluster::start_genuine("3.7", 3, FLAGS), etcdutl)
     }
 
-    pub(super) fn of_etcdd() -> Self {
+    pub(super) fn start_etcdd() -> Self {
         let mut cluster = Cluster::start_with(3, FLAGS);
         wait_for_timeline(&mut cluster);
-        Self::new(cluster, Server::under_test().beside("etcdutl"))
+        Self::new(cluster, Server::under_test().sibling("etcdutl"))
     }
 
     fn new(cluster: Cluster, etcdutl: PathBuf) -> Self {
@@ -63,7 +63,7 @@ impl Site {
                 "reinstall" => self.reinstall(at),
                 "fill" => self.fill(at),
                 "snapshot" => self.snapshot(at),
-                "restore" => self.restore(at, &self.cluster.listing()),
+                "restore" => self.restore(at, &self.cluster.initial_cluster()),
                 "restore-alone" => self.restore_alone(at),
                 _ => self.copy(at, verb),
             }
@@ -79,14 +79,14 @@ impl Site {
     }
 
     /// Waits until exactly these members serve. Writes a key at each, and returns their keys.
-    pub(super) fn check(&mut self, after: &str, serving: &str) -> Keys {
+    pub(super) fn check(&mut self, after: &str, serving: &str) -> CheckResult {
         let server = self.member(0).server().path.display().to_string();
         let positions = Vec::from_iter(serving.bytes().map(|name| usize::from(name - b'a')));
         let what = format!("{server}: {serving:?} serving after {after}");
         for &at in &positions {
-            eventually(PATIENCE, &what, || self.keys(at));
+            eventually(WAIT_MAX, &what, || self.keys(at));
         }
-        eventually(PATIENCE, &what, || {
+        eventually(WAIT_MAX, &what, || {
             let mut others = self.cluster.running();
             others.retain(|at| !positions.contains(at));
             let site = &*self;
@@ -99,15 +99,15 @@ impl Site {
         self.checks += 1;
         for (&at, name) in positions.iter().zip(serving.chars()) {
             let key = format!("key/{:03}{name}", self.checks);
-            eventually(PATIENCE, &what, || self.etcdctl(at).attempt(&["put", &key, ""]));
+            eventually(WAIT_MAX, &what, || self.etcdctl(at).try_run(&["put", &key, ""]));
         }
-        let keys = positions.iter().map(|at| eventually(PATIENCE, &what, || self.keys(*at)));
+        let keys = positions.iter().map(|at| eventually(WAIT_MAX, &what, || self.keys(*at)));
         (after.to_owned(), serving.chars().zip(keys).collect())
     }
 
     fn keys(&self, at: usize) -> Result<String, String> {
         let keys =
-            self.etcdctl(at).attempt(&["get", "key/", "--prefix", "--keys-only", READ_TIMEOUT])?;
+            self.etcdctl(at).try_run(&["get", "key/", "--prefix", "--keys-only", READ_TIMEOUT])?;
         Ok(keys.replace("key/", "").replace("\n\n", " "))
     }
 
@@ -138,7 +138,7 @@ impl Site {
     /// Member a asks for each change of the members.
     fn id_of(&self, at: usize) -> Option<String> {
         let list =
-            eventually(PATIENCE, "the members", || self.etcdctl(0).attempt(&["member", "list"]));
+            eventually(WAIT_MAX, "the members", || self.etcdctl(0).try_run(&["member", "list"]));
         let line = list.lines().find(|line| line.contains(&self.cluster.members[at].peer_url))?;
         line.split(',').next().map(String::from)
     }
@@ -152,8 +152,8 @@ impl Site {
         self.discard_data(at);
         let member = &self.cluster.members[at];
         let (name, url) = (member.name.clone(), format!("--peer-urls={}", member.peer_url));
-        let add = || self.etcdctl(0).attempt(&["member", "add", &name, &url, "--learner"]);
-        let output = eventually(PATIENCE, "member add", add);
+        let add = || self.etcdctl(0).try_run(&["member", "add", &name, &url, "--learner"]);
+        let output = eventually(WAIT_MAX, "member add", add);
         let listing = output.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="));
         self.cluster.wait_until_listed(at);
         let member = self.member(at);
@@ -164,13 +164,13 @@ impl Site {
         ));
         member.add_flag("--initial-cluster-state=existing".into());
         member.start();
-        self.cluster.promote_by(&self.etcdctl(0), at);
+        self.cluster.promote_with(&self.etcdctl(0), at);
     }
 
     /// Starts the member with an empty directory, and with the flags that bootstrapped the cluster.
     fn reinstall(&mut self, at: usize) {
         self.discard_data(at);
-        let listing = format!("--initial-cluster={}", self.cluster.listing());
+        let listing = format!("--initial-cluster={}", self.cluster.initial_cluster());
         self.member(at).remove_flags("--initial-cluster");
         self.start(at, &[&listing, "--initial-cluster-token=integration"]);
     }
@@ -178,7 +178,7 @@ impl Site {
     /// Writes more than a segment of etcdd's log holds.
     fn fill(&mut self, at: usize) {
         let (mut client, value) = (self.member(at).client(), "x".repeat(500_000));
-        (0..24).for_each(|_| _ = eventually(PATIENCE, "a put", || client.put("filler", &value)));
+        (0..24).for_each(|_| _ = eventually(WAIT_MAX, "a put", || client.put("filler", &value)));
     }
 
     fn snapshot(&mut self, at: usize) {
@@ -195,7 +195,7 @@ impl Site {
     }
 
     fn restore_alone(&mut self, at: usize) {
-        self.restore(at, &self.cluster.members[at].listing());
+        self.restore(at, &self.cluster.members[at].initial_cluster_entry());
         // On a busy machine, the next step could stop the others before they have seen this one.
         if self.member(at).server().is_etcdd() && self.cluster.running().len() > 1 {
             self.member(at).wait_for_log(&[CONFLICT]);
@@ -206,9 +206,9 @@ impl Site {
     fn copy(&mut self, at: usize, verb: &str) {
         let data = self.member(at).data_dir.clone();
         let (second, is_running) = (data.with_extension("copy"), self.member(at).is_running());
-        let copy = |program: &str, from: &Path, to: &Path| {
+        let copy = |tool: &str, from: &Path, to: &Path| {
             fs::create_dir_all(to).expect("the directory is created");
-            let status = Command::new(program).arg("-a").arg(from.join(".")).arg(to).status();
+            let status = Command::new(tool).arg("-a").arg(from.join(".")).arg(to).status();
             // A running member may remove a file meanwhile.
             assert!(status.expect("the program is installed").success() || is_running);
         };

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use fastrand::Rng;
-use integration::{Cluster, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Server, Tools, WAIT_MAX, eventually};
 use serde_json::Value;
 
-use super::{Answer, FLAGS, V2};
+use super::{FLAGS, V2Client, V2Response};
 
 /// The requests of a generated script.
-const STEPS: usize = 150;
+const REQUESTS_PER_SCRIPT: usize = 150;
 
 /// The names in generated keys. None begins with another, because etcd would confuse their watches.
 const NAMES: [&str; 3] = ["a", "b", "_c"];
@@ -20,10 +20,10 @@ const EQUAL_HEADERS: [&str; 4] =
     ["allow", "content-type", "x-content-type-options", "x-etcd-index"];
 
 /// Headers that both servers must send or omit.
-const OWN_HEADERS: [&str; 3] = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
+const VARYING_HEADERS: [&str; 3] = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
 
 /// Fields whose values depend on the clock or on the addresses.
-const OWN_FIELDS: [&str; 8] =
+const VARYING_FIELDS: [&str; 8] =
     ["clientURLs", "expiration", "id", "leader", "peerURLs", "startTime", "ttl", "uptime"];
 
 /// One of these is added to some generated requests.
@@ -140,18 +140,18 @@ DELETE /auth/users/ann
 PUT /keys/one value=all"#;
 
 /// etcdd and etcd, each with a client.
-struct Pair([(Cluster, V2); 2]);
+struct ServerPair([(Cluster, V2Client); 2]);
 
-impl Pair {
+impl ServerPair {
     fn start() -> Self {
         let etcd = Server::at(Tools::installed().etcd("3.4.23"));
         Self([Server::under_test(), &etcd].map(|server| {
-            let cluster = Cluster::start_of(server, 1, &FLAGS);
-            let v2 = V2::of(&cluster.members[0]);
+            let cluster = Cluster::start_server(server, 1, &FLAGS);
+            let v2 = V2Client::new(&cluster.members[0]);
             // etcd stores the version of the cluster in the background, and that has an index.
-            eventually(PATIENCE, "the server's own writes", || {
-                let answer = v2.send("GET /keys");
-                if index_of(&answer) == 3 { Ok(()) } else { Err(format!("{answer:?}")) }
+            eventually(WAIT_MAX, "the server's own writes", || {
+                let response = v2.send("GET /keys");
+                if index_of(&response) == 3 { Ok(()) } else { Err(format!("{response:?}")) }
             });
             (cluster, v2)
         }))
@@ -159,10 +159,10 @@ impl Pair {
 
     /// Returns the common answer.
     #[track_caller]
-    fn compare(&self, line: &str) -> Answer {
+    fn compare(&self, line: &str) -> V2Response {
         println!("{line}");
         let [ours, theirs] = self.0.each_ref().map(|(cluster, v2)| {
-            comparable(v2.send(&line.replace("PEER", &cluster.members[0].peer_url)))
+            normalize(v2.send(&line.replace("PEER", &cluster.members[0].peer_url)))
         });
         assert_eq!(ours, theirs, "{line} (left: etcdd)");
         ours
@@ -170,8 +170,8 @@ impl Pair {
 }
 
 #[test]
-fn paths_members_users_and_roles_get_the_answers_of_etcd() {
-    let pair = Pair::start();
+fn responses_for_paths_members_users_and_roles_match_etcd() {
+    let pair = ServerPair::start();
     for line in PATHS.lines().chain(ACCOUNTS.lines()) {
         pair.compare(line);
     }
@@ -184,19 +184,19 @@ fn paths_members_users_and_roles_get_the_answers_of_etcd() {
 }
 
 #[test]
-fn generated_scripts_get_the_answers_of_etcd() {
+fn responses_to_generated_scripts_match_etcd() {
     let scripts = std::env::var("ETCDD_V2_SCRIPTS").map_or(3, |count| count.parse().unwrap());
-    let pair = Pair::start();
+    let pair = ServerPair::start();
     for seed in 0..scripts {
         println!("script {seed}");
         let (mut random, mut index) = (Rng::with_seed(seed), 3);
-        for _ in 0..STEPS {
+        for _ in 0..REQUESTS_PER_SCRIPT {
             let line = request(&mut random, index);
-            let answer = pair.compare(&line);
-            index = index.max(index_of(&answer));
+            let response = pair.compare(&line);
+            index = index.max(index_of(&response));
             // The history has this change, so the watch does not wait. It may find an earlier one.
-            let is_change = answer.body["action"] != "get" && !line.contains("refresh");
-            if let Some(key) = answer.body["node"]["key"].as_str().filter(|_| is_change) {
+            let is_change = response.body["action"] != "get" && !line.contains("refresh");
+            if let Some(key) = response.body["node"]["key"].as_str().filter(|_| is_change) {
                 let from = index.saturating_sub(random.u64(..10)).max(4);
                 let (key, tree) = if random.bool() { ("/", true) } else { (key, random.bool()) };
                 pair.compare(&format!(
@@ -246,32 +246,32 @@ fn pick<'a>(random: &mut Rng, choices: &[&'a str]) -> &'a str {
     choices[random.usize(..choices.len())]
 }
 
-fn index_of(answer: &Answer) -> u64 {
-    answer.headers.get("x-etcd-index").map_or(0, |index| index.parse().expect("it is a number"))
+fn index_of(response: &V2Response) -> u64 {
+    response.headers.get("x-etcd-index").map_or(0, |index| index.parse().expect("it is a number"))
 }
 
 /// Removes everything that may differ between two servers.
-fn comparable(mut answer: Answer) -> Answer {
-    answer.headers.retain(|name, value| {
-        let is_own = OWN_HEADERS.contains(&name.as_str());
-        if is_own {
+fn normalize(mut response: V2Response) -> V2Response {
+    response.headers.retain(|name, value| {
+        let is_varying = VARYING_HEADERS.contains(&name.as_str());
+        if is_varying {
             value.clear();
         }
-        is_own || EQUAL_HEADERS.contains(&name.as_str())
+        is_varying || EQUAL_HEADERS.contains(&name.as_str())
     });
-    hide_own_fields(&mut answer.body);
-    answer
+    mask_varying_fields(&mut response.body);
+    response
 }
 
-fn hide_own_fields(value: &mut Value) {
+fn mask_varying_fields(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(hide_own_fields),
+        Value::Array(items) => items.iter_mut().for_each(mask_varying_fields),
         Value::Object(fields) => {
             for (name, field) in fields {
-                if OWN_FIELDS.contains(&name.as_str()) {
+                if VARYING_FIELDS.contains(&name.as_str()) {
                     *field = Value::Null;
                 }
-                hide_own_fields(field);
+                mask_varying_fields(field);
             }
         }
         _ => {}

@@ -1,10 +1,10 @@
 //! Keys that clients write through etcd's v2 API while etcdd is a member of the cluster.
 
 use harness::until;
-use integration::{Cluster, PATIENCE, Server, Tools, eventually};
+use integration::{Cluster, Server, Tools, WAIT_MAX, eventually};
 use serde_json::Value;
 
-use super::{RECEIVED, V2};
+use super::{SNAPSHOT_APPLIED, V2Client};
 
 /// etcdd keeps few entries, so a member that misses [`FAR_BEHIND`] of them needs a snapshot.
 const SHORT_LOG: [&str; 2] = ["--snapshot-count=10", "--snapshot-catchup-entries=10"];
@@ -16,8 +16,8 @@ fn etcd_gets_its_v2_keys_and_indexes_in_a_snapshot_from_etcdd() {
     let mut cluster = Cluster::prepare(&etcd, 3, &["--enable-v2", "--pre-vote"]);
     cluster.start_etcd();
     cluster.make_leader(0);
-    let [witness, receiver] = [0, 2].map(|position| V2::of(&cluster.members[position]));
-    witness.insist("PUT /keys/converted value=1");
+    let [reference, receiver] = [0, 2].map(|position| V2Client::new(&cluster.members[position]));
+    reference.send_until_ok("PUT /keys/converted value=1");
     for flag in SHORT_LOG {
         cluster.members[1].add_flag(flag.to_owned());
     }
@@ -34,38 +34,38 @@ fn etcd_gets_its_v2_keys_and_indexes_in_a_snapshot_from_etcdd() {
         "PUT /keys/deleted value=1",
         "DELETE /keys/deleted",
     ] {
-        witness.insist(line);
+        reference.send_until_ok(line);
     }
     until("a failed comparison", || {
-        witness.send("PUT /keys/swapped?prevValue=1 value=3").status == 412
+        reference.send("PUT /keys/swapped?prevValue=1 value=3").status == 412
     });
-    until("the expiry of a key", || witness.send("GET /keys/expired?quorum=true").status == 404);
+    until("the expiry of a key", || reference.send("GET /keys/expired?quorum=true").status == 404);
 
     cluster.make_leader(1);
     let mut client = cluster.members[1].client();
     for _ in 0..FAR_BEHIND {
-        eventually(PATIENCE, "a put", || client.put("filler", ""));
+        eventually(WAIT_MAX, "a put", || client.put("filler", ""));
     }
     cluster.members[2].start();
-    cluster.members[2].wait_for_log(&[RECEIVED]);
+    cluster.members[2].wait_for_log(&[SNAPSHOT_APPLIED]);
     // Each member makes the name of this key from its own index.
-    receiver.insist("POST /keys/queue value=second");
-    eventually(PATIENCE, "equal keys and indexes", || {
-        let (expected, found) = (store(&witness)?, store(&receiver)?);
+    receiver.send_until_ok("POST /keys/queue value=second");
+    eventually(WAIT_MAX, "equal keys and indexes", || {
+        let (expected, found) = (read_store(&reference)?, read_store(&receiver)?);
         if found == expected { Ok(()) } else { Err(format!("{found:?}, not {expected:?}")) }
     });
-    assert_eq!(receiver.insist("GET /keys/swapped")["node"]["value"], "2");
+    assert_eq!(receiver.send_until_ok("GET /keys/swapped")["node"]["value"], "2");
     cluster.wait_for_same_hashes();
 }
 
 /// The index of a member's store, and all nodes without the time that they have left.
-fn store(member: &V2) -> Result<(String, Value), String> {
-    let mut answer = member.send("GET /keys/?recursive=true&sorted=true&quorum=true");
-    let failure = format!("{answer:?}");
-    let index = answer.headers.remove("x-etcd-index").filter(|_| answer.status == 200);
-    let nodes = answer.body.pointer_mut("/node/nodes").and_then(Value::as_array_mut);
+fn read_store(member: &V2Client) -> Result<(String, Value), String> {
+    let mut response = member.send("GET /keys/?recursive=true&sorted=true&quorum=true");
+    let failure = format!("{response:?}");
+    let index = response.headers.remove("x-etcd-index").filter(|_| response.status == 200);
+    let nodes = response.body.pointer_mut("/node/nodes").and_then(Value::as_array_mut);
     for node in nodes.into_iter().flatten().filter_map(Value::as_object_mut) {
         node.remove("ttl");
     }
-    Ok((index.ok_or(failure)?, answer.body))
+    Ok((index.ok_or(failure)?, response.body))
 }

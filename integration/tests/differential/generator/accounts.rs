@@ -14,9 +14,9 @@ use proto::etcdserverpb::{
 };
 
 use super::{Generator, StepKind};
-use crate::answer::Answer;
 use crate::callers::Caller;
 use crate::script::Step;
+use crate::step_result::StepResult;
 
 /// The kinds of steps about accounts. The weights are comparable to those of the other kinds.
 pub(super) const KINDS: [StepKind; 8] = [
@@ -27,7 +27,7 @@ pub(super) const KINDS: [StepKind; 8] = [
     (12, Generator::revoke_role),
     (10, Generator::change_roles),
     (12, Generator::change_users),
-    (15, Generator::ask_of_accounts),
+    (15, Generator::query_accounts),
 ];
 
 /// The user that has all permissions, and its role.
@@ -42,7 +42,7 @@ const PASSWORDS: [&str; 3] = ["secret", "other", ""];
 /// The intervals of permissions, as key and range end. Some have equal keys. The last ones are
 /// invalid. There are few, because etcd does not define the order of more than twelve permissions
 /// with equal keys.
-const GRANTED: [(&[u8], &[u8]); 11] = [
+const PERMISSION_RANGES: [(&[u8], &[u8]); 11] = [
     (b"a", b"b"),
     (b"b/", b"x/2"),
     (b"x/", b"x0"),
@@ -58,7 +58,7 @@ const GRANTED: [(&[u8], &[u8]); 11] = [
 
 /// An interval that ends before it begins. It contains none of the intervals above, because of a
 /// known difference.
-pub(super) const BACKWARDS: (&[u8], &[u8]) = (b"x/3", b"x/2");
+pub(super) const REVERSED_RANGE: (&[u8], &[u8]) = (b"x/3", b"x/2");
 
 /// The type of a permission to read and write.
 const READWRITE: i32 = 2;
@@ -84,7 +84,7 @@ impl Generator {
             self.plan("Auth.RoleAdd", &AuthRoleAddRequest { name: name.to_owned() });
         }
         // Without these, most of the first requests would be denied.
-        for (role, (key, range_end)) in ROLES.into_iter().zip(GRANTED).take(3) {
+        for (role, (key, range_end)) in ROLES.into_iter().zip(PERMISSION_RANGES).take(3) {
             let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
             let perm = Some(Permission { perm_type: READWRITE, key, range_end });
             let request = AuthRoleGrantPermissionRequest { name: role.to_owned(), perm };
@@ -103,8 +103,8 @@ impl Generator {
     }
 
     /// Remembers new passwords.
-    pub(super) fn observe_accounts(&mut self, step: &Step, answer: &Answer) {
-        let Some(accounts) = self.accounts.as_mut().filter(|_| answer.refusal.is_none()) else {
+    pub(super) fn observe_accounts(&mut self, step: &Step, result: &StepResult) {
+        let Some(accounts) = self.accounts.as_mut().filter(|_| result.error.is_none()) else {
             return;
         };
         if step.calls("Auth.UserAdd") {
@@ -117,7 +117,7 @@ impl Generator {
     }
 
     /// Plans steps that root takes, if there are users.
-    pub(super) fn by_root(&mut self, plan: impl FnOnce(&mut Self)) {
+    pub(super) fn as_root(&mut self, plan: impl FnOnce(&mut Self)) {
         let caller = self.accounts.as_ref().map(|accounts| accounts.caller);
         if caller.is_some() {
             self.sign_in(ROOT);
@@ -133,7 +133,7 @@ impl Generator {
 
     /// Plans a step after which a restart makes all tokens invalid. A server that is killed applies
     /// its newest log entries again, unless they are on disk, and these may issue tokens again.
-    pub(super) fn let_tokens_end(&mut self) {
+    pub(super) fn persist_before_restart(&mut self) {
         if self.accounts.is_some() {
             self.sign_in(ROOT);
             self.plan("Maintenance.Defragment", &DefragmentRequest::default());
@@ -141,7 +141,7 @@ impl Generator {
     }
 
     /// Plans reads of all users and roles. Root sends all further requests.
-    pub(super) fn look_at_accounts(&mut self) {
+    pub(super) fn read_all_accounts(&mut self) {
         if self.accounts.is_none() {
             return;
         }
@@ -163,7 +163,7 @@ impl Generator {
             accounts.caller = user;
         }
         match self.rng.u8(0..12) {
-            0 => self.send_as(Caller::Stranger),
+            0 => self.send_as(Caller::Anonymous),
             1 => self.send_as(Caller::Token("abcdefghijklmnop.1".to_owned())),
             2 => self.send_as(Caller::User(user.to_owned())),
             3 => {
@@ -175,7 +175,7 @@ impl Generator {
     }
 
     fn grant_permission(&mut self) {
-        let (key, range_end) = self.pick(&GRANTED);
+        let (key, range_end) = self.pick(&PERMISSION_RANGES);
         let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
         let perm = Permission { perm_type: self.rng.i32(0..3), key, range_end };
         let perm = (!self.one_in(30)).then_some(perm);
@@ -184,7 +184,7 @@ impl Generator {
     }
 
     fn revoke_permission(&mut self) {
-        let (key, range_end) = self.pick(&GRANTED);
+        let (key, range_end) = self.pick(&PERMISSION_RANGES);
         let (key, range_end) = (Self::bytes(key), Self::bytes(range_end));
         let role = self.some_role();
         let request = AuthRoleRevokePermissionRequest { role, key, range_end };
@@ -229,7 +229,7 @@ impl Generator {
         }
     }
 
-    fn ask_of_accounts(&mut self) {
+    fn query_accounts(&mut self) {
         match self.rng.u8(0..8) {
             0 => self.administer("Auth.UserList", &AuthUserListRequest::default()),
             1 => self.administer("Auth.RoleList", &AuthRoleListRequest::default()),
@@ -242,10 +242,10 @@ impl Generator {
                 self.plan("Auth.RoleGet", &request);
             }
             6 => self.plan("Auth.AuthStatus", &AuthStatusRequest::default()),
-            _ => self.by_root(|this| {
+            _ => self.as_root(|this| {
                 this.plan("Auth.AuthDisable", &AuthDisableRequest::default());
                 this.put();
-                this.send_as(Caller::Stranger);
+                this.send_as(Caller::Anonymous);
                 this.range();
                 this.plan("Auth.AuthEnable", &AuthEnableRequest::default());
             }),
@@ -257,7 +257,7 @@ impl Generator {
         if self.one_in(8) {
             self.plan(method, request);
         } else {
-            self.by_root(|this| this.plan(method, request));
+            self.as_root(|this| this.plan(method, request));
         }
     }
 

@@ -51,12 +51,12 @@ const INTERVALS: [(&[u8], &[u8]); 12] = [
     (b"c", b"c"),
     (b"nothing", b"o"),
     (b"x/", b"x0"),
-    BACKWARDS,
+    REVERSED_RANGE,
     (b"\xff", b"\0"),
 ];
 
 /// An interval that ends before it begins.
-const BACKWARDS: (&[u8], &[u8]) = (b"z", b"a");
+const REVERSED_RANGE: (&[u8], &[u8]) = (b"z", b"a");
 
 /// The values of scripts. Some are prefixes of others.
 const VALUES: [&[u8]; 9] = [b"", b"0", b"1", b"10", b"2", b"\0", b"\xff\xfe", b"value", b"values"];
@@ -113,10 +113,10 @@ impl Generator {
     }
 
     /// Reads all keys, and the hashes of several revisions.
-    pub(super) fn look_at_everything(&mut self) {
+    pub(super) fn read_all_keys(&mut self) {
         let (key, range_end) = (Self::bytes(b"\0"), Self::bytes(b"\0"));
         self.plan("KV.Range", &RangeRequest { key, range_end, ..RangeRequest::default() });
-        let revisions = (self.compacted.max(1)..=self.revision).rev();
+        let revisions = (self.compact_revision.max(1)..=self.revision).rev();
         for revision in revisions.step_by(7).take(10) {
             self.plan("Maintenance.HashKV", &HashKvRequest { revision });
         }
@@ -264,7 +264,7 @@ impl Generator {
 
     /// A revision to compare with that of a key. 0 is the revision of a key that does not exist.
     fn revision_of_key(&mut self) -> i64 {
-        if self.one_in(3) { 0 } else { self.some_past() }
+        if self.one_in(3) { 0 } else { self.readable_revision() }
     }
 
     /// An interval of keys. At most one in `wide` contains more than a single key.
@@ -277,7 +277,7 @@ impl Generator {
             return (self.some_key(), Bytes::new());
         }
         let (from, to) = match self.pick(&INTERVALS) {
-            BACKWARDS if self.accounts.is_some() => accounts::BACKWARDS,
+            REVERSED_RANGE if self.accounts.is_some() => accounts::REVERSED_RANGE,
             interval => interval,
         };
         (Self::bytes(from), Self::bytes(to))

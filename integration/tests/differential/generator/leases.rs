@@ -6,7 +6,7 @@ use proto::etcdserverpb::{
     LeaseTimeToLiveRequest,
 };
 
-use super::{Audience, Generator};
+use super::{Generator, TargetServers};
 use crate::compare::SHORT_LEASE;
 
 /// The lease ids of scripts.
@@ -54,7 +54,7 @@ impl Generator {
         self.plan("Lease.LeaseRevoke", &LeaseRevokeRequest { id });
     }
 
-    pub(super) fn ask_of_lease(&mut self) {
+    pub(super) fn query_lease(&mut self) {
         let id = if self.one_in(10) { 99 } else { self.some_lease() };
         match self.rng.u8(0..3) {
             0 => self.plan("Lease.LeaseLeases", &LeaseLeasesRequest::default()),
@@ -68,7 +68,7 @@ impl Generator {
 
     /// The id of a lease that may exist or not.
     pub(super) fn some_lease(&mut self) -> i64 {
-        if self.audience == Audience::Newest && self.one_in(4) {
+        if self.targets == TargetServers::Newest && self.one_in(4) {
             return self.pick(&NEGATIVE_IDS);
         }
         self.pick(&IDS)

@@ -5,10 +5,10 @@ use proto::etcdserverpb::{
     MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest, StatusRequest,
 };
 
-use super::{Audience, Generator};
+use super::{Generator, TargetServers};
 
 /// An id that no member has.
-const STRANGER: u64 = 12_345;
+const UNKNOWN_MEMBER_ID: u64 = 12_345;
 
 /// Peer URLs that a server rejects.
 const BAD_URLS: [&[&str]; 5] = [
@@ -20,8 +20,8 @@ const BAD_URLS: [&[&str]; 5] = [
 ];
 
 impl Generator {
-    pub(super) fn ask_of_members(&mut self) {
-        let id = STRANGER;
+    pub(super) fn cluster_request(&mut self) {
+        let id = UNKNOWN_MEMBER_ID;
         match self.rng.u8(0..10) {
             0 => {
                 let linearizable = self.rng.bool();
@@ -44,8 +44,8 @@ impl Generator {
             6 => self.plan("Maintenance.Defragment", &DefragmentRequest::default()),
             7 => {
                 // Alarms with a name are activated and deactivated by `Generator::alarm`.
-                let nameless = if self.audience == Audience::Newest { 3 } else { 0 };
-                let (action, alarm) = (self.rng.i32(0..3), self.pick(&[0, nameless]));
+                let unknown_type = if self.targets == TargetServers::Newest { 3 } else { 0 };
+                let (action, alarm) = (self.rng.i32(0..3), self.pick(&[0, unknown_type]));
                 self.plan("Maintenance.Alarm", &AlarmRequest { action, alarm, member_id: 0 });
             }
             _ => self.plan("Maintenance.Status", &StatusRequest::default()),

@@ -4,9 +4,9 @@
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse};
 
-use super::{Audience, Generator};
-use crate::answer::Answer;
+use super::{Generator, TargetServers};
 use crate::script::Step;
+use crate::step_result::StepResult;
 
 /// The streams whose watchers start at past revisions or at the current one.
 const STREAMS: [u8; 2] = [1, 2];
@@ -34,8 +34,11 @@ impl Generator {
             return if future { self.put() } else { self.cancel(stream) };
         }
         let (key, range_end) = self.some_interval(2);
-        let start_revision =
-            if future { self.revision + self.rng.i64(1..=FUTURE_MAX) } else { self.some_start() };
+        let start_revision = if future {
+            self.revision + self.rng.i64(1..=FUTURE_MAX)
+        } else {
+            self.some_start_revision()
+        };
         let mut filters = Vec::new();
         if self.one_in(4) {
             filters.push(self.pick(&[0, 1, 1, 0, 7]));
@@ -53,7 +56,7 @@ impl Generator {
             watch_id: if self.one_in(4) { self.pick(&IDS) } else { 0 },
             fragment: self.one_in(4),
         };
-        self.ask_stream(stream, RequestUnion::CreateRequest(request));
+        self.plan_watch_request(stream, RequestUnion::CreateRequest(request));
         if start_revision != 0 {
             self.planned.push_back(Step::Settle { stream });
         }
@@ -75,12 +78,12 @@ impl Generator {
         }
     }
 
-    pub(super) fn observe_watch(&mut self, step: &Step, answer: &Answer) {
+    pub(super) fn observe_watch(&mut self, step: &Step, result: &StepResult) {
         let (Step::Watch { stream, .. } | Step::Settle { stream }) = step else {
             return;
         };
         let watchers = self.watchers.entry(*stream).or_default();
-        for message in &answer.messages {
+        for message in &result.messages {
             let Ok(response) = message.transcode_to::<WatchResponse>() else { continue };
             if response.canceled {
                 watchers.retain(|&id| id != response.watch_id);
@@ -96,20 +99,23 @@ impl Generator {
         let known = self.watchers.get(&stream).cloned().unwrap_or_default();
         let watch_id = if known.is_empty() || self.one_in(6) { 77 } else { self.pick(&known) };
         self.planned.push_back(Step::Settle { stream });
-        self.ask_stream(stream, RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
+        self.plan_watch_request(
+            stream,
+            RequestUnion::CancelRequest(WatchCancelRequest { watch_id }),
+        );
     }
 
-    fn ask_stream(&mut self, stream: u8, request: RequestUnion) {
+    fn plan_watch_request(&mut self, stream: u8, request: RequestUnion) {
         let request_union = Some(request);
         self.planned.push_back(Step::watch(stream, &WatchRequest { request_union }));
     }
 
-    fn some_start(&mut self) -> i64 {
+    fn some_start_revision(&mut self) -> i64 {
         let start = match self.rng.u8(0..10) {
             0..5 => 0,
-            5 => self.rng.i64(-1..=self.compacted.max(0)),
-            _ => self.some_past(),
+            5 => self.rng.i64(-1..=self.compact_revision.max(0)),
+            _ => self.readable_revision(),
         };
-        if self.audience == Audience::All && start == self.compacted { 0 } else { start }
+        if self.targets == TargetServers::All && start == self.compact_revision { 0 } else { start }
     }
 }

@@ -74,7 +74,7 @@ const INTERVALS: [(&[u8], &[u8]); 27] = [
 
 /// Where a request stands.
 #[derive(Clone, Copy)]
-enum Position {
+enum TxnPosition {
     /// In the branch of a transaction that is executed.
     Success,
     /// In the other branch.
@@ -119,14 +119,14 @@ fn requests(key: &'static [u8], range_end: &'static [u8]) -> Vec<Step> {
         }
     }
     for operation in operations {
-        for position in [Position::Success, Position::Failure, Position::Nested] {
+        for position in [TxnPosition::Success, TxnPosition::Failure, TxnPosition::Nested] {
             steps.push(Step::call("KV.Txn", &position.place(operation.clone())));
         }
     }
     steps
 }
 
-impl Position {
+impl TxnPosition {
     /// A transaction with a request in this position.
     fn place(self, request: Request) -> TxnRequest {
         let operation = vec![RequestOp { request: Some(request) }];

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{CHART, MEMBERS, Site, render, wait_for};
+use super::{CHART, ChartCluster, MEMBERS, render, wait_for};
 
 /// The Secrets that cert-manager would create for `values-secure.yaml`, and their files.
 const ISSUED: [(&str, &str); 3] = [("client", "root"), ("peer", "peer"), ("server", "server")];
@@ -10,59 +10,59 @@ const ISSUED: [(&str, &str); 3] = [("client", "root"), ("peer", "peer"), ("serve
 /// Argo CD runs the hooks of both an installation and an upgrade at each sync.
 #[test]
 fn a_first_sync_passes_in_the_order_of_argo_cd() {
-    let site = Site::start();
+    let cluster = ChartCluster::start();
     let without_guard = format!("hook.guardQuorum=false --values={CHART}/values-secure.yaml");
     for values in examples().into_iter().chain([without_guard]) {
         let objects = objects(&values);
-        run_hooks(&site, &objects, "pre");
-        apply_others(&site, &objects);
-        issue_secrets(&site);
-        wait_for_pods(&site, 3);
-        run_hooks(&site, &objects, "post");
-        check_and_remove(&site);
+        run_hooks(&cluster, &objects, "pre");
+        apply_others(&cluster, &objects);
+        issue_secrets(&cluster);
+        wait_for_pods(&cluster, 3);
+        run_hooks(&cluster, &objects, "post");
+        check_and_remove(&cluster);
     }
 }
 
 /// A sync can change the template without any value, as an overlay or a repair of drift does.
 #[test]
 fn each_sync_pauses_updates_and_adopts_old_volumes() {
-    let site = Site::start();
+    let cluster = ChartCluster::start();
     let sync = |replicas: usize| {
         let objects = objects(&format!("replicas={replicas}"));
-        run_hooks(&site, &objects, "pre");
-        let set = site.run("kubectl get statefulsets --output=yaml");
-        apply_others(&site, &objects);
-        wait_for_pods(&site, replicas);
-        run_hooks(&site, &objects, "post");
-        set.contains("etcdd/paused")
+        run_hooks(&cluster, &objects, "pre");
+        let statefulset = cluster.run("kubectl get statefulsets --output=yaml");
+        apply_others(&cluster, &objects);
+        wait_for_pods(&cluster, replicas);
+        run_hooks(&cluster, &objects, "post");
+        statefulset.contains("etcdd/paused")
     };
     assert!(!sync(5));
-    site.run("kubectl delete statefulset etcd --cascade=foreground");
+    cluster.run("kubectl delete statefulset etcd --cascade=foreground");
     assert!(!sync(3));
-    let status = site.run("kubectl exec etcd-0 -- etcdctl autopilot status");
+    let status = cluster.run("kubectl exec etcd-0 -- etcdctl autopilot status");
     assert!(status.contains("voters: 3, wanted: 3"), "{status}");
     assert!(sync(3));
 
     let with_tls = objects("tls.peerSecret=peer");
-    site.run("kubectl delete job etcd-members");
-    apply(&site, with_tls.iter().filter(|it| hook_of(it).is_some_and(|it| it.contains("pre-"))));
-    wait_for("the founders must stay", || site.attempt("kubectl logs job/etcd-members"));
+    cluster.run("kubectl delete job etcd-members");
+    apply(&cluster, with_tls.iter().filter(|it| hook_of(it).is_some_and(|it| it.contains("pre-"))));
+    wait_for("the founders must stay", || cluster.attempt("kubectl logs job/etcd-members"));
 }
 
 #[test]
 fn kubectl_applies_the_hooks_together_with_the_other_objects() {
-    let site = Site::start();
+    let cluster = ChartCluster::start();
     for values in examples() {
-        apply(&site, &objects(&values));
+        apply(&cluster, &objects(&values));
         // The first hook must not pause updates, because the second one may have ended.
-        site.run("kubectl wait job/etcd-members --for=condition=Complete --timeout=3m");
-        issue_secrets(&site);
-        wait_for_jobs(&site);
-        wait_for_pods(&site, 3);
-        apply(&site, &objects(&format!("podAnnotations.changed=yes,{values}")));
+        cluster.run("kubectl wait job/etcd-members --for=condition=Complete --timeout=3m");
+        issue_secrets(&cluster);
+        wait_for_jobs(&cluster);
+        wait_for_pods(&cluster, 3);
+        apply(&cluster, &objects(&format!("podAnnotations.changed=yes,{values}")));
         let changed = format!("kubectl get pods {MEMBERS} --output=jsonpath={{..changed}}");
-        wait_for("yes yes yes", || site.attempt(&changed));
-        check_and_remove(&site);
+        wait_for("yes yes yes", || cluster.attempt(&changed));
+        check_and_remove(&cluster);
     }
 }
 
@@ -86,55 +86,58 @@ fn hook_of(object: &str) -> Option<&str> {
 }
 
 /// Replaces the hooks of a phase, and waits for them. The jobs of the other phase stay.
-fn run_hooks(site: &Site, objects: &[String], phase: &str) {
+fn run_hooks(cluster: &ChartCluster, objects: &[String], phase: &str) {
     let events = ["install", "upgrade"].map(|event| format!("{phase}-{event}"));
     let is_due = |hook: &str| events.iter().any(|event| hook.contains(event));
     let due = objects.iter().filter(|it| hook_of(it).is_some_and(is_due));
     let (jobs, others): (Vec<_>, Vec<_>) = due.partition(|it| it.contains("\nkind: Job"));
-    apply(site, others);
+    apply(cluster, others);
     for job in jobs {
-        site.node.write("/run/job.yaml", job);
-        site.run("kubectl replace --force --filename=/run/job.yaml");
+        cluster.node.write("/run/job.yaml", job);
+        cluster.run("kubectl replace --force --filename=/run/job.yaml");
     }
-    wait_for_jobs(site);
+    wait_for_jobs(cluster);
 }
 
-fn apply_others(site: &Site, objects: &[String]) {
-    apply(site, objects.iter().filter(|it| hook_of(it).is_none()));
+fn apply_others(cluster: &ChartCluster, objects: &[String]) {
+    apply(cluster, objects.iter().filter(|it| hook_of(it).is_none()));
 }
 
-fn apply<'a>(site: &Site, objects: impl IntoIterator<Item = &'a String>) {
+fn apply<'a>(cluster: &ChartCluster, objects: impl IntoIterator<Item = &'a String>) {
     let text = Vec::from_iter(objects.into_iter().cloned()).join("\n---");
     if !text.is_empty() {
-        site.node.write("/run/objects.yaml", text);
-        site.run("kubectl apply --filename=/run/objects.yaml");
+        cluster.node.write("/run/objects.yaml", text);
+        cluster.run("kubectl apply --filename=/run/objects.yaml");
     }
 }
 
-fn issue_secrets(site: &Site) {
-    site.run("kubectl create secret generic etcd-root --from-literal=password=secret");
+fn issue_secrets(cluster: &ChartCluster) {
+    cluster.run("kubectl create secret generic etcd-root --from-literal=password=secret");
     for (name, file) in ISSUED {
         let files = format!("/run/ca.crt,tls.crt=/run/{file}.crt,tls.key=/run/{file}.key");
-        site.run(&format!("kubectl create secret generic etcd-{name}-tls --from-file={files}"));
+        cluster.run(&format!("kubectl create secret generic etcd-{name}-tls --from-file={files}"));
     }
 }
 
-fn wait_for_jobs(site: &Site) {
-    let jobs = site.run("kubectl get jobs --output=name");
+fn wait_for_jobs(cluster: &ChartCluster) {
+    let jobs = cluster.run("kubectl get jobs --output=name");
     for job in jobs.lines().filter(|line| line.starts_with("job")) {
-        site.run(&format!("kubectl wait {job} --for=condition=Complete --timeout=3m"));
+        cluster.run(&format!("kubectl wait {job} --for=condition=Complete --timeout=3m"));
     }
 }
 
-fn wait_for_pods(site: &Site, count: usize) {
+fn wait_for_pods(cluster: &ChartCluster, count: usize) {
     let ready = "kubectl get statefulset etcd --output=jsonpath=({.status.readyReplicas})";
-    wait_for(&format!("({count})"), || site.attempt(ready));
+    wait_for(&format!("({count})"), || cluster.attempt(ready));
 }
 
-fn check_and_remove(site: &Site) {
-    let set = site.run("kubectl get statefulset etcd --output=yaml");
-    assert!(!set.contains("etcdd/paused") && !set.contains("OnDelete"), "{set}");
+fn check_and_remove(cluster: &ChartCluster) {
+    let statefulset = cluster.run("kubectl get statefulset etcd --output=yaml");
+    assert!(
+        !statefulset.contains("etcdd/paused") && !statefulset.contains("OnDelete"),
+        "{statefulset}"
+    );
     let kinds = "statefulsets,jobs,pods,pvc,services,pdb,networkpolicies";
-    site.run(&format!("kubectl delete {kinds} --selector=app.kubernetes.io/instance=etcd"));
-    site.run("kubectl delete secrets etcd-root etcd-client-tls etcd-peer-tls etcd-server-tls");
+    cluster.run(&format!("kubectl delete {kinds} --selector=app.kubernetes.io/instance=etcd"));
+    cluster.run("kubectl delete secrets etcd-root etcd-client-tls etcd-peer-tls etcd-server-tls");
 }

@@ -2,17 +2,17 @@
 
 use super::*;
 
-fn text(text: &str) -> Text {
-    Text { path: "Cargo.toml".into(), text: text.into() }
+fn text(text: &str) -> TextFile {
+    TextFile { path: "Cargo.toml".into(), text: text.into() }
 }
 
 fn root(dependencies: &str) -> Vec<String> {
     let text = text(&format!("[workspace]\na = 1\n[workspace.dependencies]\n{dependencies}\n[b]"));
-    check_root(&text).into_iter().map(|complaint| complaint.place).collect()
+    check_root(&text).into_iter().map(|violation| violation.location).collect()
 }
 
 #[test]
-fn foreign_crate_needs_a_comment_that_names_it() {
+fn an_external_crate_needs_a_comment_that_names_it() {
     assert_eq!(root("# a: for b.\na = \"1\""), [""; 0]);
     assert_eq!(root("# a: for b, with\n# a-b.\na = \"1\"\na-b = { version = \"1\" }"), [""; 0]);
     assert_eq!(root("own = { path = \"own\" }"), [""; 0]);
@@ -22,7 +22,7 @@ fn foreign_crate_needs_a_comment_that_names_it() {
 }
 
 #[test]
-fn foreign_crates_are_in_order() {
+fn external_crates_must_be_sorted() {
     assert_eq!(root("# a, b: for c.\nb = \"1\"\na = \"1\""), ["Cargo.toml:6"]);
 }
 
@@ -31,7 +31,7 @@ const MEMBER: &str = "package.edition.workspace = true\npackage.license.workspac
                       package.version.workspace = true\nlints.workspace = true\n";
 
 #[test]
-fn member_takes_everything_from_the_root() {
+fn a_member_must_inherit_package_keys_and_lints() {
     assert_eq!(check_member(&text(MEMBER)), []);
     for line in MEMBER.lines() {
         let without = MEMBER.replace(line, "");
@@ -41,14 +41,14 @@ fn member_takes_everything_from_the_root() {
 }
 
 #[test]
-fn member_plants_no_bugs() {
+fn a_member_must_not_enable_planted_bugs() {
     let with = |more: &str| check_member(&text(&format!("{MEMBER}{more}"))).len();
     assert_eq!(with("[features]\na = [\"units/planted\"]"), 1);
     assert_eq!(with("[dependencies]\na = { workspace = true, features = [\"planted\"] }"), 1);
 }
 
 #[test]
-fn member_names_no_versions() {
+fn a_member_must_not_set_dependency_versions() {
     let with = |more: &str| check_member(&text(&format!("{MEMBER}{more}"))).len();
     assert_eq!(with("[dependencies]\na.workspace = true"), 0);
     assert_eq!(with("[dependencies]\na = { workspace = true, features = [\"b\"] }"), 0);

@@ -11,7 +11,7 @@ fn columns_are_limited() {
     let text = format!("{}\n{}", "ä".repeat(COLUMNS_MAX), "ä".repeat(COLUMNS_MAX + 1));
     assert_eq!(
         check_columns("a.rs", &text),
-        [Complaint::new("a.rs:2", "101 columns, more than 100")]
+        [Violation::new("a.rs:2", "101 columns, more than 100")]
     );
 }
 
@@ -33,17 +33,17 @@ fn function(lines: usize) -> String {
 fn functions_are_limited() {
     assert_eq!(check_functions(&source(&function(FUNCTION_LINES_MAX)), &[]), []);
     let long = function(FUNCTION_LINES_MAX + 1);
-    let complaints = check_functions(&source(&long), &[]);
-    assert_eq!(complaints, [Complaint::new("a.rs:1", "`a` has 71 lines, more than 70")]);
+    let violations = check_functions(&source(&long), &[]);
+    assert_eq!(violations, [Violation::new("a.rs:1", "`a` has 71 lines, more than 70")]);
     assert_eq!(check_functions(&source(&long), &[("a.rs::a", "a reason")]), []);
     for (open, close) in [("impl A {", "}"), ("trait A {", "}"), ("mod b { mod c {", "} }")] {
-        let complaints = check_functions(&source(&format!("{open}\n{long}\n{close}")), &[]);
-        assert_eq!(complaints.len(), 1, "{open}");
+        let violations = check_functions(&source(&format!("{open}\n{long}\n{close}")), &[]);
+        assert_eq!(violations.len(), 1, "{open}");
     }
 }
 
 #[test]
-fn only_code_counts() {
+fn comments_and_blank_lines_do_not_count_towards_function_length() {
     let free = "// a comment\n\n/* another */ // one\n".repeat(100);
     let text = function(FUNCTION_LINES_MAX).replacen('\n', &format!("\n{free}"), 1);
     assert_eq!(check_functions(&source(&text), &[]), []);

@@ -7,7 +7,7 @@ fn source(path: &str, text: &str) -> Source {
 }
 
 #[test]
-fn items_for_tests_are_known_by_their_attributes() {
+fn test_items_are_recognized_by_their_attributes() {
     let for_tests = [
         "#[test]",
         "#[tokio::test]",
@@ -34,7 +34,7 @@ fn items_for_tests_are_known_by_their_attributes() {
 }
 
 #[test]
-fn files_inherit_from_the_declaring_file() {
+fn submodules_of_a_test_module_are_test_code() {
     let mut sources = vec![
         source("crates/a/src/lib.rs", "mod part;\n#[cfg(feature = \"suite\")] pub mod suite;"),
         source("crates/a/src/part.rs", "fn a() {}\n#[cfg(test)] mod tests;"),
@@ -48,13 +48,13 @@ fn files_inherit_from_the_declaring_file() {
 }
 
 #[test]
-fn folder_of_tests_is_test_code() {
+fn a_tests_directory_is_test_code() {
     assert!(source("crates/a/tests/all/main.rs", "").is_test(1));
     assert!(!source("crates/a/src/main.rs", "").is_test(1));
 }
 
 #[test]
-fn comments_are_no_lexemes() {
+fn comments_produce_no_lexemes() {
     let source = source("a.rs", "//! todo\n/// todo\nfn a() { \"todo\"; /* todo */ } // todo\n");
     assert_eq!(source.find(&["todo"]).count(), 0);
     assert_eq!(source.find(&["fn", "a"]).collect::<Vec<_>>(), [3]);

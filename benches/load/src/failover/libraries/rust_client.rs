@@ -9,19 +9,19 @@ use nemesis::GoCall;
 use parking_lot::Mutex;
 use tokio::time::{interval, sleep};
 
-use super::seen::{PER_SECOND, WATCHERS, now};
+use super::impact::{PER_SECOND, WATCHERS, now};
 
 /// Its value is the time at which its write began, in microseconds.
 const KEY: &str = "key";
 
 /// The pause of a watcher after an error, as in the Go program.
-const PAUSE: Duration = Duration::from_millis(100);
+const WATCH_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The calls and events so far, in the form in which the Go program records them.
 #[derive(Clone, Default)]
-pub(super) struct Calls(Arc<Mutex<Vec<GoCall>>>);
+pub(super) struct CallRecorder(Arc<Mutex<Vec<GoCall>>>);
 
-impl Calls {
+impl CallRecorder {
     /// Starts the load on the current runtime. It ends with the runtime.
     pub(super) fn start(
         &self,
@@ -37,9 +37,9 @@ impl Calls {
         }
         let (calls, mut ticks) = (self.clone(), interval(Duration::from_secs(1) / PER_SECOND));
         tokio::spawn(async move {
-            for turn in (0..4).cycle() {
+            for step in (0..4).cycle() {
                 ticks.tick().await;
-                tokio::spawn(calls.clone().call(client.clone(), turn));
+                tokio::spawn(calls.clone().call(client.clone(), step));
             }
         });
         Ok(())
@@ -49,41 +49,48 @@ impl Calls {
         mem::take(&mut *self.0.lock())
     }
 
-    async fn call(self, client: Client, turn: u8) {
-        let began = now();
-        let put = Put::new(KEY, began.as_micros().to_string());
-        let error = match turn {
+    async fn call(self, client: Client, step: u8) {
+        let started_at = now();
+        let put = Put::new(KEY, started_at.as_micros().to_string());
+        let error = match step {
             0 => client.put(put).await.err(),
             2 => client.txn(Txn::new().then([put.into()])).await.err(),
             _ => client.get(Get::new(Keys::one(KEY))).await.err(),
         };
-        self.record(None, began, error);
+        self.record(None, started_at, error);
     }
 
     async fn watch(self, client: Client, number: usize) {
         let mut next = 1;
         loop {
-            if let Err(error) = self.follow(&client, number, &mut next).await {
+            if let Err(error) = self.watch_until_error(&client, number, &mut next).await {
                 self.record(Some(number), now(), Some(error));
             }
-            sleep(PAUSE).await;
+            sleep(WATCH_RETRY_DELAY).await;
         }
     }
 
-    async fn follow(&self, client: &Client, number: usize, next: &mut i64) -> Result<(), Error> {
+    async fn watch_until_error(
+        &self,
+        client: &Client,
+        number: usize,
+        next: &mut i64,
+    ) -> Result<(), Error> {
         let mut watcher = client.watch(Watch::new(Keys::one(KEY)).start_revision(*next)).await?;
         while let Some(response) = watcher.next().await {
             for pair in response?.events.into_iter().filter_map(|event| event.kv) {
-                let began = String::from_utf8_lossy(&pair.value).parse().expect("values are times");
-                self.record(Some(number), Duration::from_micros(began), None);
+                let started_at =
+                    String::from_utf8_lossy(&pair.value).parse().expect("values are times");
+                self.record(Some(number), Duration::from_micros(started_at), None);
                 *next = pair.mod_revision + 1;
             }
         }
         Ok(())
     }
 
-    fn record(&self, watcher: Option<usize>, began: Duration, error: Option<Error>) {
-        let (latency, error) = (now().saturating_sub(began), error.map(|error| error.to_string()));
-        self.0.lock().push(GoCall { watcher, began, latency, error });
+    fn record(&self, watcher: Option<usize>, started_at: Duration, error: Option<Error>) {
+        let (latency, error) =
+            (now().saturating_sub(started_at), error.map(|error| error.to_string()));
+        self.0.lock().push(GoCall { watcher, started_at, latency, error });
     }
 }

@@ -1,30 +1,30 @@
 use std::time::Duration;
 
-use super::{Cell, dots, json, plot};
+use super::{FailoverCell, dots, json, plot};
 use crate::failover::fault::Fault;
-use crate::failover::history::{Experience, Latency};
-use crate::failover::round::Round;
+use crate::failover::history::{ClientImpact, LatencyPoint};
+use crate::failover::round::RoundResult;
 use crate::report::Report;
 use crate::runner::Runner;
 
 /// A cell of the candidate, with a round for each pause.
-fn cell(fault: Fault, pauses_ms: &[u64]) -> Cell {
+fn cell(fault: Fault, pauses_ms: &[u64]) -> FailoverCell {
     let round = |&ms: &u64| {
         let pause = Duration::from_millis(ms);
-        let before = Latency { ended: -0.2, ms: 1.0, has_failed: false };
-        let after = Latency { ended: pause.as_secs_f64(), ms: ms as f64, has_failed: false };
-        Round {
-            survivors: Experience { pause, ..Experience::default() },
+        let before = LatencyPoint { ended: -0.2, ms: 1.0, has_failed: false };
+        let after = LatencyPoint { ended: pause.as_secs_f64(), ms: ms as f64, has_failed: false };
+        RoundResult {
+            survivors: ClientImpact { pause, ..ClientImpact::default() },
             new_leader: Some(pause),
             latencies: vec![before, after],
-            ..Round::default()
+            ..RoundResult::default()
         }
     };
     let (rounds, failures) = (pauses_ms.iter().map(round).collect(), Vec::new());
-    Cell { server: 1, is_candidate: true, members: 3, fault, overlap: 1, rounds, failures }
+    FailoverCell { server: 1, is_candidate: true, members: 3, fault, overlap: 1, rounds, failures }
 }
 
-fn report(cells: &[Cell]) -> Report {
+fn report(cells: &[FailoverCell]) -> Report {
     let mut runner = Runner::new(Report::new(vec!["etcd".into(), "etcdd".into()], "here"));
     for cell in cells {
         runner.server = cell.server;
@@ -33,12 +33,16 @@ fn report(cells: &[Cell]) -> Report {
     runner.report
 }
 
-fn both() -> Vec<Cell> {
-    let mut reference =
-        Cell { server: 0, is_candidate: false, overlap: 3, ..cell(Fault::Kill, &[7_000, 7_000]) };
+fn cells_of_both_servers() -> Vec<FailoverCell> {
+    let mut reference = FailoverCell {
+        server: 0,
+        is_candidate: false,
+        overlap: 3,
+        ..cell(Fault::Kill, &[7_000, 7_000])
+    };
     for round in &mut reference.rounds {
         round.survivors.errors.insert("timed out".to_owned(), 2);
-        round.hit.errors.insert("lost".to_owned(), 1);
+        round.victim.errors.insert("lost".to_owned(), 1);
         round.latencies[1].has_failed = true;
     }
     vec![reference, cell(Fault::Kill, &[40, 300, 60])]
@@ -59,7 +63,7 @@ fn a_target_limits_the_median_and_the_longest_pause() {
 #[test]
 fn only_errors_at_surviving_members_miss_a_target() {
     let mut cell = cell(Fault::Kill, &[50]);
-    cell.rounds[0].hit.errors.insert("lost".to_owned(), 1);
+    cell.rounds[0].victim.errors.insert("lost".to_owned(), 1);
     assert_eq!(cell.meets_target(), Some(true));
     cell.rounds[0].survivors.errors.insert("timed out".to_owned(), 1);
     assert_eq!(cell.meets_target(), Some(false));
@@ -67,7 +71,7 @@ fn only_errors_at_surviving_members_miss_a_target() {
 
 #[test]
 fn wrong_versions_and_failed_rounds_are_reported() {
-    assert!(report(&both()).failures.is_empty());
+    assert!(report(&cells_of_both_servers()).failures.is_empty());
     let mut cells = [(); 3].map(|()| cell(Fault::Kill, &[50]));
     cells[0].rounds[0].violations.push("wrong version".to_owned());
     cells[1].rounds[0].is_unrecovered = true;
@@ -81,7 +85,7 @@ fn wrong_versions_and_failed_rounds_are_reported() {
 
 #[test]
 fn tables_and_json_contain_pauses_errors_and_targets() {
-    let markdown = report(&both()).markdown();
+    let markdown = report(&cells_of_both_servers()).markdown();
     for expected in [
         "| kill | pause, s | 7 | 0.0600 (0.0400–0.3000) = 116.67× | ≤ 0.15 | yes |\n",
         "| kill | longest pause, s | 7 | 0.3000 = 23.33× | ≤ 0.35 | yes |\n",
@@ -95,7 +99,7 @@ fn tables_and_json_contain_pauses_errors_and_targets() {
     ] {
         assert!(markdown.contains(expected), "{expected} is not in {markdown}");
     }
-    let json = json(&report(&[]), &both());
+    let json = json(&report(&[]), &cells_of_both_servers());
     assert_eq!(json["cells"][0]["rounds"][1]["survivors"]["errors"]["timed out"], 2);
     assert_eq!(json["cells"][1]["meets_target"], true);
 }
@@ -103,7 +107,7 @@ fn tables_and_json_contain_pauses_errors_and_targets() {
 #[test]
 fn the_plot_has_a_panel_for_each_fault_and_merges_equal_dots() {
     assert_eq!(plot(&report(&[]), &[]), None);
-    let mut cells = both();
+    let mut cells = cells_of_both_servers();
     cells.push(cell(Fault::Stall, &[700]));
     let plot = plot(&report(&[]), &cells).expect("there are requests");
     assert!(plot.contains("\nkill\n") && plot.contains("\nstall\n") && !plot.contains("freeze"));

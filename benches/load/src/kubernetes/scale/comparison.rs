@@ -5,19 +5,19 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 
-use super::site::Site;
+use super::deployment::Deployment;
 use super::traffic::{Latencies, Traffic, Workload};
-use crate::figure::{Figure, Goal};
+use crate::contender::Contender;
+use crate::metric::{Goal, Metric};
 use crate::runner::Runner;
-use crate::side::Side;
 use crate::usage::MIB;
-use crate::wire::Broken;
+use crate::wire::BenchError;
 
 /// The time for the background work of the previous step.
-const SETTLE: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// The steady load runs this long before its compaction, and as long from then on.
-const HALF: Duration = Duration::from_secs(30);
+const HALF_PERIOD: Duration = Duration::from_secs(30);
 
 /// How long a follower is stopped.
 const DOWNTIME: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ pub(super) struct SteadyCost {
     cpu_seconds: f64,
     p99_ms: f64,
     /// The p99 of writes before the compaction.
-    pub(super) calm_p99_ms: f64,
+    pub(super) baseline_p99_ms: f64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
@@ -41,52 +41,58 @@ pub(super) enum CpuPriority {
     Idle,
 }
 
-pub(super) fn cluster(
+pub(super) fn run_cluster(
     runner: &mut Runner,
-    side: &Side,
+    contender: &Contender,
     workload: &Workload,
     priority: CpuPriority,
-) -> Result<(), Broken> {
-    let catch_up = |site: &mut Site, position: usize| {
+) -> Result<(), BenchError> {
+    let catch_up = |deployment: &mut Deployment, position: usize| {
         if priority == CpuPriority::Idle {
-            site.member(position).run_by(&["chrt", "--idle", "0"]);
+            deployment.member(position).set_launcher(&["chrt", "--idle", "0"]);
         }
-        site.start_member(position)
+        deployment.start_member(position)
     };
-    let mut site = Site::prepare(side, 3, &[])?;
-    site.secured.cluster.start_all();
-    let traffic = Traffic::start(&mut site, workload)?;
-    let calm_p99_ms = steady(runner, "steady", &mut site, &traffic)?.calm_p99_ms;
+    let mut deployment = Deployment::prepare(contender, 3, &[])?;
+    deployment.secured.cluster.start_all();
+    let traffic = Traffic::start(&mut deployment, workload)?;
+    let baseline_p99_ms =
+        measure_steady_state(runner, "steady", &mut deployment, &traffic)?.baseline_p99_ms;
 
-    let followers = site.followers();
+    let followers = deployment.followers();
     let (stopped, other) = (followers[0], followers[1]);
-    site.member(stopped).terminate();
-    let before = site.metric(other, RECEIVED_BYTES)?;
+    deployment.member(stopped).terminate();
+    let before = deployment.scrape_metric(other, RECEIVED_BYTES)?;
     sleep(DOWNTIME);
     traffic.take_latencies();
-    let took = catch_up(&mut site, stopped);
-    runner.add("stopped follower", &step_figures(took, &traffic.take_latencies(), calm_p99_ms));
+    let took = catch_up(&mut deployment, stopped);
+    runner.add("stopped follower", &step_metrics(took, &traffic.take_latencies(), baseline_p99_ms));
     // The other follower has received the same entries, once each.
-    let missed = site.metric(other, RECEIVED_BYTES)? - before;
-    let ratio = site.metric(stopped, RECEIVED_BYTES)? / missed;
-    runner.add("stopped follower", &[Figure("received ÷ missed", ratio, Goal::Neutral)]);
+    let missed = deployment.scrape_metric(other, RECEIVED_BYTES)? - before;
+    let ratio = deployment.scrape_metric(stopped, RECEIVED_BYTES)? / missed;
+    runner.add("stopped follower", &[Metric("received ÷ missed", ratio, Goal::Neutral)]);
 
-    let added = site.replace_follower();
-    sleep(SETTLE);
+    let added = deployment.replace_follower();
+    sleep(SETTLE_TIME);
     traffic.take_latencies();
-    let took = catch_up(&mut site, added);
-    runner.add("empty member", &step_figures(took, &traffic.take_latencies(), calm_p99_ms));
-    traffic.finish(&mut site)
+    let took = catch_up(&mut deployment, added);
+    runner.add("empty member", &step_metrics(took, &traffic.take_latencies(), baseline_p99_ms));
+    traffic.finish(&mut deployment)
 }
 
-pub(super) fn memory(runner: &mut Runner, side: &Side, workload: &Workload) -> Result<(), Broken> {
-    let mut measure = |pods: usize| -> Result<SteadyCost, Broken> {
-        let mut site = Site::prepare(side, 1, &[])?;
-        site.limit_memory(0, 1 << 10)?;
-        site.start_member(0);
-        let traffic = Traffic::start(&mut site, &Workload { pods, ..workload.clone() })?;
-        let cost = steady(runner, &format!("{pods} pods"), &mut site, &traffic)?;
-        traffic.finish(&mut site).map(|()| cost)
+pub(super) fn run_memory(
+    runner: &mut Runner,
+    contender: &Contender,
+    workload: &Workload,
+) -> Result<(), BenchError> {
+    let mut measure = |pods: usize| -> Result<SteadyCost, BenchError> {
+        let mut deployment = Deployment::prepare(contender, 1, &[])?;
+        deployment.limit_memory(0, 1 << 10)?;
+        deployment.start_member(0);
+        let traffic = Traffic::start(&mut deployment, &Workload { pods, ..workload.clone() })?;
+        let cost =
+            measure_steady_state(runner, &format!("{pods} pods"), &mut deployment, &traffic)?;
+        traffic.finish(&mut deployment).map(|()| cost)
     };
     let (few, all) = (measure(workload.pods / 10)?, measure(workload.pods)?);
     let ratios = [
@@ -94,55 +100,60 @@ pub(super) fn memory(runner: &mut Runner, side: &Side, workload: &Workload) -> R
         ("CPU time", all.cpu_seconds / few.cpu_seconds),
         ("p99 of writes", all.p99_ms / few.p99_ms),
     ];
-    runner.add("all ÷ a tenth", &ratios.map(|(name, ratio)| Figure(name, ratio, Goal::Neutral)));
+    runner.add("all ÷ a tenth", &ratios.map(|(name, ratio)| Metric(name, ratio, Goal::Neutral)));
     Ok(())
 }
 
 /// Measures a minute of the load, with a compaction in its middle.
-pub(super) fn steady(
+pub(super) fn measure_steady_state(
     runner: &mut Runner,
     load: &str,
-    site: &mut Site,
+    deployment: &mut Deployment,
     traffic: &Traffic,
-) -> Result<SteadyCost, Broken> {
-    sleep(SETTLE);
+) -> Result<SteadyCost, BenchError> {
+    sleep(SETTLE_TIME);
     traffic.take_latencies();
-    let (before, began) = (site.usage()?, Instant::now());
-    sleep(HALF);
-    let calm = traffic.take_latencies();
+    let (before, began) = (deployment.usage()?, Instant::now());
+    sleep(HALF_PERIOD);
+    let baseline = traffic.take_latencies();
     let compaction = traffic.compact(traffic.watched_revision())?;
-    sleep(HALF.saturating_sub(compaction));
-    let (after, seconds) = (site.usage()?, began.elapsed().as_secs_f64());
+    sleep(HALF_PERIOD.saturating_sub(compaction));
+    let (after, seconds) = (deployment.usage()?, began.elapsed().as_secs_f64());
     let mut all = traffic.take_latencies();
-    all.writes.merge(&calm.writes);
-    all.events.merge(&calm.events);
+    all.writes.merge(&baseline.writes);
+    all.events.merge(&baseline.events);
     let cost = SteadyCost {
         compaction_seconds: compaction.as_secs_f64(),
         cpu_seconds: (after.cpu_seconds - before.cpu_seconds) * 60.0 / seconds,
         p99_ms: all.writes.quantile_ms(0.99),
-        calm_p99_ms: calm.writes.quantile_ms(0.99),
+        baseline_p99_ms: baseline.writes.quantile_ms(0.99),
     };
-    let succeeded = all.writes.len() - all.failed_writes - calm.failed_writes;
-    let resident = after.resident_bytes as f64 / MIB / site.secured.cluster.running().len() as f64;
-    let figures = [
-        Figure("writes a second", succeeded as f64 / seconds, Goal::Neutral),
-        Figure("CPU seconds a minute", cost.cpu_seconds, Goal::Cost),
-        Figure("p99 of writes, ms", cost.p99_ms, Goal::Cost),
-        Figure("p99 of events, ms", all.events.quantile_ms(0.99), Goal::Cost),
-        Figure("compaction, s", cost.compaction_seconds, Goal::Cost),
-        Figure("resident MiB a member", resident, Goal::Cost),
+    let succeeded = all.writes.len() - all.failed_writes - baseline.failed_writes;
+    let resident =
+        after.resident_bytes as f64 / MIB / deployment.secured.cluster.running().len() as f64;
+    let metrics = [
+        Metric("writes a second", succeeded as f64 / seconds, Goal::Neutral),
+        Metric("CPU seconds a minute", cost.cpu_seconds, Goal::Cost),
+        Metric("p99 of writes, ms", cost.p99_ms, Goal::Cost),
+        Metric("p99 of events, ms", all.events.quantile_ms(0.99), Goal::Cost),
+        Metric("compaction, s", cost.compaction_seconds, Goal::Cost),
+        Metric("resident MiB a member", resident, Goal::Cost),
     ];
-    runner.add(load, &figures);
+    runner.add(load, &metrics);
     Ok(cost)
 }
 
 /// The duration of a step, and its effect on writes.
-pub(super) fn step_figures(took: Duration, during: &Latencies, calm_p99_ms: f64) -> [Figure; 4] {
+pub(super) fn step_metrics(
+    took: Duration,
+    during: &Latencies,
+    baseline_p99_ms: f64,
+) -> [Metric; 4] {
     let p99_ms = during.writes.quantile_ms(0.99);
     [
-        Figure("seconds", took.as_secs_f64(), Goal::Cost),
-        Figure("p99 of writes, ms", p99_ms, Goal::Cost),
-        Figure("p99 ÷ calm p99", p99_ms / calm_p99_ms, Goal::Neutral),
-        Figure("failed writes", during.failed_writes as f64, Goal::Neutral),
+        Metric("seconds", took.as_secs_f64(), Goal::Cost),
+        Metric("p99 of writes, ms", p99_ms, Goal::Cost),
+        Metric("p99 ÷ calm p99", p99_ms / baseline_p99_ms, Goal::Neutral),
+        Metric("failed writes", during.failed_writes as f64, Goal::Neutral),
     ]
 }

@@ -47,7 +47,7 @@ impl ObjectLedger {
     }
 
     /// Checks that an event directly follows the watcher's last one for the object.
-    pub(super) fn note_event(
+    pub(super) fn check_event(
         &mut self,
         watcher: usize,
         object: usize,
@@ -63,7 +63,7 @@ impl ObjectLedger {
     }
 
     /// Whether every watcher has the event of every acknowledged write.
-    pub(super) fn are_watchers_current(&self) -> bool {
+    pub(super) fn are_watchers_caught_up(&self) -> bool {
         let is_current =
             |seen: &Vec<i64>| seen.iter().zip(&self.acknowledged).all(|(seen, last)| seen >= last);
         self.watched.iter().all(is_current)
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_failed_update_explains_a_newer_revision_and_nothing_an_older_one() {
+    fn a_stored_revision_may_be_newer_after_a_failed_update_but_never_older() {
         let mut ledger = ObjectLedger::new(vec![5], 0);
         let accepted =
             |ledger: &ObjectLedger| [4, 5, 6].map(|at| ledger.check_stored(0, at).is_ok());
@@ -86,15 +86,15 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_repeated_event_is_found() {
+    fn a_missing_or_duplicate_event_is_detected() {
         let mut ledger = ObjectLedger::new(vec![5], 1);
         ledger.end_update(0, Some(8));
-        assert!(!ledger.are_watchers_current());
+        assert!(!ledger.are_watchers_caught_up());
         let accepted = [(6, 5), (6, 5), (8, 7)].map(|(revision, mod_revision)| {
             let previous = KeyValue { mod_revision, ..KeyValue::default() };
-            ledger.note_event(0, 0, revision, Some(&previous)).is_ok()
+            ledger.check_event(0, 0, revision, Some(&previous)).is_ok()
         });
         assert_eq!(accepted, [true, false, false]);
-        assert!(ledger.are_watchers_current());
+        assert!(ledger.are_watchers_caught_up());
     }
 }

@@ -27,16 +27,16 @@ use tokio::time::{sleep, sleep_until};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
+use super::deployment::{Deployment, STEP_TIMEOUT};
 use super::ledger::ObjectLedger;
-use super::site::{STEP_MAX, Site};
-use super::values::{PODS_PREFIX, Values, stamp_of};
+use super::values::{PODS_PREFIX, Values, timestamp_of};
 use crate::histogram::Histogram;
-use crate::message::number_in;
+use crate::message::key_number;
+use crate::mtls::bench_error;
 use crate::pace::Pace;
 use crate::request::write_if_unchanged;
-use crate::secured::broken;
-use crate::watch::behind;
-use crate::wire::Broken;
+use crate::watch::prefix_end;
+use crate::wire::BenchError;
 
 /// The most nodes that Kubernetes supports, and the size of a node's lease object.
 const NODES: usize = 5_000;
@@ -78,13 +78,13 @@ pub(super) struct Latencies {
 pub(super) struct Traffic {
     runtime: Runtime,
     connector: Connector,
-    progress: Arc<Progress>,
-    resources: [Arc<Resource>; 2],
+    shared: Arc<SharedState>,
+    resources: [Arc<ResourceLoad>; 2],
     writers: Vec<JoinHandle<()>>,
 }
 
 #[derive(Default)]
-struct Progress {
+struct SharedState {
     latencies: Mutex<Latencies>,
     /// The first lost write or event.
     violation: Mutex<Option<String>>,
@@ -93,53 +93,56 @@ struct Progress {
     is_stopping: AtomicBool,
 }
 
-struct Resource {
+struct ResourceLoad {
     prefix: &'static str,
     objects: usize,
     values: Values,
     origin: Instant,
     channels: Mutex<Vec<Channel>>,
     /// The position of the channel for updates. It advances after a failure.
-    writing_to: AtomicUsize,
+    write_channel: AtomicUsize,
     ledger: Mutex<ObjectLedger>,
-    progress: Arc<Progress>,
+    shared: Arc<SharedState>,
 }
 
 impl Traffic {
     /// Creates the objects, compacts, and starts the load.
-    pub(super) fn start(site: &mut Site, workload: &Workload) -> Result<Self, Broken> {
+    pub(super) fn start(
+        deployment: &mut Deployment,
+        workload: &Workload,
+    ) -> Result<Self, BenchError> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let progress = Arc::new(Progress::default());
+        let shared = Arc::new(SharedState::default());
         let resources = [
             (PODS_PREFIX, workload.pods, workload.values.clone()),
             ("/registry/leases/", NODES, Values::random(NODE_LEASE_BYTES)),
         ];
         let resources = resources.map(|(prefix, objects, values)| {
             let ledger = Mutex::new(ObjectLedger::new(Vec::new(), 0));
-            let (channels, writing_to) = Default::default();
-            let (origin, progress) = (Instant::now(), Arc::clone(&progress));
-            let resource = Resource {
+            let (channels, write_channel) = Default::default();
+            let (origin, shared) = (Instant::now(), Arc::clone(&shared));
+            let resource = ResourceLoad {
                 prefix,
                 objects,
                 values,
                 origin,
                 channels,
-                writing_to,
+                write_channel,
                 ledger,
-                progress,
+                shared,
             };
             Arc::new(resource)
         });
-        let connector = site.secured.grpc.clone();
-        let mut this = Self { runtime, connector, progress, resources, writers: Vec::new() };
-        this.connect(site)?;
+        let connector = deployment.secured.grpc_connector.clone();
+        let mut this = Self { runtime, connector, shared, resources, writers: Vec::new() };
+        this.connect(deployment)?;
         let [pods, leases] = this.resources.clone();
         this.runtime.block_on(leases.fill(0))?;
         let revision = this.runtime.block_on(pods.fill(WATCHERS))?;
         this.compact(revision)?;
-        this.connect(site)?;
+        this.connect(deployment)?;
         for watcher in 0..WATCHERS {
-            this.progress.watched[watcher].store(revision, Relaxed);
+            this.shared.watched[watcher].store(revision, Relaxed);
             this.runtime.spawn(Arc::clone(&pods).watch(watcher));
         }
         let pace = Pace::new(Instant::now(), workload.updates_per_second);
@@ -148,58 +151,60 @@ impl Traffic {
     }
 
     /// Uses the running members from now on, and sends the updates to their leader.
-    pub(super) fn connect(&self, site: &mut Site) -> Result<(), Broken> {
-        let urls = site.endpoints_from_leader();
+    pub(super) fn connect(&self, deployment: &mut Deployment) -> Result<(), BenchError> {
+        let urls = deployment.endpoints_leader_first();
         let _entered = self.runtime.enter();
         for resource in &self.resources {
             let channels = urls.iter().map(|url| {
-                let endpoint = Endpoint::from_shared(url.clone()).map_err(broken)?;
-                Ok(endpoint.timeout(STEP_MAX).connect_with_connector_lazy(self.connector.clone()))
+                let endpoint = Endpoint::from_shared(url.clone()).map_err(bench_error)?;
+                Ok(endpoint
+                    .timeout(STEP_TIMEOUT)
+                    .connect_with_connector_lazy(self.connector.clone()))
             });
-            *resource.channels.lock() = channels.collect::<Result<_, Broken>>()?;
-            resource.writing_to.store(0, Relaxed);
+            *resource.channels.lock() = channels.collect::<Result<_, BenchError>>()?;
+            resource.write_channel.store(0, Relaxed);
         }
         Ok(())
     }
 
     /// The measurements since the last call.
     pub(super) fn take_latencies(&self) -> Latencies {
-        mem::take(&mut self.progress.latencies.lock())
+        mem::take(&mut self.shared.latencies.lock())
     }
 
     /// The newest revision that all watchers have received.
     pub(super) fn watched_revision(&self) -> i64 {
-        self.progress.watched.iter().map(|last| last.load(Relaxed)).fold(i64::MAX, i64::min)
+        self.shared.watched.iter().map(|last| last.load(Relaxed)).fold(i64::MAX, i64::min)
     }
 
     /// Compacts, and returns the time until the member has removed the history.
-    pub(super) fn compact(&self, revision: i64) -> Result<Duration, Broken> {
+    pub(super) fn compact(&self, revision: i64) -> Result<Duration, BenchError> {
         let (began, request) = (Instant::now(), CompactionRequest { revision, physical: true });
-        self.runtime.block_on(self.resources[0].client().compact(request)).map_err(broken)?;
+        self.runtime.block_on(self.resources[0].client().compact(request)).map_err(bench_error)?;
         Ok(began.elapsed())
     }
 
     /// Stops the load. Fails if a write or an event was lost, or if the members' hashes differ.
-    pub(super) fn finish(mut self, site: &mut Site) -> Result<(), Broken> {
-        self.progress.is_stopping.store(true, Relaxed);
+    pub(super) fn finish(mut self, deployment: &mut Deployment) -> Result<(), BenchError> {
+        self.shared.is_stopping.store(true, Relaxed);
         for writer in mem::take(&mut self.writers) {
-            self.runtime.block_on(writer).map_err(broken)?;
+            self.runtime.block_on(writer).map_err(bench_error)?;
         }
-        self.connect(site)?;
+        self.connect(deployment)?;
         for resource in &self.resources {
             self.runtime.block_on(resource.check_store())?;
         }
-        eventually(STEP_MAX, "the events of all writes", || {
-            let is_decided = self.progress.violation.lock().is_some()
-                || self.resources[0].ledger.lock().are_watchers_current();
+        eventually(STEP_TIMEOUT, "the events of all writes", || {
+            let is_decided = self.shared.violation.lock().is_some()
+                || self.resources[0].ledger.lock().are_watchers_caught_up();
             is_decided.then_some(()).ok_or("a watcher lacks some")
         });
-        site.secured.cluster.wait_for_same_hashes();
-        self.progress.violation.lock().take().map_or(Ok(()), |violation| Err(Broken(violation)))
+        deployment.secured.cluster.wait_for_same_hashes();
+        self.shared.violation.lock().take().map_or(Ok(()), |violation| Err(BenchError(violation)))
     }
 }
 
-impl Resource {
+impl ResourceLoad {
     /// Neighboring objects are in different namespaces, so keys are not created in their order.
     fn key(&self, object: usize) -> Bytes {
         format!("{}namespace-{:03}/object-{object:010}", self.prefix, object % 500).into()
@@ -211,22 +216,23 @@ impl Resource {
     }
 
     fn client(&self) -> KvClient<Channel> {
-        KvClient::new(self.channel(self.writing_to.load(Relaxed)))
+        KvClient::new(self.channel(self.write_channel.load(Relaxed)))
     }
 
-    fn report(&self, checked: Result<(), String>) {
+    fn record_violation(&self, checked: Result<(), String>) {
         if let Err(violation) = checked {
-            self.progress.violation.lock().get_or_insert(format!("{}: {violation}", self.prefix));
+            self.shared.violation.lock().get_or_insert(format!("{}: {violation}", self.prefix));
         }
     }
 
     /// Creates the objects, and returns the last revision.
-    async fn fill(&self, watchers: usize) -> Result<i64, Broken> {
+    async fn fill(&self, watchers: usize) -> Result<i64, BenchError> {
         let puts = (FILL_BYTES / self.values.mean_bytes()).clamp(1, FILL_PUTS_MAX);
         let requests = stream::iter((0..self.objects).step_by(puts)).map(async |first| {
             let objects = first..self.objects.min(first + puts);
             let success = objects.clone().map(|object| {
-                let (key, value) = (self.key(object), self.values.stamped(object, Duration::ZERO));
+                let (key, value) =
+                    (self.key(object), self.values.with_timestamp(object, Duration::ZERO));
                 let put = PutRequest { key, value, ..PutRequest::default() };
                 RequestOp { request: Some(Request::RequestPut(put)) }
             });
@@ -234,7 +240,7 @@ impl Resource {
             let header = self.client().txn(request).await?.into_inner().header;
             Ok::<_, Status>(vec![header.unwrap_or_default().revision; objects.len()])
         });
-        let revisions = requests.buffered(FILL_REQUESTS).try_concat().await.map_err(broken)?;
+        let revisions = requests.buffered(FILL_REQUESTS).try_concat().await.map_err(bench_error)?;
         let last = revisions.iter().copied().fold(0, i64::max);
         *self.ledger.lock() = ObjectLedger::new(revisions, watchers);
         Ok(last)
@@ -244,7 +250,7 @@ impl Resource {
     async fn write(self: Arc<Self>, pace: Pace) {
         let mut rng = fastrand::Rng::with_seed(2);
         let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX as usize));
-        for number in (0..).take_while(|_| !self.progress.is_stopping.load(Relaxed)) {
+        for number in (0..).take_while(|_| !self.shared.is_stopping.load(Relaxed)) {
             let due = pace.due(number);
             sleep_until(due.into()).await;
             let permit = Arc::clone(&permits).acquire_owned().await;
@@ -264,8 +270,9 @@ impl Resource {
     }
 
     async fn update(&self, object: usize, mut compared: i64, due: Instant) {
-        let (key, value) = (self.key(object), self.values.stamped(object, due - self.origin));
-        let position = self.writing_to.load(Relaxed);
+        let (key, value) =
+            (self.key(object), self.values.with_timestamp(object, due - self.origin));
+        let position = self.write_channel.load(Relaxed);
         let revision = loop {
             let request = write_if_unchanged(&key, compared, Some(value.clone()), 0);
             let Ok(response) = self.client().txn(request).await else { break None };
@@ -278,14 +285,14 @@ impl Resource {
                 _ => None,
             };
             compared = stored.map_or(0, |stored| stored.mod_revision);
-            self.report(self.ledger.lock().check_stored(object, compared));
+            self.record_violation(self.ledger.lock().check_stored(object, compared));
         };
         self.ledger.lock().end_update(object, revision);
-        let mut latencies = self.progress.latencies.lock();
-        latencies.writes.note(due.elapsed());
+        let mut latencies = self.shared.latencies.lock();
+        latencies.writes.record(due.elapsed());
         if revision.is_none() {
             latencies.failed_writes += 1;
-            self.writing_to.fetch_max(position + 1, Relaxed);
+            self.write_channel.fetch_max(position + 1, Relaxed);
         }
     }
 
@@ -293,16 +300,16 @@ impl Resource {
     async fn watch(self: Arc<Self>, watcher: usize) {
         for position in watcher.. {
             // Members are stopped on purpose. `finish` notices a watcher that cannot resume.
-            drop(self.watch_at(self.channel(position), watcher).await);
+            drop(self.watch_on_channel(self.channel(position), watcher).await);
             sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn watch_at(&self, channel: Channel, watcher: usize) -> Result<(), Status> {
-        let last = &self.progress.watched[watcher];
+    async fn watch_on_channel(&self, channel: Channel, watcher: usize) -> Result<(), Status> {
+        let last = &self.shared.watched[watcher];
         let create = WatchCreateRequest {
             key: self.prefix.into(),
-            range_end: behind(self.prefix).into(),
+            range_end: prefix_end(self.prefix).into(),
             start_revision: last.load(Relaxed) + 1,
             prev_kv: true,
             ..WatchCreateRequest::default()
@@ -313,41 +320,47 @@ impl Resource {
         let mut responses = client.watch(requests).await?.into_inner();
         while let Some(response) = responses.message().await? {
             if response.canceled {
-                self.report(Err(format!("watcher {watcher} was canceled: {response:?}")));
+                self.record_violation(Err(format!("watcher {watcher} was canceled: {response:?}")));
             }
             for event in response.events {
                 let (stored, previous) = (event.kv.unwrap_or_default(), event.prev_kv.as_ref());
-                let Some((object, due)) = number_in(&stored.key).zip(stamp_of(&stored.value))
+                let Some((object, due)) = key_number(&stored.key).zip(timestamp_of(&stored.value))
                 else {
-                    self.report(Err(format!("an event for {:?} was not written", stored.key)));
+                    self.record_violation(Err(format!(
+                        "an event for {:?} was not written",
+                        stored.key
+                    )));
                     continue;
                 };
                 let revision = stored.mod_revision;
-                self.report(self.ledger.lock().note_event(watcher, object, revision, previous));
+                self.record_violation(
+                    self.ledger.lock().check_event(watcher, object, revision, previous),
+                );
                 last.store(revision, Relaxed);
-                self.progress.latencies.lock().events.note((self.origin + due).elapsed());
+                self.shared.latencies.lock().events.record((self.origin + due).elapsed());
             }
         }
         Ok(())
     }
 
     /// Checks that the store has the last acknowledged write of every object.
-    async fn check_store(&self) -> Result<(), Broken> {
-        let (key, range_end) = (self.prefix.into(), behind(self.prefix).into());
+    async fn check_store(&self) -> Result<(), BenchError> {
+        let (key, range_end) = (self.prefix.into(), prefix_end(self.prefix).into());
         let mut page = RangeRequest { key, range_end, ..RangeRequest::default() };
         (page.keys_only, page.limit) = (true, PAGE_KEYS);
         let mut found = 0;
         loop {
-            let keys = self.client().range(page.clone()).await.map_err(broken)?.into_inner().kvs;
+            let keys =
+                self.client().range(page.clone()).await.map_err(bench_error)?.into_inner().kvs;
             let Some(last) = keys.last() else { break };
             page.key = [&last.key[..], &[0]].concat().into();
-            for (object, stored) in keys.iter().filter_map(|it| Some((number_in(&it.key)?, it))) {
-                self.report(self.ledger.lock().check_stored(object, stored.mod_revision));
+            for (object, stored) in keys.iter().filter_map(|it| Some((key_number(&it.key)?, it))) {
+                self.record_violation(self.ledger.lock().check_stored(object, stored.mod_revision));
                 found += 1;
             }
         }
         if found != self.objects {
-            self.report(Err(format!("{found} of {} objects exist", self.objects)));
+            self.record_violation(Err(format!("{found} of {} objects exist", self.objects)));
         }
         Ok(())
     }

@@ -11,11 +11,11 @@ use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use serde_json::{Value, json};
 
 use crate::apiserver::ApiEndpoint;
+use crate::contender::Contender;
+use crate::mtls::{MtlsCluster, bench_error};
 use crate::request::RANGE;
-use crate::secured::{SecuredCluster, broken};
-use crate::side::Side;
-use crate::watch::behind;
-use crate::wire::Broken;
+use crate::watch::prefix_end;
+use crate::wire::BenchError;
 
 /// The number of different values. No server compresses across so many, so they may repeat.
 const SAMPLES: usize = 256;
@@ -24,7 +24,7 @@ const PODS_PATH: &str = "/api/v1/namespaces/default/pods";
 pub(super) const PODS_PREFIX: &str = "/registry/pods/";
 
 /// The environment variables of each container. They bring a stored pod to about 10 kB.
-const VARIABLES: usize = 18;
+const ENV_VARS: usize = 18;
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub(super) enum ValueKind {
@@ -44,8 +44,8 @@ impl Values {
     }
 
     /// Creates pods through a kube-apiserver, and reads what it has stored.
-    pub(super) fn of_api_server(side: &Side) -> Result<Self, Broken> {
-        let store = SecuredCluster::start(side)?;
+    pub(super) fn from_api_server(contender: &Contender) -> Result<Self, BenchError> {
+        let store = MtlsCluster::start(contender)?;
         let flags = ["--disable-admission-plugins=ServiceAccount"];
         let (_process, api) = ApiEndpoint::start(&store, &flags);
         let (mut client, mut rng) = (api.connect()?, Rng::with_seed(1));
@@ -53,15 +53,15 @@ impl Values {
             let name = format!("checkout-{}-{}", hex(&mut rng, 10), hex(&mut rng, 5));
             let path = format!("{PODS_PATH}?fieldManager=kube-controller-manager");
             let created = client.send("POST", &path, pod(&name, &mut rng).to_string())?;
-            let mut pod: Value = serde_json::from_slice(&created).map_err(broken)?;
+            let mut pod: Value = serde_json::from_slice(&created).map_err(bench_error)?;
             pod["status"] = status(&pod, &mut rng);
             let path = format!("{PODS_PATH}/{name}/status?fieldManager=kubelet");
             client.send("PUT", &path, pod.to_string())?;
         }
-        let (key, range_end) = (PODS_PREFIX.into(), behind(PODS_PREFIX).into());
+        let (key, range_end) = (PODS_PREFIX.into(), prefix_end(PODS_PREFIX).into());
         let request = RangeRequest { key, range_end, ..RangeRequest::default() };
         let response = store.cluster.client().send(RANGE, &request.encode_to_vec())?;
-        let stored = RangeResponse::decode(&response[..]).map_err(broken)?.kvs;
+        let stored = RangeResponse::decode(&response[..]).map_err(bench_error)?.kvs;
         Ok(Self(stored.into_iter().map(|pod| pod.value).collect()))
     }
 
@@ -70,14 +70,14 @@ impl Values {
     }
 
     /// A value, followed by the time at which its write is due.
-    pub(super) fn stamped(&self, number: usize, due: Duration) -> Bytes {
+    pub(super) fn with_timestamp(&self, number: usize, due: Duration) -> Bytes {
         let stamp = (due.as_micros() as u64).to_le_bytes();
         [&self.0[number % self.0.len()][..], &stamp].concat().into()
     }
 }
 
-/// The time in a [stamped](Values::stamped) value.
-pub(super) fn stamp_of(value: &[u8]) -> Option<Duration> {
+/// The time in a [stamped](Values::with_timestamp) value.
+pub(super) fn timestamp_of(value: &[u8]) -> Option<Duration> {
     Some(Duration::from_micros(u64::from_le_bytes(*value.last_chunk()?)))
 }
 
@@ -102,12 +102,12 @@ fn pod(name: &str, rng: &mut Rng) -> Value {
 }
 
 fn container(name: &str, port: u16, rng: &mut Rng) -> Value {
-    let variable = |_| {
+    let env_var = |_| {
         let service = hex(rng, 8);
         let url = format!("https://{service}.{}.svc.cluster.local", hex(rng, 6));
         json!({ "name": format!("SERVICE_{}_URL", service.to_uppercase()), "value": url })
     };
-    let env: Vec<Value> = (0..VARIABLES).map(variable).collect();
+    let env: Vec<Value> = (0..ENV_VARS).map(env_var).collect();
     let probe = |path: &str| json!({ "httpGet": { "path": path, "port": port } });
     json!({
         "name": name,

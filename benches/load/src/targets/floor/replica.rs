@@ -49,10 +49,13 @@ impl ThreadGroup {
         work: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
         let threads = self.clone();
-        thread::Builder::new().name(name.to_owned()).spawn(move || threads.check(work())).map(drop)
+        thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || threads.report_error(work()))
+            .map(drop)
     }
 
-    fn check(&self, result: io::Result<()>) {
+    fn report_error(&self, result: io::Result<()>) {
         if let Err(error) = result {
             // The receiver is gone only if the member has ended already.
             drop(self.failures.send(error));
@@ -83,9 +86,9 @@ impl LogFile {
         let mut position = self.synced;
         while !bytes.is_empty() {
             let offset = position % self.len;
-            let (piece, rest) = bytes.split_at(bytes.len().min(self.len - offset));
-            self.file.write_all_at(piece, offset as u64)?;
-            (position, bytes) = (position + piece.len(), rest);
+            let (chunk, rest) = bytes.split_at(bytes.len().min(self.len - offset));
+            self.file.write_all_at(chunk, offset as u64)?;
+            (position, bytes) = (position + chunk.len(), rest);
         }
         self.file.sync_data()?;
         self.synced = position;
@@ -97,39 +100,40 @@ impl LogFile {
 pub(super) struct FloorMember {
     writes: WriteRoute,
     /// `None` in a cluster of one member.
-    gets: Option<Arc<Pipe>>,
+    gets: Option<Arc<PeerChannel>>,
 }
 
 enum WriteRoute {
     Logged(Arc<LeaderLog>),
-    Forwarded(Arc<Pipe>),
+    Forwarded(Arc<PeerChannel>),
 }
 
 impl FloorMember {
     /// Accepts the connections of so many followers, and starts the leader's threads.
-    pub(super) fn lead(
+    pub(super) fn start_leader(
         file: LogFile,
         listener: &TcpListener,
         followers: usize,
         threads: &ThreadGroup,
     ) -> io::Result<Self> {
-        let (mut logs, mut notices, mut readers) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut logs, mut forward_acks, mut readers) = (Vec::new(), Vec::new(), Vec::new());
         let mut gets = None;
         for _ in 0..followers {
-            let [log, forwarded, asked, asking] = connections(|| Ok(listener.accept()?.0))?;
+            let [log, forwarded, incoming_pings, outgoing_pings] =
+                open_connections(|| Ok(listener.accept()?.0))?;
             logs.push(log.try_clone()?);
-            notices.push(Mutex::new(forwarded.try_clone()?));
+            forward_acks.push(Mutex::new(forwarded.try_clone()?));
             readers.push((log, forwarded));
-            threads.spawn("confirm", move || confirm(&asked))?;
-            let pipe = Pipe::start(asking, Batches::OneInFlight, threads)?;
-            gets = gets.or(Some(pipe));
+            threads.spawn("confirm", move || acknowledge_pings(&incoming_pings))?;
+            let channel = PeerChannel::start(outgoing_pings, Pipelining::OneInFlight, threads)?;
+            gets = gets.or(Some(channel));
         }
         let state = Mutex::new((BatchQueue::default(), vec![0; followers + 1]));
-        let log = Arc::new(LeaderLog { state, has_bytes: Condvar::new(), notices });
+        let log = Arc::new(LeaderLog { state, has_bytes: Condvar::new(), forward_acks });
         for (follower, (acknowledged, forwarded)) in readers.into_iter().enumerate() {
             let own = Arc::clone(&log);
             threads.spawn("synced", move || {
-                read_positions(&acknowledged, |position| own.note_synced(follower + 1, position))
+                read_positions(&acknowledged, |position| own.record_synced(follower + 1, position))
             })?;
             let own = Arc::clone(&log);
             threads.spawn("forwarded", move || {
@@ -145,26 +149,31 @@ impl FloorMember {
     }
 
     /// Connects to the leader, and starts a follower's threads.
-    pub(super) fn follow(
+    pub(super) fn start_follower(
         mut file: LogFile,
         leader: SocketAddr,
         threads: &ThreadGroup,
     ) -> io::Result<Self> {
-        let [log, forwarded, asking, asked] = connections(|| TcpStream::connect(leader))?;
+        let [log, forwarded, outgoing_pings, incoming_pings] =
+            open_connections(|| TcpStream::connect(leader))?;
         threads.spawn("log", move || {
             read_batches(&log, |bytes, _| write_position(&log, file.append(bytes)?))
         })?;
-        threads.spawn("confirm", move || confirm(&asked))?;
+        threads.spawn("confirm", move || acknowledge_pings(&incoming_pings))?;
         Ok(Self {
-            writes: WriteRoute::Forwarded(Pipe::start(forwarded, Batches::Overlapping, threads)?),
-            gets: Some(Pipe::start(asking, Batches::OneInFlight, threads)?),
+            writes: WriteRoute::Forwarded(PeerChannel::start(
+                forwarded,
+                Pipelining::Overlapping,
+                threads,
+            )?),
+            gets: Some(PeerChannel::start(outgoing_pings, Pipelining::OneInFlight, threads)?),
         })
     }
 
     /// Begins a write of at least one byte. It is done when a majority has synced the bytes.
     pub(super) fn write(&self, bytes: &[u8]) -> oneshot::Receiver<()> {
         match &self.writes {
-            WriteRoute::Forwarded(pipe) => pipe.send(bytes),
+            WriteRoute::Forwarded(channel) => channel.send(bytes),
             WriteRoute::Logged(log) => {
                 let (waiter, done) = oneshot::channel();
                 log.push(bytes, LogWaiter::Client(waiter));
@@ -174,8 +183,8 @@ impl FloorMember {
     }
 
     /// Begins the round trip of a linearizable get, if there is another member.
-    pub(super) fn confirm(&self) -> Option<oneshot::Receiver<()>> {
-        self.gets.as_ref().map(|pipe| pipe.send(&[0]))
+    pub(super) fn start_read_round_trip(&self) -> Option<oneshot::Receiver<()>> {
+        self.gets.as_ref().map(|channel| channel.send(&[0]))
     }
 }
 
@@ -236,7 +245,7 @@ struct LeaderLog {
     state: Mutex<(BatchQueue<LogWaiter>, Vec<usize>)>,
     has_bytes: Condvar,
     /// The connection on which each follower forwards writes.
-    notices: Vec<Mutex<TcpStream>>,
+    forward_acks: Vec<Mutex<TcpStream>>,
 }
 
 impl LeaderLog {
@@ -258,12 +267,12 @@ impl LeaderLog {
             for mut follower in followers {
                 follower.write_all(&batch)?;
             }
-            self.note_synced(0, file.append(&batch[NUMBER_BYTES..])?)?;
+            self.record_synced(0, file.append(&batch[NUMBER_BYTES..])?)?;
         }
     }
 
     /// Answers the writes that a majority has synced, with one message for each follower.
-    fn note_synced(&self, member: usize, position: usize) -> io::Result<()> {
+    fn record_synced(&self, member: usize, position: usize) -> io::Result<()> {
         let released = {
             let (queue, synced) = &mut *self.state.lock();
             synced[member] = position;
@@ -271,16 +280,16 @@ impl LeaderLog {
             sorted.sort_unstable();
             queue.release(sorted[(sorted.len() - 1) / 2])
         };
-        let mut positions = vec![None; self.notices.len()];
+        let mut positions = vec![None; self.forward_acks.len()];
         for waiter in released {
             match waiter {
                 LogWaiter::Client(waiter) => wake(waiter),
                 LogWaiter::Follower { follower, position } => positions[follower] = Some(position),
             }
         }
-        for (notices, position) in self.notices.iter().zip(positions) {
+        for (forward_acks, position) in self.forward_acks.iter().zip(positions) {
             if let Some(position) = position {
-                write_position(&notices.lock(), position)?;
+                write_position(&forward_acks.lock(), position)?;
             }
         }
         Ok(())
@@ -289,33 +298,37 @@ impl LeaderLog {
 
 /// Whether a batch is sent before the previous one is done.
 #[derive(Clone, Copy, Eq, PartialEq)]
-enum Batches {
+enum Pipelining {
     Overlapping,
     OneInFlight,
 }
 
 /// Sends the requests of this member's clients to another member.
-struct Pipe {
+struct PeerChannel {
     queue: Mutex<BatchQueue<oneshot::Sender<()>>>,
     /// The connection, and the buffer of the last batch.
     writer: Mutex<(TcpStream, Vec<u8>)>,
-    batches: Batches,
+    pipelining: Pipelining,
     threads: ThreadGroup,
 }
 
-impl Pipe {
-    fn start(stream: TcpStream, batches: Batches, threads: &ThreadGroup) -> io::Result<Arc<Self>> {
+impl PeerChannel {
+    fn start(
+        stream: TcpStream,
+        pipelining: Pipelining,
+        threads: &ThreadGroup,
+    ) -> io::Result<Arc<Self>> {
         let (queue, writer) = (Mutex::default(), Mutex::new((stream.try_clone()?, Vec::new())));
-        let pipe = Arc::new(Self { queue, writer, batches, threads: threads.clone() });
-        let own = Arc::clone(&pipe);
+        let channel = Arc::new(Self { queue, writer, pipelining, threads: threads.clone() });
+        let own = Arc::clone(&channel);
         threads.spawn("done", move || {
             read_positions(&stream, |position| {
                 let released = own.queue.lock().release(position);
                 released.into_iter().for_each(wake);
-                if batches == Batches::OneInFlight { own.flush() } else { Ok(()) }
+                if pipelining == Pipelining::OneInFlight { own.flush() } else { Ok(()) }
             })
         })?;
-        Ok(pipe)
+        Ok(channel)
     }
 
     fn send(self: &Arc<Self>, bytes: &[u8]) -> oneshot::Receiver<()> {
@@ -323,8 +336,8 @@ impl Pipe {
         let is_first = self.queue.lock().push(bytes, waiter);
         if is_first {
             // The task runs on this thread, after the connections that are ready have had a turn.
-            let pipe = Arc::clone(self);
-            tokio::spawn(async move { pipe.threads.check(pipe.flush()) });
+            let channel = Arc::clone(self);
+            tokio::spawn(async move { channel.threads.report_error(channel.flush()) });
         }
         done
     }
@@ -335,7 +348,7 @@ impl Pipe {
         let Some(unsent) = queue.batch.len().checked_sub(NUMBER_BYTES) else { return Ok(()) };
         let sent = queue.end - unsent;
         let is_in_flight = queue.waiters.front().is_some_and(|(end, _)| *end <= sent);
-        if is_in_flight && self.batches == Batches::OneInFlight {
+        if is_in_flight && self.pipelining == Pipelining::OneInFlight {
             return Ok(());
         }
         queue.take(batch);
@@ -350,7 +363,7 @@ fn wake(waiter: oneshot::Sender<()>) {
 }
 
 /// Opens the connections between the leader and a follower, in the order of the table above.
-fn connections(open: impl Fn() -> io::Result<TcpStream>) -> io::Result<[TcpStream; 4]> {
+fn open_connections(open: impl Fn() -> io::Result<TcpStream>) -> io::Result<[TcpStream; 4]> {
     let streams = [open()?, open()?, open()?, open()?];
     for stream in &streams {
         stream.set_nodelay(true)?;
@@ -359,7 +372,7 @@ fn connections(open: impl Fn() -> io::Result<TcpStream>) -> io::Result<[TcpStrea
 }
 
 /// Answers the round trips of another member.
-fn confirm(stream: &TcpStream) -> io::Result<()> {
+fn acknowledge_pings(stream: &TcpStream) -> io::Result<()> {
     read_batches(stream, |_, position| write_position(stream, position))
 }
 

@@ -69,7 +69,7 @@ impl<B: Body<Data = Bytes, Error: Send> + Send + 'static> Service<Request<B>> fo
         let methods = Arc::clone(&self.0);
         Box::pin(async move {
             let (head, body) = request.into_parts();
-            let (message, status) = match methods.answer(head.uri.path(), body).await {
+            let (message, status) = match methods.respond(head.uri.path(), body).await {
                 Ok(message) => (Some(message), OK),
                 Err(status) => (None, status),
             };
@@ -112,22 +112,22 @@ impl Methods {
     }
 
     /// The answer's message, or a status code.
-    async fn answer<B>(&self, path: &str, body: B) -> Result<Bytes, &'static str>
+    async fn respond<B>(&self, path: &str, body: B) -> Result<Bytes, &'static str>
     where
         B: Body<Data = Bytes, Error: Send> + Send,
     {
         let request = read(body).await.ok_or(UNAVAILABLE)?;
-        let (done, answer) = match path {
+        let (done, response) = match path {
             PUT => (Some(self.replica.write(&request)), &self.put),
             TXN => (Some(self.replica.write(&request)), &self.txn),
-            RANGE => (self.replica.confirm(), &self.range),
+            RANGE => (self.replica.start_read_round_trip(), &self.range),
             _ => return Err(UNIMPLEMENTED),
         };
         drop(request);
         if let Some(done) = done {
             done.await.or(Err(UNAVAILABLE))?;
         }
-        Ok(answer.clone())
+        Ok(response.clone())
     }
 }
 

@@ -1,14 +1,14 @@
-use super::super::frame::{self, Header, flag, kind};
-use super::{Connection, Event, Failure, PREFACE, StreamId, WINDOW_BYTES, framed};
+use super::super::frame::{self, FrameHeader, flag, kind};
+use super::{CallFailure, Connection, Event, PREFACE, StreamId, WINDOW_BYTES, framed};
 
 /// `grpc-status: 0` as a literal that is not stored in the table.
 const OK: &[u8] = b"\x00\x0bgrpc-status\x010";
 
 /// An event with its own copy of the data.
 #[derive(Debug, Eq, PartialEq)]
-enum Seen {
+enum OwnedEvent {
     Message(u64, Vec<u8>),
-    Ended(u64, Result<(), Failure>),
+    Ended(u64, Result<(), CallFailure>),
 }
 
 fn connection() -> Connection {
@@ -19,12 +19,12 @@ fn connection() -> Connection {
     connection
 }
 
-fn receive(connection: &mut Connection, bytes: &[u8]) -> Vec<Seen> {
+fn receive(connection: &mut Connection, bytes: &[u8]) -> Vec<OwnedEvent> {
     let mut seen = Vec::new();
     let result = connection.receive(bytes, &mut |event, _| {
         seen.push(match event {
-            Event::Message { token, body } => Seen::Message(token, body.to_vec()),
-            Event::Ended { token, result } => Seen::Ended(token, result),
+            Event::Message { token, body } => OwnedEvent::Message(token, body.to_vec()),
+            Event::Ended { token, result } => OwnedEvent::Ended(token, result),
         });
     });
     assert_eq!(result, Ok(()));
@@ -32,11 +32,11 @@ fn receive(connection: &mut Connection, bytes: &[u8]) -> Vec<Seen> {
 }
 
 /// The frames that wait to be sent.
-fn sent(connection: &mut Connection) -> Vec<(Header, Vec<u8>)> {
+fn sent_frames(connection: &mut Connection) -> Vec<(FrameHeader, Vec<u8>)> {
     let out = std::mem::take(connection.streams.unsent());
     let mut frames = Vec::new();
     let mut rest = &out[..];
-    while let Some(header) = Header::parse(rest) {
+    while let Some(header) = FrameHeader::parse(rest) {
         let (frame, tail) = rest.split_at(frame::HEADER_LEN + header.len);
         frames.push((header, frame[frame::HEADER_LEN..].to_vec()));
         rest = tail;
@@ -49,11 +49,11 @@ fn message(body: &[u8]) -> Vec<u8> {
 }
 
 /// The frames of a response with one message.
-fn answer(stream: u32, body: &[u8]) -> Vec<u8> {
+fn response(stream: u32, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     frame::write(&mut bytes, kind::HEADERS, flag::END_HEADERS, stream, &[0x88]);
-    for part in message(body).chunks(frame::PAYLOAD_MAX) {
-        frame::write(&mut bytes, kind::DATA, 0, stream, part);
+    for chunk in message(body).chunks(frame::PAYLOAD_MAX) {
+        frame::write(&mut bytes, kind::DATA, 0, stream, chunk);
     }
     let flags = flag::END_HEADERS | flag::END_STREAM;
     frame::write(&mut bytes, kind::HEADERS, flags, stream, OK);
@@ -61,16 +61,16 @@ fn answer(stream: u32, body: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_call_and_its_answer() {
+fn a_unary_call_sends_its_request_and_receives_its_response() {
     let mut connection = connection();
     let request = framed(&proto::etcdserverpb::PutRequest { key: "k".into(), ..<_>::default() });
     connection.streams.call("/a", &request, 7);
-    let frames = sent(&mut connection);
+    let frames = sent_frames(&mut connection);
     let kinds: Vec<_> = frames.iter().map(|(header, _)| (header.kind, header.flags)).collect();
     assert_eq!(kinds, [(kind::HEADERS, flag::END_HEADERS), (kind::DATA, flag::END_STREAM)]);
     assert_eq!(frames[1].1, message(b"\x0a\x01k"));
-    let seen = receive(&mut connection, &answer(1, b"yes"));
-    assert_eq!(seen, [Seen::Message(7, b"yes".to_vec()), Seen::Ended(7, Ok(()))]);
+    let seen = receive(&mut connection, &response(1, b"yes"));
+    assert_eq!(seen, [OwnedEvent::Message(7, b"yes".to_vec()), OwnedEvent::Ended(7, Ok(()))]);
 }
 
 #[test]
@@ -79,29 +79,30 @@ fn bytes_may_arrive_one_at_a_time() {
     connection.streams.call("/a", &message(b""), 1);
     let body = vec![b'x'; 40_000];
     let mut seen = Vec::new();
-    for byte in answer(1, &body) {
+    for byte in response(1, &body) {
         seen.extend(receive(&mut connection, &[byte]));
     }
-    assert_eq!(seen, [Seen::Message(1, body), Seen::Ended(1, Ok(()))]);
+    assert_eq!(seen, [OwnedEvent::Message(1, body), OwnedEvent::Ended(1, Ok(()))]);
 }
 
 #[test]
-fn several_messages_in_one_frame_and_one_in_several() {
+fn messages_are_reassembled_across_frame_boundaries() {
     let mut connection = connection();
     connection.streams.open("/a", &message(b""), 1);
     let all = [message(b"one"), message(b"two"), message(b"three")].concat();
     let mut seen = Vec::new();
-    for part in [&all[..20], &all[20..]] {
+    for chunk in [&all[..20], &all[20..]] {
         let mut bytes = Vec::new();
-        frame::write(&mut bytes, kind::DATA, 0, 1, part);
+        frame::write(&mut bytes, kind::DATA, 0, 1, chunk);
         seen.extend(receive(&mut connection, &bytes));
     }
-    let expected = [&b"one"[..], b"two", b"three"].map(|body| Seen::Message(1, body.to_vec()));
+    let expected =
+        [&b"one"[..], b"two", b"three"].map(|body| OwnedEvent::Message(1, body.to_vec()));
     assert_eq!(seen, expected);
 }
 
 #[test]
-fn failures_have_a_reason() {
+fn failed_calls_report_the_grpc_status_reset_or_http_status() {
     let mut connection = connection();
     for token in 0..3 {
         connection.streams.call("/a", &message(b""), token);
@@ -115,7 +116,7 @@ fn failures_have_a_reason() {
     let reasons: Vec<String> = receive(&mut connection, &bytes)
         .into_iter()
         .map(|seen| match seen {
-            Seen::Ended(_, Err(failure)) => failure.to_string(),
+            OwnedEvent::Ended(_, Err(failure)) => failure.to_string(),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -133,15 +134,15 @@ fn headers_may_be_continued_and_padded() {
     let flags = flag::END_STREAM | flag::PADDED;
     frame::write(&mut bytes, kind::HEADERS, flags, 1, &padded);
     frame::write(&mut bytes, kind::CONTINUATION, flag::END_HEADERS, 1, &OK[4..]);
-    assert_eq!(receive(&mut connection, &bytes), [Seen::Ended(1, Ok(()))]);
+    assert_eq!(receive(&mut connection, &bytes), [OwnedEvent::Ended(1, Ok(()))]);
 }
 
 #[test]
-fn data_waits_for_the_windows() {
+fn sending_is_blocked_until_both_flow_control_windows_open() {
     let mut connection = connection();
     let large = message(&[b'x'; 100_000]);
     connection.streams.call("/a", &large, 1);
-    let data = |frames: &[(Header, Vec<u8>)]| -> Vec<u8> {
+    let data = |frames: &[(FrameHeader, Vec<u8>)]| -> Vec<u8> {
         frames.iter().filter(|(header, _)| header.kind == kind::DATA).fold(
             Vec::new(),
             |mut all, (_, payload)| {
@@ -150,39 +151,39 @@ fn data_waits_for_the_windows() {
             },
         )
     };
-    let first = data(&sent(&mut connection));
+    let first = data(&sent_frames(&mut connection));
     assert_eq!(first.len(), 65_535);
     let mut bytes = Vec::new();
     frame::write(&mut bytes, kind::WINDOW_UPDATE, 0, 0, &1_000_000_u32.to_be_bytes());
     receive(&mut connection, &bytes);
-    assert!(data(&sent(&mut connection)).is_empty());
+    assert!(data(&sent_frames(&mut connection)).is_empty());
     bytes.clear();
     // This setting also changes the windows of open streams.
     let setting = [0, 4, 0, 1, 0xff, 0xff];
     frame::write(&mut bytes, kind::SETTINGS, 0, 0, &setting);
     receive(&mut connection, &bytes);
-    let frames = sent(&mut connection);
+    let frames = sent_frames(&mut connection);
     assert_eq!([first, data(&frames)].concat(), large);
     assert!(frames.last().is_some_and(|(header, _)| header.has(flag::END_STREAM)));
     assert!(frames.iter().any(|(header, _)| header.kind == kind::SETTINGS));
 }
 
 #[test]
-fn a_call_goes_on_until_it_has_ended() {
+fn a_stream_sends_messages_only_until_it_ends() {
     let mut connection = connection();
     let stream = connection.streams.open("/a", &message(b"1"), 1);
     connection.streams.send(stream, &message(b"2"));
-    assert_eq!(sent(&mut connection).len(), 3);
-    receive(&mut connection, &answer(1, b""));
+    assert_eq!(sent_frames(&mut connection).len(), 3);
+    receive(&mut connection, &response(1, b""));
     connection.streams.send(StreamId(1), &message(b"3"));
-    assert_eq!(sent(&mut connection), []);
+    assert_eq!(sent_frames(&mut connection), []);
 }
 
 #[test]
-fn pings_are_answered_and_windows_reopened() {
+fn pings_are_acknowledged_and_receive_windows_are_replenished() {
     let mut connection = connection();
     connection.streams.open("/a", &message(b""), 1);
-    sent(&mut connection);
+    sent_frames(&mut connection);
     let mut bytes = Vec::new();
     frame::write(&mut bytes, kind::PING, 0, 0, b"12345678");
     let chunk = message(&[0; frame::PAYLOAD_MAX - 5]);
@@ -190,7 +191,7 @@ fn pings_are_answered_and_windows_reopened() {
         frame::write(&mut bytes, kind::DATA, 0, 1, &chunk);
     }
     receive(&mut connection, &bytes);
-    let frames = sent(&mut connection);
+    let frames = sent_frames(&mut connection);
     assert_eq!((frames[0].0.kind, frames[0].0.flags), (kind::PING, flag::ACK));
     let granted: Vec<_> = frames[1..].iter().map(|(header, _)| header.stream).collect();
     assert_eq!(granted, [0, 1]);
@@ -199,17 +200,17 @@ fn pings_are_answered_and_windows_reopened() {
 
 #[test]
 fn malformed_frames_break_the_connection() {
-    let broken = |kind, flags, payload: &[u8]| {
+    let is_rejected = |kind, flags, payload: &[u8]| {
         let mut connection = connection();
         connection.streams.call("/a", &message(b""), 1);
         let mut bytes = Vec::new();
         frame::write(&mut bytes, kind, flags, 1, payload);
         connection.receive(&bytes, &mut |_, _| {}).is_err()
     };
-    assert!(broken(kind::GOAWAY, 0, &[0; 8]));
-    assert!(broken(kind::DATA, 0, &[1, 0, 0, 0, 0]));
-    assert!(broken(kind::DATA, flag::PADDED, &[9]));
-    assert!(broken(kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, &[0xbe]));
-    assert!(broken(kind::CONTINUATION, flag::END_HEADERS, &[]));
-    assert!(broken(kind::SETTINGS, 0, &[1]));
+    assert!(is_rejected(kind::GOAWAY, 0, &[0; 8]));
+    assert!(is_rejected(kind::DATA, 0, &[1, 0, 0, 0, 0]));
+    assert!(is_rejected(kind::DATA, flag::PADDED, &[9]));
+    assert!(is_rejected(kind::HEADERS, flag::END_HEADERS | flag::END_STREAM, &[0xbe]));
+    assert!(is_rejected(kind::CONTINUATION, flag::END_HEADERS, &[]));
+    assert!(is_rejected(kind::SETTINGS, 0, &[1]));
 }

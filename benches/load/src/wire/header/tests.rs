@@ -1,7 +1,7 @@
-use super::{Decoder, Encoder, Status, Token};
+use super::{AuthToken, Decoder, Encoder, ResponseStatus};
 
-fn ok() -> Status {
-    Status { code: Some(0), ..Status::default() }
+fn ok() -> ResponseStatus {
+    ResponseStatus { code: Some(0), ..ResponseStatus::default() }
 }
 
 #[test]
@@ -28,7 +28,7 @@ fn received(encoder: &mut Encoder, server: &mut Decoder, path: &'static str) -> 
 }
 
 #[test]
-fn numbers_follow_the_table_as_it_grows() {
+fn indices_stay_correct_as_the_dynamic_table_grows() {
     let (mut encoder, mut server) = (Encoder::new("host".to_owned()), Decoder::default());
     for path in ["/a", "/b", "/a", "/c", "/b"] {
         let expected = format!("POST http host {path} application/grpc etcdd-load trailers");
@@ -41,7 +41,7 @@ fn a_token_is_sent_once_and_then_replaced_by_its_index() {
     let (mut encoder, mut server) = (Encoder::new("host".to_owned()), Decoder::default());
     let (others, _) = received(&mut encoder, &mut server, "/a");
     for token in ["xyzzy.12", "plugh.345"] {
-        encoder.set_token(Token(token.to_owned()));
+        encoder.set_token(AuthToken(token.to_owned()));
         assert!(!format!("{encoder:?}").contains(token));
         for size in [7 + b"\x40\x05token\x08".len() + token.len(), 8] {
             let expected = (format!("{others} {token}"), size);
@@ -51,21 +51,21 @@ fn a_token_is_sent_once_and_then_replaced_by_its_index() {
 }
 
 #[test]
-fn trailers_in_full_and_by_number() {
+fn literal_and_indexed_trailers_are_decoded() {
     let mut decoder = Decoder::default();
-    let spelled = b"\x40\x0bgrpc-status\x010\x40\x0cgrpc-message\x00";
-    assert_eq!(decoder.decode(spelled), Some(ok()));
+    let literal = b"\x40\x0bgrpc-status\x010\x40\x0cgrpc-message\x00";
+    assert_eq!(decoder.decode(literal), Some(ok()));
     assert_eq!(decoder.decode(&[0x80 | 63, 0x80 | 62]), Some(ok()));
     // An indexed name with a literal value. The entry is not stored.
     let failed = decoder.decode(b"\x0f\x30\x0214\x0f\x2f\x0bis%20gone%4");
-    let expected = Status { code: Some(14), message: "is gone%4".to_owned(), http: None };
+    let expected = ResponseStatus { code: Some(14), message: "is gone%4".to_owned(), http: None };
     assert_eq!(failed, Some(expected));
 }
 
 #[test]
-fn other_http_statuses_are_returned() {
+fn http_statuses_other_than_200_are_reported() {
     let mut decoder = Decoder::default();
-    assert_eq!(decoder.decode(&[0x88]), Some(Status::default()));
+    assert_eq!(decoder.decode(&[0x88]), Some(ResponseStatus::default()));
     let http = |block: &[u8]| Decoder::default().decode(block).and_then(|status| status.http);
     assert_eq!(http(&[0x8d]).as_deref(), Some("HTTP status 404"));
     assert_eq!(http(b"\x48\x03503").as_deref(), Some("HTTP status 503"));

@@ -23,7 +23,7 @@ async fn with_member(test: impl AsyncFnOnce(Services)) {
 /// Runs a test on the services and the client URL of a new member.
 async fn with_member_and_url(test: impl AsyncFnOnce(Services, String)) {
     let setup = MemberSetup::new("one");
-    let flags = setup.flags(&setup.listing());
+    let flags = setup.flags(&setup.initial_cluster_entry());
     let extra_flags = ["--backend=memory", "--raft-log=memory", "--bcrypt-cost=4"];
     let config = Config::from_flags(flags.iter().map(String::as_str).chain(extra_flags));
     let member = soon(Member::start(config.expect("the flags are valid"))).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use client::{Client, Options};
 use futures_util::{Stream, stream};
-use harness::PATIENCE;
+use harness::WAIT_MAX;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::etcdserverpb::auth_server::AuthServer;
@@ -145,7 +145,7 @@ impl MockMember {
     pub(crate) fn shut_down(&mut self) {
         let runtime = self.runtime.take().expect("the member runs");
         // A runtime cannot be shut down with a timeout on another runtime's thread.
-        let shutdown = thread::spawn(move || runtime.shutdown_timeout(PATIENCE));
+        let shutdown = thread::spawn(move || runtime.shutdown_timeout(WAIT_MAX));
         shutdown.join().expect("a runtime ends");
     }
 
@@ -179,8 +179,8 @@ pub(crate) fn cluster<const N: usize>() -> ([MockMember; N], Client) {
 /// Options whose timeouts only end a test that hangs. The client sends no pings.
 pub(crate) fn options(endpoints: impl IntoIterator<Item = String>) -> Options {
     Options {
-        connect_timeout: PATIENCE,
-        timeout: Some(PATIENCE),
+        connect_timeout: WAIT_MAX,
+        timeout: Some(WAIT_MAX),
         keep_alive_every: Duration::from_secs(86_400),
         ..Options::new(endpoints)
     }

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 use std::thread;
 
-use harness::postgres::{Postgres, Replication, USER, url_of};
-use harness::{PATIENCE, eventually, free_address};
+use harness::postgres::{Postgres, Replication, USER, url_for};
+use harness::{WAIT_MAX, eventually, free_address};
 use journal::{CheckpointId, Error, FaultKind, Journal};
 use journal_postgres::Database;
 use units::{Index, Term};
@@ -14,13 +14,13 @@ use crate::{FENCE, append, create_with_leader, expect_unknown_outcome, open};
 #[test]
 fn a_read_only_database_is_reported_until_it_accepts_writes() {
     let server = Postgres::start();
-    let url = url_of(&[&free_address(), server.address()]);
+    let url = url_for(&[&free_address(), server.address()]);
     let mut journal = create_with_leader(&url, "a");
     let mut reader = open(&url, "a");
     reader.head().unwrap();
     server.set("default_transaction_read_only", "on");
     // An open session gets the setting by a signal.
-    let fault = eventually(PATIENCE, "a fault", || reader.head().err().ok_or("none"));
+    let fault = eventually(WAIT_MAX, "a fault", || reader.head().err().ok_or("none"));
     assert_eq!(fault.kind, FaultKind::ReadOnly, "{fault}");
     journal.rest();
     assert_eq!(expect_unknown_outcome(append(&mut journal, 1)).kind, FaultKind::ReadOnly);
@@ -36,7 +36,7 @@ fn a_standby_is_never_read() {
     primary.wait_for_replay(&standby);
     assert_eq!(open(&standby.url(), "a").head().unwrap_err().kind, FaultKind::ReadOnly);
     primary.kill();
-    let both = url_of(&[primary.address(), standby.address()]);
+    let both = url_for(&[primary.address(), standby.address()]);
     let fault = open(&both, "a").head().unwrap_err();
     assert_eq!(fault.kind, FaultKind::Unreachable);
     assert!(fault.detail.contains(primary.address()) && fault.detail.contains("standby"));
@@ -47,7 +47,7 @@ fn a_silent_host_is_skipped() {
     let server = Postgres::start();
     let silent = TcpListener::bind(free_address()).unwrap();
     let silent_address = silent.local_addr().unwrap().to_string();
-    assert_eq!(open(&url_of(&[&silent_address, server.address()]), "a").head(), Ok(None));
+    assert_eq!(open(&url_for(&[&silent_address, server.address()]), "a").head(), Ok(None));
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_warning_before_the_commit_does_not_fail_a_write() {
 fn new_connections_avoid_a_host_that_lacks_the_newer_data() {
     let (current, deposed) = (Postgres::start(), Postgres::start());
     create_with_leader(&current.url(), "a").put_piece(CheckpointId(1), 0, b"piece").unwrap();
-    let url = url_of(&[current.address(), deposed.address()]);
+    let url = url_for(&[current.address(), deposed.address()]);
     let database = Database::new(&url, "a", None).unwrap();
     let mut leader = database.open();
     append(&mut leader, 1).unwrap();

@@ -1,7 +1,7 @@
 //! The contract's suite: on one server, on one with a standby, and through a pooler.
 
-use harness::postgres::{PgBouncer, Postgres, Replication, url_of};
-use harness::{PATIENCE, eventually};
+use harness::postgres::{PgBouncer, Postgres, Replication, url_for};
+use harness::{WAIT_MAX, eventually};
 use journal::Journal;
 use journal::suite::{self, World};
 
@@ -34,7 +34,7 @@ impl World for Servers {
             }
             None => self.primary.restart(),
         }
-        eventually(PATIENCE, "a new primary", || open(&self.url, "none").head());
+        eventually(WAIT_MAX, "a new primary", || open(&self.url, "none").head());
     }
 }
 
@@ -48,7 +48,7 @@ fn one_server_passes_the_suite() {
 fn a_server_with_a_synchronous_standby_passes_the_suite() {
     let primary = Postgres::start();
     let standby = primary.standby(Replication::Synchronous);
-    let url = url_of(&[standby.address(), primary.address()]);
+    let url = url_for(&[standby.address(), primary.address()]);
     suite::run(&mut Servers { url, primary, standby: Some(standby) });
 }
 

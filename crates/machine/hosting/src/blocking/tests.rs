@@ -99,7 +99,7 @@ fn wait_idle(queue: &BlockingQueue<Recorder>) -> Recorder {
 
 #[test]
 fn a_sleeping_worker_is_woken_by_work_an_earlier_deadline_or_close() {
-    let timeout = harness::PATIENCE;
+    let timeout = harness::WAIT_MAX;
     let queue = Arc::new(queue());
     let (thread, progress) = serve(&queue);
     queue.post(1);

@@ -140,7 +140,7 @@ async fn a_leader_that_stops_does_not_choose_a_successor_that_lags() {
     for (lagging, current) in [(0, 1), (1, 0)] {
         let (mut cluster, old_leader, followers) = cluster_with_lease(|config| {
             disable_timeout(config);
-            config.consensus.election_timeout = harness::PATIENCE;
+            config.consensus.election_timeout = harness::WAIT_MAX;
         })
         .await;
         cluster.network.lose(old_leader, followers[lagging], usize::MAX);

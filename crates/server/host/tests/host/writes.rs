@@ -57,7 +57,7 @@ async fn concurrent_writes_on_all_members_are_applied() {
 async fn a_stopping_leader_transfers_leadership() {
     // A member that stops waits for its successor for this time.
     let mut cluster =
-        TestCluster::with_config(3, |config| config.consensus.election_timeout = harness::PATIENCE);
+        TestCluster::with_config(3, |config| config.consensus.election_timeout = harness::WAIT_MAX);
     let old_leader = cluster.leader().await;
     write(cluster.member(old_leader), "a", "1").await;
     let term = cluster.member(cluster.other_than(old_leader)).leading().leadership.term;

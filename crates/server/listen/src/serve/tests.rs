@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
-use harness::PATIENCE;
+use harness::WAIT_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::watch::{self, Sender};
@@ -35,7 +35,7 @@ fn serve(listeners: Listeners, router: Router, options: Options) -> (Sender<bool
             ConnectionThreads::per_core(),
             options,
             stopped,
-            PATIENCE,
+            WAIT_MAX,
         )),
     )
 }

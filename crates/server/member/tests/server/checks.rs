@@ -36,7 +36,7 @@ async fn health_and_metrics_are_served_at_the_metrics_urls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_waits_for_its_cluster_is_live_but_not_ready() {
     let [node, other, metrics] = ["one", "other", "none"].map(TestNode::new);
-    let cluster = format!("{},{}", node.listing(), other.listing());
+    let cluster = format!("{},{}", node.initial_cluster_entry(), other.initial_cluster_entry());
     let flag = format!("--listen-metrics-urls={}", metrics.client_url);
     let starting = tokio::spawn(Member::start(node.config(&cluster, &[&flag])));
     let address = metrics.client_url.trim_start_matches("http://");

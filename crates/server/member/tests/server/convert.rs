@@ -113,12 +113,12 @@ fn config_at(node: &TestNode, data: &Path, cluster: &str, (log, engine): (&str, 
 /// A member with data that is stopped and does not use its files, and the hash of its keyspace.
 async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
     let node = TestNode::new("one");
-    let config = config_at(&node, &node.data_dir(), &node.listing(), (log, engine));
+    let config = config_at(&node, &node.data_dir(), &node.initial_cluster_entry(), (log, engine));
     let member = start(config).await;
     fill(&node).await;
     let hash = hash(&node).await;
     stop(member).await;
-    let scratch = node.folder.path().join("scratch");
+    let scratch = node.dir.path().join("scratch");
     convert_when_unlocked(&conversion(&node, &scratch, log, engine)).await;
     fs::remove_dir_all(scratch).expect("it can be removed");
     (node, hash)
@@ -142,14 +142,15 @@ async fn every_engine_and_log_converts_to_every_other() {
             round += 1;
             let to_log = &logs[round / 2 % logs.len()];
             let what = format!("{log} {engine} to {to_log} {to_engine}");
-            let output = node.folder.path().join(format!("to-{to_log}-{to_engine}"));
+            let output = node.dir.path().join(format!("to-{to_log}-{to_engine}"));
             let converted = convert(&conversion(&node, &output, to_log, to_engine));
             let converted = converted.unwrap_or_else(|error| panic!("{what}: {error}"));
             assert_eq!(converted.hash, expected_hash, "{what}");
             assert!(converted.entries > 0 && converted.repaired.is_none(), "{converted:?}");
             assert!(read_tree(&node.data_dir()) == before, "{what} changed the source");
             assert_eq!(file_names(&output), ["member"], "{what}");
-            let config = config_at(&node, &output, &node.listing(), (to_log, to_engine));
+            let config =
+                config_at(&node, &output, &node.initial_cluster_entry(), (to_log, to_engine));
             let member = start(config).await;
             assert_eq!(hash(&node).await, expected_hash, "{what}");
             assert_eq!(lease_keys(&node).await, 3, "{what}");
@@ -170,7 +171,7 @@ async fn a_converted_member_rejoins_its_cluster() {
         let node = &nodes[nth];
         stop(members.remove(0)).await;
         put(&nodes[(nth + 1) % 3], "meanwhile", "1").await;
-        let output = node.folder.path().join("converted");
+        let output = node.dir.path().join("converted");
         convert_when_unlocked(&conversion(node, &output, to.0, to.1)).await;
         members.push(start(config_at(node, &output, &cluster, to)).await);
         put(node, "here", "2").await;
@@ -192,13 +193,13 @@ async fn a_member_rejects_a_partially_converted_directory() {
     let (node, expected_hash) = stopped_with_data("wal", "lsm").await;
     let before = read_tree(&node.data_dir());
     let mut steps = Vec::new();
-    let complete = conversion(&node, &node.folder.path().join("whole"), "wal", "lsm");
+    let complete = conversion(&node, &node.dir.path().join("whole"), "wal", "lsm");
     let record_step = |progress: Progress| steps.push(progress.step);
     complete.run(&Parts::compiled_in(), &mut { record_step }).expect("it is converted");
     steps.dedup();
     assert_eq!(steps, [Step::Copy, Step::Hash, Step::Move, Step::MoveLog, Step::Check]);
     for step in steps {
-        let output = node.folder.path().join(format!("{step:?}"));
+        let output = node.dir.path().join(format!("{step:?}"));
         let conversion = conversion(&node, &output, "wal", "lsm");
         let mut abort = |progress: Progress| {
             if progress.step == step {
@@ -210,7 +211,7 @@ async fn a_member_rejects_a_partially_converted_directory() {
         let aborted = panic.downcast_ref::<AbortAt>().expect("there is no other panic");
         assert_eq!(aborted.0, step);
         for parts in [("wal", "lsm"), ("sled", "redb")] {
-            let config = config_at(&node, &output, &node.listing(), parts);
+            let config = config_at(&node, &output, &node.initial_cluster_entry(), parts);
             let refused = Member::start(config).await.err().expect("it is not finished");
             assert!(refused.to_string().contains("is not finished: remove it"), "{refused}");
         }
@@ -241,11 +242,11 @@ async fn a_conversion_detects_corruption_and_does_not_copy_it() {
     assert!(large.len() >= 2, "a segment and a table at least: {large:?}");
     for path in large {
         damage(path);
-        let output = node.folder.path().join("output");
+        let output = node.dir.path().join("output");
         let conversion = conversion(&node, &output, "sled", "redb");
         let error = convert(&conversion).expect_err("it is damaged");
         assert!(error.to_string().contains("damaged"), "{}: {error}", path.display());
-        let config = config_at(&node, &output, &node.listing(), ("sled", "redb"));
+        let config = config_at(&node, &output, &node.initial_cluster_entry(), ("sled", "redb"));
         Member::start(config).await.err().expect("it is not finished");
         fs::remove_dir_all(&output).expect("it can be removed");
         fs::write(path, &intact[path]).expect("it is written");
@@ -259,7 +260,8 @@ async fn a_directory_in_use_is_not_converted() {
     let node = TestNode::new("one");
     for parts in [("wal", "lsm"), ("sled", "redb")] {
         let data = TempDir::new().expect("there is room for a folder");
-        let member = start(config_at(&node, data.path(), &node.listing(), parts)).await;
+        let member =
+            start(config_at(&node, data.path(), &node.initial_cluster_entry(), parts)).await;
         let output = data.path().with_extension("output");
         let mut conversion = conversion(&node, &output, "wal", "lsm");
         conversion.data_dir = data.path().to_owned();
@@ -274,11 +276,11 @@ async fn a_directory_in_use_is_not_converted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_conversion_changes_no_file() {
     let (node, _) = stopped_with_data("wal", "lsm").await;
-    let before = read_tree(node.folder.path());
-    let output = node.folder.path().join("output");
+    let before = read_tree(node.dir.path());
+    let output = node.dir.path().join("output");
     let refused = |conversion: &Conversion| {
         let error = convert(conversion).expect_err("it is refused").to_string();
-        assert!(read_tree(node.folder.path()) == before && !output.exists(), "{error}");
+        assert!(read_tree(node.dir.path()) == before && !output.exists(), "{error}");
         error
     };
     let valid = || conversion(&node, &output, "wal", "redb");
@@ -296,9 +298,9 @@ async fn a_rejected_conversion_changes_no_file() {
     assert!(refused(&inside).ends_with("choose an output directory outside it"));
     let same = Conversion { output_dir: node.data_dir(), ..valid() };
     assert!(refused(&same).ends_with("is not empty"));
-    let missing = Conversion { data_dir: node.folder.path().join("nothing"), ..valid() };
+    let missing = Conversion { data_dir: node.dir.path().join("nothing"), ..valid() };
     assert!(refused(&missing).ends_with("holds no data"));
-    let elsewhere = Conversion { wal_dir: Some(node.folder.path().join("wal")), ..valid() };
+    let elsewhere = Conversion { wal_dir: Some(node.dir.path().join("wal")), ..valid() };
     assert!(refused(&elsewhere).contains("set --wal-dir to that; etcdutl snapshot salvage"));
 }
 
@@ -306,12 +308,12 @@ async fn a_rejected_conversion_changes_no_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversion_reads_the_log_from_a_separate_wal_dir() {
     let node = TestNode::new("one");
-    let wal_dir = node.folder.path().join("elsewhere");
+    let wal_dir = node.dir.path().join("elsewhere");
     let flag = format!("--wal-dir={}", wal_dir.display());
     let member = start(node.solo_config(&[&flag])).await;
     put(&node, "a", "1").await;
     stop(member).await;
-    let output = node.folder.path().join("output");
+    let output = node.dir.path().join("output");
     let conversion = Conversion {
         wal_dir: Some(wal_dir),
         backend: None,
@@ -320,7 +322,8 @@ async fn a_conversion_reads_the_log_from_a_separate_wal_dir() {
     };
     let converted = convert_when_unlocked(&conversion).await;
     assert_eq!(converted.from, converted.to);
-    let member = start(config_at(&node, &output, &node.listing(), ("wal", "lsm"))).await;
+    let member =
+        start(config_at(&node, &output, &node.initial_cluster_entry(), ("wal", "lsm"))).await;
     assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
     stop(member).await;
 }

@@ -24,8 +24,8 @@ async fn a_format_1_data_directory_opens_without_loss() {
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1.tar.gz");
     // No process is started, because it would share the sockets of other tests for a moment.
     let archive = GzDecoder::new(fs::File::open(fixture).expect("the fixture exists"));
-    tar::Archive::new(archive).unpack(node.folder.path()).expect("the fixture is an archive");
-    fs::rename(node.folder.path().join("format-1"), node.folder.path().join("data"))
+    tar::Archive::new(archive).unpack(node.dir.path()).expect("the fixture is an archive");
+    fs::rename(node.dir.path().join("format-1"), node.dir.path().join("data"))
         .expect("the archive holds the directory");
 
     let mut sizes = Vec::new();

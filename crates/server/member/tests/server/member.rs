@@ -28,7 +28,7 @@ async fn a_data_directory_is_locked_by_its_member() {
     let (node, elsewhere) = (TestNode::new("one"), TestNode::new("one"));
     let member = start(node.solo_config(&[])).await;
     let mut config = elsewhere.solo_config(&[]);
-    config.data_dir = node.folder.path().join("data");
+    config.data_dir = node.dir.path().join("data");
     let second = Member::start(config).await.err().expect("it is in use");
     assert!(second.to_string().ends_with("is in use by another process"), "{second}");
     put(&node, "a", "1").await;
@@ -50,8 +50,8 @@ async fn an_incomplete_etcd_data_directory_is_not_modified() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_first_start_creates_no_files() {
     let (node, other) = (TestNode::new("one"), TestNode::new("two"));
-    let unlisted = node.config(&other.listing(), &[]);
-    let both = format!("{},{}", node.listing(), other.listing());
+    let unlisted = node.config(&other.initial_cluster_entry(), &[]);
+    let both = format!("{},{}", node.initial_cluster_entry(), other.initial_cluster_entry());
     let joining = node.config(&both, &["--initial-cluster-state=existing"]);
     let member = start(other.solo_config(&[])).await;
     for (config, why) in
@@ -59,12 +59,12 @@ async fn a_rejected_first_start_creates_no_files() {
     {
         let refused = Member::start(config).await.err().expect("it is refused");
         assert!(refused.to_string().contains(why), "{refused}");
-        assert_eq!(file_names(node.folder.path()), [""; 0], "{why}");
+        assert_eq!(file_names(node.dir.path()), [""; 0], "{why}");
     }
     stop(member).await;
     let refused = Member::start(joining).await.err().expect("no member answers");
     assert!(refused.to_string().contains("cannot fetch cluster info"), "{refused}");
-    assert_eq!(file_names(node.folder.path()), [""; 0]);
+    assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
 /// Without its log, a member does not know its votes, so it must not create a new log. This also
@@ -72,7 +72,7 @@ async fn a_rejected_first_start_creates_no_files() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
     let node = TestNode::new("one");
-    let elsewhere = node.folder.path().join("elsewhere");
+    let elsewhere = node.dir.path().join("elsewhere");
     let flag = format!("--wal-dir={}", elsewhere.display());
     let member = start(node.solo_config(&[&flag])).await;
     put(&node, "a", "1").await;
@@ -116,7 +116,7 @@ async fn three_members_form_a_cluster_and_a_fourth_can_join() {
     for node in &nodes {
         assert_eq!(get(node, "k").await.as_deref(), Some(&b"v"[..]));
     }
-    let cluster = format!("{cluster},{}", joining.listing());
+    let cluster = format!("{cluster},{}", joining.initial_cluster_entry());
     let config = joining.config(&cluster, &["--initial-cluster-state=existing"]);
     members.push(start(config).await);
     assert_eq!(get(&joining, "k").await.as_deref(), Some(&b"v"[..]));

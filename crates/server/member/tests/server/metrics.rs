@@ -174,7 +174,7 @@ async fn add_and_promote_learner(
     while engine_syncs(node).await < before + 2.0 {
         put(node, "filler", "to be sent as a snapshot").await;
     }
-    let listing = format!("{},{}", node.listing(), learner.listing());
+    let listing = format!("{},{}", node.initial_cluster_entry(), learner.initial_cluster_entry());
     let mut flags = vec!["--initial-cluster-state=existing"];
     flags.extend(more);
     let member = start(learner.config(&listing, &flags)).await;

@@ -24,7 +24,7 @@ async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
             tokio::spawn(serve_connection(stream, endpoints.clone()));
         }
     });
-    format!("{},{}", node.listing(), etcd.listing())
+    format!("{},{}", node.initial_cluster_entry(), etcd.initial_cluster_entry())
 }
 
 /// Answers the requests of one connection.
@@ -60,7 +60,7 @@ async fn joining_an_unsupported_etcd_fails_with_its_version_and_creates_no_files
     let refused = within("the refusal", Member::start(config)).await.err();
     let refused = refused.expect("it is refused").to_string();
     assert!(refused.contains("runs etcd 3.3.9: etcdd can run only beside"), "{refused}");
-    assert_eq!(file_names(node.folder.path()), [""; 0]);
+    assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
 /// In a closed cluster, the placeholder is written only after the member has joined.

@@ -157,7 +157,7 @@ async fn a_data_directory_opens_only_with_the_components_that_wrote_it() {
 async fn solo_consensus_rejects_additional_members() {
     let (node, other) = (TestNode::new("one"), TestNode::new("two"));
     let solo = ["--consensus=solo"];
-    let both = format!("{},{}", node.listing(), other.listing());
+    let both = format!("{},{}", node.initial_cluster_entry(), other.initial_cluster_entry());
     assert_eq!(
         start_error(node.config(&both, &solo)).await,
         "--consensus=solo supports a cluster size of at most 1, but --initial-cluster has 2 members"

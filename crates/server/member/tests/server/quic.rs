@@ -35,7 +35,7 @@ async fn a_member_joins_and_restarts_over_quic() {
          URLs with quic://)"
     );
     add_voter(&first, &second.peer_url).await.expect("it is added");
-    let cluster = format!("{},{}", first.listing(), second.listing());
+    let cluster = format!("{},{}", first.initial_cluster_entry(), second.initial_cluster_entry());
     let joining = || second.config(&cluster, &["--initial-cluster-state=existing"]);
     let joined = start(joining()).await;
     assert_eq!(get(&second, "a").await.as_deref(), Some(&b"1"[..]));

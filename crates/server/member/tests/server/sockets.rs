@@ -5,7 +5,7 @@ use crate::test_node::{TestNode, add_voter, get, put, start, stop};
 /// A member whose peers connect to a socket in its folder.
 fn with_unix_peer_url(name: &str) -> TestNode {
     let mut node = TestNode::new(name);
-    node.peer_url = format!("unix://{}", node.folder.path().join("peers").display());
+    node.peer_url = format!("unix://{}", node.dir.path().join("peers").display());
     node
 }
 
@@ -15,7 +15,7 @@ async fn peers_can_connect_over_unix_sockets() {
     let first_member = start(first.solo_config(&[])).await;
     add_voter(&first, &second.peer_url).await.expect("it is added");
     // The new member asks the first one over its socket for the list of members.
-    let cluster = format!("{},{}", first.listing(), second.listing());
+    let cluster = format!("{},{}", first.initial_cluster_entry(), second.initial_cluster_entry());
     let joined = start(second.config(&cluster, &["--initial-cluster-state=existing"])).await;
     put(&second, "a", "1").await;
     assert_eq!(get(&first, "a").await.as_deref(), Some(&b"1"[..]));

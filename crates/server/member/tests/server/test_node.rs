@@ -69,7 +69,7 @@ impl TestNode {
 
     /// The configuration of this member as the only one of its cluster.
     pub(crate) fn solo_config(&self, extra_flags: &[&str]) -> Config {
-        self.config(&self.listing(), extra_flags)
+        self.config(&self.initial_cluster_entry(), extra_flags)
     }
 
     pub(crate) async fn connect(&self) -> Channel {
@@ -84,7 +84,7 @@ impl TestNode {
 
 /// The value of `--initial-cluster` for these members.
 pub(crate) fn initial_cluster(nodes: &[TestNode]) -> String {
-    nodes.iter().map(|node| node.listing()).collect::<Vec<_>>().join(",")
+    nodes.iter().map(|node| node.initial_cluster_entry()).collect::<Vec<_>>().join(",")
 }
 
 pub(crate) async fn start(config: Config) -> Member {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use harness::{member_tls_flags, own_host};
+use harness::{loopback_ip, member_tls_flags};
 use server::{Config, Error, Member};
 use tempfile::TempDir;
 use tls::authority::{Authority, Subject};
@@ -41,7 +41,7 @@ impl TestPki {
         ca.certify(Subject::here("client")).write(self.files.path(), "client");
         for node in nodes {
             let subject =
-                Subject { hosts: &["127.0.0.1", &own_host()], ..Subject::here(&node.name) };
+                Subject { hosts: &["127.0.0.1", &loopback_ip()], ..Subject::here(&node.name) };
             ca.certify(subject).write(self.files.path(), &node.name);
         }
     }
@@ -104,9 +104,9 @@ async fn a_member_joins_over_tls() {
     pki.trust(&[&ca]);
     pki.issue_all(&ca, &nodes);
     let [first, second] = &nodes;
-    let one = start(pki.config(first, &first.listing(), &[])).await;
+    let one = start(pki.config(first, &first.initial_cluster_entry(), &[])).await;
     add_voter(first, &second.peer_url).await.expect("it is added");
-    let both = format!("{},{}", first.listing(), second.listing());
+    let both = format!("{},{}", first.initial_cluster_entry(), second.initial_cluster_entry());
     let two = start(pki.config(second, &both, &["--initial-cluster-state=existing"])).await;
     put(second, "k", "v").await;
     assert_eq!(get(first, "k").await.as_deref(), Some(&b"v"[..]));
@@ -124,13 +124,13 @@ async fn auto_tls_generates_self_signed_certificates() {
     for node in &nodes {
         assert_eq!(get(node, "k").await.as_deref(), Some(&b"v"[..]));
         for kind in ["client", "peer"] {
-            let mut generated = file_names(&node.folder.path().join("data/fixtures").join(kind));
+            let mut generated = file_names(&node.dir.path().join("data/fixtures").join(kind));
             generated.sort();
             assert_eq!(generated, ["cert.pem", "key.pem"]);
         }
     }
     // A client can trust the certificate that the member has made.
-    let trusted = Some(nodes[0].folder.path().join("data/fixtures/client/cert.pem"));
+    let trusted = Some(nodes[0].dir.path().join("data/fixtures/client/cert.pem"));
     let verifying = Connector::new(&Settings { trusted, ..Settings::default() }, &ALPN_PROTOCOLS);
     nodes[0].connector = Some(verifying);
     assert_eq!(get(&nodes[0], "k").await.as_deref(), Some(&b"v"[..]));
@@ -141,10 +141,10 @@ async fn auto_tls_generates_self_signed_certificates() {
 async fn missing_certificate_files_prevent_startup() {
     let pki = TestPki::new();
     let node = TestNode::with_tls("a", pki.client());
-    let refused = Member::start(pki.config(&node, &node.listing(), &[])).await;
+    let refused = Member::start(pki.config(&node, &node.initial_cluster_entry(), &[])).await;
     let refused = refused.err().expect("the files are missing");
     let path = pki.path("a.pem").display().to_string();
     assert_eq!(refused.to_string(), format!("open {path}: no such file or directory"));
     assert!(matches!(refused, Error::Tls(_)), "{refused:?}");
-    assert_eq!(file_names(node.folder.path()), [""; 0]);
+    assert_eq!(file_names(node.dir.path()), [""; 0]);
 }

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use harness::{PATIENCE, Process, eventually, installed, output};
+use harness::{Process, WAIT_MAX, eventually, installed, output};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, TLS};
+use crate::cluster::{Cluster, TLS_DIR};
 
 /// The API server logs this when one of its watches on etcd fails.
 const FAILED_WATCH: &str = "watch chan error";
@@ -30,15 +30,15 @@ impl ApiServer {
         command.args(["--advertise-address=192.0.2.1", "--bind-address=127.0.0.1"]);
         // It logs a compacted watch only from this level on.
         command.arg("--vmodule=watcher=2");
-        command.arg(format!("--service-account-key-file={TLS}/root.pem"));
-        command.arg(format!("--service-account-signing-key-file={TLS}/root-key.pem"));
+        command.arg(format!("--service-account-key-file={TLS_DIR}/root.pem"));
+        command.arg(format!("--service-account-signing-key-file={TLS_DIR}/root-key.pem"));
         let process = Process::spawn(&mut command, Some(Path::new("kube-apiserver.log")));
         wait_until_ready();
         let metrics = curl(&format!("{}/metrics", cluster.urls(&[member]))).expect("it serves");
         let watches = metrics
             .lines()
             .find_map(|line| line.strip_prefix("etcd_debugging_mvcc_watcher_total ")?.parse().ok());
-        let etcdctl = |words: &str| cluster.etcdctl(&[member], words).expect("it serves");
+        let etcdctl = |arguments: &str| cluster.etcdctl(&[member], arguments).expect("it serves");
         etcdctl("put other 1");
         let put: Value = serde_json::from_str(&etcdctl("put other 2 -w json")).expect("it is JSON");
         etcdctl(&format!("compact {}", put["header"]["revision"]));
@@ -54,14 +54,14 @@ impl ApiServer {
 }
 
 fn wait_until_ready() {
-    eventually(PATIENCE, "the API server", || curl("https://127.0.0.1:6443/readyz"));
+    eventually(WAIT_MAX, "the API server", || curl("https://127.0.0.1:6443/readyz"));
 }
 
 fn curl(url: &str) -> Result<String, String> {
     let mut command = Command::new("curl");
     command.args(["-fksS", "--noproxy", "*", "-H", "Authorization: Bearer token", url]);
-    let ended = output(&mut command, "", PATIENCE);
+    let result = output(&mut command, "", WAIT_MAX);
     let [out, err] =
-        [ended.stdout, ended.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
-    if ended.status.success() { Ok(out) } else { Err(err) }
+        [result.stdout, result.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+    if result.status.success() { Ok(out) } else { Err(err) }
 }

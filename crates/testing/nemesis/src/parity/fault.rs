@@ -4,20 +4,20 @@ use std::thread;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use nemesis::Weather;
-use powercut::Calls;
+use nemesis::LinkQuality;
+use powercut::IoCalls;
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
-use crate::plan::Kind;
-use crate::timeline::note;
+use crate::plan::SetupKind;
+use crate::timeline::record_event;
 
 const SHORT: Duration = Duration::from_secs(3);
 
 /// Longer than each timeout and TTL of the applications.
 const LONG: Duration = Duration::from_secs(15);
 
-const LOSSY: Weather = Weather { lost_percent: 25, ..Weather::CALM };
+const LOSSY: LinkQuality = LinkQuality { lost_percent: 25, ..LinkQuality::PERFECT };
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
 pub(super) enum ParityFault {
@@ -39,26 +39,28 @@ pub(super) enum ParityFault {
 
 impl ParityFault {
     /// The members, beginning with the one that the fault hits.
-    pub(super) fn order(self, cluster: &mut Cluster) -> Vec<usize> {
-        let (leader, mut members) = (cluster.settle(), cluster.members());
+    pub(super) fn members_by_target(self, cluster: &mut Cluster) -> Vec<usize> {
+        let (leader, mut members) = (cluster.wait_until_healthy(), cluster.members());
         members.sort_by_key(|&at| (at == leader) != (self == Self::Drain));
         members
     }
 
     /// Returns when the fault has ended.
     pub(super) fn inject(self, cluster: &mut Cluster, members: &[usize]) {
-        let hit = members[0];
-        note("fault", &format!("{self:?} m{hit}"));
+        let target = members[0];
+        record_event("fault", &format!("{self:?} m{target}"));
         match self {
-            Self::ShortPartition | Self::LongPartition => cluster.link.cut_off(hit),
-            Self::LostQuorum => cluster.link.set(Weather::CUT, |_, _| true),
-            Self::PacketLoss => cluster.link.set(LOSSY, |from, to| from == hit || to == hit),
-            Self::StalledDisk => cluster.machines[hit].disk.stall(Calls::Syncs),
+            Self::ShortPartition | Self::LongPartition => cluster.network.isolate(target),
+            Self::LostQuorum => cluster.network.set(LinkQuality::DOWN, |_, _| true),
+            Self::PacketLoss => {
+                cluster.network.set(LOSSY, |from, to| from == target || to == target)
+            }
+            Self::StalledDisk => cluster.machines[target].disk.stall(IoCalls::Syncs),
             Self::Drain => drain(cluster, members),
             Self::RollingRestart => {
                 for &at in members {
                     cluster.machines[at].stop(Signal::TERM);
-                    cluster.settle();
+                    cluster.wait_until_healthy();
                     // Go's client needs a moment to reconnect.
                     thread::sleep(SHORT);
                 }
@@ -66,14 +68,14 @@ impl ParityFault {
             }
         }
         thread::sleep(if self == Self::ShortPartition { SHORT } else { LONG });
-        cluster.link.set(Weather::CALM, |_, _| true);
-        cluster.machines[hit].mend_disk();
-        note("heal", "all");
+        cluster.network.set(LinkQuality::PERFECT, |_, _| true);
+        cluster.machines[target].heal_disk();
+        record_event("heal", "all");
     }
 }
 
 fn drain(cluster: &Cluster, members: &[usize]) {
-    let command = if cluster.setup.kind == Kind::Etcd {
+    let command = if cluster.setup.kind == SetupKind::Etcd {
         let status = cluster.etcdctl(&members[1..2], "endpoint status").expect("the member serves");
         format!("move-leader {}", status.split(", ").nth(1).expect("the status has an ID"))
     } else {

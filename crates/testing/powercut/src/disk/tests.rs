@@ -6,7 +6,7 @@ use std::io::Write;
 use std::process::Command;
 use std::{env, thread};
 
-use harness::{PATIENCE, Process, until};
+use harness::{Process, WAIT_MAX, until};
 
 use super::*;
 use crate::{KEEP_NAMES, KILL_ONLY, LOSE_ALL};
@@ -15,10 +15,10 @@ fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Everything that `look` finds after power cuts at this moment.
-fn outcomes<T: Ord>(disk: &Disk, look: impl Fn() -> T) -> BTreeSet<T> {
+/// Everything that `observe` finds after power cuts at this moment.
+fn outcomes<T: Ord>(disk: &Disk, observe: impl Fn() -> T) -> BTreeSet<T> {
     let image = disk.images().remove(0);
-    (0..200).inspect(|seed| disk.load(&image, *seed)).map(|_| look()).collect()
+    (0..200).inspect(|seed| disk.load(&image, *seed)).map(|_| observe()).collect()
 }
 
 fn is_mounted(path: &Path) -> bool {
@@ -26,7 +26,7 @@ fn is_mounted(path: &Path) -> bool {
 }
 
 #[test]
-fn a_file_needs_its_own_sync_and_that_of_its_directory() {
+fn a_file_is_durable_only_after_syncing_it_and_its_directory() {
     let disk = Disk::temporary();
     let file = disk.path().join("file");
     disk.record();
@@ -64,10 +64,10 @@ fn unsynced_sectors_survive_in_any_combination() {
 fn a_rename_is_atomic_and_precedes_the_removal_of_its_directory() {
     let disk = Disk::temporary();
     let names = ["a", "a/old", "new", "other"];
-    let [folder, old, new, other] = names.map(|name| disk.path().join(name));
-    fs::create_dir(&folder).and_then(|()| fs::write(&old, "")).unwrap();
+    let [dir, old, new, other] = names.map(|name| disk.path().join(name));
+    fs::create_dir(&dir).and_then(|()| fs::write(&old, "")).unwrap();
     disk.write_back();
-    fs::rename(old, new).and_then(|()| fs::remove_dir(folder)).unwrap();
+    fs::rename(old, new).and_then(|()| fs::remove_dir(dir)).unwrap();
     fs::write(other, "").unwrap();
     let exists = |name: &&str| disk.path().join(name).exists();
     let found = outcomes(&disk, || Vec::from_iter(names.into_iter().filter(exists)).join(" "));
@@ -76,7 +76,7 @@ fn a_rename_is_atomic_and_precedes_the_removal_of_its_directory() {
 }
 
 #[test]
-fn a_planned_cut_fails_its_sync_and_all_open_files() {
+fn a_scheduled_power_cut_fails_the_sync_and_invalidates_open_files() {
     let disk = Disk::temporary();
     let path = disk.path().join("file");
     let mut file = File::create(&path).unwrap();
@@ -93,9 +93,9 @@ fn a_planned_cut_fails_its_sync_and_all_open_files() {
 fn failing_and_full_disks_recover() {
     let disk = Disk::temporary();
     let file = disk.path().join("file");
-    disk.fail(Calls::Syncs);
+    disk.fail(IoCalls::Syncs);
     assert!(fs::write(&file, "").is_ok() && sync(&file).is_err());
-    disk.fail(Calls::Writes);
+    disk.fail(IoCalls::Writes);
     assert!(fs::read(&file).is_ok() && fs::write(&file, "x").is_err());
     disk.resume();
     disk.set_capacity(1 << 20);
@@ -103,7 +103,7 @@ fn failing_and_full_disks_recover() {
     let space = rustix::fs::statvfs(&file).unwrap();
     assert_eq!((space.f_blocks, space.f_bavail, space.f_frsize), (256, 1, 4096));
     assert_eq!(fs::write(&file, [1; 4097]).unwrap_err().kind(), io::ErrorKind::StorageFull);
-    disk.make_room();
+    disk.unfill();
     fs::write(&file, [1; 4097]).unwrap();
 }
 
@@ -115,21 +115,21 @@ fn a_stalled_call_waits_until_the_disk_resumes_or_its_process_is_killed() {
         fs::write(&path, "").unwrap();
         Process::spawn(Command::new("sync").arg(path), None)
     };
-    disk.stall(Calls::Syncs);
+    disk.stall(IoCalls::Syncs);
     let [mut killed, resumed] = ["a", "b"].map(start);
     until("both syncs wait", || disk.stalled_calls() == 2);
     killed.kill();
     disk.resume();
-    assert_eq!((resumed.end(), disk.syncs()), (Some(0), 1));
+    assert_eq!((resumed.wait_for_exit(), disk.syncs()), (Some(0), 1));
 }
 
 #[test]
-fn a_mount_ends_with_its_disk_and_with_a_killed_process() {
+fn a_mount_ends_when_the_disk_is_dropped_or_its_process_is_killed() {
     /// The test runs itself as a child, which gets its mount point in this variable.
     const CHILD: &str = "ETCDD_POWERCUT_CHILD";
     if let Some(path) = env::var_os(CHILD) {
         let disk = Disk::mount(path.as_ref()).unwrap();
-        disk.stall(Calls::Syncs);
+        disk.stall(IoCalls::Syncs);
         let syncing = thread::spawn(move || sync(path.as_ref()));
         until("the sync waits", || disk.stalled_calls() == 1);
         println!("stalled");
@@ -140,11 +140,11 @@ fn a_mount_ends_with_its_disk_and_with_a_killed_process() {
     drop(disk);
     assert!(!is_mounted(&path) && !path.exists());
 
-    let (folder, mut test) = (TempDir::new().unwrap(), Command::new(env::current_exe().unwrap()));
-    test.args(["a_mount_ends", "--nocapture"]).env(CHILD, folder.path());
+    let (dir, mut test) = (TempDir::new().unwrap(), Command::new(env::current_exe().unwrap()));
+    test.args(["a_mount_ends", "--nocapture"]).env(CHILD, dir.path());
     let mut child = Process::spawn(&mut test, None);
-    child.wait_for_line("stalled", PATIENCE).unwrap();
-    assert!(is_mounted(folder.path()));
+    child.wait_for_line("stalled", WAIT_MAX).unwrap();
+    assert!(is_mounted(dir.path()));
     child.kill();
-    until("the mount ends", || !is_mounted(folder.path()));
+    until("the mount ends", || !is_mounted(dir.path()));
 }

@@ -19,7 +19,7 @@ pub(crate) struct LeaseDeadlines {
 
 impl LeaseDeadlines {
     /// The lease must last at least this long from now on.
-    pub(crate) fn renewed(&mut self, now: Time, lease: i64, ttl_s: i64) {
+    pub(crate) fn record_renewal(&mut self, now: Time, lease: i64, ttl_s: i64) {
         self.until.insert(lease, now + seconds(ttl_s));
     }
 
@@ -32,12 +32,17 @@ impl LeaseDeadlines {
     }
 
     /// The member is not the leader any more, so its clock does not count.
-    pub(crate) fn demoted(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.until.clear();
     }
 
     /// Checks a lease that the leader has found expired.
-    pub(crate) fn expired(&self, node: NodeId, now: Time, lease: i64) -> Result<(), Violation> {
+    pub(crate) fn check_expiry(
+        &self,
+        node: NodeId,
+        now: Time,
+        lease: i64,
+    ) -> Result<(), Violation> {
         let until = self.until.get(&lease).copied().unwrap_or_default();
         ensure!(
             now >= until,
@@ -50,24 +55,24 @@ impl LeaseDeadlines {
 }
 
 /// A lease's ID, and the entry that has granted it. Clients use IDs again.
-pub(crate) type Grant = (i64, Index);
+pub(crate) type LeaseGrant = (i64, Index);
 
 /// What all leaders have promised by answering keep-alives, in the simulation's time.
 #[derive(Debug, Default)]
-pub(crate) struct Renewals {
+pub(crate) struct LeaseRenewals {
     /// The leader of each term, and when it had applied the entries of earlier terms.
     promotions: BTreeMap<Term, (NodeId, Time)>,
     /// The last answered renewal of each lease, plus its TTL.
-    promised: BTreeMap<Grant, Time>,
+    valid_until: BTreeMap<LeaseGrant, Time>,
     /// The commands with checkpoints or removals that are not applied, by request ID.
-    under_way: BTreeMap<u64, Checkpoints>,
+    in_flight: BTreeMap<u64, CheckpointProposal>,
     /// The request ID of each member's last such command that was applied.
     last_applied: BTreeMap<NodeId, u64>,
 }
 
 /// A command with checkpoints or removals.
 #[derive(Debug)]
-struct Checkpoints {
+struct CheckpointProposal {
     proposer: NodeId,
     /// The leases that get a checkpoint.
     leases: Vec<i64>,
@@ -75,9 +80,9 @@ struct Checkpoints {
     renewed: Option<i64>,
 }
 
-impl Renewals {
+impl LeaseRenewals {
     /// The leader of a term begins to keep the deadlines of leases.
-    pub(crate) fn promoted(&mut self, now: Time, node: NodeId, term: Term) {
+    pub(crate) fn record_promotion(&mut self, now: Time, node: NodeId, term: Term) {
         self.promotions.entry(term).or_insert((node, now));
     }
 
@@ -85,27 +90,33 @@ impl Renewals {
     ///
     /// A leader that was paused can do so long after its successor's promotion. That promises
     /// nothing, because it answers only after a quorum has confirmed its leadership.
-    pub(crate) fn renewed(&mut self, now: Time, by: (NodeId, Term), grant: Grant, ttl_s: i64) {
-        for command in self.under_way.values_mut() {
+    pub(crate) fn record_renewal(
+        &mut self,
+        now: Time,
+        by: (NodeId, Term),
+        grant: LeaseGrant,
+        ttl_s: i64,
+    ) {
+        for command in self.in_flight.values_mut() {
             if command.proposer == by.0 && command.leases.contains(&grant.0) {
                 command.renewed = Some(grant.0);
             }
         }
-        if self.has_led(by) && self.successions(by.1).all(|at| now <= at + seconds(GRACE_S)) {
-            self.promised.insert(grant, now + seconds(ttl_s));
+        if self.has_led(by) && self.later_promotions(by.1).all(|at| now <= at + seconds(GRACE_S)) {
+            self.valid_until.insert(grant, now + seconds(ttl_s));
         }
     }
 
     /// Checks a lease that a member has found expired. A former leader may be wrong about that,
     /// because it cannot commit the revocation.
-    pub(crate) fn expired(
+    pub(crate) fn check_expiry(
         &self,
         now: Time,
         by: (NodeId, Term),
-        grant: Grant,
+        grant: LeaseGrant,
     ) -> Result<(), Violation> {
-        let is_newest = self.has_led(by) && self.successions(by.1).next().is_none();
-        let until = self.promised.get(&grant).copied().unwrap_or_default();
+        let is_newest = self.has_led(by) && self.later_promotions(by.1).next().is_none();
+        let until = self.valid_until.get(&grant).copied().unwrap_or_default();
         ensure!(
             now >= until || !is_newest,
             "{} expires lease {} at {:?}, but a leader has renewed it until {:?}",
@@ -118,14 +129,15 @@ impl Renewals {
     }
 
     /// A member proposes checkpoints of these leases, and perhaps removals. Request IDs ascend.
-    pub(crate) fn checkpoint_proposed(&mut self, proposer: NodeId, request: u64, leases: Vec<i64>) {
-        self.under_way.insert(request, Checkpoints { proposer, leases, renewed: None });
+    pub(crate) fn record_checkpoint(&mut self, proposer: NodeId, request: u64, leases: Vec<i64>) {
+        self.in_flight.insert(request, CheckpointProposal { proposer, leases, renewed: None });
     }
 
     /// Checks an applied request. Checkpoints and removals must keep their order. A checkpoint must
     /// not follow a later renewal, because the next leader would shorten the lease to it.
-    pub(crate) fn applied(&mut self, request: u64) -> Result<(), Violation> {
-        let Some(Checkpoints { proposer, renewed, .. }) = self.under_way.remove(&request) else {
+    pub(crate) fn check_applied(&mut self, request: u64) -> Result<(), Violation> {
+        let Some(CheckpointProposal { proposer, renewed, .. }) = self.in_flight.remove(&request)
+        else {
             return Ok(());
         };
         let last = self.last_applied.insert(proposer, request).unwrap_or_default();
@@ -139,8 +151,8 @@ impl Renewals {
     }
 
     /// Whether the leader of a later term was promoted in this time.
-    pub(crate) fn is_succeeded_during(&self, term: Term, time: &std::ops::Range<Time>) -> bool {
-        self.successions(term).any(|at| time.contains(&at))
+    pub(crate) fn was_replaced_during(&self, term: Term, time: &std::ops::Range<Time>) -> bool {
+        self.later_promotions(term).any(|at| time.contains(&at))
     }
 
     fn has_led(&self, (node, term): (NodeId, Term)) -> bool {
@@ -148,7 +160,7 @@ impl Renewals {
     }
 
     /// When the leaders of later terms were promoted.
-    fn successions(&self, term: Term) -> impl Iterator<Item = Time> {
+    fn later_promotions(&self, term: Term) -> impl Iterator<Item = Time> {
         self.promotions.range(Term(term.0 + 1)..).map(|(_, (_, at))| *at)
     }
 }

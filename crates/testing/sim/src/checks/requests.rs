@@ -9,19 +9,23 @@ use super::{Checks, Violation, ensure};
 
 impl Checks {
     /// Checks the request in an entry that the model has just applied.
-    pub(super) fn request_applied(&mut self, entry: &Entry) -> Result<(), Violation> {
-        let Some(request) = self.request_in(entry) else { return Ok(()) };
+    pub(super) fn check_applied_once(&mut self, entry: &Entry) -> Result<(), Violation> {
+        let Some(request) = self.request_id(entry) else { return Ok(()) };
         let index = entry.index;
         if let Some(first) = self.requests.insert(request, index) {
-            let words = format!("request {request} is applied twice, at {first} and at {index}");
-            return Err(Violation(words));
+            let message = format!("request {request} is applied twice, at {first} and at {index}");
+            return Err(Violation(message));
         }
         ensure!(!self.refused.contains(&request), "request {request} was refused, but is {index}");
         Ok(())
     }
 
     /// Checks a request whose client gets the result of this entry.
-    pub(crate) fn request_answered(&mut self, request: u64, index: Index) -> Result<(), Violation> {
+    pub(crate) fn check_acknowledged(
+        &mut self,
+        request: u64,
+        index: Index,
+    ) -> Result<(), Violation> {
         self.compared += 1;
         let applied = self.requests.get(&request);
         ensure!(applied == Some(&index), "request {request} is {applied:?}, not {index}");
@@ -29,7 +33,7 @@ impl Checks {
     }
 
     /// Checks a request that a node has refused for any other reason than an unknown outcome.
-    pub(crate) fn request_refused(&mut self, request: u64) -> Result<(), Violation> {
+    pub(crate) fn check_rejected(&mut self, request: u64) -> Result<(), Violation> {
         self.compared += 1;
         self.refused.insert(request);
         let applied = self.requests.get(&request);
@@ -38,9 +42,9 @@ impl Checks {
     }
 
     /// The ID of the entry's request, if it has one.
-    fn request_in(&self, entry: &Entry) -> Option<u64> {
+    fn request_id(&self, entry: &Entry) -> Option<u64> {
         let request = match entry.kind {
-            EntryKind::Normal => self.model.end(entry.index)?.0,
+            EntryKind::Normal => self.model.result_at(entry.index)?.0,
             EntryKind::ConfChange => ConfChange::decode(entry.data.clone()).ok()?.id?,
             EntryKind::ConfChangeV2 => return None,
         };

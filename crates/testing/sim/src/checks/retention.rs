@@ -13,12 +13,12 @@ pub(crate) struct RevisionTimes(Vec<(Time, Revision)>);
 
 impl RevisionTimes {
     /// The member starts with this revision.
-    pub(crate) fn begins(&mut self, now: Time, revision: Revision) {
+    pub(crate) fn reset(&mut self, now: Time, revision: Revision) {
         self.0 = vec![(now, revision)];
     }
 
     /// Reads see this revision from now on.
-    pub(crate) fn reaches(&mut self, now: Time, revision: Revision) {
+    pub(crate) fn record(&mut self, now: Time, revision: Revision) {
         if self.newest() != revision {
             self.0.push((now, revision));
         }
@@ -36,7 +36,7 @@ impl RevisionTimes {
     }
 
     /// Checks the revision to which the member compacts as the leader.
-    pub(crate) fn compacts(
+    pub(crate) fn check_compaction(
         &self,
         node: NodeId,
         (now, to): (Time, Revision),

@@ -14,17 +14,17 @@ use units::{Index, NodeId, Revision, Time};
 use upkeep::{Digest, ReceivedCopy};
 
 use super::{Checks, Violation, ensure};
-use crate::machine::{Records, fingerprint, load};
+use crate::store::{Records, fingerprint, load};
 
 /// How a state compares with the right one at its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Likeness {
+pub(crate) enum StateMatch {
     /// The leader's checks can find a difference.
-    OtherKeyspace,
+    KeyspaceDiffers,
     /// Only the digest of a repair shows a difference.
-    OtherDigest,
+    DigestDiffers,
     /// They differ in an old version that no hash covers.
-    OtherHistory,
+    HistoryDiffers,
     Equal,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct UpkeepChecks {
     /// The digests that members have computed for repairs.
     digests: Vec<(NodeId, Digest)>,
     /// The highest index at which each member has hashed the right keyspace.
-    right_hashes: BTreeMap<NodeId, Index>,
+    correct_hashes: BTreeMap<NodeId, Index>,
 }
 
 impl UpkeepChecks {
@@ -55,55 +55,62 @@ impl UpkeepChecks {
             has_suspects: false,
             suspect_hashes: BTreeSet::new(),
             digests: Vec::new(),
-            right_hashes: BTreeMap::new(),
+            correct_hashes: BTreeMap::new(),
         }
     }
 
     /// Compares a state with the right one.
-    pub(crate) fn likeness(&mut self, checks: &Checks, state: &Published) -> Likeness {
-        let right = self.right_at(checks, state.applied.index);
+    pub(crate) fn compare(&mut self, checks: &Checks, state: &Published) -> StateMatch {
+        let expected = self.reference_at(checks, state.applied.index);
         let keyspace = |state: &Published| hash_kv(state, Revision(0)).ok();
-        if keyspace(state) != keyspace(&right) {
-            Likeness::OtherKeyspace
-        } else if Digest::of(state).ok() != Digest::of(&right).ok() {
-            Likeness::OtherDigest
-        } else if fingerprint(state).ok() != fingerprint(&right).ok() {
-            Likeness::OtherHistory
+        if keyspace(state) != keyspace(&expected) {
+            StateMatch::KeyspaceDiffers
+        } else if Digest::of(state).ok() != Digest::of(&expected).ok() {
+            StateMatch::DigestDiffers
+        } else if fingerprint(state).ok() != fingerprint(&expected).ok() {
+            StateMatch::HistoryDiffers
         } else {
-            Likeness::Equal
+            StateMatch::Equal
         }
     }
 
     /// Compares the records of a snapshot or a copy with the right state.
-    pub(crate) fn likeness_of(&mut self, checks: &Checks, records: &Records) -> Likeness {
+    pub(crate) fn compare_records(&mut self, checks: &Checks, records: &Records) -> StateMatch {
         let loaded = load(records, self.config);
-        loaded.map_or(Likeness::OtherKeyspace, |machine| self.likeness(checks, machine.published()))
+        loaded.map_or(StateMatch::KeyspaceDiffers, |machine| {
+            self.compare(checks, machine.published())
+        })
     }
 
     /// Whether the right state at this index has the same hash at the same revision.
-    pub(crate) fn is_right(&mut self, checks: &Checks, at: Index, hashed: &HashKvResponse) -> bool {
-        let right = hash_kv(&self.right_at(checks, at), Revision(hashed.hash_revision));
-        right.is_ok_and(|right| right.is_ok_and(|right| right.hash == hashed.hash))
+    pub(crate) fn is_hash_correct(
+        &mut self,
+        checks: &Checks,
+        at: Index,
+        hashed: &HashKvResponse,
+    ) -> bool {
+        let expected = hash_kv(&self.reference_at(checks, at), Revision(hashed.hash_revision));
+        expected.is_ok_and(|expected| expected.is_ok_and(|expected| expected.hash == hashed.hash))
     }
 
     /// Records that a suspect has computed a hash, so that an alarm may name it.
-    pub(crate) fn suspect_hashed(&mut self, node: NodeId) {
+    pub(crate) fn record_suspect_hash(&mut self, node: NodeId) {
         self.suspect_hashes.insert(node);
     }
 
     /// Records that a member has hashed the right keyspace at this index.
-    pub(crate) fn rightly_hashed(&mut self, node: NodeId, index: Index) {
-        let highest = self.right_hashes.entry(node).or_default();
+    pub(crate) fn record_correct_hash(&mut self, node: NodeId, index: Index) {
+        let highest = self.correct_hashes.entry(node).or_default();
         *highest = index.max(*highest);
     }
 
     /// Records the digest that a member has computed for a repair.
-    pub(crate) fn digested(&mut self, node: NodeId, digest: Digest) {
+    pub(crate) fn record_digest(&mut self, node: NodeId, digest: Digest) {
         self.digests.push((node, digest));
     }
 
     /// The alarm CORRUPT must not name an intact member, and needs a member that is not intact.
-    pub(crate) fn alarms(&self, state: &Published) -> Result<(), Violation> {
+    pub(crate) fn check_alarms(&self, state: &Published) -> Result<(), Violation> {
         for alarm in state.alarms.of(AlarmType::Corrupt) {
             let id = NodeId(alarm.member_id);
             ensure!(self.has_suspects, "a false alarm: all members are intact, but {id} is named");
@@ -117,14 +124,14 @@ impl UpkeepChecks {
 
     /// Checks the state that a repair installs, and the copy from which it was made. A majority of
     /// the voters must have had the copy's digest, without the repaired member.
-    pub(crate) fn repaired(
+    pub(crate) fn check_repair(
         &mut self,
         checks: &Checks,
         (node, copy): (NodeId, &ReceivedCopy),
         state: &Published,
     ) -> Result<(), Violation> {
-        let (likeness, index) = (self.likeness(checks, state), state.applied.index);
-        ensure!(likeness == Likeness::Equal, "a repair gives {node} {likeness:?} at {index}");
+        let (result, index) = (self.compare(checks, state), state.applied.index);
+        ensure!(result == StateMatch::Equal, "a repair gives {node} {result:?} at {index}");
         let confirms = |id: &&NodeId| **id != node && self.digests.contains(&(**id, copy.digest));
         let (confirming, voters) = (copy.voters.iter().filter(confirms).count(), copy.voters.len());
         ensure!(confirming > voters / 2, "{node} is repaired from {confirming} of {voters} voters");
@@ -133,20 +140,24 @@ impl UpkeepChecks {
 
     /// A learner may be promoted only if it has shown the right data at an index that the leader
     /// had applied when it chose the learner, or at a later one.
-    pub(crate) fn promoted(&self, learner: NodeId, chosen_at: Index) -> Result<(), Violation> {
-        let shown = self.right_hashes.get(&learner);
+    pub(crate) fn check_promotion(
+        &self,
+        learner: NodeId,
+        chosen_at: Index,
+    ) -> Result<(), Violation> {
+        let hashed_at = self.correct_hashes.get(&learner);
         ensure!(
-            shown.is_some_and(|shown| *shown >= chosen_at),
-            "{learner} is promoted, but has not shown the right data at {chosen_at}: {shown:?}"
+            hashed_at.is_some_and(|hashed_at| *hashed_at >= chosen_at),
+            "{learner} is promoted, but has not shown the right data at {chosen_at}: {hashed_at:?}"
         );
         Ok(())
     }
 
     /// The right state after this entry.
-    pub(crate) fn right_at(&mut self, checks: &Checks, index: Index) -> Arc<Published> {
+    pub(crate) fn reference_at(&mut self, checks: &Checks, index: Index) -> Arc<Published> {
         while self.reference.published().applied.index < index {
             let next = self.reference.published().applied.index.next();
-            let entry = checks.committed(next).expect("a member has applied the entry");
+            let entry = checks.committed_entry(next).expect("a member has applied the entry");
             self.reference.apply(Time::ZERO, &[entry]).expect("the reference has no faults");
             self.states.push(Arc::clone(self.reference.published()));
         }

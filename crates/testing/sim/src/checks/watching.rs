@@ -7,35 +7,35 @@ use units::Revision;
 use watch::{Body, Create, Delivery, Response};
 
 use super::{Violation, ensure};
-use crate::model::{Happened, Keyspace, within};
+use crate::model::{KeyChange, Keyspace, in_range};
 
 /// The data with which a watcher's events are compared: all changes since the beginning, and the
 /// last compaction on the watcher's member. Only that compaction can excuse missing events, even if
 /// other members have compacted further.
 #[derive(Clone, Copy)]
-pub(crate) struct Source<'a> {
+pub(crate) struct EventSource<'a> {
     pub(crate) keyspace: &'a Keyspace,
     pub(crate) compacted: i64,
 }
 
 /// A watcher, and the first revision that it has not received.
 #[derive(Clone, Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatcherCheck {
     pub(crate) create: Create,
     /// `None` until the watcher is created, if it begins with the next revision.
     next: Option<i64>,
-    is_made: bool,
+    is_created: bool,
     has_ended: bool,
 }
 
-impl Watched {
+impl WatcherCheck {
     pub(crate) fn new(create: Create) -> Self {
         let next = (create.start > Revision(0)).then_some(create.start.0);
-        Self { create, next, is_made: false, has_ended: false }
+        Self { create, next, is_created: false, has_ended: false }
     }
 
     /// The request that continues this watcher on another member without a gap.
-    pub(crate) fn resumed(&self) -> Create {
+    pub(crate) fn resume_request(&self) -> Create {
         Create { start: Revision(self.next.unwrap_or(0)), ..self.create.clone() }
     }
 
@@ -44,35 +44,35 @@ impl Watched {
     }
 
     /// Whether the watcher was created and has not ended.
-    pub(crate) fn lives(&self) -> bool {
-        self.is_made && !self.has_ended
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_created && !self.has_ended
     }
 
     /// Checks a response to this watcher.
-    pub(crate) fn hear(
+    pub(crate) fn check_response(
         &mut self,
-        source: Source<'_>,
+        source: EventSource<'_>,
         response: &Response,
     ) -> Result<(), Violation> {
         let revision = response.revision.0;
         // A watcher that a compaction has ended exists until the client cancels it.
-        let goes = matches!(response.body, Body::Canceled);
-        ensure!(!self.has_ended || goes, "a watcher that has ended receives {response:?}");
+        let is_cancel = matches!(response.body, Body::Canceled);
+        ensure!(!self.has_ended || is_cancel, "a watcher that has ended receives {response:?}");
         ensure!(
-            self.is_made != matches!(response.body, Body::Created),
+            self.is_created != matches!(response.body, Body::Created),
             "a watcher receives {response:?}, created: {}",
-            self.is_made
+            self.is_created
         );
         match &response.body {
             Body::Created => {
-                self.is_made = true;
+                self.is_created = true;
                 self.next.get_or_insert(revision + 1);
             }
             Body::Canceled => self.has_ended = true,
             Body::Compacted { revision } => {
                 let next = self.next.unwrap_or_default();
                 ensure!(next < revision.0, "{next} can be read after a compaction to {revision}");
-                let Source { compacted, .. } = source;
+                let EventSource { compacted, .. } = source;
                 ensure!(
                     revision.0 <= compacted,
                     "a watcher receives a compaction to {revision} from a member that is at \
@@ -93,15 +93,15 @@ impl Watched {
     /// Checks that no event up to and including this revision is missing.
     pub(crate) fn check_complete_up_to(
         &mut self,
-        source: Source<'_>,
+        source: EventSource<'_>,
         revision: i64,
     ) -> Result<(), Violation> {
         let Some(next) = self.next else { return Ok(()) };
-        for unheard in next..=revision {
-            let expected: Vec<&Happened> = self.matching(source, unheard).collect();
+        for skipped in next..=revision {
+            let expected: Vec<&KeyChange> = self.matching(source, skipped).collect();
             ensure!(
-                expected.is_empty() || source.has_compacted(unheard, &[], &expected),
-                "a watcher of {:?} has not received revision {unheard} by {revision}",
+                expected.is_empty() || source.has_compacted(skipped, &[], &expected),
+                "a watcher of {:?} has not received revision {skipped} by {revision}",
                 self.create
             );
         }
@@ -110,15 +110,15 @@ impl Watched {
     }
 
     /// Checks the value before a change.
-    pub(crate) fn previous(
+    pub(crate) fn check_prev_kv(
         &self,
-        source: Source<'_>,
+        source: EventSource<'_>,
         (event, revision): (&mvcc::Event, i64),
         found: Option<Bytes>,
     ) -> Result<(), Violation> {
         use prost::Message;
-        let mut happened = source.keyspace.changes(revision).iter();
-        let expected = happened.find(|one| one.key == event.key);
+        let mut changes = source.keyspace.changes(revision).iter();
+        let expected = changes.find(|one| one.key == event.key);
         let expected = expected.and_then(|one| one.before.as_ref()).map(KeyValue::encode_to_vec);
         // A compaction may have deleted the version before the change.
         let gone = found.is_none() && revision - 1 < source.compacted;
@@ -132,7 +132,7 @@ impl Watched {
 
     fn check_events(
         &mut self,
-        source: Source<'_>,
+        source: EventSource<'_>,
         delivery: &Delivery,
         newest: i64,
     ) -> Result<(), Violation> {
@@ -143,10 +143,11 @@ impl Watched {
             ensure!(revision >= next, "a watcher receives {revision}, but expects {next}");
             ensure!(revision <= newest, "a watcher receives {revision} at {newest}");
             self.check_complete_up_to(source, revision - 1)?;
-            let told: Vec<&Bytes> = picked.events().map(|event| &event.encoded).collect();
-            let expected: Vec<&Happened> = self.matching(source, revision).collect();
+            let received: Vec<&Bytes> = picked.events().map(|event| &event.encoded).collect();
+            let expected: Vec<&KeyChange> = self.matching(source, revision).collect();
             ensure!(
-                is_all(&told, &expected) || source.has_compacted(revision, &told, &expected),
+                is_complete(&received, &expected)
+                    || source.has_compacted(revision, &received, &expected),
                 "a watcher of {:?} does not receive all of revision {revision}",
                 self.create
             );
@@ -157,35 +158,35 @@ impl Watched {
 
     fn matching<'a>(
         &self,
-        source: Source<'a>,
+        source: EventSource<'a>,
         revision: i64,
-    ) -> impl Iterator<Item = &'a Happened> {
+    ) -> impl Iterator<Item = &'a KeyChange> {
         let Create { key, range_end, filters, .. } = self.create.clone();
         let key = if key.is_empty() { Bytes::from_static(b"\0") } else { key };
         source.keyspace.changes(revision).iter().filter(move |one| {
             let unwanted = if one.is_delete { filters.deletes } else { filters.puts };
-            !unwanted && within(&one.key, &key, &range_end)
+            !unwanted && in_range(&one.key, &key, &range_end)
         })
     }
 }
 
-fn is_all(told: &[&Bytes], expected: &[&Happened]) -> bool {
-    told.iter().copied().eq(expected.iter().map(|one| &one.event))
+fn is_complete(received: &[&Bytes], expected: &[&KeyChange]) -> bool {
+    received.iter().copied().eq(expected.iter().map(|one| &one.event))
 }
 
-impl Source<'_> {
+impl EventSource<'_> {
     /// Whether the member's compaction may have left only these events of a revision.
-    fn has_compacted(self, revision: i64, told: &[&Bytes], expected: &[&Happened]) -> bool {
+    fn has_compacted(self, revision: i64, received: &[&Bytes], expected: &[&KeyChange]) -> bool {
         let compacted = revision <= self.compacted;
-        compacted && is_left(told, expected, self.keyspace.changes(revision))
+        compacted && may_survive_compaction(received, expected, self.keyspace.changes(revision))
     }
 }
 
 /// Whether a compaction to this very revision may leave only these events of it. If a key was
 /// changed more than once, at least its last change is left. As in etcd, this also applies if the
 /// watcher's filter excludes that change.
-fn is_left(told: &[&Bytes], expected: &[&Happened], all: &[Happened]) -> bool {
-    let mut rest = told.iter().peekable();
+fn may_survive_compaction(received: &[&Bytes], expected: &[&KeyChange], all: &[KeyChange]) -> bool {
+    let mut rest = received.iter().peekable();
     for one in expected {
         let last = all.iter().rfind(|other| other.key == one.key);
         let is_last = last.is_some_and(|last| std::ptr::eq(last, *one));

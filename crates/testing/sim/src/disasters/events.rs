@@ -7,7 +7,7 @@ use super::{DisasterRun, DiskImage, PRODUCTION};
 
 impl DisasterRun<'_> {
     /// Causes a random event, and returns its name.
-    pub(super) fn disturb(&mut self, at: usize) -> &'static str {
+    pub(super) fn inject_event(&mut self, at: usize) -> &'static str {
         let (host, random) = (&mut self.hosts[at], &mut self.random);
         match random.below(17) {
             0 | 1 => {
@@ -19,13 +19,13 @@ impl DisasterRun<'_> {
                 "clock set"
             }
             3 => {
-                host.saved_disk = host.disk.clone().filter(|disk| disk.voters.contains(&at));
+                host.disk_snapshot = host.disk.clone().filter(|disk| disk.voters.contains(&at));
                 "disk saved"
             }
-            4 if host.saved_disk.is_some() => {
+            4 if host.disk_snapshot.is_some() => {
                 (host.process, host.has_force_flag) = (None, false);
-                host.disk.clone_from(&host.saved_disk);
-                self.tally.note("disaster: rolled back");
+                host.disk.clone_from(&host.disk_snapshot);
+                self.tally.count("disaster: rolled back");
                 "disk rolled back"
             }
             5 => {
@@ -35,7 +35,7 @@ impl DisasterRun<'_> {
             6 | 7 if at >= PRODUCTION => self.clone_disk(at),
             6 | 7 => {
                 host.has_force_flag = !host.has_force_flag;
-                (host.process, host.is_force_wanted) = (None, true);
+                (host.process, host.is_force_requested) = (None, true);
                 if host.has_force_flag { "force flag set" } else { "force flag removed" }
             }
             8 if !self.backups.is_empty() => self.restore(at),
@@ -48,7 +48,7 @@ impl DisasterRun<'_> {
                 if let Some(disk) = &mut host.disk
                     && disk.record.unfence().is_some()
                 {
-                    disk.must_stay_out = false;
+                    disk.must_stay_fenced = false;
                     disk.rejected.insert(disk.fenced_by);
                 }
                 "unfenced"
@@ -56,7 +56,7 @@ impl DisasterRun<'_> {
             // Other events rarely leave a flag on a member that has other voters again.
             11 if at < PRODUCTION && host.process.is_some() => {
                 (host.process, host.is_partitioned) = (None, true);
-                (host.has_force_flag, host.is_force_wanted) = (true, false);
+                (host.has_force_flag, host.is_force_requested) = (true, false);
                 let (token, peer_urls) = ("t1".into(), at.to_string());
                 self.disk_mut(at).force.last_start = LastStart::WithFlag { token, peer_urls };
                 "restarted alone, with a leftover force flag"
@@ -95,8 +95,8 @@ impl DisasterRun<'_> {
         let (entry, leader) = (self.random.next(), self.disk_mut(group[0]));
         leader.log.push(entry);
         leader.ledger.add_corruption(at as u64 + 1, leader.log.len() as u64);
-        (self.disk_mut(at).is_corrupt, self.process_mut(at).run) = (false, entry);
-        self.tally.note("disaster: repaired");
+        (self.disk_mut(at).is_corrupt, self.process_mut(at).run_id) = (false, entry);
+        self.tally.count("disaster: repaired");
         "repaired"
     }
 
@@ -105,14 +105,14 @@ impl DisasterRun<'_> {
         let Some(disk) = self.hosts[original].disk.clone() else { return "nothing to clone" };
         let copy = DiskImage { force: Default::default(), cloned_from: Some(original), ..disk };
         // One machine stands for a copy of all members.
-        if copy.was_led && self.random.permille(500) {
+        if copy.has_had_leader && self.random.permille(500) {
             self.install([at], DiskImage { voters: [at].into(), ..copy });
-            self.tally.note("disaster: cloned on its timeline");
+            self.tally.count("disaster: cloned on its timeline");
             return "cloned, without the force flag";
         }
         self.install([at], copy);
-        (self.hosts[at].has_force_flag, self.hosts[at].is_force_wanted) = (true, true);
-        self.tally.note("disaster: cloned");
+        (self.hosts[at].has_force_flag, self.hosts[at].is_force_requested) = (true, true);
+        self.tally.count("disaster: cloned");
         "cloned, with the force flag"
     }
 
@@ -131,7 +131,7 @@ impl DisasterRun<'_> {
         if is_alone && self.random.permille(200) {
             self.reservations.extend(self.backups.last().map(|newest| (at, newest.number)));
         }
-        self.tally.note("disaster: restored");
+        self.tally.count("disaster: restored");
         if is_alone { "restored alone" } else { "restored with the machines before it" }
     }
 }

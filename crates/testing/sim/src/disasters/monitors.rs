@@ -15,17 +15,18 @@ use crate::violation::{Violation, ensure};
 
 impl DisasterRun<'_> {
     /// Lets a tick pass. All requests of the monitor end within it.
-    pub(super) fn monitor(&mut self, at: usize) -> Result<(), Violation> {
+    pub(super) fn tick_monitor(&mut self, at: usize) -> Result<(), Violation> {
         self.disk_mut(at).cloned_from = None;
         let own = self.disk(at);
         let has_removed = |peer: &usize| {
-            let other = self.reaches(at, *peer).then(|| self.disk(*peer));
+            let other = self.can_reach(at, *peer).then(|| self.disk(*peer));
             other.is_some_and(|it| it.removed.contains(&at) && it.history != own.history)
         };
-        let claimants =
-            Vec::from_iter(own.voters.iter().copied().filter(|it| own.was_led && has_removed(it)));
-        let has_company = own.voters.iter().any(|peer| *peer != at && self.responds(at, *peer));
-        self.process_mut(at).must_force_if_alone &= !has_company;
+        let claimants = Vec::from_iter(
+            own.voters.iter().copied().filter(|it| own.has_had_leader && has_removed(it)),
+        );
+        let has_live_peer = own.voters.iter().any(|peer| *peer != at && self.responds(at, *peer));
+        self.process_mut(at).must_force_if_alone &= !has_live_peer;
 
         let mut dialed = self.handle(at, self.observe(at))?;
         if !claimants.is_empty() && self.hosts[at].process.is_some() {
@@ -34,19 +35,20 @@ impl DisasterRun<'_> {
         }
         let Some(process) = &self.hosts[at].process else { return Ok(()) };
         ensure!(
-            !process.must_force_if_alone || self.now - process.began < REPEAT_TIMEOUT.as_secs(),
+            !process.must_force_if_alone
+                || self.now - process.started_at < REPEAT_TIMEOUT.as_secs(),
             "machine {at} is alone, and ignores the force flag"
         );
         for peer in claimants {
-            let is_ended = self.successor_at(at, peer) == Some(ForkCause::Forced);
-            ensure!(!is_ended, "machine {at} keeps serving next to the forced machine {peer}");
+            let is_superseded = self.successor_at(at, peer) == Some(ForkCause::Forced);
+            ensure!(!is_superseded, "machine {at} keeps serving next to the forced machine {peer}");
         }
-        dialed.into_iter().try_for_each(|peer| self.note_survival(at, peer))
+        dialed.into_iter().try_for_each(|peer| self.check_survival(at, peer))
     }
 
     /// The report at a peer URL.
     pub(super) fn report_at(&self, from: usize, url: &str) -> Option<TimelineReport> {
-        let peer = url.parse().ok().filter(|peer| self.reaches(from, *peer))?;
+        let peer = url.parse().ok().filter(|peer| self.can_reach(from, *peer))?;
         let other = self.disk(peer);
         Some(TimelineReport {
             cluster: CLUSTER,
@@ -62,8 +64,9 @@ impl DisasterRun<'_> {
     /// How the history of a reachable peer has left that of the member, unless an operator has
     /// rejected it.
     pub(super) fn successor_at(&self, at: usize, peer: usize) -> Option<ForkCause> {
-        let (own, other) = (self.disk(at), self.reaches(at, peer).then(|| self.disk(peer))?);
-        let counts = own.was_led && other.was_led && !own.rejected.contains(&other.history);
+        let (own, other) = (self.disk(at), self.can_reach(at, peer).then(|| self.disk(peer))?);
+        let counts =
+            own.has_had_leader && other.has_had_leader && !own.rejected.contains(&other.history);
         let is_removed = other.removed.contains(&own.cloned_from.unwrap_or(at));
         let Some(first) = other.forks.iter().position(|(parent, _)| *parent == own.history) else {
             let is_second_bootstrap = counts && is_removed && own.forks.is_empty();
@@ -86,8 +89,8 @@ impl DisasterRun<'_> {
     ) -> Result<(), Violation> {
         let own = self.disk(at);
         // The fence of a force replaces that of a restore.
-        let former = own.record.fence().map(FenceReason::restore);
-        if let Some(fence) = record.fence().filter(|it| former != Some(it.restore())) {
+        let previous = own.record.fence().map(FenceReason::restore);
+        if let Some(fence) = record.fence().filter(|it| previous != Some(it.restore())) {
             let peer = fence.url().parse().expect("a URL is a machine's number");
             ensure!(peer < PRODUCTION, "the copy on machine {peer} fences machine {at}");
             // The record of a member that has crashed may be behind its data.
@@ -102,9 +105,9 @@ impl DisasterRun<'_> {
                 !is_known || cause == Some(ForkCause::Forced),
                 "the restore on machine {peer} ends the working cluster of {at}"
             );
-            self.tally.note("disaster: fenced");
+            self.tally.count("disaster: fenced");
             let disk = self.disk_mut(at);
-            (disk.must_stay_out, disk.fenced_by) = (cause == Some(ForkCause::Forced), pair.1);
+            (disk.must_stay_fenced, disk.fenced_by) = (cause == Some(ForkCause::Forced), pair.1);
         }
         self.disk_mut(at).record = record;
         Ok(())
@@ -125,17 +128,23 @@ impl DisasterRun<'_> {
         while let Some(event) = events.pop_front() {
             let now = self.now;
             let Some(process) = &mut self.hosts[at].process else { break };
-            for effect in process.monitor.handle(Duration::from_secs(now - process.began), event) {
+            for effect in
+                process.monitor.handle(Duration::from_secs(now - process.started_at), event)
+            {
                 if let Effect::Dial(url) = &effect {
                     dialed.extend(url.parse::<usize>());
                 }
-                events.extend(self.monitor_effect(at, effect)?);
+                events.extend(self.execute_monitor_effect(at, effect)?);
             }
         }
         Ok(dialed)
     }
 
-    fn monitor_effect(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
+    fn execute_monitor_effect(
+        &mut self,
+        at: usize,
+        effect: Effect,
+    ) -> Result<Option<Event>, Violation> {
         match effect {
             Effect::Ping(peer) => {
                 return Ok(Some(Event::Pinged(peer, self.responds(at, peer.0 as usize))));
@@ -150,7 +159,7 @@ impl DisasterRun<'_> {
             Effect::Announce(url) => {
                 let peer = url.parse().expect("a URL is a machine's number");
                 if let Some(report) =
-                    self.report_at(peer, &at.to_string()).filter(|_| self.reaches(at, peer))
+                    self.report_at(peer, &at.to_string()).filter(|_| self.can_reach(at, peer))
                 {
                     self.handle(peer, self.observe(peer))?;
                     self.handle(peer, Event::Announced(report))?;
@@ -167,29 +176,29 @@ impl DisasterRun<'_> {
                 if reason == StopReason::ForceDue {
                     let is_alone =
                         !self.disk(at).voters.iter().any(|peer| self.responds(at, *peer));
-                    let has_waited = self.now - process.began >= REPEAT_TIMEOUT.as_secs();
+                    let has_waited = self.now - process.started_at >= REPEAT_TIMEOUT.as_secs();
                     ensure!(is_alone && has_waited, "machine {at} forces next to a voter");
-                    self.tally.note("disaster: forced again");
+                    self.tally.count("disaster: forced again");
                 }
-                self.conclude(at, process.lifecycle, reason)?;
+                self.handle_stop(at, process.lifecycle, reason)?;
             }
         }
         Ok(None)
     }
 
     /// Notes that a member with a quorum has seen a restore, and checks that both sides report it.
-    fn note_survival(&mut self, at: usize, peer: usize) -> Result<(), Violation> {
+    fn check_survival(&mut self, at: usize, peer: usize) -> Result<(), Violation> {
         let is_restore = self.successor_at(at, peer).is_some_and(|it| it != ForkCause::Forced);
         if !is_restore || self.quorum_of(at).is_none() {
             return Ok(());
         }
         let pair = (self.disk(at).history, self.disk(peer).history);
         self.survivors.insert(pair.0);
-        self.tally.note("disaster: restore survived");
+        self.tally.count("disaster: restore survived");
         for (side, other) in [(at, peer), (peer, at)] {
             self.disk_mut(side).survived.insert(pair);
-            let is_shown = self.process_mut(side).conflicts.contains(&other.to_string());
-            ensure!(is_shown, "machine {side} does not report the other history at {other}");
+            let is_reported = self.process_mut(side).conflicts.contains(&other.to_string());
+            ensure!(is_reported, "machine {side} does not report the other history at {other}");
         }
         Ok(())
     }
@@ -200,7 +209,8 @@ impl DisasterRun<'_> {
             let (own, url) = (self.disk(at), peer.to_string());
             let Some(report) = self.report_at(at, &url) else { continue };
             let other = self.disk(peer);
-            let is_split = own.was_led && other.was_led && own.history != other.history;
+            let is_split =
+                own.has_had_leader && other.has_had_leader && own.history != other.history;
             if is_split
                 && report.has_leader
                 && self.quorum_of(at).is_some()
@@ -208,7 +218,7 @@ impl DisasterRun<'_> {
             {
                 let is_reported = own.record.conflicts_with(&url, &report);
                 ensure!(is_reported, "machine {at} does not report the other history at {peer}");
-                self.tally.note("disaster: split reported");
+                self.tally.count("disaster: split reported");
             }
         }
         Ok(())
@@ -216,6 +226,6 @@ impl DisasterRun<'_> {
 
     /// Whether a peer RPC gets a response.
     fn responds(&self, from: usize, to: usize) -> bool {
-        self.reaches(from, to) && self.accepts(to, from)
+        self.can_reach(from, to) && self.accepts(to, from)
     }
 }

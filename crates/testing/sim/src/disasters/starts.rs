@@ -36,11 +36,11 @@ impl DisasterRun<'_> {
             }
             event = match effect {
                 Effect::StartMonitor(force) => {
-                    self.run(at, lifecycle, force);
+                    self.start_process(at, lifecycle, force);
                     self.process_mut(at).must_force_if_alone &= had_data;
                     return Ok(());
                 }
-                effect => match self.carry_out(at, effect)? {
+                effect => match self.execute(at, effect)? {
                     Some(event) => event,
                     None => return Ok(()),
                 },
@@ -49,7 +49,7 @@ impl DisasterRun<'_> {
     }
 
     /// Ends a member that its monitor has stopped.
-    pub(super) fn conclude(
+    pub(super) fn handle_stop(
         &mut self,
         at: usize,
         mut lifecycle: Lifecycle,
@@ -57,7 +57,7 @@ impl DisasterRun<'_> {
     ) -> Result<(), Violation> {
         let mut event = Some(Event::Failed(FailureCause::Stopped(reason)));
         while let Some(last) = event {
-            event = self.carry_out(at, lifecycle.next(last))?;
+            event = self.execute(at, lifecycle.next(last))?;
         }
         Ok(())
     }
@@ -76,7 +76,7 @@ impl DisasterRun<'_> {
         let members =
             Members { current: disk.voters.iter().map(member).collect(), ..Members::default() };
         let is_connected =
-            |peer: &usize| self.reaches(at, *peer) && !self.disk(*peer).removed.contains(&at);
+            |peer: &usize| self.can_reach(at, *peer) && !self.disk(*peer).removed.contains(&at);
         let unconnected = disk.voters.iter().filter(|peer| !is_connected(peer));
         MemberView {
             identity: identity(at),
@@ -119,7 +119,7 @@ impl DisasterRun<'_> {
     }
 
     /// Returns the effect's result; `None` if the process ends.
-    fn carry_out(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
+    fn execute(&mut self, at: usize, effect: Effect) -> Result<Option<Event>, Violation> {
         Ok(Some(match effect {
             Effect::FindTimelines(urls) => {
                 let report = |url: String| self.report_at(at, &url).map(|report| (url, report));
@@ -130,7 +130,7 @@ impl DisasterRun<'_> {
             }
             Effect::CheckQuorumLost => {
                 let works = |peer| {
-                    at < PRODUCTION && self.reaches(at, peer) && self.quorum_of(peer).is_some()
+                    at < PRODUCTION && self.can_reach(at, peer) && self.quorum_of(peer).is_some()
                 };
                 Event::QuorumChecked(if (0..PRODUCTION).any(works) {
                     Err(lifecycle::ForceHazard::QuorumExists("a production machine".into()))
@@ -179,7 +179,7 @@ impl DisasterRun<'_> {
                     !is_fenced || self.disk(at).record.fence().is_some(),
                     "the fence of {at} is not stored"
                 );
-                self.hosts[at].is_force_wanted |= next == ExitAction::Force;
+                self.hosts[at].is_force_requested |= next == ExitAction::Force;
                 return Ok(None);
             }
             effect => unreachable!("no start in this model has {effect:?}"),
@@ -189,23 +189,24 @@ impl DisasterRun<'_> {
     /// A member that was down during a force or a restore stays out when it returns.
     fn check_start(&self, at: usize) -> Result<(), Violation> {
         let own = self.disk(at);
-        ensure!(!own.must_stay_out, "machine {at} starts despite its successor");
-        let is_led = |peer| {
-            self.reaches(at, peer)
+        ensure!(!own.must_stay_fenced, "machine {at} starts despite its successor");
+        let has_live_quorum = |peer| {
+            self.can_reach(at, peer)
                 && self.disk(peer).history == own.history
                 && self.quorum_of(peer).is_some()
         };
-        let may_coexist = self.survivors.contains(&own.history) || (0..MACHINES).any(is_led);
+        let may_coexist =
+            self.survivors.contains(&own.history) || (0..MACHINES).any(has_live_quorum);
         for peer in (0..MACHINES).filter(|peer| own.record.voters.contains(&peer.to_string())) {
             let cause = self.successor_at(at, peer).filter(|_| own.record.timeline == own.timeline);
             // A restore that its source has outlived is no successor of earlier histories either.
-            let is_outlived = || {
+            let has_coexisted = || {
                 let restored = self.disk(peer);
                 restored.survived.iter().any(|(_, history)| *history == restored.history)
             };
-            let is_spared = || may_coexist || is_outlived();
+            let is_exempt = || may_coexist || has_coexisted();
             ensure!(
-                cause.is_none_or(|cause| cause != ForkCause::Forced && is_spared()),
+                cause.is_none_or(|cause| cause != ForkCause::Forced && is_exempt()),
                 "machine {at} starts next to its successor on machine {peer}: {:?} and {:?}",
                 own.record,
                 self.disk(peer).record
@@ -216,21 +217,21 @@ impl DisasterRun<'_> {
 
     fn force(&mut self, at: usize) -> Result<(), Violation> {
         ensure!(
-            self.hosts[at].is_force_wanted,
+            self.hosts[at].is_force_requested,
             "machine {at} removes its peers without being asked to"
         );
-        self.tally.note("disaster: forced");
+        self.tally.count("disaster: forced");
         let (history, disk) = (self.random.next(), self.disk_mut(at));
-        disk.forks.extend(disk.was_led.then_some((disk.history, ForkCause::Forced)));
+        disk.forks.extend(disk.has_had_leader.then_some((disk.history, ForkCause::Forced)));
         let timeline = disk.timeline.fork(disk.revision(), ForkCause::Forced);
         (disk.history, disk.timeline) = (history, timeline.or_id(TimelineId(history)));
         disk.removed.extend(std::mem::replace(&mut disk.voters, [at].into()));
         disk.removed.remove(&at);
-        (disk.was_led, disk.cloned_from) = (true, None);
+        (disk.has_had_leader, disk.cloned_from) = (true, None);
         Ok(())
     }
 
-    fn run(&mut self, at: usize, lifecycle: Lifecycle, force: ForceTiming) {
+    fn start_process(&mut self, at: usize, lifecycle: Lifecycle, force: ForceTiming) {
         let config = MonitorConfig {
             election_timeout: Duration::from_secs(1),
             has_autopilot: self.has_autopilot,
@@ -239,18 +240,18 @@ impl DisasterRun<'_> {
         };
         let (host, has_peers) = (&self.hosts[at], self.disk(at).voters.len() > 1);
         let process = MemberProcess {
-            run: self.random.next(),
+            run_id: self.random.next(),
             backup_timer: Default::default(),
-            began: self.now,
+            started_at: self.now,
             must_force_if_alone: host.has_force_flag
                 && !self.has_autopilot
                 && has_peers
-                && !host.is_force_wanted,
+                && !host.is_force_requested,
             conflicts: Vec::new(),
             monitor: TimelineMonitor::new(config, self.disk(at).record.clone()),
             lifecycle,
         };
-        (self.hosts[at].process, self.hosts[at].is_force_wanted) = (Some(process), false);
+        (self.hosts[at].process, self.hosts[at].is_force_requested) = (Some(process), false);
     }
 }
 

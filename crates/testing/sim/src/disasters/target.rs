@@ -9,26 +9,26 @@ use super::{Backup, DisasterRun, PRODUCTION};
 use crate::violation::{Violation, ensure};
 
 /// The retention period, in steps. Several of them fit into a run.
-const KEEP_FOR: u64 = 40;
+const RETENTION_STEPS: u64 = 40;
 
 impl DisasterRun<'_> {
     /// Lets a member look at the target, and sometimes add a backup. `group` is its quorum.
     pub(super) fn save_backup(&mut self, at: usize, group: &[usize]) -> Result<(), Violation> {
         let newest = self.backups.last().cloned().unwrap_or_default();
-        let mut next = self.draft(at, &newest);
+        let mut next = self.draft_backup(at, &newest);
         // An empty target belongs to the first cluster that uses it.
         if self.random.permille(700) || self.backups.is_empty() && at >= PRODUCTION {
             return Ok(());
         }
-        let succession = self.succession(at, &next, &newest);
-        match succession {
+        let decision = self.decide(at, &next, &newest);
+        match decision {
             BackupDecision::Continue => next.is_full = self.random.permille(300),
             BackupDecision::NewChain => {}
             BackupDecision::Hold => {
-                self.tally.note("disaster: target taken over");
+                self.tally.count("disaster: target taken over");
                 self.holds.insert(next.number);
             }
-            BackupDecision::Refuse(_) => return self.check_refusal(at, &next, &newest),
+            BackupDecision::Refuse(_) => return self.check_rejection(at, &next, &newest),
         }
         self.check_acceptance(at, &next, &newest)?;
         if next.is_full {
@@ -48,13 +48,13 @@ impl DisasterRun<'_> {
         self.prune(&next)
     }
 
-    fn draft(&mut self, at: usize, newest: &Backup) -> Backup {
+    fn draft_backup(&mut self, at: usize, newest: &Backup) -> Backup {
         let (disk, now) = (self.disk(at).clone(), self.now);
         let process = self.process_mut(at);
         let waited = process.backup_timer.observe(newest.number, Duration::from_secs(now));
         let provenance = Provenance {
             timeline: disk.timeline,
-            run: process.run.to_string(),
+            run: process.run_id.to_string(),
             peer_urls: disk.voters.iter().map(usize::to_string).collect(),
             member: at as u64 + 1,
             identity: None,
@@ -86,7 +86,7 @@ impl DisasterRun<'_> {
         identity
     }
 
-    fn succession(&mut self, at: usize, next: &Backup, newest: &Backup) -> BackupDecision {
+    fn decide(&mut self, at: usize, next: &Backup, newest: &Backup) -> BackupDecision {
         if self.backups.is_empty() {
             return BackupDecision::NewChain;
         }
@@ -101,11 +101,11 @@ impl DisasterRun<'_> {
         let (cluster, saved) = (&next.provenance, &newest.provenance);
         let reserved = self.reservations.iter().filter(|(machine, _)| self.runs_on(at, *machine));
         let reserved = Vec::from_iter(reserved.map(|(_, number)| *number));
-        let tips = Vec::from_iter(self.tips().map(|tip| &tip.provenance));
+        let chain_tips = Vec::from_iter(self.chain_tips().map(|tip| &tip.provenance));
         let attempt = BackupAttempt {
             relation: cluster.timeline.compare(&saved.timeline),
             is_foreign: saved.is_foreign_to(&self.disk(at).ledger),
-            placement: cluster.placement(&tips, newest.number, &reserved),
+            placement: cluster.placement(&chain_tips, newest.number, &reserved),
             data: cluster.continuity(saved, newest.state.len() as u64, hashes),
         };
         attempt.decide()
@@ -117,14 +117,14 @@ impl DisasterRun<'_> {
     }
 
     /// The last backup before each hold, and the newest one.
-    fn tips(&self) -> impl Iterator<Item = &Backup> {
+    fn chain_tips(&self) -> impl Iterator<Item = &Backup> {
         let ends = self.holds.iter().chain([&u64::MAX]);
         ends.filter_map(|end| self.backups.iter().rfind(|backup| backup.number < *end))
     }
 
     /// Production is refused only if it has nothing in common with the newest backup, or if it was
     /// restored or forced on a machine that has never saved. It never is once it has saved.
-    fn check_refusal(&self, at: usize, next: &Backup, newest: &Backup) -> Result<(), Violation> {
+    fn check_rejection(&self, at: usize, next: &Backup, newest: &Backup) -> Result<(), Violation> {
         let root = |backup: &Backup| backup.forks.first().map_or(backup.history, |fork| fork.0);
         let has_saved = |backup: &Backup| {
             !backup.is_released && backup.provenance.peer_urls.contains(&at.to_string())
@@ -146,12 +146,12 @@ impl DisasterRun<'_> {
                 || next.state.starts_with(&newest.state) && (next.is_corrupt || !newest.is_corrupt),
             "the backup of machine {at} does not restore its state"
         );
-        let is_stranger = at >= PRODUCTION
+        let is_foreign = at >= PRODUCTION
             && newest.history != next.history
             && newest.forks.iter().all(|(history, _)| *history != next.history)
             && self.reservations.iter().all(|(machine, _)| *machine != at)
             && self.backups.iter().all(|it| !it.provenance.shares_address(&next.provenance));
-        ensure!(!is_stranger, "the fork on machine {at} saves into production's target");
+        ensure!(!is_foreign, "the fork on machine {at} saves into production's target");
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl DisasterRun<'_> {
             let wall =
                 Duration::from_secs((newest.wall_time - full.wall_time).max(0).unsigned_abs());
             let age = ChainAge { wall, monotonic: Some(newest.clock.since_chain_of(full.clock)) };
-            age.covers(Duration::from_secs(KEEP_FOR))
+            age.covers(Duration::from_secs(RETENTION_STEPS))
         };
         let Some(kept) = self.backups.iter().filter(|it| it.is_full).rfind(covers) else {
             return Ok(());
@@ -168,12 +168,15 @@ impl DisasterRun<'_> {
         let (expired, age) =
             (expired_backups(kept.number, self.holds.last().copied()), self.now - kept.true_time);
         for deleted in self.backups.extract_if(.., |it| expired.contains(&it.number)) {
-            ensure!(age >= KEEP_FOR, "retention leaves only {age} of {KEEP_FOR} steps restorable");
+            ensure!(
+                age >= RETENTION_STEPS,
+                "retention leaves only {age} of {RETENTION_STEPS} steps restorable"
+            );
             // A manual backup belongs to its timeline.
             let is_own = deleted.history == newest.history
                 && (!deleted.is_scheduled || newest.state.starts_with(&deleted.state));
             ensure!(is_own || deleted.is_released, "retention deletes another writer's backup");
-            self.tally.note("disaster: backup expired");
+            self.tally.count("disaster: backup expired");
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ impl Distortion {
         [Self::ExtraKey, Self::LostCompaction, Self::LostWrite, Self::WrongValue];
 
     /// The data that the member applies instead; `None` if this does not concern the entry.
-    fn of(self, entry: &Entry) -> Option<Bytes> {
+    fn distort_entry(self, entry: &Entry) -> Option<Bytes> {
         let command = state::decode(entry.data.clone()).ok();
         let command = command.filter(|_| entry.kind == EntryKind::Normal)?;
         let is_put = command.put.as_ref().is_some_and(|put| !put.ignore_value);
@@ -49,16 +49,16 @@ impl Distortion {
 /// Changes entries between the node and the state machine. The node must see the real ones, because
 /// it repeats a proposal whose entry it does not find.
 #[derive(Default)]
-pub(crate) struct Distorter(Mutex<Distorted>);
+pub(crate) struct Distorter(Mutex<DistorterState>);
 
 #[derive(Default)]
-struct Distorted {
+struct DistorterState {
     /// What happens to the next entry that it concerns.
     armed: Option<Distortion>,
     /// The real data of the entries that were changed.
     originals: BTreeMap<Index, Bytes>,
     /// The first index whose state shows everything that was changed.
-    shown_at: Index,
+    visible_at: Index,
 }
 
 impl Distorter {
@@ -73,24 +73,25 @@ impl Distorter {
     }
 
     /// Records a change that states before this index do not show.
-    pub(crate) fn shows_at(&self, index: Index) {
+    pub(crate) fn mark_visible_at(&self, index: Index) {
         let mut state = self.0.lock();
-        state.shown_at = state.shown_at.max(index);
+        state.visible_at = state.visible_at.max(index);
     }
 
     /// Whether the state at this index lacks a change that is still to come.
     pub(crate) fn is_pending(&self, applied: Index) -> bool {
         let state = self.0.lock();
-        state.armed.is_some() || applied < state.shown_at
+        state.armed.is_some() || applied < state.visible_at
     }
 
     /// Changes one of these committed entries, if that is due.
     pub(super) fn distort(&self, entries: &mut [Entry]) {
         let Some(distortion) = self.0.lock().armed else { return };
-        let changed = entries.iter_mut().find_map(|entry| Some((distortion.of(entry)?, entry)));
+        let changed =
+            entries.iter_mut().find_map(|entry| Some((distortion.distort_entry(entry)?, entry)));
         if let Some((data, entry)) = changed {
             self.arm(None);
-            self.shows_at(entry.index);
+            self.mark_visible_at(entry.index);
             self.0.lock().originals.insert(entry.index, std::mem::replace(&mut entry.data, data));
         }
     }

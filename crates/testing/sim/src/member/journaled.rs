@@ -5,19 +5,19 @@ use std::mem;
 use raftlog::memory;
 use units::{HardState, Index, Time};
 
-use super::{Loaded, Member};
+use super::{LoadedStorage, Member};
 use crate::parameters::Parameters;
 use crate::stop::MemberStop;
 
 impl Member {
     /// Takes the engine and the witness of a member that has ended. The witness is the last hard
     /// state that was synced.
-    pub(crate) fn inherit(&mut self, former: &mut Self) {
-        mem::swap(&mut self.disk, &mut former.disk);
-        self.place = former.place;
-        let witness = HardState { commit: Index(0), ..former.durable.hard_state() };
-        self.durable.given(&[], Some(witness));
-        self.durable.synced();
+    pub(crate) fn inherit(&mut self, previous: &mut Self) {
+        mem::swap(&mut self.disk, &mut previous.disk);
+        self.disk_owner = previous.disk_owner;
+        let hard_state = HardState { commit: Index(0), ..previous.durable.hard_state() };
+        self.durable.buffer(&[], Some(hard_state));
+        self.durable.record_sync();
     }
 
     /// Starts the member with a new log in memory, which begins at the engine's position.
@@ -36,7 +36,7 @@ impl Member {
         let opened = disk.open()?;
         let start = consensus::Start::of(&opened, &applied);
         let start = start.expect("the log begins at the engine's position");
-        self.run(now, Loaded { log: opened, machine, start }, run, false);
+        self.run(now, LoadedStorage { log: opened, machine, start }, run, false);
         Ok(())
     }
 }

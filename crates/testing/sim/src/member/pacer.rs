@@ -7,14 +7,14 @@ use scheduler::{DEFAULT_SLOWDOWN, LatencySignal, Pacer, Priority, Scheduler, Tur
 use units::Time;
 
 /// The scheduler that ships. It protects the syncs of the log.
-pub(crate) struct SimulatedPacer(pub(crate) Mutex<Pacing>);
+pub(crate) struct SimulatedPacer(pub(crate) Mutex<PacerState>);
 
 /// The state of a [`SimulatedPacer`].
-pub(crate) struct Pacing {
+pub(crate) struct PacerState {
     scheduler: Scheduler,
     /// The time of the member's own clock.
     pub(super) now: Time,
-    sync_began: Time,
+    sync_started_at: Time,
     /// How long each piece of work counts as having run, because the clock stands still meanwhile.
     pub(crate) cost: Duration,
     /// The newest turn.
@@ -24,24 +24,30 @@ pub(crate) struct Pacing {
 impl SimulatedPacer {
     pub(super) fn new(now: Time) -> Self {
         let (scheduler, cost) = (Scheduler::new(DEFAULT_SLOWDOWN), Duration::ZERO);
-        Self(Mutex::new(Pacing { scheduler, now, sync_began: now, cost, last: Turn::FREE }))
+        Self(Mutex::new(PacerState {
+            scheduler,
+            now,
+            sync_started_at: now,
+            cost,
+            last: Turn::FREE,
+        }))
     }
 }
 
-impl Pacing {
-    pub(super) fn begin_sync(&mut self) {
-        self.sync_began = self.now;
+impl PacerState {
+    pub(super) fn start_sync(&mut self) {
+        self.sync_started_at = self.now;
     }
 
     pub(super) fn end_sync(&mut self) {
         self.scheduler.record_latency(
             self.now,
             LatencySignal::Sync,
-            self.now.since(self.sync_began),
+            self.now.since(self.sync_started_at),
         );
     }
 
-    fn turn(&mut self, priority: Priority, worked: Duration) -> Turn {
+    fn next_slice(&mut self, priority: Priority, worked: Duration) -> Turn {
         self.last = self.scheduler.next_slice(self.now, priority, worked + self.cost);
         self.last
     }
@@ -53,7 +59,7 @@ impl Pacer for SimulatedPacer {
     }
 
     fn turn(&self, priority: Priority, worked: Duration) -> Turn {
-        self.0.lock().turn(priority, worked)
+        self.0.lock().next_slice(priority, worked)
     }
 
     fn rest(&self, _: Duration) {

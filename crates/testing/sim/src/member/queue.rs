@@ -19,7 +19,7 @@ impl<O: Owner> ThreadQueue<O> {
     }
 
     /// Takes the owner with the work that waits, if it can run.
-    pub(super) fn begin(&self, now: Time) -> Option<(O, VecDeque<O::Work>)> {
+    pub(super) fn take_work(&self, now: Time) -> Option<(O, VecDeque<O::Work>)> {
         let mut work = VecDeque::new();
         match self.0.borrow_mut().next(now, &mut work) {
             NextAction::Run(owner) => Some((owner, work)),
@@ -32,7 +32,7 @@ impl<O: Owner> ThreadQueue<O> {
     }
 
     /// Whether work waits and the owner is free.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(super) fn is_runnable(&self) -> bool {
         let queue = self.0.borrow();
         queue.has_work() && queue.owner().is_some()
     }

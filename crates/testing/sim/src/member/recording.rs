@@ -11,19 +11,19 @@ use consensus::{
 use raftlog::{Fault, LogReader, RaftLog};
 use units::{ConfState, Entry, EntryKind, HardState, Index, NodeId, Term, Time};
 
-use super::facts::{Fact, Facts};
+use super::actions::{Action, ActionLog};
 use crate::checks::Violation;
 
 /// Records the entries that consensus appends, and what it commits as the leader.
 pub(super) struct RecordingConsensus {
     pub(super) machine: Box<dyn Consensus>,
-    pub(super) facts: Facts,
+    pub(super) actions: ActionLog,
     /// The last entry that it has appended.
     pub(super) last: Index,
     /// Whether it leads according to its effects.
     pub(super) leads: bool,
     /// The latest term that it led, even if no effect has reported that yet.
-    pub(super) led: Term,
+    pub(super) last_led_term: Term,
     pub(super) committed: Index,
     /// The last index that was reported to it as applied.
     pub(super) applied: Index,
@@ -34,34 +34,34 @@ pub(super) struct RecordingConsensus {
 impl RecordingConsensus {
     /// Records a new leadership and new commits. This runs after each call and does not wait for
     /// effects, because the next event can end the leadership before the machine is polled.
-    fn look(&mut self) {
+    fn record_status(&mut self) {
         let Status { commit: index, term, conf_state, role, .. } = self.machine.status();
         if role != Role::Leader {
             return;
         }
-        if term > self.led {
-            self.led = term;
-            self.facts.note(Fact::Leads(term));
+        if term > self.last_led_term {
+            self.last_led_term = term;
+            self.actions.record(Action::Leads(term));
         }
         if index > self.committed {
             self.committed = index;
-            self.facts.note(Fact::Committed { index, term, conf_state });
+            self.actions.record(Action::Committed { index, term, conf_state });
         }
     }
 
-    fn note(&mut self, effect: &Effect) {
+    fn record_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Append { entries, .. } => {
                 let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
                 if first.index <= self.last {
-                    self.facts.note(Fact::Note("entries replaced"));
+                    self.actions.record(Action::Count("entries replaced"));
                 }
                 if self.leads && first.index != self.last.next() {
-                    let words = format!("a leader appends {} after {}", first.index, self.last);
-                    self.facts.note(Fact::Violates(Violation(words)));
+                    let message = format!("a leader appends {} after {}", first.index, self.last);
+                    self.actions.record(Action::Violates(Violation(message)));
                 }
                 self.last = last.index;
-                self.facts.note(Fact::Made(entries.clone()));
+                self.actions.record(Action::Appended(entries.clone()));
             }
             Effect::Changed(leadership) => {
                 self.leads = leadership.role == Role::Leader;
@@ -74,7 +74,7 @@ impl RecordingConsensus {
                 let status = self.machine.status();
                 if status.role == Role::Leader && *term == Some(status.term) {
                     let (previous, applied) = (previous.index, self.applied_when_idle);
-                    self.facts.note(Fact::SendsApplied { previous, applied });
+                    self.actions.record(Action::SendsApplied { previous, applied });
                 }
             }
             _ => {}
@@ -85,7 +85,7 @@ impl RecordingConsensus {
 impl Consensus for RecordingConsensus {
     fn step(&mut self, now: Time, message: Message) {
         self.machine.step(now, message);
-        self.look();
+        self.record_status();
     }
 
     fn propose(&mut self, now: Time, commands: Vec<Bytes>) -> Result<(), Refused> {
@@ -98,7 +98,7 @@ impl Consensus for RecordingConsensus {
 
     fn apply_change(&mut self, now: Time, change: &Change) -> ConfState {
         let conf_state = self.machine.apply_change(now, change);
-        self.look();
+        self.record_status();
         conf_state
     }
 
@@ -112,7 +112,7 @@ impl Consensus for RecordingConsensus {
 
     fn persisted(&mut self, now: Time, ticket: WriteTicket) {
         self.machine.persisted(now, ticket);
-        self.look();
+        self.record_status();
     }
 
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>) {
@@ -122,7 +122,7 @@ impl Consensus for RecordingConsensus {
     fn applied(&mut self, now: Time, index: Index) {
         self.applied = index;
         self.machine.applied(now, index);
-        self.look();
+        self.record_status();
     }
 
     fn trimmed(&mut self, marker: &Marker) {
@@ -155,13 +155,13 @@ impl Consensus for RecordingConsensus {
 
     fn handle_timeout(&mut self, now: Time) {
         self.machine.handle_timeout(now);
-        self.look();
+        self.record_status();
     }
 
     fn poll(&mut self) -> Option<Effect> {
         let effect = self.machine.poll();
         match &effect {
-            Some(effect) => self.note(effect),
+            Some(effect) => self.record_effect(effect),
             None => self.applied_when_idle = self.applied,
         }
         effect
@@ -186,14 +186,14 @@ impl Consensus for RecordingConsensus {
     fn forget_leader(&mut self, now: Time) -> bool {
         let has_forgotten = self.machine.forget_leader(now);
         if has_forgotten {
-            self.facts.note(Fact::Note("leader forgotten"));
+            self.actions.record(Action::Count("leader forgotten"));
         }
         has_forgotten
     }
 
     fn campaign_early(&mut self, now: Time) {
         self.machine.campaign_early(now);
-        self.look();
+        self.record_status();
     }
 
     fn has_journal(&self) -> bool {
@@ -206,14 +206,14 @@ impl Consensus for RecordingConsensus {
 
     fn handle_journal(&mut self, now: Time, event: JournalEvent) {
         self.machine.handle_journal(now, event);
-        self.look();
+        self.record_status();
     }
 }
 
 /// Records what is written to the log, and when it is durable.
 pub(super) struct RecordingLog {
     pub(super) log: Box<dyn RaftLog>,
-    pub(super) facts: Facts,
+    pub(super) actions: ActionLog,
 }
 
 impl RecordingLog {
@@ -236,27 +236,27 @@ impl RaftLog for RecordingLog {
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault> {
         let previous = entries.first().and_then(|first| self.term_before(first.index));
         self.log.append(entries, hard_state)?;
-        self.facts.note(Fact::Written { previous, entries: entries.to_vec(), hard_state });
+        self.actions.record(Action::Written { previous, entries: entries.to_vec(), hard_state });
         Ok(())
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
         self.log.sync()?;
-        self.facts.note(Fact::Synced);
+        self.actions.record(Action::Synced);
         Ok(())
     }
 
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault> {
         self.log.trim(marker)?;
         // A trim also makes everything durable that was appended before it.
-        self.facts.note(Fact::Synced);
-        self.facts.note(Fact::LogTrimmed);
+        self.actions.record(Action::Synced);
+        self.actions.record(Action::LogTrimmed);
         Ok(())
     }
 
     fn install(&mut self, marker: &Marker) -> Result<(), Fault> {
         self.log.install(marker)?;
-        self.facts.note(Fact::LogInstalled(marker.position.index));
+        self.actions.record(Action::LogInstalled(marker.position.index));
         Ok(())
     }
 

@@ -24,24 +24,24 @@ use units::{Entry, Index, LeaseId, NodeId, Revision, Term, Time};
 use upkeep::TaskError;
 use watch::Hub;
 
+use super::actions::{Action, ActionLog, Applied, MemberTime};
 use super::distortion::Distorter;
-use super::facts::{Applied, Fact, Facts, Moment};
 use super::pacer::SimulatedPacer;
 use super::queue::ThreadQueue;
 use super::recording::{RecordingConsensus, RecordingLog};
 use super::upkeep::RunningUpkeep;
 use super::{MemberEffect, MemberOutput};
 use crate::checks::Violation;
-use crate::machine::{Machine, Records, Spooled, all_events, gather};
 use crate::parameters::Parameters;
 use crate::random::Random;
-use crate::stop::{MemberStop, fault};
+use crate::stop::{MemberStop, or_stop};
+use crate::store::{MemberStore, Records, RecordsReader, all_events, collect_records};
 
 /// Small steps, so that crashes can interrupt a compaction.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 3, bytes_max: 1 << 10 };
 
 /// How long the state machine's thread does no background work after it has run.
-const REST: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_millis(30);
+const BACKGROUND_PAUSE: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_millis(30);
 
 /// A number of requests in flight at which no member works inline.
 const MANY_REQUESTS: usize = 1_000;
@@ -49,8 +49,8 @@ const MANY_REQUESTS: usize = 1_000;
 type SimulatedMachine = EtcdMachine<MemberStop>;
 
 /// A member that runs.
-pub(crate) struct Running {
-    pub(crate) machine: Machine,
+pub(crate) struct RunningMember {
+    pub(crate) store: MemberStore,
     /// The log that a leader keeps for a peer that lags.
     catch_up_bytes: u64,
     orderer: ThreadQueue<Orderer<SimulatedMachine>>,
@@ -65,12 +65,12 @@ pub(crate) struct Running {
     reader: Arc<dyn LogReader>,
     inline: Inline,
     busy_permille: u64,
-    pub(super) facts: Facts,
-    outside: RefCell<Surroundings>,
+    pub(super) actions: ActionLog,
+    env: RefCell<SimulatedEnv>,
 }
 
 /// The simulated environment of the member.
-struct Surroundings {
+struct SimulatedEnv {
     /// The time of the member's own clock.
     now: Time,
     random: Random,
@@ -78,34 +78,34 @@ struct Surroundings {
     /// Threads that were woken and have not run yet.
     woken: BTreeSet<Worker>,
     /// Until this time, the state machine's thread does no background work.
-    rests_until: Time,
-    leads: Option<Term>,
+    paused_until: Time,
+    leader_term: Option<Term>,
     knows_leader: bool,
     /// The leases of keep-alives that wait for an answer.
     renewing: BTreeMap<Ticket, i64>,
     /// The snapshot that the engine is installing, or that the log has not installed yet.
-    installs: Option<Marker>,
+    installing: Option<Marker>,
     /// Snapshots received.
     spooled: BTreeMap<SpoolTicket, Records>,
     /// Received snapshots that are damaged.
-    rotten: BTreeSet<SpoolTicket>,
+    corrupt: BTreeSet<SpoolTicket>,
     next_spool: u64,
 }
 
-impl Surroundings {
+impl SimulatedEnv {
     fn new(now: Time, random: Random) -> Self {
         Self {
             now,
             random,
             effects: Vec::new(),
             woken: BTreeSet::new(),
-            rests_until: now,
-            leads: None,
+            paused_until: now,
+            leader_term: None,
             knows_leader: false,
             renewing: BTreeMap::new(),
-            installs: None,
+            installing: None,
             spooled: BTreeMap::new(),
-            rotten: BTreeSet::new(),
+            corrupt: BTreeSet::new(),
             next_spool: 0,
         }
     }
@@ -123,35 +123,39 @@ pub(crate) enum Worker {
 }
 
 /// The options of a running member.
-pub(super) struct Options<'a> {
+pub(super) struct RunOptions<'a> {
     /// The member's ID, and the number of this start.
     pub(super) name: (NodeId, u64),
     pub(super) seed: u64,
-    pub(super) program: CommonVersion,
-    pub(super) binds: bool,
-    pub(super) distrusts: bool,
+    pub(super) release: CommonVersion,
+    pub(super) binds_proposals: bool,
+    pub(super) ignores_peers: bool,
     pub(super) parameters: &'a Parameters,
 }
 
-impl Running {
+impl RunningMember {
     pub(super) fn new(
         now: Time,
-        (opened, (machine, state)): (Opened, (Machine, state::Machine)),
-        (start, begin): (consensus::Start, node::StartPositions),
-        options: &Options<'_>,
+        (opened, (store, state)): (Opened, (MemberStore, state::Machine)),
+        (start, node_start): (consensus::Start, node::StartPositions),
+        options: &RunOptions<'_>,
     ) -> Self {
         let ((id, incarnation), parameters) = (options.name, options.parameters);
         let mut random = Random::new(options.seed).stream("node", id.0 << 16 | incarnation);
-        let (seed, facts) = (random.next(), Facts::default());
+        let (seed, actions) = (random.next(), ActionLog::default());
         let consensus = RecordingConsensus {
-            machine: parameters.part.make(now, consensus_config(id, seed, parameters), start),
-            facts: facts.clone(),
+            machine: parameters.consensus.create(
+                now,
+                consensus_config(id, seed, parameters),
+                start,
+            ),
+            actions: actions.clone(),
             last: opened.last.index,
             leads: false,
-            led: Term(0),
+            last_led_term: Term(0),
             committed: Index(0),
-            applied: begin.applied.position.index,
-            applied_when_idle: begin.applied.position.index,
+            applied: node_start.applied.position.index,
+            applied_when_idle: node_start.applied.position.index,
         };
         let config = node::Config {
             id,
@@ -164,22 +168,23 @@ impl Running {
             progress_every: Duration::from_secs(1),
             seed,
         };
-        let hub = Hub::new(watching, machine.revision(), Revision(machine.at().compacted));
+        let hub = Hub::new(watching, store.revision(), Revision(store.revisions().compacted));
         let (reader, log) = (opened.log.reader(), opened.log);
-        let log = RecordingLog { log, facts: facts.clone() };
-        let node = Node::new(config, begin, Box::new(consensus));
-        let node = if options.distrusts { node.distrusting() } else { node };
-        let mut node = if options.binds { node } else { node.without_binding() };
+        let log = RecordingLog { log, actions: actions.clone() };
+        let node = Node::new(config, node_start, Box::new(consensus));
+        let node = if options.ignores_peers { node.distrusting() } else { node };
+        let mut node = if options.binds_proposals { node } else { node.without_binding() };
         if let Some(position) = state.published().floor() {
             node.handle(now, Event::ReplicationFloor { position });
         }
         let upkeep = parameters.upkeep.as_ref().map(|upkeep| {
-            RunningUpkeep::new(now, (id, options.program, seed), upkeep, state.published())
+            RunningUpkeep::new(now, (id, options.release, seed), upkeep, state.published())
         });
         let pacer = Arc::new(SimulatedPacer::new(now));
-        let applied_to = EtcdMachine::new(state, hub, COMPACTION_BUDGET).with_pacer(pacer.clone());
+        let etcd_machine =
+            EtcdMachine::new(state, hub, COMPACTION_BUDGET).with_pacer(pacer.clone());
         Self {
-            machine,
+            store,
             upkeep,
             pacer,
             distorter: Distorter::default(),
@@ -188,13 +193,13 @@ impl Running {
             catch_up_bytes: if parameters.kept_entries == 5 { 16 << 10 } else { 0 },
             orderer: ThreadQueue::new(Orderer::new(node).batch_applies_after(Duration::ZERO)),
             log_writer: ThreadQueue::new(LogWriter::new(Box::new(log))),
-            applier: ThreadQueue::new(Applier::new(applied_to)),
+            applier: ThreadQueue::new(Applier::new(etcd_machine)),
             syncing: None,
             reader,
             inline: parameters.inline,
             busy_permille: parameters.busy_permille,
-            facts,
-            outside: RefCell::new(Surroundings::new(now, random)),
+            actions,
+            env: RefCell::new(SimulatedEnv::new(now, random)),
         }
     }
 
@@ -210,26 +215,26 @@ impl Running {
 
     /// When the state machine's thread must run next, for timers and background work.
     fn applier_deadline(&self) -> Option<Time> {
-        let rests_until = self.outside().rests_until;
+        let paused_until = self.env().paused_until;
         let deadline = self.applier.deadline().filter(|_| !self.has_snapshot())?;
-        Some(deadline.max(rests_until))
+        Some(deadline.max(paused_until))
     }
 
     /// Sets the member's time and runs `act`. Returns what the member has done and what it
     /// requests.
-    pub(super) fn at(
+    pub(super) fn step_at(
         &mut self,
         now: Time,
         act: impl FnOnce(&mut Self) -> Result<(), MemberStop>,
     ) -> MemberOutput {
-        self.outside().now = now;
+        self.env().now = now;
         self.pacer.0.lock().now = now;
         let done = act(self);
         if done.is_ok() {
             self.wake_threads();
         }
-        let effects = std::mem::take(&mut self.outside().effects);
-        MemberOutput { facts: self.facts.take(), effects: done.map(|()| effects) }
+        let effects = std::mem::take(&mut self.env().effects);
+        MemberOutput { actions: self.actions.take(), effects: done.map(|()| effects) }
     }
 
     /// Wakes the threads that have work, and compares the node's configuration with the published
@@ -237,20 +242,20 @@ impl Running {
     fn wake_threads(&self) {
         let applier = if self.has_snapshot() { Worker::Installer } else { Worker::Applier };
         let waiting = [
-            (applier, self.applier.is_waiting()),
-            (Worker::LogWriter, self.log_writer.is_waiting()),
-            (Worker::Orderer, self.orderer.is_waiting()),
-            (Worker::Upkeep, self.upkeep.as_ref().is_some_and(|it| it.queue.is_waiting())),
+            (applier, self.applier.is_runnable()),
+            (Worker::LogWriter, self.log_writer.is_runnable()),
+            (Worker::Orderer, self.orderer.is_runnable()),
+            (Worker::Upkeep, self.upkeep.as_ref().is_some_and(|it| it.queue.is_runnable())),
         ];
-        let mut outside = self.outside();
+        let mut env = self.env();
         for (worker, _) in waiting.into_iter().filter(|(_, is_waiting)| *is_waiting) {
-            if outside.woken.insert(worker) {
-                outside.effects.push(MemberEffect::Run(worker));
+            if env.woken.insert(worker) {
+                env.effects.push(MemberEffect::Run(worker));
             }
         }
         // In the other cases, the node may not have received the newest configuration yet.
-        if outside.installs.is_none() && !self.orderer.has_work() {
-            self.compare_members();
+        if env.installing.is_none() && !self.orderer.has_work() {
+            self.check_conf_state();
         }
     }
 
@@ -260,25 +265,25 @@ impl Running {
         queue.work().any(|work| matches!(work, StateWork::Install { .. }))
     }
 
-    fn compare_members(&self) {
+    fn check_conf_state(&self) {
         let queue = self.orderer.0.borrow();
         // A member that is stopping does not report changes to its node any more.
         let Some(orderer) = queue.owner().filter(|_| !queue.is_closed()) else { return };
-        let (known, published) = (orderer.node().conf_state(), self.machine.published());
+        let (known, published) = (orderer.node().conf_state(), self.store.published());
         if *known != *published.conf_state {
             let (index, real) = (published.applied.index, &published.conf_state);
-            let words = format!("the node has {known:?}, not {real:?}, after {index}");
-            self.facts.note(Fact::Violates(Violation(words)));
+            let message = format!("the node has {known:?}, not {real:?}, after {index}");
+            self.actions.record(Action::Violates(Violation(message)));
         }
     }
 
-    pub(crate) fn leads(&self) -> bool {
-        self.outside().leads.is_some()
+    pub(crate) fn is_leader(&self) -> bool {
+        self.env().leader_term.is_some()
     }
 
     /// The term in which this member leads.
-    pub(crate) fn leads_term(&self) -> Option<Term> {
-        self.outside().leads
+    pub(crate) fn leader_term(&self) -> Option<Term> {
+        self.env().leader_term
     }
 
     /// The status of its consensus machine; `None` while a thread uses the node.
@@ -303,14 +308,16 @@ impl Running {
 
     /// Runs one of the member's threads.
     pub(crate) fn run(&mut self, worker: Worker) -> Result<(), MemberStop> {
-        self.outside().woken.remove(&worker);
+        self.env().woken.remove(&worker);
         let now = self.now();
         match worker {
             // An installation takes longer than this wake-up has taken. Another one follows for
             // `Installer`.
             Worker::Applier if self.has_snapshot() => {}
             Worker::Applier | Worker::Installer => {
-                let Some((mut applier, mut work)) = self.applier.begin(now) else { return Ok(()) };
+                let Some((mut applier, mut work)) = self.applier.take_work(now) else {
+                    return Ok(());
+                };
                 for one in &mut work {
                     if let StateWork::Entries(entries) = one {
                         self.distorter.distort(entries);
@@ -318,30 +325,32 @@ impl Running {
                 }
                 run_applier(self, &mut applier, work)?;
                 self.applier.put_back(applier);
-                let mut outside = self.outside();
-                outside.rests_until = now + outside.random.duration(&REST);
+                let mut env = self.env();
+                env.paused_until = now + env.random.duration(&BACKGROUND_PAUSE);
             }
             Worker::LogWriter => {
-                let Some((mut writer, work)) = self.log_writer.begin(now) else { return Ok(()) };
+                let Some((mut writer, work)) = self.log_writer.take_work(now) else {
+                    return Ok(());
+                };
                 let events = writer.write(work)?;
                 if writer.needs_sync() {
                     self.syncing = Some((writer, events));
-                    self.pacer.0.lock().begin_sync();
+                    self.pacer.0.lock().start_sync();
                     // A sync takes simulated time, so that the member can crash before it ends.
-                    self.request(MemberEffect::Sync);
+                    self.push_effect(MemberEffect::Sync);
                 } else {
                     report_written(self, events)?;
                     self.log_writer.put_back(writer);
                 }
             }
             Worker::Orderer => {
-                let Some((mut orderer, work)) = self.orderer.begin(now) else { return Ok(()) };
+                let Some((mut orderer, work)) = self.orderer.take_work(now) else { return Ok(()) };
                 run_orderer(self, &mut orderer, work)?;
                 self.orderer.put_back(orderer);
             }
             Worker::Upkeep => {
                 let Some(RunningUpkeep { queue, .. }) = &self.upkeep else { return Ok(()) };
-                let Some((mut upkeep, events)) = queue.begin(now) else { return Ok(()) };
+                let Some((mut upkeep, events)) = queue.take_work(now) else { return Ok(()) };
                 run_upkeep(self, &mut upkeep, events);
                 queue.put_back(upkeep);
             }
@@ -350,10 +359,10 @@ impl Running {
     }
 
     /// Finishes the sync of the log.
-    pub(crate) fn synced(&mut self) -> Result<(), MemberStop> {
+    pub(crate) fn finish_sync(&mut self) -> Result<(), MemberStop> {
         let (mut writer, mut events) = self.syncing.take().expect("a sync has begun");
         self.pacer.0.lock().end_sync();
-        events.extend(fault(writer.sync())?);
+        events.extend(or_stop(writer.sync())?);
         report_written(self, events)?;
         self.log_writer.put_back(writer);
         Ok(())
@@ -361,15 +370,15 @@ impl Running {
 
     /// Passes an event to the node.
     pub(crate) fn handle(&mut self, event: Event) -> Result<(), MemberStop> {
-        self.order(OrderWork::Event(event))
+        self.submit_to_node(OrderWork::Event(event))
     }
 
     /// Passes the result of a call to the journal to the node.
     pub(crate) fn handle_journal(&mut self, event: JournalEvent) -> Result<(), MemberStop> {
-        self.order(OrderWork::Journal(event))
+        self.submit_to_node(OrderWork::Journal(event))
     }
 
-    fn order(&self, work: OrderWork) -> Result<(), MemberStop> {
+    fn submit_to_node(&self, work: OrderWork) -> Result<(), MemberStop> {
         if let Some(work) = submit(self, work)? {
             self.orderer.push(work);
         }
@@ -385,15 +394,15 @@ impl Running {
             Ok(entries) => entries,
             // The log was trimmed or truncated in the meantime.
             Err(ReadError::Trimmed { .. } | ReadError::Missing { .. }) => Vec::new(),
-            Err(ReadError::Fault(error)) => return fault(Err(error)),
+            Err(ReadError::Fault(error)) => return or_stop(Err(error)),
         };
         self.handle(Event::EntriesRead { first, entries })
     }
 
     /// Syncs the engine and reports the durable index.
     pub(crate) fn sync_engine(&mut self) -> Result<(), MemberStop> {
-        let Some(index) = self.machine.sync()? else { return Ok(()) };
-        self.facts.note(Fact::Covered(index));
+        let Some(index) = self.store.sync()? else { return Ok(()) };
+        self.actions.record(Action::EngineSynced(index));
         if self.catch_up_bytes > 0 {
             self.handle(Event::CatchUpLimit { bytes: self.catch_up_bytes })?;
         }
@@ -406,33 +415,33 @@ impl Running {
         (from, header, records): (NodeId, Bytes, Records),
     ) -> Result<(), MemberStop> {
         let spool = {
-            let mut outside = self.outside();
-            let spool = SpoolTicket(outside.next_spool);
-            outside.next_spool += 1;
-            outside.spooled.insert(spool, records);
+            let mut env = self.env();
+            let spool = SpoolTicket(env.next_spool);
+            env.next_spool += 1;
+            env.spooled.insert(spool, records);
             spool
         };
         self.handle(Event::SnapshotReceived { from, header, spool })
     }
 
     pub(crate) fn knows_leader(&self) -> bool {
-        self.outside().knows_leader
+        self.env().knows_leader
     }
 
     /// Renews a lease for a client.
     pub(crate) fn keep_alive(&mut self, ticket: Ticket, lease: i64) {
-        self.outside().renewing.insert(ticket, lease);
+        self.env().renewing.insert(ticket, lease);
         self.applier
             .push(StateWork::Request(MachineRequest::KeepAlive { ticket, id: LeaseId(lease) }));
     }
 
     /// Passes an event to the watch hub.
     pub(crate) fn watch(&mut self, event: watch::Event) {
-        self.ask_machine(MachineRequest::Watch(event));
+        self.send_to_machine(MachineRequest::Watch(event));
     }
 
     /// Queues a request for the state machine.
-    pub(crate) fn ask_machine(&mut self, request: MachineRequest) {
+    pub(crate) fn send_to_machine(&mut self, request: MachineRequest) {
         self.applier.push(StateWork::Request(request));
     }
 
@@ -448,26 +457,26 @@ impl Running {
         self.run(Worker::Orderer)?;
         self.orderer.0.borrow_mut().close();
         if let Some((mut writer, _)) = self.syncing.take() {
-            fault(writer.sync())?;
+            or_stop(writer.sync())?;
             self.log_writer.put_back(writer);
         }
         self.log_writer.push(LogWork::Finish);
-        if let Some((mut writer, work)) = self.log_writer.begin(self.now()) {
-            fault(writer.write(work))?;
-            fault(writer.sync())?;
+        if let Some((mut writer, work)) = self.log_writer.take_work(self.now()) {
+            or_stop(writer.write(work))?;
+            or_stop(writer.sync())?;
         }
-        if let Some((mut applier, work)) = self.applier.begin(self.now()) {
+        if let Some((mut applier, work)) = self.applier.take_work(self.now()) {
             run_applier(self, &mut applier, work)?;
         }
-        if let Some(index) = self.machine.sync()? {
-            self.facts.note(Fact::Covered(index));
+        if let Some(index) = self.store.sync()? {
+            self.actions.record(Action::EngineSynced(index));
         }
         Ok(())
     }
 
     /// Whether the data can still become wrong, because of a fault or a snapshot that waits.
     pub(crate) fn may_diverge(&self) -> bool {
-        self.distorter.is_pending(self.machine.index()) || !self.outside().spooled.is_empty()
+        self.distorter.is_pending(self.store.index()) || !self.env().spooled.is_empty()
     }
 
     /// Applies the log to the copy of a repair, up to this position.
@@ -476,69 +485,74 @@ impl Running {
     }
 
     /// Damages all received snapshots. Returns whether there are any.
-    pub(crate) fn rot_snapshot(&mut self) -> bool {
-        let mut outside = self.outside();
-        let spooled: Vec<SpoolTicket> = outside.spooled.keys().copied().collect();
-        outside.rotten.extend(&spooled);
+    pub(crate) fn corrupt_snapshots(&mut self) -> bool {
+        let mut env = self.env();
+        let spooled: Vec<SpoolTicket> = env.spooled.keys().copied().collect();
+        env.corrupt.extend(&spooled);
         !spooled.is_empty()
     }
 
-    fn outside(&self) -> RefMut<'_, Surroundings> {
-        self.outside.borrow_mut()
+    fn env(&self) -> RefMut<'_, SimulatedEnv> {
+        self.env.borrow_mut()
     }
 
-    fn moment(&self) -> Moment {
-        Moment { now: self.now(), applied: self.machine.published().applied }
+    fn member_time(&self) -> MemberTime {
+        MemberTime { now: self.now(), applied: self.store.published().applied }
     }
 
-    fn request(&self, effect: MemberEffect) {
-        self.outside().effects.push(effect);
+    fn push_effect(&self, effect: MemberEffect) {
+        self.env().effects.push(effect);
     }
 
-    fn applied(&self, entries: &[Entry], applied: &state::AppliedGroup) -> Result<(), MemberStop> {
+    fn record_applied(
+        &self,
+        entries: &[Entry],
+        applied: &state::AppliedGroup,
+    ) -> Result<(), MemberStop> {
         let (events, completions) = (all_events(applied)?, applied.completions.clone());
-        let (entries, before) = (self.distorter.originals(entries), self.machine.revision());
+        let (entries, before) = (self.distorter.originals(entries), self.store.revision());
         let (now, published) = (self.now(), Arc::clone(&applied.published));
         let applied = Applied { now, entries, events, before, completions, published };
-        self.facts.note(Fact::Applied(applied));
+        self.actions.record(Action::Applied(applied));
         Ok(())
     }
 
     fn hash_compaction(
         &self,
         state: &state::Published,
-        former: Revision,
+        previous: Revision,
     ) -> Result<(), MemberStop> {
         let Some(upkeep) = &self.upkeep else { return Ok(()) };
-        self.facts.note(Fact::HashedCompaction);
-        upkeep.hash_compaction(state, former)
+        self.actions.record(Action::HashedCompaction);
+        upkeep.hash_compaction(state, previous)
     }
 
-    fn completed(&self, completions: Vec<Completion>) {
-        let readable = self.machine.index();
+    fn on_completed(&self, completions: Vec<Completion>) {
+        let readable = self.store.index();
         if let Some(one) = completions.iter().find(|one| one.index > readable) {
-            let words = format!("{} is answered when {readable} can be read", one.index);
-            self.facts.note(Fact::Violates(Violation(words)));
+            let message = format!("{} is answered when {readable} can be read", one.index);
+            self.actions.record(Action::Violates(Violation(message)));
         }
-        self.request(MemberEffect::Completed(completions));
+        self.push_effect(MemberEffect::Completed(completions));
     }
 
-    fn renewed(&self, ticket: Ticket, renewal: RenewalOutcome) {
-        let Some(lease) = self.outside().renewing.remove(&ticket) else { return };
+    fn on_renewed(&self, ticket: Ticket, renewal: RenewalOutcome) {
+        let Some(lease) = self.env().renewing.remove(&ticket) else { return };
         if let RenewalOutcome::Renewed { ttl_s } = renewal {
-            self.facts.note(Fact::Note("lease renewed"));
-            self.facts.note(Fact::LeaseRenewed { at: self.moment(), lease, ttl_s });
-            let (now, leads) = (self.now(), self.leads_term());
+            self.actions.record(Action::Count("lease renewed"));
+            self.actions.record(Action::LeaseRenewed { at: self.member_time(), lease, ttl_s });
+            let (now, leads) = (self.now(), self.leader_term());
             if let Some(stalls) = self.stalls.unconfirmed_stalls(now) {
-                return self.request(MemberEffect::ConfirmLeadership { renewal: ticket, stalls });
+                return self
+                    .push_effect(MemberEffect::ConfirmLeadership { renewal: ticket, stalls });
             }
-            leads.into_iter().for_each(|term| self.facts.note(Fact::AnswersRenewal(term)));
+            leads.into_iter().for_each(|term| self.actions.record(Action::AcksRenewal(term)));
         }
-        self.request(MemberEffect::Renewed(ticket));
+        self.push_effect(MemberEffect::Renewed(ticket));
     }
 }
 
-impl Environment for Running {
+impl Environment for RunningMember {
     type StopReason = MemberStop;
     type Machine = SimulatedMachine;
     type Queue<O: Owner> = ThreadQueue<O>;
@@ -564,7 +578,7 @@ impl Environment for Running {
     }
 
     fn now(&self) -> Time {
-        self.outside().now
+        self.env().now
     }
 
     fn inline(&self) -> Inline {
@@ -573,7 +587,7 @@ impl Environment for Running {
     }
 
     fn requests_in_flight(&self) -> usize {
-        if self.outside().random.permille(self.busy_permille) { MANY_REQUESTS } else { 0 }
+        if self.env().random.permille(self.busy_permille) { MANY_REQUESTS } else { 0 }
     }
 
     fn perform(&self, effect: Effect<'_>) -> Result<(), MemberStop> {
@@ -581,26 +595,34 @@ impl Environment for Running {
             self.notify_upkeep(event);
         }
         match effect {
-            Effect::Respond { ticket, response: answer } => match answer {
+            Effect::Respond { ticket, response } => match response {
                 NodeResponse::Readable => {
-                    self.request(MemberEffect::ReadDone(ticket, self.machine.read_point()))
+                    self.push_effect(MemberEffect::ReadDone(ticket, self.store.read_point()))
                 }
-                NodeResponse::Rejected(why) => self.request(MemberEffect::Refused(ticket, why)),
-                answer => unreachable!("no request leads to {answer:?}"),
+                NodeResponse::Rejected(why) => {
+                    self.push_effect(MemberEffect::Rejected(ticket, why))
+                }
+                response => unreachable!("no request leads to {response:?}"),
             },
-            Effect::DiscardSnapshot { spool } => drop(self.outside().spooled.remove(&spool)),
-            Effect::HandingOver { .. } => self.facts.note(Fact::Note("stalled leader hands over")),
-            Effect::Journal(JournalEffect::Stop(loss)) => return Err(MemberStop::Loss(loss)),
-            Effect::Journal(effect) => self.request(MemberEffect::Journal(effect)),
+            Effect::DiscardSnapshot { spool } => drop(self.env().spooled.remove(&spool)),
+            Effect::HandingOver { .. } => {
+                self.actions.record(Action::Count("stalled leader hands over"))
+            }
+            Effect::Journal(JournalEffect::Stop(loss)) => {
+                return Err(MemberStop::JournalLoss(loss));
+            }
+            Effect::Journal(effect) => self.push_effect(MemberEffect::Journal(effect)),
             Effect::Leadership(leadership) => {
                 let leads = leadership.role == Role::Leader;
-                self.outside().knows_leader = leadership.leader.is_some();
-                self.outside().leads = leads.then_some(leadership.term);
+                self.env().knows_leader = leadership.leader.is_some();
+                self.env().leader_term = leads.then_some(leadership.term);
                 if !leads {
-                    self.facts.note(Fact::Follows);
+                    self.actions.record(Action::Follows);
                 }
             }
-            Effect::LeaderReady { term } => self.facts.note(Fact::Ready(self.moment(), term)),
+            Effect::LeaderReady { term } => {
+                self.actions.record(Action::LeaderReady(self.member_time(), term))
+            }
             Effect::ForeignHistory { leader, committed, seen } => {
                 let reason = StopReason::ForeignHistory { leader, committed, seen };
                 return Err(Violation(reason.to_string()).into());
@@ -615,19 +637,19 @@ impl Environment for Running {
                 }));
             }
             Effect::ReadLog { first, last, bytes_max } => {
-                self.request(MemberEffect::ReadLog { first, last, bytes_max });
+                self.push_effect(MemberEffect::ReadLog { first, last, bytes_max });
             }
-            Effect::Removed => self.request(MemberEffect::Stop),
+            Effect::Removed => self.push_effect(MemberEffect::Stop),
             Effect::Send { to, lane, frame } => {
-                self.request(MemberEffect::Send { to, lane, frame })
+                self.push_effect(MemberEffect::Send { to, lane, frame })
             }
             Effect::SendSnapshot { to, header, mut records } => {
-                let records = gather(&mut *records)?;
-                self.request(MemberEffect::SendSnapshot { to, header, records });
+                let records = collect_records(&mut *records)?;
+                self.push_effect(MemberEffect::SendSnapshot { to, header, records });
             }
             Effect::SnapshotInstalled { .. } => {
-                self.outside().installs = None;
-                self.facts.note(Fact::InstallEnds);
+                self.env().installing = None;
+                self.actions.record(Action::InstallDone);
             }
             // Upkeep has the status.
             Effect::StatusReported { .. } => {}
@@ -642,23 +664,23 @@ impl Environment for Running {
         marker: &Marker,
     ) -> Result<Box<dyn backend::Records + Send>, MemberStop> {
         let index = marker.position.index;
-        let (records, is_rotten) = {
-            let mut outside = self.outside();
-            outside.installs = Some(marker.clone());
-            (outside.spooled.remove(&spool), outside.rotten.remove(&spool))
+        let (records, is_corrupt) = {
+            let mut env = self.env();
+            env.installing = Some(marker.clone());
+            (env.spooled.remove(&spool), env.corrupt.remove(&spool))
         };
-        if is_rotten {
-            self.facts.note(Fact::Note("rot of a snapshot found"));
+        if is_corrupt {
+            self.actions.record(Action::Count("rot of a snapshot found"));
             return Err(MemberStop::Fault(
                 "the checksum of a received snapshot does not match".into(),
             ));
         }
-        self.facts.note(Fact::InstallBegins(index));
-        Ok(Box::new(Spooled::new(&records.expect("an installed snapshot was received"))))
+        self.actions.record(Action::InstallStarted(index));
+        Ok(Box::new(RecordsReader::new(&records.expect("an installed snapshot was received"))))
     }
 }
 
-impl MachineContext<MemberStop> for Running {
+impl MachineContext<MemberStop> for RunningMember {
     fn time(&self) -> Time {
         self.now()
     }
@@ -666,35 +688,41 @@ impl MachineContext<MemberStop> for Running {
     fn execute(&self, effect: MachineEffect<'_>) -> Result<(), MemberStop> {
         let now = self.now();
         match effect {
-            MachineEffect::Respond { ticket, response: answer } => match answer {
-                machine_etcd::MachineResponse::Renewal(renewal) => self.renewed(ticket, renewal),
-                answer => unreachable!("no request leads to {answer:?}"),
+            MachineEffect::Respond { ticket, response: reply } => match reply {
+                machine_etcd::MachineResponse::Renewal(renewal) => self.on_renewed(ticket, renewal),
+                reply => unreachable!("no request leads to {reply:?}"),
             },
-            MachineEffect::Applied { entries, applied, .. } => self.applied(entries, applied)?,
-            MachineEffect::CompactionScheduled { published, previous: former } => {
-                self.hash_compaction(published, former)?
+            MachineEffect::Applied { entries, applied, .. } => {
+                self.record_applied(entries, applied)?
             }
-            MachineEffect::Completed(completions) => self.completed(completions),
+            MachineEffect::CompactionScheduled { published, previous } => {
+                self.hash_compaction(published, previous)?
+            }
+            MachineEffect::Completed(completions) => self.on_completed(completions),
             MachineEffect::Deliver { stream, item } => {
                 let watch::StreamItem::Response(response) = item else {
                     unreachable!("simulated clients request no receipts or resume points")
                 };
-                self.request(MemberEffect::Tell { stream, response })
+                self.push_effect(MemberEffect::WatchResponse { stream, response })
             }
             MachineEffect::Propose { command, leader_term: by_leader_of } => {
                 if let Some(revoke) = &command.lease_revoke {
-                    self.facts.note(Fact::LeaseExpired { at: self.moment(), lease: revoke.id });
+                    self.actions
+                        .record(Action::LeaseExpired { at: self.member_time(), lease: revoke.id });
                 }
                 if let Some(compaction) = &command.compaction {
-                    self.facts.note(Fact::Compacts { now, to: Revision(compaction.revision) });
+                    self.actions
+                        .record(Action::Compacts { now, to: Revision(compaction.revision) });
                 }
-                self.request(MemberEffect::Propose { command, by_leader_of });
+                self.push_effect(MemberEffect::Propose { command, by_leader_of });
             }
             MachineEffect::Publish(published) => {
-                self.machine.publish(published);
-                self.facts.note(Fact::Published(Arc::clone(published)));
+                self.store.publish(published);
+                self.actions.record(Action::Published(Arc::clone(published)));
             }
-            MachineEffect::ReadChanges(request) => self.request(MemberEffect::ReadChanges(request)),
+            MachineEffect::ReadChanges(request) => {
+                self.push_effect(MemberEffect::ReadChanges(request))
+            }
             // An in-memory engine has no files to merge. Clients name their user and need no token.
             MachineEffect::Compacted { .. }
             | MachineEffect::MergeSoon
@@ -709,7 +737,7 @@ impl MachineContext<MemberStop> for Running {
             ..
         } = &event
         {
-            self.facts.note(Fact::StatusRead(status.applied));
+            self.actions.record(Action::StatusRead(status.applied));
         }
         if let Some(upkeep) = &self.upkeep {
             upkeep.queue.push(event);
@@ -717,7 +745,7 @@ impl MachineContext<MemberStop> for Running {
     }
 
     fn perform_upkeep(&self, effect: upkeep::Effect) {
-        self.request(MemberEffect::Upkeep(effect));
+        self.push_effect(MemberEffect::Upkeep(effect));
     }
 
     fn install_repaired_copy(
@@ -727,19 +755,19 @@ impl MachineContext<MemberStop> for Running {
         if let Err(error) = self.replay(current) {
             return Ok(Err(error));
         }
-        let replaced = self.upkeep.as_ref().expect("only upkeep repairs").replace(&self.machine)?;
+        let replaced = self.upkeep.as_ref().expect("only upkeep repairs").replace(&self.store)?;
         Ok(replaced.inspect(|machine| {
-            self.facts.note(Fact::Repaired(Arc::clone(machine.published())));
-            self.request(MemberEffect::EndStreams);
+            self.actions.record(Action::Repaired(Arc::clone(machine.published())));
+            self.push_effect(MemberEffect::EndStreams);
         }))
     }
 
     fn install(&self, records: &mut dyn backend::Records) -> Result<state::Machine, MemberStop> {
-        let marker = self.outside().installs.clone().expect("the snapshot was opened");
-        let machine = self.machine.replace(&gather(records)?)?;
+        let marker = self.env().installing.clone().expect("the snapshot was opened");
+        let machine = self.store.replace(&collect_records(records)?)?;
         if machine_etcd::marker(machine.published()) != marker {
-            let words = format!("a snapshot contains another state than {marker:?}");
-            self.facts.note(Fact::Violates(Violation(words)));
+            let message = format!("a snapshot contains another state than {marker:?}");
+            self.actions.record(Action::Violates(Violation(message)));
         }
         Ok(machine)
     }

@@ -12,9 +12,9 @@ use upkeep::peer_rpc::Hashed;
 use upkeep::{COMPACTION_HASHES_MAX, OfflineRepair, TaskError, Upkeep};
 
 use super::queue::ThreadQueue;
-use crate::machine::{Machine, gather};
 use crate::parameters::UpkeepParameters;
-use crate::stop::{MemberStop, fault};
+use crate::stop::{MemberStop, or_stop};
+use crate::store::{MemberStore, collect_records};
 
 /// The upkeep of a running member.
 pub(crate) struct RunningUpkeep {
@@ -26,7 +26,7 @@ pub(crate) struct RunningUpkeep {
 }
 
 /// A member that fetches a copy before it starts.
-pub(crate) struct Offline {
+pub(crate) struct OfflineMember {
     pub(crate) repair: OfflineRepair,
     pub(super) log: Opened,
 }
@@ -59,13 +59,14 @@ impl RunningUpkeep {
     pub(super) fn hash_compaction(
         &self,
         state: &Published,
-        former: Revision,
+        previous: Revision,
     ) -> Result<(), MemberStop> {
-        let hashed = fault(hash_compaction(state, former))?.expect("the history is still there");
-        let (mut kept, revision) = (self.compactions.borrow_mut(), state.snapshot.compacted());
-        kept.insert(revision, hashed.into());
-        if kept.len() > COMPACTION_HASHES_MAX {
-            kept.pop_first();
+        let hashed =
+            or_stop(hash_compaction(state, previous))?.expect("the history is still there");
+        let (mut hashes, revision) = (self.compactions.borrow_mut(), state.snapshot.compacted());
+        hashes.insert(revision, hashed.into());
+        if hashes.len() > COMPACTION_HASHES_MAX {
+            hashes.pop_first();
         }
         self.queue.push(upkeep::Event::CompactionHashed(revision));
         Ok(())
@@ -90,10 +91,10 @@ impl RunningUpkeep {
     /// Replaces the content of the member's engine with the copy.
     pub(super) fn replace(
         &self,
-        machine: &Machine,
+        machine: &MemberStore,
     ) -> Result<Result<state::Machine, TaskError>, MemberStop> {
         let copy = self.copy.take().expect("a repair installs only a stored copy");
-        match machine.replace(&gather(&mut StateExport::new(copy.published()))?) {
+        match machine.replace(&collect_records(&mut StateExport::new(copy.published()))?) {
             Err(state::Halt::Fault(full @ backend::Fault::Full { .. })) => Ok(Err(full.into())),
             replaced => {
                 self.compactions.borrow_mut().clear();

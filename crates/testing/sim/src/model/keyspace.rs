@@ -7,7 +7,7 @@ use prost::Message;
 use proto::mvccpb::{self, KeyValue};
 use state::Refusal;
 
-use super::At;
+use super::RevisionRange;
 
 /// Every version of every key. A record with version 0 is a tombstone, as in etcd's events.
 #[derive(Debug)]
@@ -16,14 +16,14 @@ pub(crate) struct Keyspace {
     revision: i64,
     compacted: i64,
     /// The changes of each revision, from 2 on.
-    changes: Vec<Vec<Happened>>,
+    changes: Vec<Vec<KeyChange>>,
     /// The changes of the current command.
-    doing: Vec<Happened>,
+    pending: Vec<KeyChange>,
 }
 
 /// One change of one key.
 #[derive(Clone, Debug)]
-pub(crate) struct Happened {
+pub(crate) struct KeyChange {
     pub(crate) key: Bytes,
     pub(crate) is_delete: bool,
     /// The event as watchers receive it, without the previous value.
@@ -40,24 +40,24 @@ impl Default for Keyspace {
             revision: 1,
             compacted: -1,
             changes: Vec::new(),
-            doing: Vec::new(),
+            pending: Vec::new(),
         }
     }
 }
 
 impl Keyspace {
     /// The revisions that can be read.
-    pub(crate) fn at(&self) -> At {
-        At { newest: self.revision, compacted: self.compacted }
+    pub(crate) fn revisions(&self) -> RevisionRange {
+        RevisionRange { newest: self.revision, compacted: self.compacted }
     }
 
     /// The revision that the current command returns.
     pub(crate) fn newest(&self) -> i64 {
-        self.revision + i64::from(!self.doing.is_empty())
+        self.revision + i64::from(!self.pending.is_empty())
     }
 
     /// The changes of a revision; none if the revision does not exist.
-    pub(crate) fn changes(&self, revision: i64) -> &[Happened] {
+    pub(crate) fn changes(&self, revision: i64) -> &[KeyChange] {
         let nth = usize::try_from(revision - 2).unwrap_or(usize::MAX);
         self.changes.get(nth).map_or(&[], Vec::as_slice)
     }
@@ -73,13 +73,13 @@ impl Keyspace {
     }
 
     /// The records of all keys in an interval that existed at a revision, in the order of the keys.
-    pub(crate) fn living(
+    pub(crate) fn live_records(
         &self,
         start: &[u8],
         end: &[u8],
         at: i64,
     ) -> impl Iterator<Item = &KeyValue> {
-        let keys = self.versions.iter().filter(move |(key, _)| within(key, start, end));
+        let keys = self.versions.iter().filter(move |(key, _)| in_range(key, start, end));
         keys.filter_map(move |(_, versions)| version_at(versions, at))
     }
 
@@ -110,10 +110,10 @@ impl Keyspace {
     }
 
     /// Ends the current command. If it has changed something, this creates a revision.
-    pub(crate) fn end(&mut self) {
-        if !self.doing.is_empty() {
+    pub(crate) fn commit(&mut self) {
+        if !self.pending.is_empty() {
             self.revision += 1;
-            self.changes.push(std::mem::take(&mut self.doing));
+            self.changes.push(std::mem::take(&mut self.pending));
         }
     }
 
@@ -124,7 +124,7 @@ impl Keyspace {
             kv: Some(version.clone()),
             prev_kv: None,
         };
-        self.doing.push(Happened {
+        self.pending.push(KeyChange {
             key: version.key.clone(),
             is_delete,
             event: event.encode_to_vec().into(),
@@ -140,7 +140,7 @@ fn version_at(versions: &[KeyValue], at: i64) -> Option<&KeyValue> {
 }
 
 /// Whether a key is in an interval that is written as in etcd's requests.
-pub(crate) fn within(key: &[u8], start: &[u8], end: &[u8]) -> bool {
+pub(crate) fn in_range(key: &[u8], start: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == start,
         [0] => key >= start,

@@ -9,42 +9,42 @@ use proto::mvccpb::KeyValue;
 use proto::spliced::RangeResponse;
 use state::Refusal;
 
-use super::{At, Keyspace, encoded, header};
+use super::{Keyspace, RevisionRange, encode_record, header};
 
 pub(super) fn range(
     keyspace: &Keyspace,
     request: &RangeRequest,
-    at: At,
+    at: RevisionRange,
 ) -> Result<RangeResponse, Refusal> {
     let revision = match request.revision {
-        asked if asked <= 0 => at.newest,
-        asked if asked > at.newest => return Err(Refusal::Future),
-        asked if asked < at.compacted => return Err(Refusal::Compacted),
-        asked => asked,
+        requested if requested <= 0 => at.newest,
+        requested if requested > at.newest => return Err(Refusal::Future),
+        requested if requested < at.compacted => return Err(Refusal::Compacted),
+        requested => requested,
     };
-    let living: Vec<&KeyValue> =
-        keyspace.living(&request.key, &request.range_end, revision).collect();
-    let count = living.len() as i64;
+    let records: Vec<&KeyValue> =
+        keyspace.live_records(&request.key, &request.range_end, revision).collect();
+    let count = records.len() as i64;
     let header = header(at.newest);
     if request.count_only {
         return Ok(RangeResponse { header, count, ..RangeResponse::default() });
     }
-    let mut wanted: Vec<&KeyValue> =
-        living.into_iter().filter(|record| wants(request, record)).collect();
+    let mut matching: Vec<&KeyValue> =
+        records.into_iter().filter(|record| passes_filters(request, record)).collect();
     let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
     let limit = limit.unwrap_or(usize::MAX);
     // A single key has at most one record, so the limit does not apply.
     let mut more = false;
     if !request.range_end.is_empty() {
-        sort(request, limit, &mut wanted);
-        more = wanted.len() > limit;
-        wanted.truncate(limit);
+        sort(request, limit, &mut matching);
+        more = matching.len() > limit;
+        matching.truncate(limit);
     }
-    let kvs = wanted.into_iter().map(|record| shown(request, record)).collect();
+    let kvs = matching.into_iter().map(|record| encode_result(request, record)).collect();
     Ok(RangeResponse { header, kvs, more, count })
 }
 
-fn wants(request: &RangeRequest, record: &KeyValue) -> bool {
+fn passes_filters(request: &RangeRequest, record: &KeyValue) -> bool {
     let within = |revision: i64, min: i64, max: i64| {
         (min == 0 || revision >= min) && (max == 0 || revision <= max)
     };
@@ -83,10 +83,10 @@ fn compare(target: SortTarget, one: &KeyValue, other: &KeyValue) -> Ordering {
 
 /// With `keys_only`, records have no value and no lease. If they are sorted by value, they keep the
 /// lease.
-fn shown(request: &RangeRequest, record: &KeyValue) -> Bytes {
+fn encode_result(request: &RangeRequest, record: &KeyValue) -> Bytes {
     if !request.keys_only {
-        return encoded(record);
+        return encode_record(record);
     }
     let lease = if request.sort_target() == SortTarget::Value { record.lease } else { 0 };
-    encoded(&KeyValue { value: Bytes::new(), lease, ..record.clone() })
+    encode_record(&KeyValue { value: Bytes::new(), lease, ..record.clone() })
 }

@@ -10,11 +10,11 @@ use proto::spliced::{Response, ResponseOp, TxnResponse};
 use state::Refusal;
 
 use super::range::range;
-use super::{At, Keyspace, Model, header};
+use super::{Keyspace, Model, RevisionRange, header};
 
 pub(super) fn write(model: &mut Model, request: &TxnRequest) -> Result<TxnResponse, Refusal> {
-    let at = model.keyspace.at();
-    let plan = Plan::of(&model.keyspace, request, at);
+    let at = model.keyspace.revisions();
+    let plan = Plan::new(&model.keyspace, request, at);
     plan.check(at, Some(model))?;
     let mut response = plan.run(model, at);
     response.header = header(model.keyspace.newest());
@@ -24,14 +24,14 @@ pub(super) fn write(model: &mut Model, request: &TxnRequest) -> Result<TxnRespon
 pub(super) fn read(
     keyspace: &Keyspace,
     request: &TxnRequest,
-    at: At,
+    at: RevisionRange,
 ) -> Result<TxnResponse, Refusal> {
-    let plan = Plan::of(keyspace, request, at);
+    let plan = Plan::new(keyspace, request, at);
     plan.check(at, None)?;
     let mut responses = Vec::new();
     for step in plan.steps {
-        if let MemberOutput::Do(Request::RequestRange(request)) = step {
-            responses.push(answer(Response::ResponseRange(range(keyspace, request, at)?)));
+        if let PlanStep::Op(Request::RequestRange(request)) = step {
+            responses.push(response_op(Response::ResponseRange(range(keyspace, request, at)?)));
         }
     }
     Ok(TxnResponse { header: header(at.newest), succeeded: plan.succeeded, responses })
@@ -40,34 +40,34 @@ pub(super) fn read(
 /// The operations that a transaction will execute. All comparisons use the state before it.
 struct Plan<'a> {
     succeeded: bool,
-    steps: Vec<MemberOutput<'a>>,
+    steps: Vec<PlanStep<'a>>,
 }
 
-enum MemberOutput<'a> {
-    Do(&'a Request),
+enum PlanStep<'a> {
+    Op(&'a Request),
     Nested(Plan<'a>),
 }
 
 impl<'a> Plan<'a> {
-    fn of(keyspace: &Keyspace, txn: &'a TxnRequest, at: At) -> Self {
-        let succeeded = txn.compare.iter().all(|one| holds(keyspace, one, at));
+    fn new(keyspace: &Keyspace, txn: &'a TxnRequest, at: RevisionRange) -> Self {
+        let succeeded = txn.compare.iter().all(|one| evaluate(keyspace, one, at));
         let branch = if succeeded { &txn.success } else { &txn.failure };
         let step = |op: &'a RequestOp| match op.request.as_ref() {
-            Some(Request::RequestTxn(txn)) => MemberOutput::Nested(Self::of(keyspace, txn, at)),
-            Some(request) => MemberOutput::Do(request),
+            Some(Request::RequestTxn(txn)) => PlanStep::Nested(Self::new(keyspace, txn, at)),
+            Some(request) => PlanStep::Op(request),
             None => unreachable!("clients send no empty operations"),
         };
         Self { succeeded, steps: branch.iter().map(step).collect() }
     }
 
-    fn check(&self, at: At, model: Option<&Model>) -> Result<(), Refusal> {
+    fn check(&self, at: RevisionRange, model: Option<&Model>) -> Result<(), Refusal> {
         for step in &self.steps {
             match (step, model) {
-                (MemberOutput::Nested(plan), _) => plan.check(at, model)?,
-                (MemberOutput::Do(Request::RequestRange(range)), _) => check_range(range, at)?,
-                (MemberOutput::Do(Request::RequestPut(put)), Some(model)) => {
+                (PlanStep::Nested(plan), _) => plan.check(at, model)?,
+                (PlanStep::Op(Request::RequestRange(range)), _) => check_range(range, at)?,
+                (PlanStep::Op(Request::RequestPut(put)), Some(model)) => {
                     model.check_lease(put)?;
-                    model.check_kept(put)?;
+                    model.check_key_exists(put)?;
                 }
                 _ => {}
             }
@@ -75,21 +75,21 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    fn run(&self, model: &mut Model, at: At) -> TxnResponse {
+    fn run(&self, model: &mut Model, at: RevisionRange) -> TxnResponse {
         let mut responses = Vec::new();
         for step in &self.steps {
-            responses.push(answer(match step {
-                MemberOutput::Nested(plan) => Response::ResponseTxn(plan.run(model, at)),
-                MemberOutput::Do(Request::RequestPut(put)) => Response::ResponsePut(model.put(put)),
-                MemberOutput::Do(Request::RequestDeleteRange(delete)) => {
+            responses.push(response_op(match step {
+                PlanStep::Nested(plan) => Response::ResponseTxn(plan.run(model, at)),
+                PlanStep::Op(Request::RequestPut(put)) => Response::ResponsePut(model.put(put)),
+                PlanStep::Op(Request::RequestDeleteRange(delete)) => {
                     Response::ResponseDeleteRange(model.delete_range(delete))
                 }
-                MemberOutput::Do(Request::RequestRange(request)) => {
-                    let now = At { newest: model.keyspace.newest(), ..at };
+                PlanStep::Op(Request::RequestRange(request)) => {
+                    let now = RevisionRange { newest: model.keyspace.newest(), ..at };
                     let found = range(&model.keyspace, request, now);
                     Response::ResponseRange(found.expect("the revision was checked"))
                 }
-                MemberOutput::Do(Request::RequestTxn(_)) => {
+                PlanStep::Op(Request::RequestTxn(_)) => {
                     unreachable!("nested transactions are plans")
                 }
             }));
@@ -100,19 +100,19 @@ impl<'a> Plan<'a> {
     }
 }
 
-fn check_range(request: &RangeRequest, at: At) -> Result<(), Refusal> {
+fn check_range(request: &RangeRequest, at: RevisionRange) -> Result<(), Refusal> {
     match request.revision {
         0 => Ok(()),
-        asked if asked > at.newest => Err(Refusal::Future),
-        asked if asked < at.compacted => Err(Refusal::Compacted),
+        requested if requested > at.newest => Err(Refusal::Future),
+        requested if requested < at.compacted => Err(Refusal::Compacted),
         _ => Ok(()),
     }
 }
 
 /// All keys in the interval must pass. If there is none, a record of zeros must pass, and a
 /// comparison with a value fails.
-fn holds(keyspace: &Keyspace, compare: &Compare, at: At) -> bool {
-    let mut found = keyspace.living(&compare.key, &compare.range_end, at.newest).peekable();
+fn evaluate(keyspace: &Keyspace, compare: &Compare, at: RevisionRange) -> bool {
+    let mut found = keyspace.live_records(&compare.key, &compare.range_end, at.newest).peekable();
     if found.peek().is_none() {
         return compare.target() != CompareTarget::Value && passes(compare, &KeyValue::default());
     }
@@ -136,6 +136,6 @@ fn passes(compare: &Compare, record: &KeyValue) -> bool {
     }
 }
 
-fn answer(response: Response) -> ResponseOp {
+fn response_op(response: Response) -> ResponseOp {
     ResponseOp { response: Some(response) }
 }

@@ -9,11 +9,11 @@ use state::auth::{Auth, AuthRefusal, Caller, ROOT};
 use state::{Command, Verdict};
 use units::Index;
 
-use super::within;
+use super::in_range;
 
 /// The users and roles after an entry.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Users {
+pub(crate) struct AuthModel {
     /// Whether requests need permission.
     pub(crate) is_enabled: bool,
     /// The number of changes, plus 1.
@@ -29,16 +29,20 @@ struct User {
     roles: BTreeSet<String>,
 }
 
-impl Default for Users {
+impl Default for AuthModel {
     fn default() -> Self {
         let (users, roles) = (BTreeMap::new(), BTreeMap::new());
         Self { is_enabled: false, revision: 1, users, roles }
     }
 }
 
-impl Users {
+impl AuthModel {
     /// Executes a login, or a change of users or roles.
-    pub(super) fn run(&mut self, index: Index, command: &Command) -> Result<Verdict, AuthRefusal> {
+    pub(super) fn execute(
+        &mut self,
+        index: Index,
+        command: &Command,
+    ) -> Result<Verdict, AuthRefusal> {
         if let Some(request) = &command.authenticate {
             if !self.is_enabled {
                 return Err(AuthRefusal::NotEnabled);
@@ -50,16 +54,16 @@ impl Users {
             return Ok(Verdict::Authenticate(response));
         }
         self.check_root(command.header.as_ref().map_or("", |header| header.username.as_str()))?;
-        let has_changed = self.change(command)?;
+        let has_changed = self.apply_change(command)?;
         // As in etcd, enabling authentication is the only change that does not count.
         self.revision += u64::from(has_changed && command.auth_enable.is_none());
         Ok(Verdict::Done)
     }
 
     /// Whether the command would lead to other users, roles or permissions.
-    pub(crate) fn lack(&self, command: &Command) -> bool {
+    pub(crate) fn would_change(&self, command: &Command) -> bool {
         let mut after = self.clone();
-        after.change(command).is_ok() && after != *self
+        after.apply_change(command).is_ok() && after != *self
     }
 
     /// The permissions of a role.
@@ -68,25 +72,29 @@ impl Users {
     }
 
     /// Whether a member has the same users and roles.
-    pub(crate) fn are_those_of(&self, auth: &Auth) -> bool {
+    pub(crate) fn matches(&self, auth: &Auth) -> bool {
         (self.is_enabled, self.revision) == (auth.is_enabled(), auth.revision())
             && auth.users().eq(self.users.keys())
             && auth.roles().eq(self.roles.keys())
     }
 
     /// Whether the roles of a user permit this access to all keys of an interval.
-    pub(crate) fn permit(&self, user: &str, access: Type, (key, end): (&[u8], &[u8])) -> bool {
+    pub(crate) fn is_permitted(
+        &self,
+        user: &str,
+        access: Type,
+        (key, end): (&[u8], &[u8]),
+    ) -> bool {
         let Some(user) = self.users.get(user) else { return false };
         let granted = user.roles.iter().flat_map(|role| self.permissions(role));
         let granted: Vec<&Permission> =
             granted.filter(|one| [access, Type::Readwrite].contains(&one.perm_type())).collect();
-        let is_permitted =
-            |key: &[u8]| granted.iter().any(|one| within(key, &one.key, &one.range_end));
+        let covers = |key: &[u8]| granted.iter().any(|one| in_range(key, &one.key, &one.range_end));
         // The first key without permission is the start of the interval, or it follows the last key
         // of a permission. So no other key needs a check.
         let mut others = granted.iter().filter_map(|one| first_after(one));
         user.roles.contains(ROOT)
-            || is_permitted(key) && others.all(|one| !within(&one, key, end) || is_permitted(&one))
+            || covers(key) && others.all(|one| !in_range(&one, key, end) || covers(&one))
     }
 
     /// Checks an access to all keys of an interval.
@@ -100,7 +108,7 @@ impl Users {
             _ if !self.is_enabled => Ok(()),
             0 => Err(AuthRefusal::UserEmpty),
             revision if revision < self.revision => Err(AuthRefusal::OldRevision),
-            _ if self.permit(caller.user, access, keys) => Ok(()),
+            _ if self.is_permitted(caller.user, access, keys) => Ok(()),
             _ => Err(AuthRefusal::Denied),
         }
     }
@@ -117,7 +125,7 @@ impl Users {
     }
 
     /// Returns whether there is something new to store.
-    fn change(&mut self, command: &Command) -> Result<bool, AuthRefusal> {
+    fn apply_change(&mut self, command: &Command) -> Result<bool, AuthRefusal> {
         if command.auth_enable.is_some() {
             let root = self.users.get(ROOT).ok_or(AuthRefusal::RootUserMissing)?;
             if !root.roles.contains(ROOT) {
@@ -143,10 +151,10 @@ impl Users {
             }
             self.users.remove(&request.name).ok_or(AuthRefusal::UserNotFound)?;
         } else if let Some(request) = &command.auth_user_change_password {
-            self.user(&request.name)?;
+            self.user_mut(&request.name)?;
         } else if let Some(request) = &command.auth_user_grant_role {
             let is_role = request.role == ROOT || self.roles.contains_key(&request.role);
-            let user = self.user(&request.user)?;
+            let user = self.user_mut(&request.user)?;
             return if is_role {
                 Ok(user.roles.insert(request.role.clone()))
             } else {
@@ -156,16 +164,16 @@ impl Users {
             if self.is_enabled && (&request.name[..], &request.role[..]) == (ROOT, ROOT) {
                 return Err(AuthRefusal::InvalidManagement);
             }
-            if !self.user(&request.name)?.roles.remove(&request.role) {
+            if !self.user_mut(&request.name)?.roles.remove(&request.role) {
                 return Err(AuthRefusal::RoleNotGranted);
             }
         } else {
-            self.change_role(command)?;
+            self.apply_role_change(command)?;
         }
         Ok(true)
     }
 
-    fn change_role(&mut self, command: &Command) -> Result<(), AuthRefusal> {
+    fn apply_role_change(&mut self, command: &Command) -> Result<(), AuthRefusal> {
         if let Some(request) = &command.auth_role_add {
             if request.name.is_empty() {
                 return Err(AuthRefusal::RoleEmpty);
@@ -200,7 +208,7 @@ impl Users {
 
     fn grant(&mut self, request: &AuthRoleGrantPermissionRequest) -> Result<(), AuthRefusal> {
         let new = request.perm.clone().ok_or(AuthRefusal::PermissionMissing)?;
-        let is_empty = !within(&new.key, &new.key, &new.range_end);
+        let is_empty = !in_range(&new.key, &new.key, &new.range_end);
         if new.key.is_empty() || is_empty {
             return Err(AuthRefusal::InvalidManagement);
         }
@@ -213,7 +221,7 @@ impl Users {
         Ok(())
     }
 
-    fn user(&mut self, name: &str) -> Result<&mut User, AuthRefusal> {
+    fn user_mut(&mut self, name: &str) -> Result<&mut User, AuthRefusal> {
         self.users.get_mut(name).ok_or(AuthRefusal::UserNotFound)
     }
 }

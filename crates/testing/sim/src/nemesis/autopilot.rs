@@ -5,32 +5,32 @@ use state::{MemberChange, Published, set_registry};
 use units::NodeId;
 
 use crate::checks::Violation;
-use crate::kinds::FaultKind;
-use crate::member::described;
+use crate::fault_kinds::FaultKind;
+use crate::member::member_record;
 use crate::world::World;
 
 impl World {
     /// Gives the autopilot a reason to act. Returns whether that is possible.
-    pub(super) fn provoke_autopilot(
+    pub(super) fn inject_for_autopilot(
         &mut self,
         kind: FaultKind,
-        one: NodeId,
+        target: NodeId,
     ) -> Result<bool, Violation> {
-        let Some(state) = self.published_at(one).filter(|it| it.registry().voters > 0) else {
+        let Some(state) = self.published_at(target).filter(|it| it.registry().voters > 0) else {
             return Ok(false);
         };
         let mut registry = Registry::clone(state.registry());
         match kind {
-            FaultKind::Drain if registry.drained.is_empty() => registry.drained.push(one.0),
+            FaultKind::Drain if registry.drained.is_empty() => registry.drained.push(target.0),
             FaultKind::Drain => registry.drained.clear(),
             FaultKind::SetVoters => registry.voters = *self.nemesis.pick(&[1, 2, 3, 3, 4, 5, 5]),
             _ if state.members.current.keys().any(|id| self.members[id].lost) => return Ok(false),
             _ => {
-                self.member(one).lost = true;
-                return self.crash(one).map(|()| true);
+                self.member(target).lost = true;
+                return self.crash(target).map(|()| true);
             }
         }
-        self.propose(one, set_registry(registry), None).map(|()| true)
+        self.propose(target, set_registry(registry), None).map(|()| true)
     }
 
     /// Ends removed members, and keeps one machine more than the wanted voters. A lost machine
@@ -49,11 +49,11 @@ impl World {
             }
             return Ok(());
         };
-        for id in self.ids() {
-            let knows = |voter: &NodeId| {
+        for id in self.live_ids() {
+            let knows_removal = |voter: &NodeId| {
                 self.published_at(*voter).is_some_and(|it| it.members.removed.contains(&id))
             };
-            if voters.iter().all(knows) {
+            if voters.iter().all(knows_removal) {
                 self.member(id).removed = true;
                 self.crash(id)?;
             }
@@ -64,24 +64,24 @@ impl World {
         if !self.injects_faults && registry.drained.pop().is_some_and(is_done) {
             self.propose(leader, set_registry(registry), None)?;
         }
-        self.enlist(leader, &state)
+        self.add_spare(leader, &state)
     }
 
     /// The end of all faults skips a lost member, so its faults end here.
     fn revive(&mut self, id: NodeId) -> Result<(), Violation> {
         let now = self.now;
         self.member(id).lost = false;
-        self.member(id).clock.mend(now);
+        self.member(id).clock.correct(now);
         self.start(id)
     }
 
     /// Lets a new machine ask for its addition as a learner, until it is listed.
-    fn enlist(&mut self, by: NodeId, state: &Published) -> Result<(), Violation> {
-        let mut machines = self.ids();
+    fn add_spare(&mut self, by: NodeId, state: &Published) -> Result<(), Violation> {
+        let mut machines = self.live_ids();
         machines.retain(|id| !state.members.removed.contains(id));
         if machines.len() <= state.registry().voters as usize {
             let id = self.unused_id();
-            self.make(id);
+            self.create_member(id);
             return self.start(id);
         }
         machines
@@ -89,7 +89,7 @@ impl World {
         let Some(id) = machines.first() else { return Ok(()) };
         self.propose_change(
             by,
-            &MemberChange::Add(state::Member { is_learner: true, ..described(*id) }),
+            &MemberChange::Add(state::Member { is_learner: true, ..member_record(*id) }),
         )
     }
 }

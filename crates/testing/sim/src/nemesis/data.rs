@@ -10,14 +10,14 @@ use upkeep::Task;
 use upkeep::peer_rpc::{PeerRequest, RepairAction};
 
 use crate::checks::Violation;
-use crate::checks::upkeep::Likeness;
+use crate::checks::upkeep::StateMatch;
 use crate::engine::{HEADS, with_wrong_value};
-use crate::kinds::FaultKind;
-use crate::machine::Records;
+use crate::fault_kinds::FaultKind;
 use crate::member::Member;
 use crate::member::Quarantine;
 use crate::member::distortion::Distortion;
-use crate::member::running::Running;
+use crate::member::running::RunningMember;
+use crate::store::Records;
 use crate::world::{World, WorldEvent};
 
 /// About as many tasks as all members together run for one repair.
@@ -25,30 +25,36 @@ const REPAIR_TASKS: u64 = 18;
 
 /// Faults that wait for a repair.
 #[derive(Default)]
-pub(crate) struct Ambush {
+pub(crate) struct RepairFaults {
     /// After so many further tasks of repairs, the member that begins the next one loses power.
-    pub(crate) tasks: Option<u64>,
+    pub(crate) crash_after_tasks: Option<u64>,
     /// Whether the next copy is damaged.
-    pub(crate) rots_copy: bool,
+    pub(crate) corrupts_copy: bool,
 }
 
 impl World {
     /// Injects a fault of this module. Returns whether it happened, or waits for a repair.
-    pub(crate) fn impair(&mut self, kind: FaultKind, id: NodeId) -> Result<bool, Violation> {
+    pub(crate) fn inject_data_fault(
+        &mut self,
+        kind: FaultKind,
+        id: NodeId,
+    ) -> Result<bool, Violation> {
         // A learner with wrong data is rare otherwise, because it is soon promoted.
-        let learner = self.newest().learners.pop().filter(|_| self.nemesis.permille(500));
+        let learner = self.newest_conf().learners.pop().filter(|_| self.nemesis.permille(500));
         let id = learner.unwrap_or(id);
         match kind {
             FaultKind::CrashInRepair => {
-                self.ambush.tasks.get_or_insert(self.nemesis.within(0..=REPAIR_TASKS));
+                self.repair_faults
+                    .crash_after_tasks
+                    .get_or_insert(self.nemesis.in_range(0..=REPAIR_TASKS));
             }
-            FaultKind::RotCopy => self.ambush.rots_copy = true,
+            FaultKind::RotCopy => self.repair_faults.corrupts_copy = true,
             _ if self.running(id).is_none() => {}
             // A learner has no vote, and a changed record shows before it can be promoted.
-            FaultKind::Diverge if learner.is_some() && !self.may_impair(id) => {
+            FaultKind::Diverge if learner.is_some() && !self.can_impair(id) => {
                 return self.diverge(id, None);
             }
-            _ if !self.may_impair(id) => {}
+            _ if !self.can_impair(id) => {}
             FaultKind::Diverge => {
                 let nth = self.nemesis.below(Distortion::ALL.len() + 1);
                 return self.diverge(id, Distortion::ALL.get(nth).copied());
@@ -57,7 +63,7 @@ impl World {
             _ if self.applied(id).is_none_or(|applied| applied.0 == 0) => {}
             FaultKind::OldCopy if self.members[&id].backup.is_none() => self.back_up_all()?,
             FaultKind::OldCopy => return self.start_on_old_copy(id),
-            FaultKind::LoseDirectory => return self.lose_directory(id).map(|()| true),
+            FaultKind::LoseDirectory => return self.wipe_directory(id).map(|()| true),
             _ => {
                 self.crash(id)?;
                 self.member(id).disk.lose_engine();
@@ -78,33 +84,33 @@ impl World {
         let running = self.members[&id].running.as_ref().expect("the member runs");
         if by.is_some() {
             running.distorter.arm(by);
-        } else if running.machine.alter(nth) {
-            running.distorter.shows_at(running.machine.index().next());
+        } else if running.store.alter_value(nth) {
+            running.distorter.mark_visible_at(running.store.index().next());
         } else {
             return Ok(false);
         }
         self.log.add(self.now, || format!("{id} diverges by {by:?}"));
-        self.suspect(id)?;
+        self.mark_suspect(id)?;
         Ok(true)
     }
 
     /// Stops comparing the member with the model. Its clients turn to other members, because no
     /// check could say what a member with wrong data should answer.
-    fn suspect(&mut self, id: NodeId) -> Result<(), Violation> {
+    fn mark_suspect(&mut self, id: NodeId) -> Result<(), Violation> {
         self.member(id).is_suspect = true;
         self.upkeep_checks.has_suspects = true;
         self.close_streams(id)?;
-        self.clients.waiting_for(id).into_iter().try_for_each(|ticket| self.gives_up(ticket))
+        self.clients.pending_at(id).into_iter().try_for_each(|ticket| self.abandon_request(ticket))
     }
 
-    fn may_impair(&self, id: NodeId) -> bool {
+    fn can_impair(&self, id: NodeId) -> bool {
         // A founder that joins by mistake has no entries until it has had a leader.
-        let founders = self.founders();
+        let bootstrap_ids = self.bootstrap_ids();
         let is_blank = |it: &Member| it.durable.hard_state().commit.0 == 0;
         let lacks_data =
-            |it: &&Member| it.is_impaired() || founders.contains(&it.id) && is_blank(it);
+            |it: &&Member| it.is_impaired() || bootstrap_ids.contains(&it.id) && is_blank(it);
         let others = self.members.values().filter(|it| it.id != id).filter(lacks_data).count();
-        others < self.newest().voters.len().saturating_sub(1) / 2
+        others < self.newest_conf().voters.len().saturating_sub(1) / 2
     }
 
     /// Decides whether a snapshot may arrive. One with wrong data makes its receiver a suspect. If
@@ -115,23 +121,24 @@ impl World {
         records: &Records,
     ) -> Result<bool, Violation> {
         if !self.upkeep_checks.has_suspects
-            || self.upkeep_checks.likeness_of(&self.checks, records) == Likeness::Equal
+            || self.upkeep_checks.compare_records(&self.checks, records) == StateMatch::Equal
         {
             return Ok(true);
         }
-        if self.may_impair(to) || self.newest().learners.contains(&to) {
-            self.note("wrong data spread by a snapshot");
-            return self.suspect(to).map(|()| true);
+        if self.can_impair(to) || self.newest_conf().learners.contains(&to) {
+            self.count("wrong data spread by a snapshot");
+            return self.mark_suspect(to).map(|()| true);
         }
-        self.after(Duration::ZERO, WorldEvent::Crash { node: from });
+        self.schedule_after(Duration::ZERO, WorldEvent::Crash { node: from });
         Ok(false)
     }
 
     /// Empties a member's directory. If all other founders know that it has run, its start must
     /// find that out. Otherwise the operator leaves an empty log, which a start repairs.
-    pub(crate) fn lose_directory(&mut self, id: NodeId) -> Result<(), Violation> {
-        let mut is_known = self.founders().contains(&id) && self.members[&id].quarantine.is_none();
-        for peer in self.founders() {
+    pub(crate) fn wipe_directory(&mut self, id: NodeId) -> Result<(), Violation> {
+        let mut is_known =
+            self.bootstrap_ids().contains(&id) && self.members[&id].quarantine.is_none();
+        for peer in self.bootstrap_ids() {
             self.with_member(peer, |running, _| running.sync_engine())?;
             let listed =
                 self.published_at(peer).and_then(|it| it.members.current.get(&id).cloned());
@@ -140,24 +147,24 @@ impl World {
         self.log.add(self.now, || format!("the directory of {id} is emptied"));
         self.crash(id)?;
         let member = self.member(id);
-        member.disk.empty();
-        member.is_emptied = is_known;
+        member.disk.wipe();
+        member.is_wiped = is_known;
         if !is_known {
             member.disk.lose_engine();
         }
-        member.forget();
+        member.record_data_loss();
         member.quarantine = None;
         Ok(())
     }
 
     /// Copies the directories of all members that run, and whose data is right.
     pub(crate) fn back_up_all(&mut self) -> Result<(), Violation> {
-        for id in self.ids() {
+        for id in self.live_ids() {
             let member = &self.members[&id];
             if member.is_impaired() || member.installing.is_some() {
                 continue;
             }
-            if let Some(records) = self.read(id, |running| running.machine.records())? {
+            if let Some(records) = self.read_member(id, |running| running.store.records())? {
                 let member = self.member(id);
                 member.backup = member.disk.back_up(records);
             }
@@ -170,16 +177,19 @@ impl World {
         let term = self.members[&id].durable.term();
         let leads = |other: &NodeId| {
             *other != id
-                && self.members[other].running.as_ref().and_then(Running::leads_term) == Some(term)
+                && self.members[other].running.as_ref().and_then(RunningMember::leader_term)
+                    == Some(term)
         };
-        let leader = self.ids().into_iter().find(leads);
-        let Some((leader, last)) = leader.zip(self.checks.last_of(term)) else { return Ok(false) };
+        let leader = self.live_ids().into_iter().find(leads);
+        let Some((leader, last)) = leader.zip(self.checks.last_entry_of_term(term)) else {
+            return Ok(false);
+        };
         self.crash(id)?;
         self.log.add(self.now, || format!("{id} gets an old copy of its directory"));
         let member = self.member(id);
         let backup = member.backup.take().expect("the member has a backup");
         member.disk.restore(&backup);
-        member.forget();
+        member.record_data_loss();
         member.quarantine = Some(Quarantine { leader, last });
         self.start(id)?;
         Ok(true)
@@ -195,14 +205,15 @@ impl World {
         for (id, peer) in [(from, to), (to, from)] {
             let Some(member) = self.members.get(&id) else { continue };
             let Some(Quarantine { leader, last }) = member.quarantine else { continue };
-            let applied = member.running.as_ref().map(|it| it.machine.published().applied);
-            let led = self.members[&leader].running.as_ref().and_then(Running::leads_term);
+            let applied = member.running.as_ref().map(|it| it.store.published().applied);
+            let leader_term =
+                self.members[&leader].running.as_ref().and_then(RunningMember::leader_term);
             if applied.is_some_and(|it| it.term >= last.term && it.index >= last.index) {
                 self.member(id).quarantine = None;
-                self.note("old copy that does no harm");
-            } else if led != Some(last.term) {
-                self.note("old copy emptied");
-                return self.lose_directory(id).map(|()| false);
+                self.count("old copy that does no harm");
+            } else if leader_term != Some(last.term) {
+                self.count("old copy emptied");
+                return self.wipe_directory(id).map(|()| false);
             } else if peer != leader {
                 return Ok(false);
             }
@@ -211,8 +222,8 @@ impl World {
     }
 
     /// Cuts the power of a member soon, if it begins the task that the ambush waits for.
-    pub(crate) fn spring_ambush(&mut self, id: NodeId, task: &Task) {
-        let is_of_repair = match task {
+    pub(crate) fn crash_in_repair(&mut self, id: NodeId, task: &Task) {
+        let is_repair_task = match task {
             Task::Call { request: PeerRequest::Repair(step), .. } => {
                 step.action() != RepairAction::Outcome
             }
@@ -226,32 +237,34 @@ impl World {
             }
             _ => false,
         };
-        let Some(tasks) = self.ambush.tasks.filter(|_| is_of_repair) else { return };
-        self.ambush.tasks = tasks.checked_sub(1);
+        let Some(tasks) = self.repair_faults.crash_after_tasks.filter(|_| is_repair_task) else {
+            return;
+        };
+        self.repair_faults.crash_after_tasks = tasks.checked_sub(1);
         if tasks == 0 {
             self.count_fault(FaultKind::CrashInRepair);
             let delay = self.nemesis.duration(&super::millis(0, 3));
-            self.after(delay, WorldEvent::Crash { node: id });
+            self.schedule_after(delay, WorldEvent::Crash { node: id });
         }
     }
 
     /// Cuts the power of a member while it fits its log to a copy, if an ambush waits.
-    pub(crate) fn ambush_adoption(&mut self, id: NodeId) {
-        if let Some(tasks) = self.ambush.tasks.take() {
+    pub(crate) fn crash_in_copy_install(&mut self, id: NodeId) {
+        if let Some(tasks) = self.repair_faults.crash_after_tasks.take() {
             self.count_fault(FaultKind::CrashInRepair);
             self.member(id).disk.power_off_after(tasks);
         }
     }
 
     /// Changes the value of a current key in a copy, if an ambush waits for that.
-    pub(crate) fn rot_copy(&mut self, mut records: Records) -> Records {
+    pub(crate) fn corrupt_copy(&mut self, mut records: Records) -> Records {
         // A head that begins with 0 contains the whole record.
         let mut heads = records.iter().enumerate().filter(|(_, it)| it.0 == HEADS && it.2[0] == 0);
-        if self.ambush.rots_copy
+        if self.repair_faults.corrupts_copy
             && let Some((nth, value)) =
                 heads.find_map(|(nth, it)| Some((nth, with_wrong_value(&it.2)?)))
         {
-            self.ambush.rots_copy = false;
+            self.repair_faults.corrupts_copy = false;
             self.count_fault(FaultKind::RotCopy);
             Arc::make_mut(&mut records)[nth].2 = value;
         }

@@ -7,30 +7,30 @@ use units::NodeId;
 
 use super::millis;
 use crate::checks::Violation;
-use crate::kinds::FaultKind;
+use crate::fault_kinds::FaultKind;
 use crate::world::{MemberEvent, World, WorldEvent};
 
 impl World {
     /// Injects a fault of this module. Returns whether it happened.
-    pub(super) fn provoke_failover(
+    pub(super) fn inject_failover(
         &mut self,
         kind: FaultKind,
-        one: NodeId,
+        picked: NodeId,
         ids: &[NodeId],
     ) -> Result<bool, Violation> {
         let Some(leader) = self.leader(ids) else { return Ok(false) };
         // The rules are about the leader, but must not be confused by any other member.
-        let target = if self.nemesis.permille(700) { leader } else { one };
+        let target = if self.nemesis.permille(700) { leader } else { picked };
         match kind {
-            FaultKind::DeafFollower if one != leader => {
-                self.network.deafen(one, ids);
+            FaultKind::DeafFollower if picked != leader => {
+                self.network.block_incoming(picked, ids);
                 let span = self.nemesis.duration(&millis(300, 2_500));
-                self.after(span, WorldEvent::Reconnect { node: one });
+                self.schedule_after(span, WorldEvent::Reconnect { node: picked });
             }
             FaultKind::FalseReport if self.nemesis.permille(500) => {
                 ids.iter().for_each(|id| self.report_down(*id, target));
             }
-            FaultKind::FalseReport if one != target => self.report_down(one, target),
+            FaultKind::FalseReport if picked != target => self.report_down(picked, target),
             FaultKind::LoseLeader => return self.lose_leader(leader, ids),
             FaultKind::SlowLogs => {
                 let span = self.nemesis.duration(&millis(1_000, 6_000));
@@ -46,11 +46,12 @@ impl World {
     }
 
     /// Reports the end of a member to those of its peers whose transports notice it.
-    pub(crate) fn report_end(&mut self, ended: NodeId) {
-        for id in self.ids() {
-            let is_linked = self.network.carries(id, ended) && self.network.carries(ended, id);
+    pub(crate) fn report_exit(&mut self, exited: NodeId) {
+        for id in self.live_ids() {
+            let is_linked =
+                self.network.is_link_up(id, exited) && self.network.is_link_up(exited, id);
             if is_linked && self.reports.permille(self.parameters.failover.reported_permille) {
-                self.report_down(id, ended);
+                self.report_down(id, exited);
             }
         }
     }
@@ -65,16 +66,16 @@ impl World {
         let delay = self.reports.duration(&(one_way..=one_way * 3));
         let incarnation = self.members[&node].incarnation;
         let what = MemberEvent::Node(Box::new(Event::PeerDown { peer }));
-        self.note("peer reported as down");
+        self.count("peer reported as down");
         self.log.add(self.now, || format!("{node} is told that {peer} is down"));
-        self.after(delay, WorldEvent::Member { node, incarnation, what });
+        self.schedule_after(delay, WorldEvent::Member { node, incarnation, what });
     }
 
     /// Delivers old proposals once more to a member that was just elected.
     pub(crate) fn replay_proposals(&mut self, to: NodeId) {
         for (from, frame) in self.network.replays_for(to) {
             let delay = self.network.delay();
-            self.after(delay, WorldEvent::Frame { from, to, frame });
+            self.schedule_after(delay, WorldEvent::Frame { from, to, frame });
         }
     }
 
@@ -100,7 +101,7 @@ impl World {
             _ => {
                 self.network.isolate(leader, ids);
                 let span = self.nemesis.duration(&millis(1_000, 3_000));
-                self.after(span, WorldEvent::Reconnect { node: leader });
+                self.schedule_after(span, WorldEvent::Reconnect { node: leader });
             }
         }
         Ok(true)

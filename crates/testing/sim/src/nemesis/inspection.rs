@@ -8,43 +8,44 @@ use state::read::hash_kv;
 use units::NodeId;
 
 use crate::checks::Violation;
-use crate::checks::upkeep::Likeness;
-use crate::member::running::Running;
+use crate::checks::upkeep::StateMatch;
+use crate::member::running::RunningMember;
 use crate::world::{World, WorldEvent};
 
 impl World {
     pub(crate) fn schedule_inspection(&mut self) {
         let pause = self.nemesis.duration(&super::millis(300, 2_000));
-        self.after(pause, WorldEvent::Inspection);
+        self.schedule_after(pause, WorldEvent::Inspection);
     }
 
     /// Does what the manual leaves to an operator.
     pub(crate) fn inspect(&mut self) -> Result<(), Violation> {
         self.schedule_inspection();
         self.provide_machines()?;
-        let mut running = self.ids();
+        let mut running = self.live_ids();
         running.retain(|id| self.running(*id).is_some());
         if running.is_empty() {
             return Ok(());
         }
         let by = *self.nemesis.pick(&running);
-        for named in self.checks.model.corrupt.clone() {
-            if named != 0 && !self.upkeep().auto_repair {
-                self.request_repair(by, NodeId(named))?;
-            } else if named == 0 && self.wrong_member().is_none() {
+        for alarmed in self.checks.model.corrupt.clone() {
+            if alarmed != 0 && !self.upkeep().auto_repair {
+                self.request_repair(by, NodeId(alarmed))?;
+            } else if alarmed == 0 && self.diverged_member().is_none() {
                 // The alarm without a member can outlast the difference.
-                self.note("alarm disarmed");
+                self.count("alarm disarmed");
                 let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
                 let alarm = Some(AlarmRequest { action, member_id: 0, alarm });
                 self.propose(by, Command { alarm, ..Command::default() }, None)?;
             }
         }
-        let may_finish = self.finishes_upgrades && (self.parameters.mixed || !self.injects_faults);
+        let may_finish =
+            self.finishes_upgrades && (self.parameters.mixed_versions || !self.injects_faults);
         if may_finish && self.level_at(by) < Level::NEWEST {
             self.finish_upgrade(by)?;
         }
         if self.injects_faults {
-            return if self.parameters.mixed { self.use_level(by) } else { Ok(()) };
+            return if self.parameters.mixed_versions { self.propose_at_level(by) } else { Ok(()) };
         }
         running.retain(|id| self.awaits_downgrade(*id));
         running.into_iter().try_for_each(|id| self.downgrade(id).map(drop))
@@ -57,20 +58,21 @@ impl World {
     }
 
     /// What the upkeep of a healed cluster has yet to do.
-    pub(crate) fn upkeep_left(&mut self) -> Option<&'static str> {
+    pub(crate) fn pending_upkeep(&mut self) -> Option<&'static str> {
         let checks = self.parameters.upkeep.as_ref()?.checks;
         let Some(state) = self.newest_state.clone() else { return Some("apply an entry") };
         if state.members.current.keys().any(|id| self.members[id].disk.needs_repair()) {
-            return self.has_right_majority().then_some("repair a member that cannot run");
+            return self.has_correct_majority().then_some("repair a member that cannot run");
         }
         if !self.checks.model.corrupt.is_empty() {
             // A learner can be damaged between its check and its promotion. If no majority has the
             // right data then, the alarm must stay. A check needs that majority to name a member,
             // and a repair needs it to confirm a copy.
             let voters = &state.conf_state.voters;
-            let differs = |id: &&NodeId| self.is_wrong(**id) || self.is_wrong_for_leader(**id);
+            let differs =
+                |id: &&NodeId| self.has_diverged(**id) || self.differs_at_leader_revision(**id);
             let wrong = voters.iter().filter(differs).count();
-            let can_clear = 2 * wrong < voters.len() && self.has_right_majority();
+            let can_clear = 2 * wrong < voters.len() && self.has_correct_majority();
             return can_clear.then_some("clear an alarm");
         }
         if self.parameters.autopilot.is_some() {
@@ -81,9 +83,9 @@ impl World {
         if members().any(|member| member.lost || member.removed) {
             return None;
         }
-        let lowest_version = members().map(|member| member.program.version).min();
+        let lowest_version = members().map(|member| member.release.version).min();
         // An operator can finish an upgrade only when all members run the same program.
-        let levels = || members().map(|member| member.program.level);
+        let levels = || members().map(|member| member.release.level);
         let due_level = levels().min().filter(|lowest| levels().all(|level| level == *lowest));
         let is_behind = |id: NodeId| self.applied(id) != Some(state.applied.index);
         if state.members.current.values().any(|member| member.name.is_empty()) {
@@ -98,59 +100,59 @@ impl World {
         } else if checks.learners.is_some() && !state.conf_state.learners.is_empty() {
             Some("promote a learner")
         } else if members()
-            .any(|it| (it.is_impaired() || !it.forgotten.is_empty()) && is_behind(it.id))
+            .any(|it| (it.is_impaired() || !it.lost_data.is_empty()) && is_behind(it.id))
         {
             Some("let a member catch up")
         } else {
-            self.wrong_member().map(|_| "find and repair a member with wrong data")
+            self.diverged_member().map(|_| "find and repair a member with wrong data")
         }
     }
 
     /// Whether a majority of the voters can confirm a copy. The faults keep to a minority, but a
     /// learner can be promoted with damage that only the digest of a repair shows.
-    pub(crate) fn has_right_majority(&mut self) -> bool {
+    pub(crate) fn has_correct_majority(&mut self) -> bool {
         let voters = self.configuration.1.voters.clone();
         let confirms = |id: &&NodeId| {
             let Some(member) = self.members.get(id) else { return true };
-            let is_right = |running: &Running| {
-                let state = running.machine.published();
-                self.upkeep_checks.likeness(&self.checks, &state) > Likeness::OtherDigest
+            let is_correct = |running: &RunningMember| {
+                let state = running.store.published();
+                self.upkeep_checks.compare(&self.checks, &state) > StateMatch::DigestDiffers
             };
             !member.disk.needs_repair()
-                && (!member.is_suspect || member.running.as_ref().is_none_or(is_right))
+                && (!member.is_suspect || member.running.as_ref().is_none_or(is_correct))
         };
         2 * voters.iter().filter(confirms).count() > voters.len()
     }
 
     /// A suspect that does not run, or whose keyspace is wrong.
-    pub(crate) fn wrong_member(&mut self) -> Option<NodeId> {
+    pub(crate) fn diverged_member(&mut self) -> Option<NodeId> {
         let ids: Vec<NodeId> = self.members.keys().copied().collect();
-        ids.into_iter().find(|id| self.is_wrong(*id))
+        ids.into_iter().find(|id| self.has_diverged(*id))
     }
 
-    fn is_wrong(&mut self, id: NodeId) -> bool {
+    fn has_diverged(&mut self, id: NodeId) -> bool {
         let member = &self.members[&id];
         member.is_suspect
             && member.running.as_ref().is_none_or(|running| {
-                let state = running.machine.published();
-                self.upkeep_checks.likeness(&self.checks, &state) == Likeness::OtherKeyspace
+                let state = running.store.published();
+                self.upkeep_checks.compare(&self.checks, &state) == StateMatch::KeyspaceDiffers
             })
     }
 
     /// Whether a suspect has a wrong hash at the leader's revision, where the checks compare. If
     /// the leader has lost a write, that hash can cover a version that the newest one leaves out.
-    fn is_wrong_for_leader(&mut self, id: NodeId) -> bool {
+    fn differs_at_leader_revision(&mut self, id: NodeId) -> bool {
         let member = &self.members[&id];
         let Some(suspect) = member.running.as_ref().filter(|_| member.is_suspect) else {
             return false;
         };
-        let state = suspect.machine.published();
+        let state = suspect.store.published();
         let running = self.members.values().filter_map(|member| member.running.as_ref());
-        running.filter(|running| running.leads()).any(|leader| {
-            let revision = leader.machine.published().snapshot.revision();
+        running.filter(|running| running.is_leader()).any(|leader| {
+            let revision = leader.store.published().snapshot.revision();
             let revision = revision.max(state.snapshot.compacted());
             let Ok(Ok(hashed)) = hash_kv(&state, revision) else { return false };
-            !self.upkeep_checks.is_right(&self.checks, state.applied.index, &hashed)
+            !self.upkeep_checks.is_hash_correct(&self.checks, state.applied.index, &hashed)
         })
     }
 }

@@ -6,7 +6,7 @@ use units::NodeId;
 use super::membership::MEMBERS_MAX;
 use super::millis;
 use crate::checks::Violation;
-use crate::kinds::FaultKind;
+use crate::fault_kinds::FaultKind;
 use crate::world::{World, WorldEvent};
 
 impl World {
@@ -15,38 +15,40 @@ impl World {
     pub(super) fn inject_with_journal(
         &mut self,
         kind: FaultKind,
-        one: NodeId,
+        target: NodeId,
         ids: &[NodeId],
     ) -> Result<bool, Violation> {
         let until = self.now + self.nemesis.duration(&millis(100, 4_000));
         match kind {
             FaultKind::AddMember if ids.len() < MEMBERS_MAX => {
                 let id = self.unused_id();
-                self.make(id);
+                self.create_member(id);
                 self.start(id)?;
             }
             FaultKind::JournalCut => {
                 match self.leader(ids).filter(|_| self.nemesis.permille(500)) {
                     // Then nothing but its clock tells the leader that it is replaced.
                     Some(leader) => {
-                        self.database().cut_off(leader, until);
+                        self.database().disconnect(leader, until);
                         self.isolate_leader(ids);
-                        self.at(until, WorldEvent::Reconnect { node: leader });
+                        self.schedule_at(until, WorldEvent::Reconnect { node: leader });
                     }
-                    None => self.database().cut_off(one, until),
+                    None => self.database().disconnect(target, until),
                 }
             }
-            FaultKind::JournalDown => ids.iter().for_each(|id| self.database().cut_off(*id, until)),
+            FaultKind::JournalDown => {
+                ids.iter().for_each(|id| self.database().disconnect(*id, until))
+            }
             FaultKind::JournalFailover => self.database().fail_over(),
             FaultKind::Remove if ids.len() > 1 => {
-                self.member(one).lost = true;
-                self.kill(one)?;
+                self.member(target).lost = true;
+                self.kill(target)?;
             }
-            FaultKind::Stop if self.running(one).is_some() => {
-                self.propose_change(one, &MemberChange::Remove { id: one })?;
-                return self.stop_cleanly(one, ids);
+            FaultKind::Stop if self.running(target).is_some() => {
+                self.propose_change(target, &MemberChange::Remove { id: target })?;
+                return self.stop_cleanly(target, ids);
             }
-            FaultKind::Wipe => self.delete_disk(one)?,
+            FaultKind::Wipe => self.delete_disk(target)?,
             FaultKind::WipeAll => ids.iter().try_for_each(|id| self.delete_disk(*id))?,
             _ => return Ok(false),
         }

@@ -8,8 +8,8 @@ use state::MemberChange;
 use units::NodeId;
 
 use crate::checks::{Violation, ensure};
-use crate::kinds::FaultKind;
-use crate::member::described;
+use crate::fault_kinds::FaultKind;
+use crate::member::member_record;
 use crate::world::World;
 
 /// The maximum number of members, not counting removed and lost ones.
@@ -17,15 +17,19 @@ pub(super) const MEMBERS_MAX: usize = 7;
 
 impl World {
     /// Requests a membership change from this member. Returns whether such a change is possible.
-    pub(super) fn change(&mut self, kind: FaultKind, by: NodeId) -> Result<bool, Violation> {
+    pub(super) fn change_members(
+        &mut self,
+        kind: FaultKind,
+        by: NodeId,
+    ) -> Result<bool, Violation> {
         let Some(running) = self.members[&by].running.as_ref() else { return Ok(false) };
-        let conf_state = running.machine.applied().conf_state;
+        let conf_state = running.store.applied().conf_state;
         let members: Vec<NodeId> =
             conf_state.voters.iter().chain(&conf_state.learners).copied().collect();
         let change = match kind {
-            FaultKind::AddMember | FaultKind::AddLearner if self.ids().len() < MEMBERS_MAX => {
+            FaultKind::AddMember | FaultKind::AddLearner if self.live_ids().len() < MEMBERS_MAX => {
                 let is_learner = kind == FaultKind::AddLearner;
-                MemberChange::Add(state::Member { is_learner, ..described(self.unused_id()) })
+                MemberChange::Add(state::Member { is_learner, ..member_record(self.unused_id()) })
             }
             FaultKind::Promote if !conf_state.learners.is_empty() => {
                 MemberChange::Promote { id: *self.nemesis.pick(&conf_state.learners) }
@@ -35,25 +39,25 @@ impl World {
             }
             _ => return Ok(false),
         };
-        if !self.is_safe(by, &change)? {
-            self.note("change of members rejected");
+        if !self.is_change_accepted(by, &change)? {
+            self.count("change of members rejected");
             return Ok(false);
         }
         if let MemberChange::Add(member) = &change {
-            self.make(NodeId(member.id));
+            self.create_member(NodeId(member.id));
             self.start(NodeId(member.id))?;
         }
         self.propose_change(by, &change)?;
         // A script does not always wait for one change before it requests the next.
         if self.nemesis.permille(300) {
-            self.change(kind, by)?;
+            self.change_members(kind, by)?;
         }
         Ok(true)
     }
 
     /// Whether this member accepts the change. A quorum of the new voters must then run, unless a
     /// single voter adds a second one.
-    fn is_safe(&self, by: NodeId, change: &MemberChange) -> Result<bool, Violation> {
+    fn is_change_accepted(&self, by: NodeId, change: &MemberChange) -> Result<bool, Violation> {
         let is_strict = self.parameters.starts.is_strict;
         let rules = ReconfigRules { is_strict, members_max: None, members_self_register: false };
         let members = self.published_at(by).expect("the member runs").members.clone();
@@ -75,7 +79,7 @@ impl World {
         change: &MemberChange,
     ) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{by} is asked for {change:?}"));
-        let ticket = self.clients.ticket();
+        let ticket = self.clients.next_ticket();
         let change = change.to_conf_change(ticket.0);
         self.send_to_node(by, Event::ProposeChange { ticket, change, required_term: None })
     }

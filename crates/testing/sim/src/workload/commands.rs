@@ -10,7 +10,7 @@ use proto::etcdserverpb::{
 use state::Command;
 
 use super::{ClientRequest, Query};
-use crate::model::Users;
+use crate::model::AuthModel;
 use crate::random::Random;
 
 /// The number of leases that all clients share.
@@ -29,26 +29,30 @@ pub(super) struct RequestGenerator<'a> {
     pub(super) revision: i64,
     pub(super) only_reads: bool,
     /// The users and roles, if the client may change them.
-    pub(super) users: Option<&'a Users>,
+    pub(super) users: Option<&'a AuthModel>,
     pub(super) is_administrator: bool,
     /// Whether a range may end before its key. The permission for such a range depends on the
     /// shape of etcd's tree, which the model lacks. Mixed clusters test it.
-    pub(super) reverses: bool,
+    pub(super) allows_reversed: bool,
 }
 
 impl RequestGenerator<'_> {
     /// The next request.
-    pub(super) fn wants(&mut self) -> ClientRequest {
-        if let Some(command) = self.about_users() {
+    pub(super) fn next_request(&mut self) -> ClientRequest {
+        if let Some(command) = self.auth_command() {
             return ClientRequest::Write(Box::new(command));
         }
         match self.random.below(100) {
             0..88 if self.only_reads => ClientRequest::Read(self.query()),
             0..60 => ClientRequest::Write(Box::new(self.command())),
             60..78 => ClientRequest::Read(self.query()),
-            78..88 => ClientRequest::ReadOld(self.query()),
+            78..88 => ClientRequest::SerializableRead(self.query()),
             88..97 => ClientRequest::KeepAlive(self.lease()),
-            _ => ClientRequest::Hash(if self.random.permille(500) { 0 } else { self.past() }),
+            _ => ClientRequest::Hash(if self.random.permille(500) {
+                0
+            } else {
+                self.past_revision()
+            }),
         }
     }
 
@@ -93,7 +97,7 @@ impl RequestGenerator<'_> {
             0 => 1 + self.random.below(2_000),
             _ => 1 + self.random.below(8),
         };
-        let letter = u8::try_from(self.random.within(97..=122)).expect("a letter");
+        let letter = u8::try_from(self.random.in_range(97..=122)).expect("a letter");
         let value = if ignore_value { Bytes::new() } else { vec![letter; length].into() };
         let prev_kv = self.random.permille(300);
         PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }
@@ -111,23 +115,23 @@ impl RequestGenerator<'_> {
             range.limit = self.random.below(5) as i64;
         }
         if self.random.permille(300) {
-            range.revision = self.past();
+            range.revision = self.past_revision();
         }
         if self.random.permille(300) {
             range.sort_order = self.random.below(3) as i32;
             range.sort_target = self.random.below(5) as i32;
         }
         if self.random.permille(150) {
-            range.min_mod_revision = self.past();
+            range.min_mod_revision = self.past_revision();
         }
         if self.random.permille(100) {
-            range.max_mod_revision = self.past();
+            range.max_mod_revision = self.past_revision();
         }
         if self.random.permille(100) {
-            range.min_create_revision = self.past();
+            range.min_create_revision = self.past_revision();
         }
         if self.random.permille(100) {
-            range.max_create_revision = self.past();
+            range.max_create_revision = self.past_revision();
         }
         range.keys_only = self.random.permille(150);
         range.count_only = self.random.permille(150);
@@ -138,7 +142,7 @@ impl RequestGenerator<'_> {
     /// that revision.
     fn compare_and_set(&mut self) -> TxnRequest {
         let put = self.put();
-        let seen = TargetUnion::ModRevision(self.past());
+        let seen = TargetUnion::ModRevision(self.past_revision());
         let fresh = TargetUnion::CreateRevision(0);
         let (target, union) = match self.random.below(2) {
             0 => (CompareTarget::Create, fresh),
@@ -186,8 +190,8 @@ impl RequestGenerator<'_> {
     fn compare(&mut self) -> Compare {
         let (target, union) = match self.random.below(5) {
             0 => (CompareTarget::Version, TargetUnion::Version(self.random.below(3) as i64)),
-            1 => (CompareTarget::Create, TargetUnion::CreateRevision(self.past())),
-            2 => (CompareTarget::Mod, TargetUnion::ModRevision(self.past())),
+            1 => (CompareTarget::Create, TargetUnion::CreateRevision(self.past_revision())),
+            2 => (CompareTarget::Mod, TargetUnion::ModRevision(self.past_revision())),
             3 => (CompareTarget::Value, TargetUnion::Value(Bytes::from_static(b"m"))),
             _ => (CompareTarget::Lease, TargetUnion::Lease(self.random.below(3) as i64)),
         };
@@ -214,7 +218,7 @@ impl RequestGenerator<'_> {
         };
         let key = self.key();
         let is_reversed = end.len() > 1 && end <= key;
-        if is_reversed && !self.reverses { (key, Bytes::new()) } else { (key, end) }
+        if is_reversed && !self.allows_reversed { (key, Bytes::new()) } else { (key, end) }
     }
 
     fn lease(&mut self) -> i64 {
@@ -222,7 +226,7 @@ impl RequestGenerator<'_> {
     }
 
     /// A revision that may exist, often a recent one.
-    fn past(&mut self) -> i64 {
+    fn past_revision(&mut self) -> i64 {
         let back = if self.random.permille(700) { 8 } else { 60 };
         (self.revision + 2 - self.random.below(back) as i64).max(1)
     }

@@ -10,40 +10,41 @@ use units::{Index, NodeId, Revision};
 
 use super::commands::RequestGenerator;
 use super::users::ADMINISTRATOR;
-use super::{ClientRequest, Query, Waiting};
+use super::{ClientRequest, PendingRequest, Query};
 use crate::checks::Violation;
-use crate::checks::answers::Read;
-use crate::checks::history::ReadPoint;
-use crate::checks::order::Seen;
+use crate::checks::linearizability::CallOutcome;
+use crate::checks::real_time::ReadPoint;
+use crate::checks::responses::ServedRead;
 use crate::world::{World, WorldEvent};
 
 impl World {
     /// A client sends its next request, or repeats one that got no answer.
-    pub(crate) fn ask(&mut self, client: usize) -> Result<(), Violation> {
-        if self.quiet || self.clients.waits(client).is_some() {
+    pub(crate) fn send_next_request(&mut self, client: usize) -> Result<(), Violation> {
+        if self.clients_stopped || self.clients.pending_of(client).is_some() {
             return Ok(());
         }
         // With a journal, a member may not know that it has expired, and still has clients.
-        let known = if self.database.is_some() { self.ids() } else { self.newest().voters };
-        let running: Vec<NodeId> = known.into_iter().filter(|id| self.serves(*id)).collect();
-        let (keys, floor) = (self.clients.keys, self.clients.history.floor());
-        let only_reads = self.parameters.readers && client % 2 == 1;
+        let known =
+            if self.database.is_some() { self.live_ids() } else { self.newest_conf().voters };
+        let running: Vec<NodeId> = known.into_iter().filter(|id| self.is_serving(*id)).collect();
+        let (keys, floor) = (self.clients.keys, self.clients.real_time.floor());
+        let only_reads = self.parameters.has_readers && client % 2 == 1;
         let session = &mut self.clients.sessions[client];
         if running.is_empty() {
-            return self.next_request(client);
+            return self.schedule_request(client);
         }
         let node = *session.random.pick(&running);
-        let again = session.again.take();
-        if again.is_some() {
-            self.checks.tally.note("request asked again");
+        let retry = session.retry.take();
+        if retry.is_some() {
+            self.checks.tally.count("request asked again");
         }
         let random = &mut session.random;
         let (revision, is_administrator) = (floor.revision.0, client == ADMINISTRATOR);
         // The administrator waits until all members support commands about users.
-        let can_change = !is_administrator || self.checks.model.supports_users();
+        let can_change = !is_administrator || self.checks.model.supports_auth();
         let changes_users = self.parameters.users && !only_reads && can_change;
         let users = changes_users.then(|| self.checks.model.users());
-        let reverses = !self.parameters.users;
+        let allows_reversed = !self.parameters.users;
         let mut generator = RequestGenerator {
             random,
             keys,
@@ -51,43 +52,45 @@ impl World {
             only_reads,
             users,
             is_administrator,
-            reverses,
+            allows_reversed,
         };
-        let wanted = again.unwrap_or_else(|| generator.wants());
+        let request = retry.unwrap_or_else(|| generator.next_request());
         let is_forwarded = self.parameters.failover.renews_at_leader
-            && matches!(wanted, ClientRequest::KeepAlive(_));
+            && matches!(request, ClientRequest::KeepAlive(_));
         let leader = self.leader(&running).filter(|_| is_forwarded);
-        self.request(client, leader.unwrap_or(node), wanted)
+        self.send_request(client, leader.unwrap_or(node), request)
     }
 
     /// A client sends this request to this member.
-    pub(crate) fn request(
+    pub(crate) fn send_request(
         &mut self,
         client: usize,
         node: NodeId,
-        wanted: ClientRequest,
+        request: ClientRequest,
     ) -> Result<(), Violation> {
-        let floor = self.clients.history.floor();
-        let ticket = self.clients.ticket();
-        let waiting = Waiting { client, node, floor, wanted: wanted.clone(), since: self.now };
-        self.clients.waiting.insert(ticket, waiting);
-        self.clients.calls.called(ticket, &wanted);
-        self.log.add(self.now, || format!("client {client} asks {node} as {ticket:?}: {wanted:?}"));
-        self.after(self.parameters.patience, WorldEvent::ClientTimeout { ticket });
-        self.submit(ticket, (client, node), wanted)
+        let floor = self.clients.real_time.floor();
+        let ticket = self.clients.next_ticket();
+        let pending =
+            PendingRequest { client, node, floor, request: request.clone(), sent_at: self.now };
+        self.clients.pending.insert(ticket, pending);
+        self.clients.calls.record_call(ticket, &request);
+        self.log
+            .add(self.now, || format!("client {client} asks {node} as {ticket:?}: {request:?}"));
+        self.schedule_after(self.parameters.client_timeout, WorldEvent::ClientTimeout { ticket });
+        self.submit(ticket, (client, node), request)
     }
 
     fn submit(
         &mut self,
         ticket: Ticket,
         (client, node): (usize, NodeId),
-        wanted: ClientRequest,
+        request: ClientRequest,
     ) -> Result<(), Violation> {
-        match wanted {
+        match request {
             // A member proposes a command only if it knows that all members support it.
             ClientRequest::Write(command) if !self.may_propose(node, &command) => {
-                self.note("command above the level refused");
-                self.is_refused(ticket)
+                self.count("command above the level refused");
+                self.reject_request(ticket)
             }
             ClientRequest::Write(mut command) => {
                 let Caller { user, revision } = self.identify(client, node);
@@ -105,68 +108,72 @@ impl World {
             }
             ClientRequest::Read(_) => self.send_to_node(node, Event::Read { ticket }),
             // These requests need no agreement. A paused member answers them after its pause.
-            ClientRequest::Hash(_) | ClientRequest::KeepAlive(_) | ClientRequest::ReadOld(_) => {
+            ClientRequest::Hash(_)
+            | ClientRequest::KeepAlive(_)
+            | ClientRequest::SerializableRead(_) => {
                 let delay = self.network.delay();
-                self.after(delay, WorldEvent::Local { node, ticket });
+                self.schedule_after(delay, WorldEvent::LocalRequest { node, ticket });
                 Ok(())
             }
         }
     }
 
     /// A member answers a request from its own state.
-    pub(crate) fn answer_locally(&mut self, node: NodeId, ticket: Ticket) -> Result<(), Violation> {
-        let Some(waiting) = self.clients.waiting.get(&ticket) else { return Ok(()) };
+    pub(crate) fn serve_locally(&mut self, node: NodeId, ticket: Ticket) -> Result<(), Violation> {
+        let Some(pending) = self.clients.pending.get(&ticket) else { return Ok(()) };
         if self.running(node).is_none() {
             return Ok(());
         }
-        let (client, floor, wanted) = (waiting.client, waiting.floor, waiting.wanted.clone());
+        let (client, floor, request) = (pending.client, pending.floor, pending.request.clone());
         let caller = self.identify(client, node);
-        match wanted {
+        match request {
             ClientRequest::KeepAlive(lease) => return self.renew(ticket, node, (caller, lease)),
             ClientRequest::Hash(revision) => {
                 self.with_member(node, |running, checks| {
-                    let published = running.machine.published();
+                    let published = running.store.published();
                     let hashed = state::read::hash_kv(&published, Revision(revision));
-                    if let Ok(hashed) = crate::stop::fault(hashed)? {
-                        checks.hash(node, &hashed)?;
+                    if let Ok(hashed) = crate::stop::or_stop(hashed)? {
+                        checks.check_kv_hash(node, &hashed)?;
                     }
                     Ok(())
                 })?;
             }
             ClientRequest::Read(query) => {
-                self.look((ticket, caller), node, &query, Some(floor.index))?;
+                self.serve_read((ticket, caller), node, &query, Some(floor.index))?;
             }
             // The answer may be as old as the member's state, and so may the permission.
-            ClientRequest::ReadOld(query) => self.look((ticket, caller), node, &query, None)?,
+            ClientRequest::SerializableRead(query) => {
+                self.serve_read((ticket, caller), node, &query, None)?
+            }
             ClientRequest::Write(_) => unreachable!("a write is answered when it is applied"),
         }
-        self.is_answered(ticket)
+        self.complete_request(ticket)
     }
 
     /// Reads a member's state, and compares the result with that of the model. If the answer must
     /// not be older than an entry, `since` is that entry.
-    fn look(
+    fn serve_read(
         &mut self,
         (ticket, caller): (Ticket, Caller<'_>),
         node: NodeId,
         query: &Query,
         since: Option<Index>,
     ) -> Result<(), Violation> {
-        let mut seen = None;
+        let mut outcome = None;
         self.with_member(node, |running, checks| {
-            let found = running.machine.read(query, caller)?;
-            let (index, at) = (running.machine.index(), running.machine.at());
-            checks.read(node, Read { query, caller, index, at }, &found)?;
-            if let Ok(answer) = &found {
-                checks.was_readable(caller.user, answer, since.unwrap_or(index))?;
+            let found = running.store.read(query, caller)?;
+            let (index, revisions) = (running.store.index(), running.store.revisions());
+            checks.check_read(node, ServedRead { query, caller, index, revisions }, &found)?;
+            if let Ok(response) = &found {
+                checks.check_readable(caller.user, response, since.unwrap_or(index))?;
             }
-            seen = Some((Seen::of_read(&found), found.err()));
+            outcome = Some((CallOutcome::from_read(&found), found.err()));
             Ok(())
         })?;
-        if let Some((seen, refusal)) = seen {
-            self.clients.calls.returned(ticket, seen);
+        if let Some((outcome, refusal)) = outcome {
+            self.clients.calls.record_return(ticket, outcome);
             if let Some(refusal) = refusal {
-                self.note_refusal(refusal);
+                self.count_refusal(refusal);
             }
         }
         Ok(())
@@ -182,8 +189,12 @@ impl World {
     ) -> Result<(), Violation> {
         let mut refusal = None;
         self.with_member(node, |running, checks| {
-            let permitted = running.machine.may_renew(caller, lease)?;
-            checks.renewal(node, (caller, lease), (running.machine.index(), &permitted))?;
+            let permitted = running.store.may_renew(caller, lease)?;
+            checks.check_renewal_permission(
+                node,
+                (caller, lease),
+                (running.store.index(), &permitted),
+            )?;
             match permitted {
                 Ok(()) => running.keep_alive(ticket, lease),
                 Err(refused) => refusal = Some(refused),
@@ -191,113 +202,117 @@ impl World {
             Ok(())
         })?;
         let Some(refusal) = refusal else { return Ok(()) };
-        self.note_refusal(refusal);
-        self.is_answered(ticket)
+        self.count_refusal(refusal);
+        self.complete_request(ticket)
     }
 
     /// A member has applied a command. Answers the client that waits for this.
-    pub(crate) fn was_applied(
+    pub(crate) fn on_applied(
         &mut self,
         node: NodeId,
         completion: &Completion,
     ) -> Result<(), Violation> {
         let ticket = Ticket(completion.request);
-        let Some(waiting) = self.clients.waiting.get(&ticket).filter(|it| it.node == node) else {
+        let Some(pending) = self.clients.pending.get(&ticket).filter(|it| it.node == node) else {
             return Ok(());
         };
-        self.checks.request_answered(completion.request, completion.index)?;
-        let at = self.checks.model.at(completion.index).expect("the model has applied the entry");
-        let told = ReadPoint { index: completion.index, revision: Revision(at.newest) };
-        let in_time = self.clients.history.wrote(waiting.floor, told);
-        self.checks.by_model(in_time)?;
-        self.clients.calls.returned(ticket, Seen::of_write(&completion.result));
+        self.checks.check_acknowledged(completion.request, completion.index)?;
+        let at = self
+            .checks
+            .model
+            .revisions_at(completion.index)
+            .expect("the model has applied the entry");
+        let observed = ReadPoint { index: completion.index, revision: Revision(at.newest) };
+        let result = self.clients.real_time.check_write(pending.floor, observed);
+        self.checks.model_result(result)?;
+        self.clients.calls.record_return(ticket, CallOutcome::from_write(&completion.result));
         if let Err(refusal) = &completion.result {
-            self.note_refusal(*refusal);
+            self.count_refusal(*refusal);
         }
-        self.is_answered(ticket)
+        self.complete_request(ticket)
     }
 
     /// A linearizable read can be answered from the member's current state.
-    pub(crate) fn may_read(
+    pub(crate) fn on_read_ready(
         &mut self,
         node: NodeId,
         ticket: Ticket,
         released: ReadPoint,
     ) -> Result<(), Violation> {
-        let Some(waiting) = self.clients.waiting.get(&ticket) else { return Ok(()) };
+        let Some(pending) = self.clients.pending.get(&ticket) else { return Ok(()) };
         let Some(running) = self.members[&node].running.as_ref() else { return Ok(()) };
         // The state must have been new enough when the read was released, not only when it is read.
-        for told in [released, running.machine.read_point()] {
-            let in_time = self.clients.history.read(waiting.floor, told);
-            self.checks.by_model(in_time)?;
+        for observed in [released, running.store.read_point()] {
+            let result = self.clients.real_time.check_read(pending.floor, observed);
+            self.checks.model_result(result)?;
         }
-        self.answer_locally(node, ticket)
+        self.serve_locally(node, ticket)
     }
 
     /// A node has refused a request.
-    pub(crate) fn node_refuses(
+    pub(crate) fn on_rejected(
         &mut self,
         ticket: Ticket,
-        why: NodeRejection,
+        reason: NodeRejection,
     ) -> Result<(), Violation> {
-        self.log.add(self.now, || format!("{ticket:?} is refused: {why}"));
-        if why == NodeRejection::OutcomeUnknown {
-            self.note("outcome unknown");
-            return self.gives_up(ticket);
+        self.log.add(self.now, || format!("{ticket:?} is refused: {reason}"));
+        if reason == NodeRejection::OutcomeUnknown {
+            self.count("outcome unknown");
+            return self.abandon_request(ticket);
         }
-        self.note("request refused");
-        self.checks.request_refused(ticket.0)?;
-        self.is_refused(ticket)
+        self.count("request refused");
+        self.checks.check_rejected(ticket.0)?;
+        self.reject_request(ticket)
     }
 
     /// A request was rejected and will never be executed.
-    fn is_refused(&mut self, ticket: Ticket) -> Result<(), Violation> {
-        self.clients.calls.rejected(ticket);
-        match self.clients.waiting.remove(&ticket) {
-            Some(waiting) => self.next_request(waiting.client),
+    fn reject_request(&mut self, ticket: Ticket) -> Result<(), Violation> {
+        self.clients.calls.record_rejection(ticket);
+        match self.clients.pending.remove(&ticket) {
+            Some(pending) => self.schedule_request(pending.client),
             None => Ok(()),
         }
     }
 
     /// A client does not wait any longer. Its request may still be executed, and it may repeat the
     /// request with another member.
-    pub(crate) fn gives_up(&mut self, ticket: Ticket) -> Result<(), Violation> {
-        let Some(waiting) = self.clients.waiting.remove(&ticket) else { return Ok(()) };
-        let Waiting { client, node, wanted, .. } = waiting;
-        self.clients.calls.given_up(ticket);
-        self.checks.tally.note("request given up");
+    pub(crate) fn abandon_request(&mut self, ticket: Ticket) -> Result<(), Violation> {
+        let Some(pending) = self.clients.pending.remove(&ticket) else { return Ok(()) };
+        let PendingRequest { client, node, request, .. } = pending;
+        self.clients.calls.record_abandoned(ticket);
+        self.checks.tally.count("request given up");
         let session = &mut self.clients.sessions[client];
         if session.random.permille(500) {
-            session.again = Some(wanted);
+            session.retry = Some(request);
         }
         self.send_to_node(node, Event::Withdraw { ticket })?;
-        self.next_request(client)
+        self.schedule_request(client)
     }
 
     /// Clients that wait for a member that has ended notice that after a short time.
     pub(crate) fn disconnect_clients(&mut self, node: NodeId) {
-        for ticket in self.clients.waiting_for(node) {
+        for ticket in self.clients.pending_at(node) {
             let delay = self.network.delay();
-            self.after(delay, WorldEvent::ClientTimeout { ticket });
+            self.schedule_after(delay, WorldEvent::ClientTimeout { ticket });
         }
     }
 
-    pub(crate) fn next_request(&mut self, client: usize) -> Result<(), Violation> {
-        let think = self.parameters.think.clone();
+    pub(crate) fn schedule_request(&mut self, client: usize) -> Result<(), Violation> {
+        let think = self.parameters.think_time.clone();
         let pause = self.clients.sessions[client].random.duration(&think);
         // A client that finds no running member tries again after this pause, so some time must
         // pass.
-        self.after(pause.max(Duration::from_micros(1)), WorldEvent::Client { client });
+        self.schedule_after(pause.max(Duration::from_micros(1)), WorldEvent::Client { client });
         Ok(())
     }
 
-    pub(crate) fn is_answered(&mut self, ticket: Ticket) -> Result<(), Violation> {
-        let Some(waiting) = self.clients.waiting.remove(&ticket) else { return Ok(()) };
-        self.clients.answered += 1;
-        self.clients.agreed += u64::from(waiting.wanted.needs_agreement());
-        self.checks.tally.note(waiting.wanted.name());
-        let waited = self.now.since(waiting.since);
+    pub(crate) fn complete_request(&mut self, ticket: Ticket) -> Result<(), Violation> {
+        let Some(pending) = self.clients.pending.remove(&ticket) else { return Ok(()) };
+        self.clients.completed += 1;
+        self.clients.completed_by_quorum += u64::from(pending.request.needs_consensus());
+        self.checks.tally.count(pending.request.name());
+        let waited = self.now.since(pending.sent_at);
         self.log.add(self.now, || format!("{ticket:?} is answered after {waited:?}"));
-        self.next_request(waiting.client)
+        self.schedule_request(pending.client)
     }
 }

@@ -18,7 +18,7 @@ use units::NodeId;
 
 use super::Session;
 use super::commands::RequestGenerator;
-use crate::model::Users;
+use crate::model::AuthModel;
 use crate::world::World;
 
 /// The client that uses the user `root`.
@@ -36,16 +36,16 @@ const USERS: [&str; 4] = ["ann", "bob", "eve", ROOT];
 const ROLES: [&str; 4] = ["high", "low", "reader", ROOT];
 
 /// The hash of a password, encoded as members send it. No member compares it with a password.
-const HASH: &str = "aGFzaA==";
+const PASSWORD_HASH: &str = "aGFzaA==";
 
 /// A caller that does not say which user it is.
-const UNKNOWN: Caller<'static> = Caller { user: "", revision: 0 };
+const ANONYMOUS: Caller<'static> = Caller { user: "", revision: 0 };
 
 /// Commands that enable authentication and create users and roles. One user needs both of its roles
 /// to read all keys. Another one can read all keys and write none.
-pub(crate) fn setup() -> Vec<Command> {
+pub(crate) fn auth_setup() -> Vec<Command> {
     let all = [("high", "k05", "\0"), ("low", "k00", "k05"), ("reader", "\0", "\0")];
-    let members = [("ann", "high"), ("ann", "low"), ("bob", "low"), ("eve", "reader")];
+    let grants = [("ann", "high"), ("ann", "low"), ("bob", "low"), ("eve", "reader")];
     let permission = |(role, key, end): (&'static str, &'static str, &'static str)| {
         let access = if role == "reader" { Type::Read } else { Type::Readwrite };
         grant_permission(role, access, (key.into(), end.into()))
@@ -55,33 +55,33 @@ pub(crate) fn setup() -> Vec<Command> {
     let first = [add_user(ROOT), grant_role(ROOT, ROOT), enable].into_iter();
     let users = ["ann", "bob", "eve"].map(add_user);
     let roles = all.into_iter().flat_map(|one| [add_role(one.0), permission(one)]);
-    let members = members.into_iter().map(|(user, role)| grant_role(user, role));
+    let grants = grants.into_iter().map(|(user, role)| grant_role(user, role));
     let header = Some(RequestHeader { username: ROOT.into(), ..RequestHeader::default() });
     let by_root = |command| Command { header: header.clone(), ..command };
-    first.chain(users).chain(roles).chain(members).map(by_root).collect()
+    first.chain(users).chain(roles).chain(grants).map(by_root).collect()
 }
 
 impl RequestGenerator<'_> {
     /// A login or a change of users or roles, if the client wants one.
-    pub(super) fn about_users(&mut self) -> Option<Command> {
+    pub(super) fn auth_command(&mut self) -> Option<Command> {
         let users = self.users?;
         // How many of a thousand requests are about users, and how many of these restore what
-        // `setup` creates. Without restoring, few runs would have users with permissions for long.
+        // `auth_setup` creates. Without restoring, few runs would have users with permissions for long.
         // Requests of other clients than the administrator are usually refused.
-        let (wanted, restoring) = match (self.is_administrator, users.is_enabled) {
+        let (auth_permille, restoring) = match (self.is_administrator, users.is_enabled) {
             (true, true) => (400, 700),
             (true, false) => (900, 700),
             (false, _) => (40, 0),
         };
-        if !self.random.permille(wanted) {
+        if !self.random.permille(auth_permille) {
             return None;
         }
         let restores = self.random.permille(restoring);
-        let missing = || setup().into_iter().find(|command| users.lack(command));
-        restores.then(missing).flatten().or_else(|| Some(self.change(users)))
+        let missing = || auth_setup().into_iter().find(|command| users.would_change(command));
+        restores.then(missing).flatten().or_else(|| Some(self.random_auth_change(users)))
     }
 
-    fn change(&mut self, users: &Users) -> Command {
+    fn random_auth_change(&mut self, users: &AuthModel) -> Command {
         let (user, role) = (*self.random.pick(&USERS), *self.random.pick(&ROLES));
         let mut command = Command::default();
         match self.random.below(20) {
@@ -91,7 +91,7 @@ impl RequestGenerator<'_> {
             3 => return add_user(user),
             4 => return add_role(role),
             5 | 6 => {
-                let (name, hashed_password) = (user.into(), HASH.into());
+                let (name, hashed_password) = (user.into(), PASSWORD_HASH.into());
                 let password = String::new();
                 let request = AuthUserChangePasswordRequest { name, password, hashed_password };
                 command.auth_user_change_password = Some(request);
@@ -131,32 +131,32 @@ impl World {
     /// receives the request. That member may be behind.
     pub(super) fn identify(&mut self, client: usize, node: NodeId) -> Caller<'static> {
         let running = self.members.get(&node).and_then(|member| member.running.as_ref());
-        let Some(published) = running.map(|running| running.machine.published()) else {
-            return UNKNOWN;
+        let Some(published) = running.map(|running| running.store.published()) else {
+            return ANONYMOUS;
         };
         if !published.auth.is_enabled() {
-            return UNKNOWN;
+            return ANONYMOUS;
         }
         let revision = published.auth.revision();
         let Session { random, login, .. } = &mut self.clients.sessions[client];
-        let former = login.filter(|_| !random.permille(LOGIN_PERMILLE));
-        let used = former.unwrap_or_else(|| {
+        let cached = login.filter(|_| !random.permille(LOGIN_PERMILLE));
+        let used = cached.unwrap_or_else(|| {
             let other = *random.pick(&["", "ann", "ann", "bob", "eve", "eve", ROOT]);
             Caller { user: if client == ADMINISTRATOR { ROOT } else { other }, revision }
         });
         *login = Some(used);
         let is_signed = random.permille(SIGNED_PERMILLE);
         match used.user {
-            "" => UNKNOWN,
+            "" => ANONYMOUS,
             _ if is_signed => used,
             user => Caller { user, revision },
         }
     }
 
     /// Counts a request that was refused because of users or permissions.
-    pub(super) fn note_refusal(&mut self, refusal: Refusal) {
+    pub(super) fn count_refusal(&mut self, refusal: Refusal) {
         let Refusal::Auth(refusal) = refusal else { return };
-        self.note(match refusal {
+        self.count(match refusal {
             auth::AuthRefusal::Denied => "refused without permission",
             auth::AuthRefusal::OldRevision => "refused with an old login",
             auth::AuthRefusal::UserEmpty => "refused without a user",
@@ -166,7 +166,7 @@ impl World {
 }
 
 fn add_user(name: &str) -> Command {
-    let (name, hashed_password) = (name.into(), HASH.into());
+    let (name, hashed_password) = (name.into(), PASSWORD_HASH.into());
     let request = AuthUserAddRequest { name, hashed_password, ..AuthUserAddRequest::default() };
     Command { auth_user_add: Some(request), ..Command::default() }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use units::{NodeId, Revision};
 use watch::{Body, Create, Filters, PendingResponse, Response, StreamId, WatchId};
 
-use crate::checks::watching::{Source, Watched};
+use crate::checks::watching::{EventSource, WatcherCheck};
 use crate::checks::{Violation, ensure};
 use crate::random::Random;
 use crate::world::{MemberEvent, World, WorldEvent};
@@ -18,17 +18,18 @@ use crate::world::{MemberEvent, World, WorldEvent};
 const WATCHERS_MAX: usize = 4;
 
 /// How often a client does something with its watchers.
-const EVERY: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(800);
+const ACTION_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_millis(20)..=Duration::from_millis(800);
 
 /// A client that watches.
 pub(crate) struct WatchClient {
     random: Random,
     pub(crate) stream: Option<StreamId>,
     /// Watchers whose stream has ended. They continue on the next stream.
-    orphans: Vec<Create>,
+    to_resume: Vec<Create>,
     next_id: i64,
     /// How long the client needs to read a response.
-    pace: RangeInclusive<Duration>,
+    read_delay: RangeInclusive<Duration>,
 }
 
 /// All streams.
@@ -43,15 +44,15 @@ struct Stream {
     node: NodeId,
     /// Responses that the client has not read yet.
     queue: VecDeque<PendingResponse>,
-    watchers: BTreeMap<WatchId, Watched>,
+    watchers: BTreeMap<WatchId, WatcherCheck>,
 }
 
 impl WatchClient {
     pub(crate) fn new(mut random: Random) -> Self {
-        let paces = [(0, 1), (1, 50), (100, 3_000)];
-        let (low, high) = *random.pick(&paces);
-        let pace = Duration::from_millis(low)..=Duration::from_millis(high);
-        Self { random, stream: None, orphans: Vec::new(), next_id: 1, pace }
+        let delays = [(0, 1), (1, 50), (100, 3_000)];
+        let (low, high) = *random.pick(&delays);
+        let read_delay = Duration::from_millis(low)..=Duration::from_millis(high);
+        Self { random, stream: None, to_resume: Vec::new(), next_id: 1, read_delay }
     }
 
     /// A watcher that starts in the past, at the next revision, or at a later one.
@@ -73,60 +74,61 @@ impl WatchClient {
         let puts = random.permille(100);
         let filters = Filters { puts, deletes: !puts && random.permille(150) };
         let (previous, progress) = (random.permille(400), random.permille(400));
-        let (id, fragment) = (self.name(), self.random.permille(200));
+        let (id, fragment) = (self.next_watch_id(), self.random.permille(200));
         let start = Revision(start);
         Create { id, key, range_end, start, filters, previous, progress, fragment }
     }
 
-    fn name(&mut self) -> WatchId {
+    fn next_watch_id(&mut self) -> WatchId {
         self.next_id += 1;
         WatchId(self.next_id)
     }
 }
 
 impl Streams {
-    fn at(&self, node: NodeId) -> Vec<StreamId> {
+    fn on_member(&self, node: NodeId) -> Vec<StreamId> {
         self.open.iter().filter(|(_, stream)| stream.node == node).map(|(id, _)| *id).collect()
     }
 
-    fn of(&mut self, id: StreamId) -> Option<&mut Stream> {
+    fn get_mut(&mut self, id: StreamId) -> Option<&mut Stream> {
         self.open.get_mut(&id)
     }
 }
 
 impl World {
     /// A client does something with its watchers or its stream.
-    pub(crate) fn watch(&mut self, client: usize) -> Result<(), Violation> {
-        let revision = self.checks.model.keyspace.at().newest;
+    pub(crate) fn step_watch_client(&mut self, client: usize) -> Result<(), Violation> {
+        let revision = self.checks.model.keyspace.revisions().newest;
         let keys = self.parameters.keys;
         let watcher = &mut self.watch_clients[client];
-        let pause = watcher.random.duration(&EVERY);
-        let (stream, way) = (watcher.stream, watcher.random.below(12));
-        self.after(pause, WorldEvent::WatchClient { client });
+        let pause = watcher.random.duration(&ACTION_INTERVAL);
+        let (stream, choice) = (watcher.stream, watcher.random.below(12));
+        self.schedule_after(pause, WorldEvent::WatchClient { client });
         let Some(id) = stream else { return self.open_stream(client) };
         let open = &self.streams.open[&id];
         let (node, watching) = (open.node, open.watchers.len());
-        let names: Vec<WatchId> = open.watchers.keys().copied().collect();
+        let watch_ids: Vec<WatchId> = open.watchers.keys().copied().collect();
         let watcher = &mut self.watch_clients[client];
-        match way {
+        match choice {
             // In a healed world, clients keep their watchers, so that the last check covers them.
             _ if !self.injects_faults => Ok(()),
-            0 => self.close_stream(id, End::Closed),
+            0 => self.close_stream(id, StreamEnd::Closed),
             1 | 2 => self.send_to_hub(node, watch::Event::Progress { stream: id }),
-            3 | 4 if !names.is_empty() => {
-                let name = *watcher.random.pick(&names);
+            3 | 4 if !watch_ids.is_empty() => {
+                let name = *watcher.random.pick(&watch_ids);
                 self.send_to_hub(node, watch::Event::Cancel { stream: id, id: name })
             }
             5..=9 if watching < WATCHERS_MAX => {
                 let create = watcher.draw_watcher(keys, revision);
-                self.make_watcher(id, node, create)
+                self.create_watcher(id, node, create)
             }
             _ => Ok(()),
         }
     }
 
     pub(crate) fn open_stream(&mut self, client: usize) -> Result<(), Violation> {
-        let running: Vec<NodeId> = self.ids().into_iter().filter(|id| self.serves(*id)).collect();
+        let running: Vec<NodeId> =
+            self.live_ids().into_iter().filter(|id| self.is_serving(*id)).collect();
         if running.is_empty() {
             return Ok(());
         }
@@ -135,27 +137,27 @@ impl World {
         self.streams.next += 1;
         let id = StreamId(self.streams.next);
         watcher.stream = Some(id);
-        let orphans = std::mem::take(&mut watcher.orphans);
+        let to_resume = std::mem::take(&mut watcher.to_resume);
         let stream = Stream { client, node, queue: VecDeque::new(), watchers: BTreeMap::new() };
         self.streams.open.insert(id, stream);
         self.send_to_hub(node, watch::Event::Open { stream: id })?;
-        for mut create in orphans {
-            self.note("watch resumed elsewhere");
-            create.id = self.watch_clients[client].name();
-            self.make_watcher(id, node, create)?;
+        for mut create in to_resume {
+            self.count("watch resumed elsewhere");
+            create.id = self.watch_clients[client].next_watch_id();
+            self.create_watcher(id, node, create)?;
         }
         Ok(())
     }
 
     /// A client creates a watcher on its stream.
-    pub(crate) fn make_watcher(
+    pub(crate) fn create_watcher(
         &mut self,
         stream: StreamId,
         node: NodeId,
         create: Create,
     ) -> Result<(), Violation> {
-        let newest = self.checks.model.keyspace.at().newest;
-        self.note(match create.start.0 {
+        let newest = self.checks.model.keyspace.revisions().newest;
+        self.count(match create.start.0 {
             0 => "watch from now",
             start if start > newest => "watch from the future",
             _ => "watch from the past",
@@ -166,9 +168,9 @@ impl World {
             (create.fragment, "watch with fragments"),
             (create.filters.puts || create.filters.deletes, "watch with a filter"),
         ];
-        options.iter().filter(|(on, _)| *on).for_each(|(_, name)| self.note(name));
-        if let Some(open) = self.streams.of(stream) {
-            open.watchers.insert(create.id, Watched::new(create.clone()));
+        options.iter().filter(|(on, _)| *on).for_each(|(_, name)| self.count(name));
+        if let Some(open) = self.streams.get_mut(stream) {
+            open.watchers.insert(create.id, WatcherCheck::new(create.clone()));
         }
         self.send_to_hub(node, watch::Event::Create { stream, create })
     }
@@ -181,13 +183,13 @@ impl World {
     ) -> Result<(), Violation> {
         let response = &pending.response;
         self.log.add(self.now, || format!("{id:?} receives {response:?}"));
-        let Some(stream) = self.streams.of(id) else { return Ok(()) };
+        let Some(stream) = self.streams.get_mut(id) else { return Ok(()) };
         let running = self.members[&stream.node].running.as_ref();
         let running = running.expect("streams end with their member");
-        let compacted = running.machine.at().compacted;
-        let source = Source { keyspace: &self.checks.model.keyspace, compacted };
+        let compacted = running.store.revisions().compacted;
+        let source = EventSource { keyspace: &self.checks.model.keyspace, compacted };
         self.checks.compared += 1;
-        self.checks.tally.note(match response.body {
+        self.checks.tally.count(match response.body {
             Body::Canceled => "watch cancelled",
             Body::Compacted { .. } => "watch compacted",
             Body::Created => "watch created",
@@ -196,39 +198,39 @@ impl World {
             Body::Refused(_) => "watch refused",
         });
         if response.id == WatchId(-1) && matches!(response.body, Body::Progress) {
-            for watched in stream.watchers.values_mut().filter(|watched| watched.lives()) {
-                let heard = watched.check_complete_up_to(source, response.revision.0);
-                self.checks.by_model(heard)?;
+            for check in stream.watchers.values_mut().filter(|check| check.is_active()) {
+                let result = check.check_complete_up_to(source, response.revision.0);
+                self.checks.model_result(result)?;
             }
         } else {
-            let watched = stream.watchers.get_mut(&response.id);
-            ensure!(watched.is_some(), "no watcher exists for {response:?}");
-            let watched = watched.expect("this was just checked");
-            let whole = match running.machine.with_events(&pending) {
-                Ok(Some(whole)) => whole,
+            let check = stream.watchers.get_mut(&response.id);
+            ensure!(check.is_some(), "no watcher exists for {response:?}");
+            let check = check.expect("this was just checked");
+            let loaded = match running.store.load_events(&pending) {
+                Ok(Some(loaded)) => loaded,
                 Ok(None) => return Err(Violation(format!("{response:?} is already compacted"))),
                 // The client never receives this response, and continues with a new stream.
-                Err(_) => return self.close_stream(id, End::Closed),
+                Err(_) => return self.close_stream(id, StreamEnd::Closed),
             };
-            let heard = watched.hear(source, &whole);
-            self.checks.by_model(heard)?;
+            let result = check.check_response(source, &loaded);
+            self.checks.model_result(result)?;
         }
         stream.queue.push_back(pending);
         if stream.queue.len() == 1 {
-            self.next_take(id);
+            self.schedule_read(id);
         }
         Ok(())
     }
 
     /// A client reads the next response.
-    pub(crate) fn take(&mut self, id: StreamId) -> Result<(), Violation> {
-        let Some(stream) = self.streams.of(id) else { return Ok(()) };
+    pub(crate) fn read_response(&mut self, id: StreamId) -> Result<(), Violation> {
+        let Some(stream) = self.streams.get_mut(id) else { return Ok(()) };
         let Some(pending) = stream.queue.pop_front() else { return Ok(()) };
         let (node, cost) = (stream.node, pending.response.cost());
         let more = !stream.queue.is_empty();
         self.check_previous_values(id, &pending)?;
         if more {
-            self.next_take(id);
+            self.schedule_read(id);
         }
         self.send_to_hub(node, watch::Event::Dequeued { stream: id, cost })
     }
@@ -241,7 +243,7 @@ impl World {
     ) -> Result<(), Violation> {
         let response = &pending.response;
         let Some(stream) = self.streams.open.get_mut(&id) else { return Ok(()) };
-        let Some(watched) = stream.watchers.get(&response.id).cloned() else { return Ok(()) };
+        let Some(check) = stream.watchers.get(&response.id).cloned() else { return Ok(()) };
         let node = stream.node;
         if matches!(response.body, Body::Canceled) {
             stream.watchers.remove(&response.id);
@@ -252,18 +254,18 @@ impl World {
         }
         self.with_member(node, |running, checks| {
             let Some(Response { body: Body::Events(delivery), .. }) =
-                running.machine.with_events(pending)?
+                running.store.load_events(pending)?
             else {
                 return Ok(());
             };
             for picked in &delivery.picked {
                 let revision = picked.changes.revision;
                 for event in picked.events() {
-                    let found = running.machine.previous(revision, event)?;
-                    let compacted = running.machine.at().compacted;
-                    let source = Source { keyspace: &checks.model.keyspace, compacted };
-                    let said = watched.previous(source, (event, revision.0), found);
-                    checks.by_model(said)?;
+                    let found = running.store.prev_kv(revision, event)?;
+                    let compacted = running.store.revisions().compacted;
+                    let source = EventSource { keyspace: &checks.model.keyspace, compacted };
+                    let result = check.check_prev_kv(source, (event, revision.0), found);
+                    checks.model_result(result)?;
                 }
             }
             Ok(())
@@ -271,24 +273,30 @@ impl World {
     }
 
     /// Ends the streams of a member that has ended. Their clients continue with another member.
-    pub(crate) fn streams_end(&mut self, node: NodeId) -> Result<(), Violation> {
-        self.streams.at(node).into_iter().try_for_each(|id| self.close_stream(id, End::Lost))
+    pub(crate) fn drop_streams(&mut self, node: NodeId) -> Result<(), Violation> {
+        self.streams
+            .on_member(node)
+            .into_iter()
+            .try_for_each(|id| self.close_stream(id, StreamEnd::Lost))
     }
 
     /// Closes the streams of a member that continues to run.
     pub(crate) fn close_streams(&mut self, node: NodeId) -> Result<(), Violation> {
-        self.streams.at(node).into_iter().try_for_each(|id| self.close_stream(id, End::Closed))
+        self.streams
+            .on_member(node)
+            .into_iter()
+            .try_for_each(|id| self.close_stream(id, StreamEnd::Closed))
     }
 
-    fn close_stream(&mut self, id: StreamId, end: End) -> Result<(), Violation> {
+    fn close_stream(&mut self, id: StreamId, end: StreamEnd) -> Result<(), Violation> {
         let Some(stream) = self.streams.open.remove(&id) else { return Ok(()) };
         let client = &mut self.watch_clients[stream.client];
         client.stream = None;
-        let going_on = stream.watchers.into_values().filter(|watched| !watched.has_ended());
-        client.orphans = going_on.map(|watched| watched.resumed()).collect();
+        let active = stream.watchers.into_values().filter(|check| !check.has_ended());
+        client.to_resume = active.map(|check| check.resume_request()).collect();
         match end {
-            End::Closed => self.send_to_hub(stream.node, watch::Event::Close { stream: id }),
-            End::Lost => Ok(()),
+            StreamEnd::Closed => self.send_to_hub(stream.node, watch::Event::Close { stream: id }),
+            StreamEnd::Lost => Ok(()),
         }
     }
 
@@ -300,12 +308,12 @@ impl World {
             let node = self.streams.open[&id].node;
             let Some(running) = self.members[&node].running.as_ref() else { continue };
             let (revision, compacted) =
-                (running.machine.revision().0, running.machine.at().compacted);
-            let source = Source { keyspace: &self.checks.model.keyspace, compacted };
-            let stream = self.streams.of(id).expect("the stream is open");
-            for watched in stream.watchers.values_mut().filter(|watched| watched.lives()) {
-                let heard = watched.check_complete_up_to(source, revision);
-                self.checks.by_model(heard)?;
+                (running.store.revision().0, running.store.revisions().compacted);
+            let source = EventSource { keyspace: &self.checks.model.keyspace, compacted };
+            let stream = self.streams.get_mut(id).expect("the stream is open");
+            for check in stream.watchers.values_mut().filter(|check| check.is_active()) {
+                let result = check.check_complete_up_to(source, revision);
+                self.checks.model_result(result)?;
             }
         }
         Ok(())
@@ -314,7 +322,7 @@ impl World {
     /// From now on, all clients read responses immediately.
     pub(crate) fn read_responses_at_once(&mut self) {
         for client in &mut self.watch_clients {
-            client.pace = Duration::ZERO..=Duration::from_millis(1);
+            client.read_delay = Duration::ZERO..=Duration::from_millis(1);
         }
     }
 
@@ -325,7 +333,7 @@ impl World {
         }
         if let Some(until) = self.paused(node) {
             let (incarnation, what) = (self.members[&node].incarnation, MemberEvent::Watch(event));
-            self.at(until, WorldEvent::Member { node, incarnation, what });
+            self.schedule_at(until, WorldEvent::Member { node, incarnation, what });
             return Ok(());
         }
         self.with_member(node, |running, _| {
@@ -334,19 +342,19 @@ impl World {
         })
     }
 
-    fn next_take(&mut self, stream: StreamId) {
+    fn schedule_read(&mut self, stream: StreamId) {
         // Reading previous values may have found damage, which ends the member and its streams.
         let Some(Stream { client, .. }) = self.streams.open.get(&stream) else { return };
         let client = *client;
         let watcher = &mut self.watch_clients[client];
-        let pause = watcher.random.duration(&watcher.pace);
-        self.after(pause, WorldEvent::ReadResponse { stream });
+        let pause = watcher.random.duration(&watcher.read_delay);
+        self.schedule_after(pause, WorldEvent::ReadWatch { stream });
     }
 }
 
 /// Why a stream ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum StreamEnd {
     Lost,
     Closed,
 }

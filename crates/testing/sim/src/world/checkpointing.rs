@@ -7,11 +7,11 @@ use journal::{Checkpoint, CheckpointId, Fence, Journal};
 use lifecycle::checkpoints::{CheckpointObservation, CheckpointScheduler, Effect, Event};
 use units::NodeId;
 
-use super::database::{JournalCall, StoreCall, Stored};
+use super::database::{JournalCall, StoreCall, StoredCheckpoint};
 use super::{MemberEvent, World};
 use crate::checks::{Violation, ensure};
-use crate::member::running::Running;
-use crate::part::CLUSTER;
+use crate::consensus_kind::CLUSTER;
+use crate::member::running::RunningMember;
 
 /// How long a member waits for an append, and for a comparison of the data.
 const WAIT: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_millis(600);
@@ -23,28 +23,28 @@ const TIMEOUT: Duration = Duration::from_millis(200);
 const CONFIRMED_PERMILLE: u64 = 850;
 
 /// The only piece of each checkpoint. It stands for the records, which the simulation keeps.
-const PIECE: &[u8] = b"records";
+const CHUNK: &[u8] = b"records";
 
 impl World {
-    pub(super) fn begin_checkpoints(&mut self, id: NodeId) -> Result<(), Violation> {
+    pub(super) fn start_checkpointing(&mut self, id: NodeId) -> Result<(), Violation> {
         if self.database().parameters.checkpoint_permille == 0 {
             return Ok(());
         }
         self.member(id).checkpointing = Some(CheckpointScheduler::new(0, TIMEOUT));
-        self.checkpoint(id, Event::Done)
+        self.step_checkpointing(id, Event::Done)
     }
 
     /// Passes an event to the machine of a running member, and begins its next effect.
-    pub(super) fn checkpoint(&mut self, id: NodeId, event: Event) -> Result<(), Violation> {
+    pub(super) fn step_checkpointing(&mut self, id: NodeId, event: Event) -> Result<(), Violation> {
         let machine = self.member(id).checkpointing.as_mut().expect("the member has started");
         let call = match machine.next(event) {
             Effect::Observe => return self.observe_for_checkpoint(id),
             Effect::Report(..) => {
-                self.note("journal trimmed");
-                return self.checkpoint(id, Event::Done);
+                self.count("journal trimmed");
+                return self.step_checkpointing(id, Event::Done);
             }
-            Effect::Store(_) => match self.keep_checkpoint(id)? {
-                Some(checkpoint) => StoreCall::Piece(checkpoint),
+            Effect::Store(_) => match self.capture_checkpoint(id)? {
+                Some(checkpoint) => StoreCall::Chunk(checkpoint),
                 None => return Ok(()),
             },
             Effect::Commit(fence, checkpoint) => {
@@ -55,8 +55,8 @@ impl World {
             }
             Effect::Trim(fence) => self.check_trim(id).map(|()| StoreCall::Trim(fence))?,
             effect => {
-                let takes = if let Effect::Pause(span) = effect { span..=span } else { WAIT };
-                self.soon(id, takes, MemberEvent::CheckpointWait(effect));
+                let delay = if let Effect::Pause(span) = effect { span..=span } else { WAIT };
+                self.schedule_for(id, delay, MemberEvent::CheckpointWait(effect));
                 return Ok(());
             }
         };
@@ -65,14 +65,14 @@ impl World {
     }
 
     /// Ends an effect that has only taken time.
-    pub(super) fn checkpoint_waited(
+    pub(super) fn finish_checkpoint_wait(
         &mut self,
         id: NodeId,
         effect: Effect,
     ) -> Result<(), Violation> {
-        let led = self.members[&id].running.as_ref().and_then(Running::leads_term);
+        let leader_term = self.members[&id].running.as_ref().and_then(RunningMember::leader_term);
         let database = self.database();
-        let event = match (effect, led) {
+        let event = match (effect, leader_term) {
             (Effect::AwaitAppend, Some(term))
                 if database.random.permille(database.parameters.checkpoint_permille) =>
             {
@@ -85,16 +85,16 @@ impl World {
             }
             _ => Event::Done,
         };
-        self.checkpoint(id, event)
+        self.step_checkpointing(id, event)
     }
 
     /// A call for a checkpoint reaches the journal.
-    pub(super) fn store(&mut self, id: NodeId, call: StoreCall) {
+    pub(super) fn execute_store_call(&mut self, id: NodeId, call: StoreCall) {
         let now = self.now;
         let mut connection = self.database().connection(now, id);
         let event = match call {
-            StoreCall::Piece(checkpoint) => {
-                let stored = connection.put_piece(checkpoint.id, 0, PIECE);
+            StoreCall::Chunk(checkpoint) => {
+                let stored = connection.put_piece(checkpoint.id, 0, CHUNK);
                 Event::Stored(stored.map(|()| checkpoint).map_err(journal::Error::from))
             }
             StoreCall::Commit(fence, stored) => {
@@ -104,33 +104,34 @@ impl World {
         };
         self.log.add(now, || format!("{call:?} of {id} ends with {event:?}"));
         let delay = self.database().delay();
-        self.soon(id, delay..=delay, MemberEvent::CheckpointCall(Box::new(event)));
+        self.schedule_for(id, delay..=delay, MemberEvent::CheckpointCall(Box::new(event)));
     }
 
     /// The sizes are 0, so that a checkpoint is always due, and a reader is always awaited.
     fn observe_for_checkpoint(&mut self, id: NodeId) -> Result<(), Violation> {
         let (member, state) = (&self.members[&id], self.published_at(id).expect("it runs"));
-        let status = member.running.as_ref().and_then(Running::status).expect("its node is idle");
-        let mut seen = CheckpointObservation::of(self.now, &status, &state, 0);
-        seen.state.bytes = 0;
-        self.checkpoint(id, Event::Observed(seen))
+        let status =
+            member.running.as_ref().and_then(RunningMember::status).expect("its node is idle");
+        let mut observation = CheckpointObservation::of(self.now, &status, &state, 0);
+        observation.state.bytes = 0;
+        self.step_checkpointing(id, Event::Observed(observation))
     }
 
     /// Keeps the member's state; `None` if the member has ended while it was read.
-    fn keep_checkpoint(&mut self, id: NodeId) -> Result<Option<Checkpoint>, Violation> {
-        let read = self.read(id, |it| Ok((it.machine.applied(), it.machine.records()?)))?;
+    fn capture_checkpoint(&mut self, id: NodeId) -> Result<Option<Checkpoint>, Violation> {
+        let read = self.read_member(id, |it| Ok((it.store.applied(), it.store.records()?)))?;
         let Some((marker, records)) = read else { return Ok(None) };
         let (name, position) = (CheckpointId(self.events), marker.position);
-        let stored = Stored { marker, records, prefix: self.histories.held(id) };
+        let stored = StoredCheckpoint { marker, records, prefix: self.histories.applied_by(id) };
         self.database().checkpoints.insert(name, stored);
         self.database().confirmed.remove(&id);
-        Ok(Some(Checkpoint { id: name, position, pieces: 1, bytes: PIECE.len() as u64 }))
+        Ok(Some(Checkpoint { id: name, position, pieces: 1, bytes: CHUNK.len() as u64 }))
     }
 
     /// No member that the leader hears may need the entries before its new checkpoint.
     fn check_trim(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(checkpoint) = self.database().committed.remove(&id) else { return Ok(()) };
-        let status = self.members[&id].running.as_ref().and_then(Running::status);
+        let status = self.members[&id].running.as_ref().and_then(RunningMember::status);
         for peer in status.iter().flat_map(|status| &status.peers).filter(|peer| peer.active) {
             let (reader, index) = (peer.id, checkpoint.position.index);
             ensure!(

@@ -11,14 +11,14 @@ use journal::{
 use raftlog::Marker;
 use units::{Entry, Index, NodeId, Term, Time};
 
-use crate::checks::histories::Prefix;
-use crate::machine::Records;
+use crate::checks::journal_history::HistoryPrefix;
+use crate::consensus_kind::CLUSTER;
 use crate::parameters::JournalParameters;
-use crate::part::CLUSTER;
 use crate::random::Random;
+use crate::store::Records;
 
 /// What can happen to a call. A run has some of these, so that each also occurs alone.
-const MISHAPS: [Mishap; 9] = [
+const FAULTS: [Mishap; 9] = [
     Mishap::AnswerLost,
     Mishap::Deposed,
     Mishap::Full,
@@ -50,23 +50,23 @@ pub(crate) enum JournalCall {
 /// The calls that store a checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum StoreCall {
-    Piece(Checkpoint),
+    Chunk(Checkpoint),
     Commit(Fence, Checkpoint),
     Trim(Fence),
 }
 
 /// The content of a checkpoint.
 #[derive(Clone)]
-pub(super) struct Stored {
+pub(super) struct StoredCheckpoint {
     pub(super) marker: Marker,
     pub(super) records: Records,
     /// The entries from which it follows.
-    pub(super) prefix: Prefix,
+    pub(super) prefix: HistoryPrefix,
 }
 
 /// How often each member writes a key without a client.
 #[derive(Clone, Copy)]
-pub(super) enum Writes {
+pub(super) enum OwnWrites {
     Never,
     Once,
     Always,
@@ -77,22 +77,22 @@ pub(crate) struct Database {
     pub(super) parameters: JournalParameters,
     pub(super) random: Random,
     journal: Faulty,
-    mishaps: Vec<Mishap>,
+    faults: Vec<Mishap>,
     /// Until when each member cannot reach the journal.
-    cut: BTreeMap<NodeId, Time>,
+    unreachable_until: BTreeMap<NodeId, Time>,
     /// The members that have reached a deposed primary. It looks like a journal with a loss.
-    pub(super) misled: BTreeSet<NodeId>,
+    pub(super) saw_old_primary: BTreeSet<NodeId>,
     has_failed_over: bool,
     /// Durable states to which a lossy failover can go back, the oldest first.
     recent: VecDeque<Memory>,
     /// The last such state before the newest reign.
-    before_reign: Memory,
-    pub(super) checkpoints: BTreeMap<CheckpointId, Stored>,
+    before_last_term: Memory,
+    pub(super) checkpoints: BTreeMap<CheckpointId, StoredCheckpoint>,
     /// The leaders whose data a comparison has confirmed since they stored their pieces.
     pub(super) confirmed: BTreeSet<NodeId>,
     /// The checkpoint that each leader has committed, until it trims the journal.
     pub(super) committed: BTreeMap<NodeId, Checkpoint>,
-    pub(super) writes: Writes,
+    pub(super) writes: OwnWrites,
 }
 
 impl Database {
@@ -102,25 +102,25 @@ impl Database {
         journal.connect(Mishap::None).create(CLUSTER, None).expect("the journal is empty");
         Self {
             parameters,
-            mishaps: MISHAPS.into_iter().filter(|_| random.permille(400)).collect(),
+            faults: FAULTS.into_iter().filter(|_| random.permille(400)).collect(),
             random,
-            cut: BTreeMap::new(),
-            misled: BTreeSet::new(),
+            unreachable_until: BTreeMap::new(),
+            saw_old_primary: BTreeSet::new(),
             has_failed_over: false,
             recent: VecDeque::from([journal.durable().clone()]),
-            before_reign: journal.durable().clone(),
+            before_last_term: journal.durable().clone(),
             journal,
             checkpoints: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             committed: BTreeMap::new(),
-            writes: Writes::Never,
+            writes: OwnWrites::Never,
         }
     }
 
     /// How long a call or an answer is on its way.
     pub(super) fn delay(&mut self) -> Duration {
-        let is_held_up = self.random.permille(self.parameters.spike_permille);
-        let range = if is_held_up { SPIKE } else { self.parameters.delay.clone() };
+        let has_spike = self.random.permille(self.parameters.spike_permille);
+        let range = if has_spike { SPIKE } else { self.parameters.delay.clone() };
         self.random.duration(&range)
     }
 
@@ -130,18 +130,17 @@ impl Database {
             let number = self.random.below(self.journal.held());
             self.journal.release(number);
         }
-        let mishap = if self.cut.get(&from).is_some_and(|until| now < *until) {
+        let fault = if self.unreachable_until.get(&from).is_some_and(|until| now < *until) {
             Mishap::Unreachable
-        } else if !self.mishaps.is_empty() && self.random.permille(self.parameters.faulty_permille)
-        {
-            *self.random.pick(&self.mishaps)
+        } else if !self.faults.is_empty() && self.random.permille(self.parameters.faulty_permille) {
+            *self.random.pick(&self.faults)
         } else {
             Mishap::None
         };
-        if mishap == Mishap::Deposed && self.has_failed_over {
-            self.misled.insert(from);
+        if fault == Mishap::Deposed && self.has_failed_over {
+            self.saw_old_primary.insert(from);
         }
-        self.journal.connect(mishap)
+        self.journal.connect(fault)
     }
 
     /// The head that is durable.
@@ -155,9 +154,9 @@ impl Database {
         let durable = self.journal.durable();
         let page = durable.page(first, Term(u64::MAX), usize::MAX).expect("the cluster exists");
         if self.parameters.is_lossy && !page.entries.is_empty() {
-            let former = self.recent.back().expect("a state is always kept");
-            if head(former).term < page.head.term {
-                self.before_reign = former.clone();
+            let previous = self.recent.back().expect("a state is always kept");
+            if head(previous).term < page.head.term {
+                self.before_last_term = previous.clone();
             }
             if self.recent.len() > LOST_WRITES_MAX {
                 self.recent.pop_front();
@@ -168,8 +167,8 @@ impl Database {
     }
 
     /// Lets the calls of a member fail until this time.
-    pub(crate) fn cut_off(&mut self, id: NodeId, until: Time) {
-        self.cut.insert(id, until);
+    pub(crate) fn disconnect(&mut self, id: NodeId, until: Time) {
+        self.unreachable_until.insert(id, until);
     }
 
     /// Promotes the standby, which has all writes that were done.
@@ -182,15 +181,15 @@ impl Database {
     /// remains.
     pub(super) fn lose_writes(&mut self) -> Index {
         let recent = &self.recent[self.random.below(self.recent.len())];
-        let saved = if self.random.permille(500) { recent } else { &self.before_reign };
+        let saved = if self.random.permille(500) { recent } else { &self.before_last_term };
         self.journal.restore(saved.clone());
         self.has_failed_over = true;
         head(self.journal.durable()).last
     }
 
     /// Ends all faults. Writes that were held back can still arrive.
-    pub(super) fn mend(&mut self) {
-        self.cut.clear();
+    pub(super) fn end_faults(&mut self) {
+        self.unreachable_until.clear();
         (self.parameters.faulty_permille, self.parameters.spike_permille) = (0, 0);
     }
 }

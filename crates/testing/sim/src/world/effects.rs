@@ -11,8 +11,8 @@ use units::{ConfState, NodeId, Term};
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::Violation;
 use crate::disk::Disk;
-use crate::kinds::FaultKind;
-use crate::member::running::{Running, Worker};
+use crate::fault_kinds::FaultKind;
+use crate::member::running::{RunningMember, Worker};
 use crate::member::{MemberEffect, MemberOutput};
 use crate::stop::MemberStop;
 
@@ -26,9 +26,9 @@ const SLOW_SYNC: RangeInclusive<Duration> = Duration::from_millis(500)..=Duratio
 impl World {
     /// Checks what a member has done, and carries out its requests or handles its end.
     pub(crate) fn finish_step(&mut self, id: NodeId, step: MemberOutput) -> Result<(), Violation> {
-        let MemberOutput { facts, mut effects } = step;
-        for fact in facts {
-            match self.check(id, fact) {
+        let MemberOutput { actions, mut effects } = step;
+        for action in actions {
+            match self.check_action(id, action) {
                 Ok(()) => {}
                 Err(MemberStop::Violation(violation)) => return Err(violation),
                 // The check has read the engine and found damage, as any other reader would.
@@ -36,21 +36,23 @@ impl World {
             }
         }
         match effects {
-            Ok(effects) => effects.into_iter().try_for_each(|effect| self.carry_out(id, effect)),
-            Err(MemberStop::Fault(why)) => self.ends(id, &why),
-            Err(MemberStop::Loss(loss)) => self.stops_for_loss(id, loss),
-            Err(MemberStop::Outdated(reason)) => self.is_outdated(id, reason),
-            Err(MemberStop::TooOld) => self.is_too_old(id),
+            Ok(effects) => {
+                effects.into_iter().try_for_each(|effect| self.execute_effect(id, effect))
+            }
+            Err(MemberStop::Fault(why)) => self.stop_after_fault(id, &why),
+            Err(MemberStop::JournalLoss(loss)) => self.stop_after_loss(id, loss),
+            Err(MemberStop::Outdated(reason)) => self.stop_outdated(id, reason),
+            Err(MemberStop::TooOld) => self.stop_too_old(id),
             Err(MemberStop::Violation(violation)) => Err(violation),
         }
     }
 
-    fn carry_out(&mut self, id: NodeId, effect: MemberEffect) -> Result<(), Violation> {
+    fn execute_effect(&mut self, id: NodeId, effect: MemberEffect) -> Result<(), Violation> {
         match effect {
-            MemberEffect::Completed(completions) => self.complete(id, &completions)?,
+            MemberEffect::Completed(completions) => self.complete_commands(id, &completions)?,
             MemberEffect::ConfirmLeadership { renewal, stalls } => {
-                let ticket = self.clients.ticket();
-                self.note("renewal waits for a quorum");
+                let ticket = self.clients.next_ticket();
+                self.count("renewal waits for a quorum");
                 self.confirming.insert(ticket, (renewal, stalls));
                 self.send_to_node(id, Event::Read { ticket })?;
             }
@@ -60,23 +62,23 @@ impl World {
                 self.propose(id, *command, by_leader_of)?
             }
             MemberEffect::ReadDone(ticket, point) => {
-                self.node_answers(id, ticket, Ok(()))?;
-                self.may_read(id, ticket, point)?;
-                self.leadership_confirmed(id, ticket)?;
+                self.on_node_response(id, ticket, Ok(()))?;
+                self.on_read_ready(id, ticket, point)?;
+                self.finish_confirmed_renewal(id, ticket)?;
             }
             MemberEffect::ReadChanges(request) => {
                 let range = Duration::from_millis(0)..=Duration::from_millis(100);
-                self.soon(id, range, MemberEvent::ReadChanges(request));
+                self.schedule_for(id, range, MemberEvent::ReadChanges(request));
             }
             MemberEffect::ReadLog { first, last, bytes_max } => {
                 let what = MemberEvent::ReadLog { first, last, bytes_max };
-                self.soon(id, self.parameters.read.clone(), what);
+                self.schedule_for(id, self.parameters.read.clone(), what);
             }
-            MemberEffect::Refused(ticket, why) => {
-                self.node_answers(id, ticket, Err(why.into()))?;
-                self.node_refuses(ticket, why)?;
+            MemberEffect::Rejected(ticket, why) => {
+                self.on_node_response(id, ticket, Err(why.into()))?;
+                self.on_rejected(ticket, why)?;
             }
-            MemberEffect::Renewed(ticket) => self.is_answered(ticket)?,
+            MemberEffect::Renewed(ticket) => self.complete_request(ticket)?,
             MemberEffect::Run(worker) => {
                 let range = match worker {
                     Worker::Applier => self.parameters.apply.clone(),
@@ -85,61 +87,75 @@ impl World {
                         self.parameters.wake.clone()
                     }
                 };
-                self.soon(id, range, MemberEvent::Runs(worker));
+                self.schedule_for(id, range, MemberEvent::Run(worker));
             }
             MemberEffect::Send { to, lane, frame } => self.send_frame((id, to), lane, &frame),
             MemberEffect::SendSnapshot { to, header, records } => {
                 let delay = self.network.delay() * 3;
                 let from = (id, self.members[&id].incarnation);
-                let heard = !self.network.cuts_off();
-                self.note(if heard { "snapshot sent" } else { "snapshot cut off" });
-                if heard || self.network.delivers_late() {
-                    let late = if heard { delay } else { delay + self.network.late() };
-                    let event = WorldEvent::SnapshotArrives { from, to, heard, header, records };
-                    self.after(late, event);
+                let is_reported = !self.network.breaks_transfer();
+                self.count(if is_reported { "snapshot sent" } else { "snapshot cut off" });
+                if is_reported || self.network.delivers_late() {
+                    let late = if is_reported { delay } else { delay + self.network.late_delay() };
+                    let event =
+                        WorldEvent::SnapshotArrives { from, to, is_reported, header, records };
+                    self.schedule_after(late, event);
                 }
-                if !heard {
-                    self.after(delay, WorldEvent::SnapshotLost { from, to });
+                if !is_reported {
+                    self.schedule_after(delay, WorldEvent::SnapshotLost { from, to });
                 }
             }
-            MemberEffect::Stop => self.soon(id, self.parameters.sync.clone(), MemberEvent::Stops),
+            MemberEffect::Stop => {
+                self.schedule_for(id, self.parameters.sync.clone(), MemberEvent::Stop)
+            }
             MemberEffect::Sync => {
-                let range = self.stalls(id).unwrap_or_else(|| self.sync_duration(id));
-                self.soon(id, range, MemberEvent::Synced);
+                let range =
+                    self.stalled_sync_duration(id).unwrap_or_else(|| self.sync_duration(id));
+                self.schedule_for(id, range, MemberEvent::Synced);
             }
-            MemberEffect::Tell { stream, response } => self.receive_response(stream, response)?,
+            MemberEffect::WatchResponse { stream, response } => {
+                self.receive_response(stream, response)?
+            }
             MemberEffect::Upkeep(effect) => self.perform_upkeep(id, effect)?,
         }
         Ok(())
     }
 
     /// Answers the keep-alive that has waited for this read, if there is one.
-    fn leadership_confirmed(&mut self, id: NodeId, read: node::Ticket) -> Result<(), Violation> {
+    fn finish_confirmed_renewal(
+        &mut self,
+        id: NodeId,
+        read: node::Ticket,
+    ) -> Result<(), Violation> {
         let Some((renewal, stalls)) = self.confirming.remove(&read) else { return Ok(()) };
         self.members[&id].running.iter().for_each(|running| running.stalls.confirm(stalls));
-        self.is_answered(renewal)
+        self.complete_request(renewal)
     }
 
     fn send_frame(&mut self, (from, to): (NodeId, NodeId), lane: Lane, frame: &Bytes) {
         if lane == Lane::Bulk {
-            self.note("proposal forwarded");
+            self.count("proposal forwarded");
         }
-        let delays = self.network.carry_frame(self.now, (from, to), lane, frame);
+        let delays = self.network.transmit_frame(self.now, (from, to), lane, frame);
         if delays.is_empty() && self.network.reports_loss() {
             let delay = self.network.delay();
-            self.after(delay, WorldEvent::Lost { from, to });
+            self.schedule_after(delay, WorldEvent::FrameLost { from, to });
         }
         for delay in delays {
             self.network.record_arrival(from, to, self.now + delay);
-            self.after(delay, WorldEvent::Frame { from, to, frame: frame.clone() });
+            self.schedule_after(delay, WorldEvent::Frame { from, to, frame: frame.clone() });
         }
     }
 
-    fn complete(&mut self, id: NodeId, completions: &[Completion]) -> Result<(), Violation> {
+    fn complete_commands(
+        &mut self,
+        id: NodeId,
+        completions: &[Completion],
+    ) -> Result<(), Violation> {
         for completion in completions {
             let result = completion.result.as_ref().map(drop).map_err(|it| (*it).into());
-            self.node_answers(id, node::Ticket(completion.request), result)?;
-            self.was_applied(id, completion)?;
+            self.on_node_response(id, node::Ticket(completion.request), result)?;
+            self.on_applied(id, completion)?;
         }
         Ok(())
     }
@@ -151,14 +167,14 @@ impl World {
         mut command: Command,
         by_leader_of: Option<Term>,
     ) -> Result<(), Violation> {
-        let ticket = self.clients.ticket();
+        let ticket = self.clients.next_ticket();
         // The header may name a user already. `host` adds the ID in the same way.
         command.header.get_or_insert_default().id = ticket.0;
         if let Some(request) = &command.lease_checkpoint {
-            self.note("checkpoint or removal proposed");
+            self.count("checkpoint or removal proposed");
             self.log.add(self.now, || format!("{id} proposes as {ticket:?}: {request:?}"));
             let stored = request.checkpoints.iter().filter(|one| one.remaining_ttl > 0);
-            self.renewals.checkpoint_proposed(id, ticket.0, stored.map(|one| one.id).collect());
+            self.renewals.record_checkpoint(id, ticket.0, stored.map(|one| one.id).collect());
         }
         let (command, urgency) = (self.encode(id, &command), ProposalPriority::Urgent);
         self.send_to_node(
@@ -168,12 +184,12 @@ impl World {
     }
 
     /// The duration of a sync that begins now, if it is stalled.
-    fn stalls(&mut self, id: NodeId) -> Option<RangeInclusive<Duration>> {
+    fn stalled_sync_duration(&mut self, id: NodeId) -> Option<RangeInclusive<Duration>> {
         let member = self.members.get_mut(&id).expect("the member exists");
-        member.stalls = member.stalls.checked_sub(1)?;
-        let leads = member.running.as_ref().is_some_and(Running::leads);
+        member.syncs_to_stall = member.syncs_to_stall.checked_sub(1)?;
+        let leads = member.running.as_ref().is_some_and(RunningMember::is_leader);
         self.count_fault(FaultKind::StalledSync);
-        self.note(if leads { "stalled sync of a leader" } else { "stalled sync" });
+        self.count(if leads { "stalled sync of a leader" } else { "stalled sync" });
         self.log.add(self.now, || format!("a sync of {id} is stalled"));
         Some(STALL)
     }
@@ -182,8 +198,8 @@ impl World {
     fn sync_duration(&self, id: NodeId) -> RangeInclusive<Duration> {
         let member = &self.members[&id];
         if self.now < member.stalled_until {
-            let rest = member.stalled_until.since(self.now);
-            return rest..=rest;
+            let remaining = member.stalled_until.since(self.now);
+            return remaining..=remaining;
         }
         if self.now < member.slow_until { SLOW_SYNC } else { self.parameters.sync.clone() }
     }
@@ -196,8 +212,8 @@ impl World {
         if self.database.is_some() {
             return self.start_journaled(id);
         }
-        self.replace_program(id);
-        self.draw_binding(id);
+        self.update_release(id);
+        self.draw_term_binding(id);
         let member = self.members.get_mut(&id).expect("the member exists");
         let power_off_in_start = member.power_off_in_start.take();
         if let Some(calls) = power_off_in_start {
@@ -208,30 +224,30 @@ impl World {
         let (full, has_failed) = (self.members[&id].disk.is_full(), started.is_err());
         if !self.finish_start(id, started)? {
             if has_failed {
-                self.note(power_off_in_start.map_or("start that fails", |_| "crash in recovery"));
+                self.count(power_off_in_start.map_or("start that fails", |_| "crash in recovery"));
             }
             return Ok(());
         }
-        self.has_read_its_log(id);
+        self.on_log_recovered(id);
         // A node that starts does not know whether the disk is full.
         self.send_to_node(id, Event::Intake(if full { Intake::Closed } else { Intake::Open }))?;
-        self.next_engine_sync(id);
-        self.introduce(id)?;
+        self.schedule_engine_sync(id);
+        self.configure_autopilot(id)?;
         self.step_bootstrap_check(id, lifecycle::bootstrap_check::Event::Done)?;
         self.update_connections()
     }
 
     /// Ends a member because of a disk fault. If its disks are damaged, the member is lost and does
     /// not restart.
-    fn ends(&mut self, id: NodeId, why: &str) -> Result<(), Violation> {
+    fn stop_after_fault(&mut self, id: NodeId, why: &str) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
         if !member.disk.may_fail() {
             return Err(Disk::unexpected_fault(why));
         }
-        member.lost = member.disk.is_noticeably_damaged();
+        member.lost = member.disk.has_detected_damage();
         let (lost, power) =
             (member.lost, member.random.permille(self.parameters.power_off_permille));
-        self.note(if lost { self.found_damage() } else { "end by a disk's fault" });
+        self.count(if lost { self.damage_tally_name() } else { "end by a disk's fault" });
         self.log.add(self.now, || format!("{id} ends, power off: {power}: {why}"));
         if power { self.crash(id) } else { self.kill(id) }
     }
@@ -241,7 +257,7 @@ impl World {
         self.log.add(self.now, || format!("{id} loses power"));
         let member = self.members.get_mut(&id).expect("the member exists");
         member.crash();
-        self.has_ended(id)
+        self.on_exit(id)
     }
 
     /// Kills a member's process. It restarts after a while.
@@ -249,7 +265,7 @@ impl World {
         self.log.add(self.now, || format!("{id} dies"));
         let member = self.members.get_mut(&id).expect("the member exists");
         member.kill();
-        self.has_ended(id)
+        self.on_exit(id)
     }
 
     /// Shuts a member down cleanly: it finishes its work, and its disks hold everything durably.
@@ -261,17 +277,17 @@ impl World {
         self.count_fault(FaultKind::Stop);
         self.log.add(self.now, || format!("{id} has stopped"));
         self.members.get_mut(&id).expect("the member exists").close();
-        self.has_ended(id)
+        self.on_exit(id)
     }
 
-    fn has_ended(&mut self, id: NodeId) -> Result<(), Violation> {
+    fn on_exit(&mut self, id: NodeId) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
-        member.mend_syncs();
-        let away = member.random.duration(&self.parameters.away);
+        member.end_sync_delays();
+        let downtime = member.random.duration(&self.parameters.downtime);
         self.disconnect_clients(id);
-        self.report_end(id);
-        self.streams_end(id)?;
-        self.after(away, WorldEvent::Restart { node: id });
+        self.report_exit(id);
+        self.drop_streams(id)?;
+        self.schedule_after(downtime, WorldEvent::Restart { node: id });
         self.tasks.remove(&id);
         self.update_connections()
     }
@@ -279,27 +295,32 @@ impl World {
     /// Stops a removed member once all remaining voters have applied the removal. A careful
     /// operator does the same. If one of two voters stops earlier, the other one cannot continue,
     /// because it does not know that it is the only voter.
-    pub(crate) fn leave(&mut self, id: NodeId) -> Result<(), Violation> {
+    pub(crate) fn stop_removed(&mut self, id: NodeId) -> Result<(), Violation> {
         let running = self.members[&id].running.as_ref().expect("the member runs");
-        let (index, stay) = (running.machine.index(), running.machine.applied().conf_state.voters);
+        let (index, remaining_voters) =
+            (running.store.index(), running.store.applied().conf_state.voters);
         let knows = |id: &NodeId| {
             self.members[id].lost || self.applied(*id).is_some_and(|applied| applied >= index)
         };
-        if !stay.iter().all(knows) {
-            self.soon(id, Duration::from_secs(1)..=Duration::from_secs(2), MemberEvent::Stops);
+        if !remaining_voters.iter().all(knows) {
+            self.schedule_for(
+                id,
+                Duration::from_secs(1)..=Duration::from_secs(2),
+                MemberEvent::Stop,
+            );
             return Ok(());
         }
         self.members.get_mut(&id).expect("the member exists").removed = true;
         self.crash(id)
     }
 
-    pub(crate) fn next_engine_sync(&mut self, id: NodeId) {
-        self.soon(id, self.parameters.engine_sync.clone(), MemberEvent::EngineSync);
+    pub(crate) fn schedule_engine_sync(&mut self, id: NodeId) {
+        self.schedule_for(id, self.parameters.engine_sync.clone(), MemberEvent::EngineSync);
     }
 }
 
 /// The name under which a membership change is counted.
-pub(super) fn change(before: &ConfState, after: &ConfState) -> &'static str {
+pub(super) fn change_name(before: &ConfState, after: &ConfState) -> &'static str {
     let (voters, learners) = (&after.voters, &after.learners);
     let added = voters.iter().find(|id| !before.voters.contains(id));
     match added {
@@ -312,7 +333,7 @@ pub(super) fn change(before: &ConfState, after: &ConfState) -> &'static str {
 
 /// Whether the members for which `holds` is true form a quorum. A joint configuration needs a
 /// majority of both halves.
-pub(super) fn quorum(conf_state: &ConfState, holds: impl Fn(&NodeId) -> bool) -> bool {
+pub(super) fn is_quorum(conf_state: &ConfState, holds: impl Fn(&NodeId) -> bool) -> bool {
     let majority = |voters: &[NodeId]| {
         voters.is_empty() || voters.iter().filter(|id| holds(id)).count() > voters.len() / 2
     };

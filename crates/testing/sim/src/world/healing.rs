@@ -10,26 +10,26 @@ use units::{Index, NodeId};
 use super::database::Database;
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Violation, ensure};
-use crate::kinds::FaultKind;
+use crate::fault_kinds::FaultKind;
 use crate::member::Member;
-use crate::member::running::Running;
-use crate::nemesis::Ambush;
+use crate::member::running::RunningMember;
+use crate::nemesis::RepairFaults;
 use crate::parameters::DAMAGE;
 
 /// The simulated time within which a healed cluster must commit or apply another entry, or finish
 /// its work. It is long because slow disks can cause a long queue.
-const LIVENESS: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The same if members may need a repair, or read a whole journal. They pause for up to a minute
 /// between attempts of a repair, and a page of the journal can have a single batch.
-const LIVENESS_OF_REPAIRS: Duration = Duration::from_secs(150);
+const SLOW_PROGRESS_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The simulated time within which the cluster must finish its work, even if it makes progress.
-const LIVENESS_MAX: Duration = Duration::from_secs(600);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The number of events within which the cluster must finish its work. A healed cluster causes far
 /// fewer events in that time.
-const LIVENESS_EVENTS: u64 = 200_000;
+const HEAL_EVENTS_MAX: u64 = 200_000;
 
 impl World {
     /// Ends all faults. All members restart, or only a majority of the voters does. All links work.
@@ -37,42 +37,42 @@ impl World {
     pub(crate) fn heal(&mut self) -> Result<(), Violation> {
         self.end_faults()?;
         let is_slow = self.parameters.has_data_faults() || self.database.is_some();
-        let liveness = if is_slow { LIVENESS_OF_REPAIRS } else { LIVENESS };
-        let (begun, since) = (self.now, self.events);
-        let mut progress = (self.checks.decided(), begun);
+        let timeout = if is_slow { SLOW_PROGRESS_TIMEOUT } else { PROGRESS_TIMEOUT };
+        let (started, first_event) = (self.now, self.events);
+        let mut progress = (self.checks.last_committed(), started);
         let mut highest_applied = BTreeMap::new();
-        let agreed = self.clients.agreed;
-        let owed = self.checks.decided().index;
+        let completed_before = self.clients.completed_by_quorum;
+        let target = self.checks.last_committed().index;
         loop {
             self.step()?;
             // Once the cluster has answered a request that needs agreement, clients send no further
             // requests, so that the outstanding work ends.
-            let served = self.clients.agreed > agreed;
-            self.quiet = served;
+            let served = self.clients.completed_by_quorum > completed_before;
+            self.clients_stopped = served;
             if served
-                && self.all_have(owed)
-                && self.leases_have_ended()
+                && self.all_have_applied(target)
+                && self.leases_have_expired()
                 && !self.has_watch_responses()
-                && self.upkeep_left().is_none()
+                && self.pending_upkeep().is_none()
             {
                 return self.check_watchers_complete();
             }
             // Nothing is committed while a voter that the quorum needs catches up, or after the
             // clients have stopped.
-            let has_applied = self.raise_applied(&mut highest_applied);
-            if has_applied || self.checks.decided() > progress.0 {
-                progress = (self.checks.decided(), self.now);
+            let has_applied = self.update_applied(&mut highest_applied);
+            if has_applied || self.checks.last_committed() > progress.0 {
+                progress = (self.checks.last_committed(), self.now);
             }
-            let moves = self.now.since(progress.1) < liveness;
-            let in_time = self.now.since(begun) < LIVENESS_MAX;
+            let is_progressing = self.now.since(progress.1) < timeout;
+            let in_time = self.now.since(started) < HEAL_TIMEOUT;
             ensure!(
-                moves && in_time && self.events - since < LIVENESS_EVENTS,
+                is_progressing && in_time && self.events - first_event < HEAL_EVENTS_MAX,
                 "a healed cluster does not finish: served: {served}, caught up: {}, leases ended: \
                  {}, watch events left: {}, upkeep left: {:?}",
-                self.all_have(owed),
-                self.leases_have_ended(),
+                self.all_have_applied(target),
+                self.leases_have_expired(),
                 self.has_watch_responses(),
-                self.upkeep_left()
+                self.pending_upkeep()
             );
         }
     }
@@ -86,21 +86,21 @@ impl World {
         }
         self.log.add(self.now, || "all is healed".into());
         self.injects_faults = false;
-        self.network.calm();
-        self.database.iter_mut().for_each(Database::mend);
+        self.network.end_faults();
+        self.database.iter_mut().for_each(Database::end_faults);
         self.read_responses_at_once();
         self.keep_minority_down()?;
-        for id in self.ids() {
+        for id in self.live_ids() {
             let now = self.now;
             let member = self.members.get_mut(&id).expect("the member exists");
-            member.clock.mend(now);
+            member.clock.correct(now);
             member.power_off_in_start = None;
-            member.mend_syncs();
+            member.end_sync_delays();
             member.running.iter().for_each(|running| running.distorter.arm(None));
-            self.make_room(id)?;
+            self.free_disk_space(id)?;
             self.start(id)?;
         }
-        self.ambush = Ambush::default();
+        self.repair_faults = RepairFaults::default();
         self.update_connections()
     }
 
@@ -117,17 +117,17 @@ impl World {
             ];
             changes.contains(kind) || DAMAGE.contains(kind)
         };
-        let settled = !self.parameters.kinds.iter().any(may_change)
+        let is_stable = !self.parameters.faults.iter().any(may_change)
             && !self.parameters.has_data_faults()
             && self.parameters.autopilot.is_none()
             && self.database.is_none();
-        if self.parameters.kinds.is_empty() || !settled || self.nemesis.permille(600) {
+        if self.parameters.faults.is_empty() || !is_stable || self.nemesis.permille(600) {
             return Ok(());
         }
-        let mut voters = self.newest().voters;
+        let mut voters = self.newest_conf().voters;
         for _ in 0..(voters.len() - 1) / 2 {
             let id = voters.swap_remove(self.nemesis.below(voters.len()));
-            self.note("member that stays away");
+            self.count("member that stays away");
             self.log.add(self.now, || format!("{id} stays away"));
             self.members.get_mut(&id).expect("voters exist").lost = true;
             if self.running(id).is_some() {
@@ -138,18 +138,18 @@ impl World {
     }
 
     /// Frees space on the member's disk.
-    pub(crate) fn make_room(&mut self, id: NodeId) -> Result<(), Violation> {
+    pub(crate) fn free_disk_space(&mut self, id: NodeId) -> Result<(), Violation> {
         let member = self.members.get_mut(&id).expect("the member exists");
         if !member.disk.is_full() {
             return Ok(());
         }
-        member.disk.make_room();
+        member.disk.free_space();
         self.send_to_node(id, Event::Intake(Intake::Open))
     }
 
     /// Updates the highest index that each member has applied, and returns whether one has risen.
     /// Applying the same entries again after a restart is not progress.
-    fn raise_applied(&self, highest: &mut BTreeMap<NodeId, Index>) -> bool {
+    fn update_applied(&self, highest: &mut BTreeMap<NodeId, Index>) -> bool {
         let mut has_risen = false;
         for id in self.members.keys() {
             let Some(applied) = self.applied(*id) else { continue };
@@ -160,37 +160,38 @@ impl World {
         has_risen
     }
 
-    /// Whether all voters that may restart have applied up to `owed`, and no configuration change
-    /// is half done. [`Self::upkeep_left`] decides whether a voter that awaits a repair may remain.
-    fn all_have(&self, owed: Index) -> bool {
+    /// Whether all voters that may restart have applied up to `target`, and no configuration change
+    /// is half done. [`Self::pending_upkeep`] decides whether a voter that awaits a repair may remain.
+    fn all_have_applied(&self, target: Index) -> bool {
         let conf_state = &self.configuration.1;
         let has = |id: &NodeId| {
             let is_away = |member: &Member| member.lost || member.disk.needs_repair();
             self.members.get(id).is_none_or(is_away)
-                || self.applied(*id).is_some_and(|applied| applied >= owed)
+                || self.applied(*id).is_some_and(|applied| applied >= target)
         };
         !conf_state.is_joint() && conf_state.voters.iter().all(has)
     }
 
     /// Whether all leases have expired, if the run waits for that. Clients do not renew them any
     /// more.
-    fn leases_have_ended(&self) -> bool {
-        !self.parameters.leases_end || self.checks.model.leases.is_empty()
+    fn leases_have_expired(&self) -> bool {
+        !self.parameters.awaits_lease_expiry || self.checks.model.leases.is_empty()
     }
 
     /// Whether a watcher may still receive responses.
     fn has_watch_responses(&self) -> bool {
         let has_more = |event: &WorldEvent| match event {
-            WorldEvent::ReadResponse { .. } => true,
+            WorldEvent::ReadWatch { .. } => true,
             WorldEvent::Member { node, incarnation, what } => {
                 matches!(what, MemberEvent::ReadChanges(_) | MemberEvent::Watch(_))
                     && self.members[node].incarnation == *incarnation
             }
             _ => false,
         };
-        let tells =
-            |member: &Member| member.running.as_ref().is_some_and(Running::has_watch_responses);
+        let has_responses = |member: &Member| {
+            member.running.as_ref().is_some_and(RunningMember::has_watch_responses)
+        };
         !self.watch_clients.is_empty()
-            && (self.members.values().any(tells) || self.queue.values().any(has_more))
+            && (self.members.values().any(has_responses) || self.queue.values().any(has_more))
     }
 }

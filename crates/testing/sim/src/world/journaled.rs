@@ -7,8 +7,8 @@ use units::NodeId;
 use super::database::{Database, JournalCall};
 use super::{MemberEvent, World, WorldEvent};
 use crate::checks::{Violation, ensure};
-use crate::machine::Records;
-use crate::member::facts::Fact;
+use crate::member::actions::Action;
+use crate::store::Records;
 
 impl World {
     pub(crate) fn database(&mut self) -> &mut Database {
@@ -17,28 +17,31 @@ impl World {
 
     /// Starts a member that does not run. If it has run before, a member with a new ID takes its
     /// place and its disk.
-    pub(super) fn start_journaled(&mut self, former: NodeId) -> Result<(), Violation> {
-        let id =
-            if self.members[&former].incarnation == 0 { former } else { self.renew_id(former) };
+    pub(super) fn start_journaled(&mut self, previous: NodeId) -> Result<(), Violation> {
+        let id = if self.members[&previous].incarnation == 0 {
+            previous
+        } else {
+            self.replace_with_new_id(previous)
+        };
         let started = self.run_start(id);
         self.finish_start(id, started)?;
         let applied = self.applied(id).expect("no fault interrupts this start");
-        self.log.add(self.now, || format!("{id} starts at {applied}, in the place of {former}"));
-        self.histories.inherits(id, former, applied);
-        self.next_engine_sync(id);
+        self.log.add(self.now, || format!("{id} starts at {applied}, in the place of {previous}"));
+        self.histories.record_restart(id, previous, applied);
+        self.schedule_engine_sync(id);
         self.write_without_client(id)?;
-        self.begin_registration(id)?;
-        self.begin_checkpoints(id)?;
+        self.start_registration(id)?;
+        self.start_checkpointing(id)?;
         self.send_to_node(id, node::Event::Intake(node::Intake::Open))
     }
 
-    fn renew_id(&mut self, former: NodeId) -> NodeId {
+    fn replace_with_new_id(&mut self, previous: NodeId) -> NodeId {
         let id = self.unused_id();
-        self.make(id);
-        let mut ended = self.members.remove(&former).expect("the member exists");
-        self.member(id).inherit(&mut ended);
-        ended.lost = true;
-        self.members.insert(former, ended);
+        self.create_member(id);
+        let mut old = self.members.remove(&previous).expect("the member exists");
+        self.member(id).inherit(&mut old);
+        old.lost = true;
+        self.members.insert(previous, old);
         id
     }
 
@@ -47,8 +50,8 @@ impl World {
         self.log.add(self.now, || format!("the disk of {id} is deleted"));
         self.crash(id)?;
         let member = self.member(id);
-        member.disk.adopt(&Records::default());
-        member.forget();
+        member.disk.replace_engine(&Records::default());
+        member.record_data_loss();
         Ok(())
     }
 
@@ -65,59 +68,60 @@ impl World {
     /// Sends a call. It arrives even if its member ends before.
     pub(super) fn send_to_journal(&mut self, from: NodeId, call: JournalCall) {
         let delay = self.database().delay();
-        self.after(delay, WorldEvent::Journal { from, call: Box::new(call) });
+        self.schedule_after(delay, WorldEvent::Journal { from, call: Box::new(call) });
     }
 
-    pub(super) fn journal_receives(&mut self, from: NodeId, call: JournalCall) {
+    pub(super) fn on_journal_call(&mut self, from: NodeId, call: JournalCall) {
         match call {
             JournalCall::Fetch(checkpoint) => self.read_checkpoint(from, checkpoint),
             JournalCall::Request(ticket, request) => self.execute_request(from, ticket, &request),
-            JournalCall::Store(call) => self.store(from, call),
+            JournalCall::Store(call) => self.execute_store_call(from, call),
         }
         self.record_durable();
     }
 
     fn execute_request(&mut self, from: NodeId, ticket: RequestTicket, request: &Request) {
         let now = self.now;
-        let answer = request.execute(&mut self.database().connection(now, from));
-        self.log.add(now, || format!("the journal answers {request:?} of {from} with {answer:?}"));
-        self.note(match &answer {
+        let response = request.execute(&mut self.database().connection(now, from));
+        self.log
+            .add(now, || format!("the journal answers {request:?} of {from} with {response:?}"));
+        self.count(match &response {
             JournalResponse::Read(Ok(_)) => "journal: read",
             JournalResponse::Read(Err(_)) => "journal: read fails",
             JournalResponse::Written(Ok(_)) => "journal: write done",
             JournalResponse::Written(Err(journal::Error::Fenced)) => "journal: write fenced",
             JournalResponse::Written(Err(journal::Error::Unknown(_))) => "journal: write unknown",
         });
-        self.answer_member(from, JournalEvent::Answered { ticket, answer }, None);
+        self.send_response(from, JournalEvent::Answered { ticket, answer: response }, None);
     }
 
     /// Records the entries that a call has made durable.
     fn record_durable(&mut self) {
         let first = self.histories.last().next();
         for entry in self.database().take_durable(first) {
-            self.histories.stored(&entry);
+            self.histories.record_stored(&entry);
             if !self.histories.has_forked() {
-                self.checks.is_durable(&entry);
+                self.checks.record_durable(&entry);
             }
         }
     }
 
     fn read_checkpoint(&mut self, from: NodeId, checkpoint: Checkpoint) {
         let now = self.now;
-        let piece = self.database().connection(now, from).piece(checkpoint.id, 0);
-        let found = matches!(piece, Ok(Some(_))).then_some(checkpoint);
-        self.note(if found.is_some() { "checkpoint read" } else { "checkpoint not read" });
-        self.answer_member(from, JournalEvent::Fetched, found);
+        let chunk = self.database().connection(now, from).piece(checkpoint.id, 0);
+        let found = matches!(chunk, Ok(Some(_))).then_some(checkpoint);
+        self.count(if found.is_some() { "checkpoint read" } else { "checkpoint not read" });
+        self.send_response(from, JournalEvent::Fetched, found);
     }
 
-    fn answer_member(&mut self, id: NodeId, event: JournalEvent, found: Option<Checkpoint>) {
+    fn send_response(&mut self, id: NodeId, event: JournalEvent, found: Option<Checkpoint>) {
         let (delay, incarnation) = (self.database().delay(), self.members[&id].incarnation);
         let what = MemberEvent::Journal(Box::new((event, found)));
-        self.after(delay, WorldEvent::Member { node: id, incarnation, what });
+        self.schedule_after(delay, WorldEvent::Member { node: id, incarnation, what });
     }
 
     /// A member gets the result of a call, and before that the checkpoint that was read.
-    pub(super) fn journal_answers(
+    pub(super) fn on_journal_response(
         &mut self,
         id: NodeId,
         event: JournalEvent,
@@ -125,7 +129,7 @@ impl World {
     ) -> Result<(), Violation> {
         if let Some(checkpoint) = found {
             let stored = self.database().checkpoints[&checkpoint.id].clone();
-            self.histories.receives(id, stored.prefix);
+            self.histories.record_checkpoint(id, stored.prefix);
             let snapshot = (id, node::checkpoint_header(id, &stored.marker), stored.records);
             self.with_member(id, |running, _| running.receive_snapshot(snapshot))?;
         }
@@ -136,29 +140,32 @@ impl World {
     pub(super) fn check_with_journal(
         &mut self,
         id: NodeId,
-        fact: &Fact,
+        action: &Action,
     ) -> Result<bool, Violation> {
-        match fact {
-            Fact::Applied(applied) => {
-                applied.entries.iter().try_for_each(|entry| self.histories.applied(id, entry))?;
+        match action {
+            Action::Applied(applied) => {
+                applied
+                    .entries
+                    .iter()
+                    .try_for_each(|entry| self.histories.check_applied(id, entry))?;
             }
-            Fact::InstallBegins(index) => self.histories.installs(id, *index)?,
+            Action::InstallStarted(index) => self.histories.check_install(id, *index)?,
             // The other checks of these actions are about quorums and the logs of members.
-            Fact::Committed { .. } | Fact::Made(_) => return Ok(false),
-            Fact::Leads(term) => {
-                self.note("election");
+            Action::Committed { .. } | Action::Appended(_) => return Ok(false),
+            Action::Leads(term) => {
+                self.count("election");
                 self.log.add(self.now, || format!("{id} leads term {term}"));
                 self.replay_proposals(id);
                 if !self.histories.has_forked() {
-                    self.checks.leads(id, *term)?;
+                    self.checks.check_sole_leader(id, *term)?;
                 }
                 return Ok(false);
             }
-            Fact::Written { hard_state, .. } => {
-                self.member(id).durable.given(&[], *hard_state);
+            Action::Written { hard_state, .. } => {
+                self.member(id).durable.buffer(&[], *hard_state);
                 return Ok(false);
             }
-            Fact::Note(_) | Fact::Synced | Fact::Violates(_) => return Ok(true),
+            Action::Count(_) | Action::Synced | Action::Violates(_) => return Ok(true),
             _ => {}
         }
         // The model knows only one history.
@@ -167,13 +174,13 @@ impl World {
 
     /// Ends a member that has found a loss. The operator deletes its disk, but perhaps only after
     /// another start with it.
-    pub(super) fn stops_for_loss(&mut self, id: NodeId, loss: Loss) -> Result<(), Violation> {
+    pub(super) fn stop_after_loss(&mut self, id: NodeId, loss: Loss) -> Result<(), Violation> {
         let has_forked = self.histories.has_forked();
-        let is_misled = self.database().misled.contains(&id);
-        ensure!(has_forked || is_misled, "{id} stops although nothing was lost: {loss}");
+        let saw_old_primary = self.database().saw_old_primary.contains(&id);
+        ensure!(has_forked || saw_old_primary, "{id} stops although nothing was lost: {loss}");
         self.log.add(self.now, || format!("{id} stops: {loss}"));
-        self.note(if has_forked { "loss found" } else { "deposed primary taken for a loss" });
-        let is_kept = self.injects_faults && self.nemesis.permille(700);
-        if is_kept { self.kill(id) } else { self.delete_disk(id) }
+        self.count(if has_forked { "loss found" } else { "deposed primary taken for a loss" });
+        let keeps_disk = self.injects_faults && self.nemesis.permille(700);
+        if keeps_disk { self.kill(id) } else { self.delete_disk(id) }
     }
 }

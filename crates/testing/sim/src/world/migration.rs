@@ -16,7 +16,7 @@ use upkeep::{Event, PeerRequestId, RequestError, UpgradeAction};
 use super::World;
 use crate::checks::{Violation, ensure};
 use crate::member::NEWEST;
-use crate::stop::fault;
+use crate::stop::or_stop;
 
 impl World {
     /// Sends `etcdctl migrate finish` or `etcdctl migrate reopen` to a member.
@@ -27,16 +27,16 @@ impl World {
     ) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{by} is asked for {transition:?}"));
         // The ids of questions count upwards.
-        let id = PeerRequestId(u64::MAX - self.clients.ticket().0);
-        self.tasks_of(by).migrations.insert(id);
+        let id = PeerRequestId(u64::MAX - self.clients.next_ticket().0);
+        self.tasks_of(by).operator_requests.insert(id);
         self.send_to_upkeep(by, Event::Migrate { id, transition })
     }
 
     /// Sends `etcdctl upgrade finish` to a member.
     pub(crate) fn finish_upgrade(&mut self, by: NodeId) -> Result<(), Violation> {
         self.log.add(self.now, || format!("{by} is asked to finish the upgrade"));
-        let id = PeerRequestId(u64::MAX - self.clients.ticket().0);
-        self.tasks_of(by).migrations.insert(id);
+        let id = PeerRequestId(u64::MAX - self.clients.next_ticket().0);
+        self.tasks_of(by).operator_requests.insert(id);
         self.send_to_upkeep(by, Event::Upgrade { id, action: UpgradeAction::Finish })
     }
 
@@ -48,9 +48,9 @@ impl World {
         self.migrate(by, if reopens { reopen } else { ClusterTransition::Finish })
     }
 
-    pub(super) fn migration_ended(&mut self, id: NodeId, answer: Option<&PeerResponse>) {
-        self.log.add(self.now, || format!("{id} answers the operator with {answer:?}"));
-        self.note(match answer {
+    pub(super) fn on_operator_response(&mut self, id: NodeId, response: Option<&PeerResponse>) {
+        self.log.add(self.now, || format!("{id} answers the operator with {response:?}"));
+        self.count(match response {
             Some(PeerResponse::Releases(status)) if status.obstacles.is_empty() => {
                 "upgrade finished"
             }
@@ -58,13 +58,13 @@ impl World {
             Some(PeerResponse::Done(())) => "migration done",
             Some(PeerResponse::Blocked(_)) => "migration prevented",
             Some(PeerResponse::Refused(_)) => "migration refused",
-            _ => unreachable!("an operator cannot get {answer:?}"),
+            _ => unreachable!("an operator cannot get {response:?}"),
         });
     }
 
     /// The state of a member, if it runs.
     pub(crate) fn published_at(&self, id: NodeId) -> Option<Arc<Published>> {
-        Some(self.members.get(&id)?.running.as_ref()?.machine.published())
+        Some(self.members.get(&id)?.running.as_ref()?.store.published())
     }
 
     /// Takes a member out of service, as an entry does that it cannot apply.
@@ -72,8 +72,10 @@ impl World {
     pub(crate) fn leave_service(&mut self, id: NodeId) -> Result<(), Violation> {
         use machine_etcd::MachineRequest;
         self.with_member(id, |running, _| {
-            running
-                .ask_machine(MachineRequest::LeaveService(upkeep::TaskId(u64::MAX), String::new()));
+            running.send_to_machine(MachineRequest::LeaveService(
+                upkeep::TaskId(u64::MAX),
+                String::new(),
+            ));
             Ok(())
         })
     }
@@ -99,21 +101,21 @@ impl World {
     }
 
     /// The answer of etcd to a question other than that for its version.
-    pub(super) fn answer_like_etcd(
+    pub(super) fn respond_like_etcd(
         &mut self,
         id: NodeId,
-        question: PeerRequest,
+        request: PeerRequest,
     ) -> Result<Option<PeerResponse>, Violation> {
-        let PeerRequest::Hash(revision) = question else { return Ok(None) };
+        let PeerRequest::Hash(revision) = request else { return Ok(None) };
         if self.is_out_of_service(id) {
             return Ok(Some(RequestError::Unhealthy.into()));
         }
         if self.members[&id].is_suspect {
-            self.upkeep_checks.suspect_hashed(id);
+            self.upkeep_checks.record_suspect_hash(id);
         }
-        self.note("keyspace hashed like etcd");
+        self.count("keyspace hashed like etcd");
         let hashed =
-            self.read(id, |it| fault(hash_kv(&it.machine.published(), Revision(revision))));
+            self.read_member(id, |it| or_stop(hash_kv(&it.store.published(), Revision(revision))));
         Ok(hashed?.map(|hashed| match hashed {
             Ok(hashed) => PeerResponse::Hashed(hashed.into()),
             Err(refusal) => RequestError::Refused(refusal).into(),
@@ -121,13 +123,13 @@ impl World {
     }
 
     /// The model does not execute membership changes, but a transition depends on the members.
-    pub(super) fn tell_members_to_model(&mut self, entry: &Entry) {
-        let is_next = self.checks.model.at(entry.index).is_none();
+    pub(super) fn sync_model_members(&mut self, entry: &Entry) {
+        let is_next = self.checks.model.revisions_at(entry.index).is_none();
         if is_next
             && entry.kind == EntryKind::Normal
             && state::decode(entry.data.clone()).is_ok_and(|command| transition(&command).is_some())
         {
-            let before = self.upkeep_checks.right_at(&self.checks, entry.index.previous());
+            let before = self.upkeep_checks.reference_at(&self.checks, entry.index.previous());
             self.checks.model.members = Arc::clone(&before.members);
         }
     }
@@ -149,21 +151,21 @@ impl World {
     pub(super) fn check_transitions(&mut self, state: &Published) -> Result<(), Violation> {
         let (model, index) = (&self.checks.model, state.applied.index);
         let found = (state.open_version().is_some(), state.floor().map(|floor| floor.index));
-        let expected = (model.is_open, model.floor_at(index));
+        let expected = (model.is_mixed, model.floor_at(index));
         ensure!(found == expected, "openness and floor at {index} are {found:?}, not {expected:?}");
-        let Some(former) = self.newest_state.clone() else { return Ok(()) };
-        let has_changed = former.floor() != state.floor();
+        let Some(previous) = self.newest_state.clone() else { return Ok(()) };
+        let has_changed = previous.floor() != state.floor();
         // One group of entries can reopen the cluster and close it again.
         let earlier = found.1.and_then(|floor| model.floor_at(floor.previous()));
-        let was_reopened = has_changed && found.0 || earlier > Some(former.applied.index);
+        let was_reopened = has_changed && found.0 || earlier > Some(previous.applied.index);
         ensure!(
-            former.level <= state.level || was_reopened,
+            previous.level <= state.level || was_reopened,
             "the level falls from {} to {} at {index}",
-            former.level,
+            previous.level,
             state.level
         );
         if has_changed {
-            self.note(if found.0 { "cluster reopened" } else { "cluster closed" });
+            self.count(if found.0 { "cluster reopened" } else { "cluster closed" });
         }
         Ok(())
     }

@@ -5,44 +5,44 @@ use upkeep::OfflineRepair;
 
 use super::World;
 use crate::checks::Violation;
-use crate::machine::{config, load};
 use crate::member::MemberOutput;
+use crate::store::{config, load};
 
 impl World {
     /// Runs `act` on the repair of a member with its clock's time, if there is such a repair.
-    pub(super) fn with_offline(
+    pub(super) fn with_offline_repair(
         &mut self,
         id: NodeId,
         act: impl FnOnce(&mut OfflineRepair, Time),
     ) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let Some(repair) = member.offline.as_mut().map(|it| &mut it.repair) else { return Ok(()) };
-        act(repair, member.clock.says(self.now));
+        act(repair, member.clock.read(self.now));
         let effects: Vec<_> = std::iter::from_fn(|| repair.poll()).collect();
         match repair.outcome().cloned() {
             None => effects.into_iter().try_for_each(|effect| self.perform_upkeep(id, effect)),
-            Some(Ok(_)) => self.adopt_copy(id),
+            Some(Ok(_)) => self.install_copy(id),
             Some(Err(error)) => {
-                self.note("repair at a start failed");
+                self.count("repair at a start failed");
                 self.log.add(self.now, || format!("{id} cannot be repaired: {error}"));
                 self.kill(id)
             }
         }
     }
 
-    fn adopt_copy(&mut self, id: NodeId) -> Result<(), Violation> {
+    fn install_copy(&mut self, id: NodeId) -> Result<(), Violation> {
         let (records, copy) = self.tasks_of(id).copy.take().expect("a verified copy was stored");
         let machine = load(&records, config(id, &self.parameters)).expect("it was opened before");
-        self.upkeep_checks.repaired(&self.checks, (id, &copy), machine.published())?;
+        self.upkeep_checks.check_repair(&self.checks, (id, &copy), machine.published())?;
         self.log.add(self.now, || format!("{id} adopts a copy of {}", copy.marker.position.index));
-        self.ambush_adoption(id);
+        self.crash_in_copy_install(id);
         let member = self.members.get_mut(&id).expect("the member exists");
-        if let Err(stop) = member.adopt(&records, &copy.marker) {
-            self.note("adoption of a copy interrupted");
+        if let Err(stop) = member.install_copy(&records, &copy.marker) {
+            self.count("adoption of a copy interrupted");
             return self.finish_step(id, MemberOutput::with_effects(Err(stop)));
         }
-        (member.is_suspect, member.is_emptied) = (false, false);
-        self.note("member repaired at a start");
+        (member.is_suspect, member.is_wiped) = (false, false);
+        self.count("member repaired at a start");
         self.start(id)
     }
 }

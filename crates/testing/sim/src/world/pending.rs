@@ -7,21 +7,21 @@ use node::Ticket;
 use units::{Index, NodeId, Time};
 use upkeep::{PeerRequestId, ReceivedCopy, TaskError, TaskId, TaskOutput};
 
-use crate::machine::Records;
+use crate::store::Records;
 
 pub(super) type TaskResult = Result<TaskOutput, TaskError>;
 
 /// What the upkeep of one member waits for, since the member's start.
 #[derive(Default)]
-pub(super) struct Tasks {
+pub(super) struct PendingTasks {
     /// The tasks that have not ended.
-    pub(super) open: BTreeSet<TaskId>,
+    pub(super) in_flight: BTreeSet<TaskId>,
     /// Those that wait for the node.
     pub(super) tickets: BTreeMap<Ticket, TaskId>,
     /// The questions of peers that it has not answered.
-    pub(super) questions: BTreeMap<PeerRequestId, Caller>,
+    pub(super) peer_requests: BTreeMap<PeerRequestId, CallOrigin>,
     /// The operator's requests to close or reopen the cluster that it has not answered.
-    pub(super) migrations: BTreeSet<PeerRequestId>,
+    pub(super) operator_requests: BTreeSet<PeerRequestId>,
     /// The task that waits for a copy, with the sender and the header.
     pub(super) receiving: Option<(TaskId, NodeId, Bytes)>,
     /// The copy that has arrived.
@@ -40,10 +40,10 @@ pub(super) struct ReconcilerRecord {
     /// The version of the registry when the last round began.
     pub(super) version: usize,
     /// The open questions of that round.
-    pub(super) asked: BTreeMap<TaskId, NodeId>,
+    pub(super) polls: BTreeMap<TaskId, NodeId>,
     /// When each peer has last answered, or else was first asked.
     pub(super) silent_since: BTreeMap<NodeId, Time>,
-    /// [`Tasks::chosen_at`] when it last chose a learner. Each round overwrites that field.
+    /// [`PendingTasks::chosen_at`] when it last chose a learner. Each round overwrites that field.
     pub(super) chosen_at: Option<Index>,
     /// Its last change of members.
     pub(super) change: Option<TaskId>,
@@ -51,18 +51,18 @@ pub(super) struct ReconcilerRecord {
 
 /// The task that waits for the result of a call.
 #[derive(Clone, Copy)]
-pub(crate) struct Caller {
+pub(crate) struct CallOrigin {
     pub(super) node: NodeId,
     pub(super) incarnation: u64,
     pub(super) task: TaskId,
 }
 
 /// What a member sends to a peer.
-pub(crate) enum Call {
+pub(crate) enum PeerCall {
     Copy {
         header: Bytes,
         records: Records,
     },
     /// An encoded question.
-    Question(Bytes),
+    Request(Bytes),
 }

@@ -14,17 +14,17 @@ use crate::checks::{Violation, ensure};
 
 impl World {
     /// Passes the flags of the autopilot to a member that has started.
-    pub(super) fn introduce(&mut self, id: NodeId) -> Result<(), Violation> {
+    pub(super) fn configure_autopilot(&mut self, id: NodeId) -> Result<(), Violation> {
         let Some(autopilot) = self.parameters.autopilot else { return Ok(()) };
-        let mut introduction = Introduction::default();
-        let steering = introduction.steering.insert(SteeringConfig::default());
-        steering.replace_after = Some(autopilot.replace_after);
-        steering.priority = self.priority(id);
-        self.send_to_upkeep(id, Event::Configured(introduction))
+        let mut info = Introduction::default();
+        let config = info.steering.insert(SteeringConfig::default());
+        config.replace_after = Some(autopilot.replace_after);
+        config.priority = self.priority(id);
+        self.send_to_upkeep(id, Event::Configured(info))
     }
 
     /// Proposes a removal under the conditions of `host`.
-    pub(super) fn remove(
+    pub(super) fn propose_removal(
         &mut self,
         id: NodeId,
         task: TaskId,
@@ -51,9 +51,10 @@ impl World {
     /// Gives up the change of a member that has stopped leading, as `host` does.
     pub(super) fn withdraw_change(&mut self, id: NodeId) {
         let Some(tasks) = self.tasks.get(&id) else { return };
-        let open = tasks.tickets.iter().find(|(_, task)| Some(**task) == tasks.reconciler.change);
-        if let Some((&ticket, _)) = open {
-            self.soon(id, self.parameters.wake.clone(), MemberEvent::Timeout(ticket));
+        let pending =
+            tasks.tickets.iter().find(|(_, task)| Some(**task) == tasks.reconciler.change);
+        if let Some((&ticket, _)) = pending {
+            self.schedule_for(id, self.parameters.wake.clone(), MemberEvent::Timeout(ticket));
         }
     }
 
@@ -72,7 +73,7 @@ impl World {
         match *what {
             Task::Call { to, request: PeerRequest::ReconcilerSettings(()) } => {
                 record.version = state.registry().version as usize;
-                record.asked.insert(task, to);
+                record.polls.insert(task, to);
                 record.silent_since.entry(to).or_insert(self.now);
             }
             Task::Call { request: PeerRequest::Status(()), .. } => {
@@ -80,23 +81,23 @@ impl World {
             }
             Task::Promote(member, _) | Task::Remove(member, _) => {
                 let is_busy =
-                    record.change.replace(task).is_some_and(|it| tasks.open.contains(&it));
+                    record.change.replace(task).is_some_and(|it| tasks.in_flight.contains(&it));
                 ensure!(!is_busy, "{id} begins {what:?} during another change");
                 self.decisions.insert((member, state.conf_state.voters.clone()));
                 if matches!(what, Task::Remove(..)) {
                     self.check_removal(id, member, &state)?;
                 }
             }
-            Task::TransferLeader(_) => self.note("autopilot: leadership moved"),
+            Task::TransferLeader(_) => self.count("autopilot: leadership moved"),
             _ => {}
         }
         Ok(())
     }
 
     /// Records the result of a task, if that is a question of a round.
-    pub(super) fn record_answer(&mut self, id: NodeId, task: TaskId, result: &TaskResult) {
+    pub(super) fn record_response(&mut self, id: NodeId, task: TaskId, result: &TaskResult) {
         let record = &mut self.tasks.entry(id).or_default().reconciler;
-        let peer = record.asked.remove(&task).filter(|_| result.is_ok());
+        let peer = record.polls.remove(&task).filter(|_| result.is_ok());
         record.silent_since.extend(peer.map(|peer| (peer, self.now)));
     }
 
@@ -107,8 +108,8 @@ impl World {
             return Ok(());
         }
         for index in self.configuration.0.0.max(self.parameters.members as u64)..last.0 {
-            let states =
-                [index, index + 1].map(|at| self.upkeep_checks.right_at(&self.checks, Index(at)));
+            let states = [index, index + 1]
+                .map(|at| self.upkeep_checks.reference_at(&self.checks, Index(at)));
             let [before, after] = states.map(|state| state.conf_state.voters.clone());
             for id in self.members.keys().filter(|id| before.contains(id) != after.contains(id)) {
                 ensure!(
@@ -125,7 +126,7 @@ impl World {
         let voters = &state.conf_state.voters;
         let Some(leader) = self.leader(voters) else { return Some("elect a leader") };
         // A member that has led yields for a minute.
-        let claims = |id: &NodeId| {
+        let is_preferred = |id: &NodeId| {
             self.priority(*id) > self.priority(leader)
                 && !self.tasks.get(id).is_some_and(|tasks| tasks.reconciler.has_led)
         };
@@ -136,7 +137,7 @@ impl World {
         } else if !state.registry().drained.is_empty() {
             Some("move the leadership from a drained member")
         } else {
-            voters.iter().any(claims).then_some("move the leadership to a preferred member")
+            voters.iter().any(is_preferred).then_some("move the leadership to a preferred member")
         }
     }
 
@@ -150,20 +151,20 @@ impl World {
         ensure!(state.registry().replaced.contains(&member.0), "{id} removes {member} for good");
         let (record, voters) = (&self.tasks[&id].reconciler, &state.conf_state.voters);
         // The operator may have changed the number during the round.
-        let mut wanted = self.checks.model.wanted_voters[record.version..].iter();
-        if voters.contains(&member) && wanted.any(|wanted| (1..voters.len()).contains(wanted)) {
-            self.note("autopilot: surplus voter");
+        let mut targets = self.checks.model.voter_targets[record.version..].iter();
+        if voters.contains(&member) && targets.any(|targets| (1..voters.len()).contains(targets)) {
+            self.count("autopilot: surplus voter");
             return Ok(());
         }
         let silence = record.silent_since.get(&member).map(|since| self.now.since(*since));
         let is_dead = silence >= self.parameters.autopilot.map(|it| it.replace_after);
         ensure!(
-            is_dead || !self.parameters.has_true_clocks(),
+            is_dead || !self.parameters.has_accurate_clocks(),
             "{id} removes {member} after a silence of only {silence:?}"
         );
         if voters.contains(&member) {
             ensure!(!state.conf_state.learners.is_empty(), "{id} removes {member} without a spare");
-            self.note("autopilot: dead voter");
+            self.count("autopilot: dead voter");
         }
         Ok(())
     }

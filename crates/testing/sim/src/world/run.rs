@@ -8,20 +8,20 @@ use units::Time;
 
 use super::World;
 use crate::checks::Violation;
-use crate::checks::order::{self, Linearizability};
-use crate::kinds::{FaultKind, FaultKinds};
-use crate::part::ConsensusPart;
+use crate::checks::linearizability::{self, Linearizability};
+use crate::consensus_kind::ConsensusKind;
+use crate::fault_kinds::{FaultKind, FaultKinds};
 use crate::tally::{RunLog, Tally};
 use crate::{disasters, fleet};
 
 /// How often a run with the autopilot plays its starts. They take far less time than the world.
-const FLEETS: u64 = 10;
+const FLEET_RUNS: u64 = 10;
 
 /// The options of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// The consensus implementation of the members.
-    pub part: ConsensusPart,
+    pub consensus: ConsensusKind,
     /// Whether the members have the autopilot. A seed then means another run.
     pub autopilot: bool,
     /// The number of events before the world is healed.
@@ -31,9 +31,9 @@ pub struct Options {
     /// The maximum number of clients.
     pub clients_max: usize,
     /// Whether to write a log of the run.
-    pub story: bool,
+    pub keeps_log: bool,
     /// Which checks examine the answers to clients.
-    pub judge: Oracles,
+    pub oracles: Oracles,
 }
 
 /// Which checks examine the answers to clients.
@@ -42,16 +42,16 @@ pub enum Oracles {
     /// The comparison with the model and the search for an order, independently of each other.
     Both,
     /// Only the search for an order, which does not use the model. This tests the search itself.
-    OrderAlone,
+    LinearizabilityOnly,
 }
 
 impl Options {
     /// All faults, clients and checks, for this many events.
     #[must_use]
-    pub fn of(events: u64) -> Self {
-        let (without, clients_max, story) = (FaultKinds::default(), usize::MAX, false);
-        let (part, judge) = (ConsensusPart::default(), Oracles::Both);
-        Self { part, autopilot: false, events, without, clients_max, story, judge }
+    pub fn new(events: u64) -> Self {
+        let (without, clients_max, keeps_log) = (FaultKinds::default(), usize::MAX, false);
+        let (consensus, oracles) = (ConsensusKind::default(), Oracles::Both);
+        Self { consensus, autopilot: false, events, without, clients_max, keeps_log, oracles }
     }
 }
 
@@ -67,7 +67,7 @@ pub struct Report {
     /// How often other situations occurred.
     pub tally: Tally,
     /// The number of answered requests.
-    pub answered: u64,
+    pub completed: u64,
     /// How many facts the checks have compared with known ones.
     pub compared: u64,
     /// How many calls of clients the search has put in order.
@@ -88,7 +88,7 @@ pub struct Failure {
     /// The number of events before it.
     pub events: u64,
     /// The log of the run, if it was requested.
-    pub story: Vec<String>,
+    pub log: Vec<String>,
 }
 
 /// Runs the world of a seed with faults. Then heals it, so that it must finish its work.
@@ -99,66 +99,69 @@ pub struct Failure {
 pub fn run(seed: u64, options: &Options) -> Result<Report, Box<Failure>> {
     let mut world = World::new(seed, options);
     // After a panic, only the log and the number of events are read from the world.
-    let end = catch_unwind(AssertUnwindSafe(|| {
+    let result = catch_unwind(AssertUnwindSafe(|| {
         disasters::run(world.root.stream("disasters", 0), &mut world.checks.tally, &mut world.log)?;
-        world.log = RunLog::new(options.story);
-        for nth in (0..FLEETS).filter(|_| options.autopilot) {
+        world.log = RunLog::new(options.keeps_log);
+        for nth in (0..FLEET_RUNS).filter(|_| options.autopilot) {
             fleet::run(world.root.stream("fleet", nth), &mut world.checks.tally, &mut world.log)?;
-            world.log = RunLog::new(options.story);
+            world.log = RunLog::new(options.keeps_log);
         }
-        world.begin()?;
+        world.start_cluster()?;
         while world.events < options.events {
             world.step()?;
         }
-        if world.loses_entries() {
+        if world.has_lossy_failover() {
             world.lose_entries(options.events / 2)?;
         } else {
             world.heal()?;
         }
-        let explained = world.explain()?;
-        world.settle().map(|()| explained)
+        let summary = world.check_linearizability()?;
+        world.converge().map(|()| summary)
     }));
-    let violation = match end {
-        Ok(Ok(explained)) => return Ok(world.report(explained)),
+    let violation = match result {
+        Ok(Ok(summary)) => return Ok(world.report(summary)),
         Ok(Err(violation)) => violation,
         Err(panic) => {
-            let words = panic.downcast_ref::<String>().cloned();
-            let words = words.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
-            Violation(format!("panic: {}", words.unwrap_or_default()))
+            let message = panic.downcast_ref::<String>().cloned();
+            let message =
+                message.or_else(|| panic.downcast_ref::<&str>().map(|it| (*it).to_owned()));
+            Violation(format!("panic: {}", message.unwrap_or_default()))
         }
     };
-    let story = std::mem::take(&mut world.log).into_lines();
-    Err(Box::new(Failure { violation, events: world.events, story }))
+    let log = std::mem::take(&mut world.log).into_lines();
+    Err(Box::new(Failure { violation, events: world.events, log }))
 }
 
 /// How many calls the search has put in order, or that it gave up.
-struct Explained {
+struct SearchSummary {
     calls: u64,
     too_hard: bool,
 }
 
 impl World {
     /// Searches for an order of the clients' calls that explains their answers.
-    fn explain(&self) -> Result<Explained, Violation> {
+    fn check_linearizability(&self) -> Result<SearchSummary, Violation> {
         let calls = self.clients.calls.relevant();
-        match order::search(&calls) {
-            Linearizability::Explained => {
-                Ok(Explained { calls: calls.len() as u64, too_hard: false })
+        match linearizability::search(&calls) {
+            Linearizability::Linearizable => {
+                Ok(SearchSummary { calls: calls.len() as u64, too_hard: false })
             }
-            Linearizability::Never { call } => {
-                let order::Call { asked, seen, .. } = &calls[call];
-                Err(Violation::no_order(&format!("that {asked:?} was answered with {seen:?}")))
+            Linearizability::NotLinearizable { call } => {
+                let linearizability::ClientCall { operation, outcome, .. } = &calls[call];
+                Err(Violation::not_linearizable(&format!(
+                    "that {operation:?} was answered with {outcome:?}"
+                )))
             }
-            Linearizability::TooHard => Ok(Explained { calls: 0, too_hard: true }),
+            Linearizability::TooHard => Ok(SearchSummary { calls: 0, too_hard: true }),
         }
     }
 
-    fn report(&self, explained: Explained) -> Report {
+    fn report(&self, summary: SearchSummary) -> Report {
         let mut tally = self.checks.tally.clone();
-        tally.join(&self.network.tally);
+        tally.merge(&self.network.tally);
         let mut faults = self.faults.clone();
         for member in self.members.values() {
-            member.disk.tell(&mut tally);
+            member.disk.add_to_tally(&mut tally);
             if member.disk.misdirected() > 0 {
                 *faults.entry(FaultKind::Misdirect).or_default() += member.disk.misdirected();
             }
@@ -168,12 +171,12 @@ impl World {
             events: self.events,
             faults,
             disturbed: self.network.disturbed,
-            answered: self.clients.answered,
+            completed: self.clients.completed,
             compared: self.checks.compared,
-            ordered: explained.calls,
-            too_hard: u64::from(explained.too_hard),
+            ordered: summary.calls,
+            too_hard: u64::from(summary.too_hard),
             simulated: self.now.since(Time::ZERO),
-            trace: self.trace.hash(),
+            trace: self.trace.finish(),
         }
     }
 }

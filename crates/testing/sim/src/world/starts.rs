@@ -12,49 +12,49 @@ use units::NodeId;
 
 use super::{MemberEvent, World};
 use crate::checks::{Violation, ensure};
-use crate::member::{Loaded, MemberOutput, described};
-use crate::part::CLUSTER;
-use crate::stop::{MemberStop, fault};
+use crate::consensus_kind::CLUSTER;
+use crate::member::{LoadedStorage, MemberOutput, member_record};
+use crate::stop::{MemberStop, or_stop};
 
 /// How a start has ended.
-pub(super) enum Started {
-    Runs,
-    Repairs,
+pub(super) enum StartOutcome {
+    Running,
+    Repairing,
     Refused,
     Crashed,
 }
 
 impl World {
     /// Starts a member with the flags that its operator has given it this time.
-    pub(super) fn run_start(&mut self, id: NodeId) -> Result<Started, MemberStop> {
+    pub(super) fn run_start(&mut self, id: NodeId) -> Result<StartOutcome, MemberStop> {
         let flags = self.draw_flags(id);
         let (mut machine, mut event, mut loaded) = (Lifecycle::new(flags), Event::Done, None);
         loop {
             let effect = machine.next(event);
             if self.is_faulty_start(id, self.parameters.starts.crash_permille) {
-                self.note("crash between two steps of a start");
+                self.count("crash between two steps of a start");
                 self.log.add(self.now, || format!("{id} does not reach {effect:?}"));
-                return Ok(Started::Crashed);
+                return Ok(StartOutcome::Crashed);
             }
             event = match effect {
                 Effect::Exit { refusal, .. } => {
-                    self.note("start refused");
+                    self.count("start refused");
                     self.log.add(self.now, || format!("{id} with {flags:?} ends: {refusal:?}"));
-                    return Ok(Started::Refused);
+                    return Ok(StartOutcome::Refused);
                 }
                 Effect::Repair => {
                     let now = self.now;
                     self.member(id).start_offline(now)?;
-                    return Ok(Started::Repairs);
+                    return Ok(StartOutcome::Repairing);
                 }
-                Effect::Run { ignores_peers: distrusts, .. } => {
-                    self.run_member(id, loaded, distrusts)?;
+                Effect::Run { ignores_peers, .. } => {
+                    self.run_member(id, loaded, ignores_peers)?;
                     let member = self.member(id);
                     member.lifecycle = Some(machine);
-                    member.bootstrap_check = BootstrapCheck::new(flags, distrusts);
-                    return Ok(Started::Runs);
+                    member.bootstrap_check = BootstrapCheck::new(flags, ignores_peers);
+                    return Ok(StartOutcome::Running);
                 }
-                effect => self.start_step(id, effect, &mut loaded)?,
+                effect => self.execute_start_effect(id, effect, &mut loaded)?,
             };
         }
     }
@@ -66,7 +66,8 @@ impl World {
         // as real members get them: with fewer, they would take a part of the voters for all.
         let may_join = id != NodeId(1) && self.parameters.message_bytes >= 1 << 20;
         StartFlags {
-            joins: self.database.is_none() && (joins && may_join || !self.founders().contains(&id)),
+            joins: self.database.is_none()
+                && (joins && may_join || !self.bootstrap_ids().contains(&id)),
             has_journal: self.database.is_some(),
             auto_repair: !lacks_repair,
             learners_max: usize::MAX,
@@ -78,13 +79,13 @@ impl World {
         self.injects_faults && permille > 0 && self.member(id).random.permille(permille)
     }
 
-    fn start_step(
+    fn execute_start_effect(
         &mut self,
         id: NodeId,
         effect: Effect,
-        loaded: &mut Option<Loaded>,
+        loaded: &mut Option<LoadedStorage>,
     ) -> Result<Event, MemberStop> {
-        let founders = self.founders();
+        let bootstrap = self.bootstrap_ids();
         let member = self.members.get_mut(&id).expect("the member exists");
         match effect {
             Effect::Inspect => return self.inspect_directory(id),
@@ -96,18 +97,19 @@ impl World {
                 return Ok(Event::EngineOpened(member.open_engine(&self.parameters)?.0.index()));
             }
             Effect::Discover => {
-                let (identity, members) = (member.identity(), founders.into_iter().map(described));
+                let (identity, members) =
+                    (member.identity(), bootstrap.into_iter().map(member_record));
                 return Ok(Event::Discovered(InitialCluster {
                     identity,
                     members: members.collect(),
                 }));
             }
-            Effect::FetchMembers => return Ok(Event::MembersListed(self.first_list(id))),
+            Effect::FetchMembers => return Ok(Event::MembersListed(self.initial_member_list(id))),
             Effect::MatchMembers(known) => {
                 let listed = || known.members.iter().map(|member| NodeId(member.id));
-                let fits = !founders.contains(&id) || listed().eq(founders);
+                let matches = !bootstrap.contains(&id) || listed().eq(bootstrap);
                 let (own, mismatch) = (listed().find(|it| *it == id), "other members".to_owned());
-                return Ok(Event::Matched { known, own, mismatch: (!fits).then_some(mismatch) });
+                return Ok(Event::Matched { known, own, mismatch: (!matches).then_some(mismatch) });
             }
             Effect::Probe(members, _) | Effect::ProbeToJoin(members, _) => {
                 return Ok(Event::Probed(self.probe(members)));
@@ -116,20 +118,20 @@ impl World {
             Effect::CreateEngine => member.disk.create_engine(),
             Effect::EnableMixedMode(version) => {
                 *loaded = None;
-                fault(state::open::seed(&member.disk.open_engine()?, version))?;
-                self.note("joiner seeded");
+                or_stop(state::open::seed(&member.disk.open_engine()?, version))?;
+                self.count("joiner seeded");
             }
             Effect::CreateLog(identity) => drop(member.disk.open_log(identity)?),
             Effect::Bootstrap(_) => {
                 *loaded = None;
-                let entries = self.founding_entries();
+                let entries = self.bootstrap_entries();
                 if self.is_faulty_start(id, 5 * self.parameters.starts.crash_permille) {
-                    let calls = self.nemesis.within(0..=12);
+                    let calls = self.nemesis.in_range(0..=12);
                     self.member(id).disk.power_off_after(calls);
                 }
-                self.member(id).found(&entries)?;
+                self.member(id).bootstrap(&entries)?;
             }
-            Effect::NoteWiped(_) => member.disk.note_outdated(),
+            Effect::NoteWiped(_) => member.disk.mark_outdated(),
             Effect::OpenLocalCopy => {
                 let (cluster, is_replaced) = (Some(CLUSTER), false);
                 return Ok(Event::LocalCopyOpened { cluster, has_state: true, is_replaced });
@@ -152,8 +154,8 @@ impl World {
     fn run_member(
         &mut self,
         id: NodeId,
-        loaded: Option<Loaded>,
-        distrusts: bool,
+        loaded: Option<LoadedStorage>,
+        ignores_peers: bool,
     ) -> Result<(), MemberStop> {
         let (now, run) = (self.now, (self.seed, &self.parameters));
         let member = self.members.get_mut(&id).expect("the member exists");
@@ -164,29 +166,29 @@ impl World {
             return Err(Violation(format!("{id} runs although it needs a repair")).into());
         }
         let loaded = loaded.map_or_else(|| member.load(&self.parameters, &mut self.checks), Ok)?;
-        member.run(now, loaded, run, distrusts);
+        member.run(now, loaded, run, ignores_peers);
         Ok(())
     }
 
     /// The list of the first founder that answers. The operator of a later member has added it, or
     /// is about to.
-    fn first_list(&self, id: NodeId) -> Option<Membership> {
-        let founders = self.founders();
-        if founders.contains(&id) {
-            return founders.into_iter().find_map(|peer| self.list_of(id, peer));
+    fn initial_member_list(&self, id: NodeId) -> Option<Membership> {
+        let bootstrap = self.bootstrap_ids();
+        if bootstrap.contains(&id) {
+            return bootstrap.into_iter().find_map(|peer| self.member_list_from(id, peer));
         }
-        let mut members = self.newest().voters;
+        let mut members = self.newest_conf().voters;
         members.retain(|voter| *voter != id);
-        let members = members.into_iter().chain([id]).map(described).collect();
+        let members = members.into_iter().chain([id]).map(member_record).collect();
         Some(Membership { cluster: CLUSTER, members, first_revision: None })
     }
 
     /// What a peer answers. A member that has lost data, or was added later, may not know that
     /// another one has run. Nothing protects an emptied member that asks only those.
-    fn list_of(&self, id: NodeId, peer: NodeId) -> Option<Membership> {
-        let knows_all = self.founders().contains(&peer) && !self.members[&peer].is_impaired();
-        let answers = peer != id && (knows_all || !self.members[&id].is_emptied);
-        let state = self.published_at(peer).filter(|_| answers && self.is_connected(id, peer))?;
+    fn member_list_from(&self, id: NodeId, peer: NodeId) -> Option<Membership> {
+        let knows_all = self.bootstrap_ids().contains(&peer) && !self.members[&peer].is_impaired();
+        let responds = peer != id && (knows_all || !self.members[&id].is_wiped);
+        let state = self.published_at(peer).filter(|_| responds && self.is_connected(id, peer))?;
         let members: Vec<_> = state.members.current.values().cloned().collect();
         (!members.is_empty()).then_some(Membership {
             cluster: CLUSTER,
@@ -198,9 +200,9 @@ impl World {
     /// All members report whether the cluster is open.
     fn probe(&self, members: Vec<state::Member>) -> Vec<ProbedPeer> {
         let open = self.newest_state.as_ref().and_then(|state| state.open_version());
-        let mut standing = Standing::default();
-        standing.open_at = open.map(|version| [version.major, version.minor, version.patch]);
-        let finding = ProbeOutcome::Runs(PeerProgram::Etcdd(standing), None);
+        let mut status = Standing::default();
+        status.open_at = open.map(|version| [version.major, version.minor, version.patch]);
+        let finding = ProbeOutcome::Runs(PeerProgram::Etcdd(status), None);
         members.into_iter().map(|member| ProbedPeer { member, outcome: finding.clone() }).collect()
     }
 
@@ -226,13 +228,17 @@ impl World {
                 // The rest is about etcd.
                 Effect::AwaitLeaderLoss => return Ok(()),
                 Effect::Stop(reason) => {
-                    self.note("emptied founder noticed");
-                    return self.is_outdated(id, reason);
+                    self.count("emptied founder noticed");
+                    return self.stop_outdated(id, reason);
                 }
                 effect @ Effect::Pause(span) => (span, effect),
                 effect => (2 * self.network.delay(), effect),
             };
-            self.soon(id, delay..=delay, MemberEvent::BootstrapEffectDone(Box::new(effect)));
+            self.schedule_for(
+                id,
+                delay..=delay,
+                MemberEvent::BootstrapEffectDone(Box::new(effect)),
+            );
             break;
         }
         Ok(())
@@ -249,7 +255,8 @@ impl World {
             return self.step_bootstrap_check(id, bootstrap_check::Event::Done);
         };
         let peers = members.iter().map(|member| NodeId(member.id));
-        let lists = peers.filter_map(|peer| Some((peer, self.list_of(id, peer)?))).collect();
+        let lists =
+            peers.filter_map(|peer| Some((peer, self.member_list_from(id, peer)?))).collect();
         self.step_bootstrap_check(id, bootstrap_check::Event::MembersListed(lists, view))
     }
 
@@ -260,17 +267,21 @@ impl World {
     }
 
     /// Ends a member that has found its log outdated, with the note that its machine asks for.
-    pub(super) fn is_outdated(&mut self, id: NodeId, reason: StopReason) -> Result<(), Violation> {
+    pub(super) fn stop_outdated(
+        &mut self,
+        id: NodeId,
+        reason: StopReason,
+    ) -> Result<(), Violation> {
         let member = self.member(id);
-        ensure!(!member.forgotten.is_empty(), "{id} has lost nothing, but stops: {reason}");
+        ensure!(!member.lost_data.is_empty(), "{id} has lost nothing, but stops: {reason}");
         member.quarantine = None;
         let machine = member.lifecycle.as_mut().expect("the member runs");
         if machine.next(Event::Failed(FailureCause::Stopped(reason)))
             == Effect::WriteNote(RepairNote::Outdated)
         {
-            member.disk.note_outdated();
+            member.disk.mark_outdated();
         }
-        self.note("old copy noticed");
+        self.count("old copy noticed");
         self.kill(id)
     }
 
@@ -278,13 +289,13 @@ impl World {
     pub(super) fn finish_start(
         &mut self,
         id: NodeId,
-        started: Result<Started, MemberStop>,
+        started: Result<StartOutcome, MemberStop>,
     ) -> Result<bool, Violation> {
         match started {
-            Ok(Started::Runs) => return Ok(true),
-            Ok(Started::Repairs) => {}
-            Ok(Started::Refused) => self.kill(id)?,
-            Ok(Started::Crashed) => self.crash(id)?,
+            Ok(StartOutcome::Running) => return Ok(true),
+            Ok(StartOutcome::Repairing) => {}
+            Ok(StartOutcome::Refused) => self.kill(id)?,
+            Ok(StartOutcome::Crashed) => self.crash(id)?,
             Err(stop) => self.finish_step(id, MemberOutput::with_effects(Err(stop)))?,
         }
         Ok(false)

@@ -13,12 +13,12 @@ use state::{MemberChange, Refusal};
 use units::{NodeId, Revision, Term};
 use upkeep::{Digest, Effect, RequestError, Task, TaskError, TaskId, TaskOutput, TimeoutCause};
 
-use super::pending::{TaskResult, Tasks};
+use super::pending::{PendingTasks, TaskResult};
 use super::{MemberEvent, World};
 use crate::checks::Violation;
-use crate::member::running::Running;
+use crate::member::running::RunningMember;
 use crate::parameters::UpkeepParameters;
-use crate::stop::{MemberStop, fault};
+use crate::stop::{MemberStop, or_stop};
 
 impl World {
     /// Carries out an effect of a member's upkeep, unless the member has ended.
@@ -27,20 +27,20 @@ impl World {
             return Ok(());
         }
         match effect {
-            Effect::Respond { id: question, response: answer } => self.answer(id, question, answer),
+            Effect::Respond { id: request_id, response } => self.respond(id, request_id, response),
             Effect::RepairEnded { member, outcome } => {
-                self.note(if outcome.is_ok() { "repair succeeded" } else { "repair failed" });
+                self.count(if outcome.is_ok() { "repair succeeded" } else { "repair failed" });
                 self.log.add(self.now, || format!("{id} learns of {member}'s repair: {outcome:?}"));
             }
             Effect::Run { id: task, task: what } => {
                 self.log.add(self.now, || format!("{id} begins {task:?}: {}", describe(&what)));
-                self.tasks_of(id).open.insert(task);
+                self.tasks_of(id).in_flight.insert(task);
                 self.check_reconciler(id, task, &what)?;
-                self.spring_ambush(id, &what);
+                self.crash_in_repair(id, &what);
                 return self.run_task(id, task, what);
             }
-            Effect::RecordIncident(what, why) => {
-                self.log.add(self.now, || format!("{id}: {what}: {why}"))
+            Effect::RecordIncident(what, reason) => {
+                self.log.add(self.now, || format!("{id}: {what}: {reason}"))
             }
             // The simulated network knows all members.
             Effect::SetPeers(_) => {}
@@ -51,21 +51,21 @@ impl World {
 
     fn run_task(&mut self, id: NodeId, task: TaskId, what: Task) -> Result<(), Violation> {
         match what {
-            Task::Call { to, request: question } => self.ask_peer((id, task), to, question),
+            Task::Call { to, request } => self.send_peer_request((id, task), to, request),
             Task::Digest(state) => {
-                let digest = self.read(id, |_| fault(Digest::of(&state)))?;
+                let digest = self.read_member(id, |_| or_stop(Digest::of(&state)))?;
                 if let Some(digest) = digest {
-                    self.upkeep_checks.digested(id, digest);
+                    self.upkeep_checks.record_digest(id, digest);
                     self.finish_after_work(id, task, Ok(TaskOutput::Digest(digest)));
                 }
             }
             Task::DiscardCopy => self.discard_copy(id, task),
-            Task::Hash(at) => self.hash((id, task), at, legacy_hash_kv)?,
-            Task::HashAsEtcd(at) => self.hash((id, task), at, hash_kv)?,
+            Task::Hash(at) => self.run_hash((id, task), at, legacy_hash_kv)?,
+            Task::HashAsEtcd(at) => self.run_hash((id, task), at, hash_kv)?,
             Task::HashOfCompaction(revision) => {
                 let running = self.members[&id].running.as_ref().and_then(|it| it.upkeep.as_ref());
-                let kept = running.and_then(|it| it.compactions.borrow().get(&revision).copied());
-                let result = kept.map(TaskOutput::Hashed).ok_or(refused(Refusal::Compacted));
+                let hashed = running.and_then(|it| it.compactions.borrow().get(&revision).copied());
+                let result = hashed.map(TaskOutput::Hashed).ok_or(refused(Refusal::Compacted));
                 self.finish_after_work(id, task, result);
             }
             Task::Linearize => self.wait_for_node((id, task), |ticket| Event::Read { ticket })?,
@@ -73,9 +73,9 @@ impl World {
             Task::Propose { mut command, urgency, by_leader_of } => {
                 let Some(state) = self.published_at(id) else { return Ok(()) };
                 // A leader also compares the revisions that it has after the hashes.
-                let names_itself = command.alarm.as_ref().is_some_and(|it| it.member_id == id.0);
-                if names_itself && self.members[&id].is_suspect {
-                    self.upkeep_checks.suspect_hashed(id);
+                let blames_itself = command.alarm.as_ref().is_some_and(|it| it.member_id == id.0);
+                if blames_itself && self.members[&id].is_suspect {
+                    self.upkeep_checks.record_suspect_hash(id);
                 }
                 self.wait_for_node((id, task), |ticket| {
                     command.header.get_or_insert_default().id = ticket.0;
@@ -91,9 +91,11 @@ impl World {
             Task::ReceiveCopy { from, header } => {
                 self.tasks_of(id).receiving = Some((task, from, header));
             }
-            Task::Remove(member, term) => self.remove(id, task, member, term)?,
+            Task::Remove(member, term) => self.propose_removal(id, task, member, term)?,
             Task::ReplayOnCopy => {
-                if let Some(result) = self.read(id, |it| Ok(it.replay(&it.machine.applied())))? {
+                if let Some(result) =
+                    self.read_member(id, |it| Ok(it.replay(&it.store.applied())))?
+                {
                     self.finish_after_work(id, task, result.map(|()| TaskOutput::Done));
                 }
             }
@@ -104,15 +106,15 @@ impl World {
                 assert!(chunk.is_empty(), "simulated members send a copy as a snapshot");
                 if let Some((receiving, ..)) = self.tasks_of(id).receiving.take() {
                     let (file, what) = ("the copy".into(), "it ends early".into());
-                    let cut = backend::Fault::Corrupt { file, what };
-                    self.finish_after_work(id, receiving, Err(cut.into()));
+                    let truncated = backend::Fault::Corrupt { file, what };
+                    self.finish_after_work(id, receiving, Err(truncated.into()));
                 }
                 self.finish_after(id, task, Duration::ZERO, Ok(TaskOutput::Done));
             }
             Task::TransferLeader(to) => {
                 // The repair continues whether the transfer has succeeded or not.
                 self.finish_after_work(id, task, Ok(TaskOutput::Done));
-                let ticket = self.clients.ticket();
+                let ticket = self.clients.next_ticket();
                 self.send_to_node(id, Event::Transfer { ticket, to })?;
             }
             task => unreachable!("the pipeline carries out {task:?}"),
@@ -120,27 +122,28 @@ impl World {
         Ok(())
     }
 
-    fn hash(
+    fn run_hash(
         &mut self,
         (id, task): (NodeId, TaskId),
         revision: Revision,
         hash: HashKvFn,
     ) -> Result<(), Violation> {
-        let hashed = self.read(id, |running| {
-            let state = running.machine.published();
-            Ok((fault(hash(&state, revision.min(state.snapshot.revision())))?, state))
+        let hashed = self.read_member(id, |running| {
+            let state = running.store.published();
+            Ok((or_stop(hash(&state, revision.min(state.snapshot.revision())))?, state))
         })?;
         let Some((hashed, state)) = hashed else { return Ok(()) };
         let is_suspect = self.members[&id].is_suspect;
         if is_suspect {
-            self.upkeep_checks.suspect_hashed(id);
+            self.upkeep_checks.record_suspect_hash(id);
         }
         let (index, checks) = (state.applied.index, &mut self.upkeep_checks);
-        let is_right = |hashed| !is_suspect || checks.is_right(&self.checks, index, hashed);
-        if hashed.as_ref().is_ok_and(is_right) {
-            checks.rightly_hashed(id, index);
+        let is_correct =
+            |hashed| !is_suspect || checks.is_hash_correct(&self.checks, index, hashed);
+        if hashed.as_ref().is_ok_and(is_correct) {
+            checks.record_correct_hash(id, index);
         }
-        self.note("keyspace hashed for a check");
+        self.count("keyspace hashed for a check");
         let result = hashed.map(|hashed| TaskOutput::Hashed(hashed.into())).map_err(refused);
         self.finish_after_work(id, task, result);
         Ok(())
@@ -155,12 +158,12 @@ impl World {
     ) -> Result<(), Violation> {
         let tasks = self.tasks_of(id);
         let chosen_at = tasks.reconciler.chosen_at.unwrap_or(tasks.chosen_at);
-        self.upkeep_checks.promoted(learner, chosen_at)?;
-        if !self.members[&id].running.as_ref().is_some_and(Running::leads) {
+        self.upkeep_checks.check_promotion(learner, chosen_at)?;
+        if !self.members[&id].running.as_ref().is_some_and(RunningMember::is_leader) {
             self.finish_after(id, task, Duration::ZERO, Err(RequestError::NotLeader.into()));
             return Ok(());
         }
-        self.note("automatic promotion");
+        self.count("automatic promotion");
         self.wait_for_node((id, task), |ticket| {
             let change = MemberChange::Promote { id: learner }.to_conf_change(ticket.0);
             Event::ProposeChange { ticket, change, required_term: Some(term) }
@@ -184,14 +187,14 @@ impl World {
         (id, task): (NodeId, TaskId),
         request: impl FnOnce(Ticket) -> Event,
     ) -> Result<(), Violation> {
-        let (ticket, timeout) = (self.clients.ticket(), self.upkeep().request_timeout);
+        let (ticket, timeout) = (self.clients.next_ticket(), self.upkeep().request_timeout);
         self.tasks_of(id).tickets.insert(ticket, task);
-        self.soon(id, timeout..=timeout, MemberEvent::Timeout(ticket));
+        self.schedule_for(id, timeout..=timeout, MemberEvent::Timeout(ticket));
         self.send_to_node(id, request(ticket))
     }
 
     /// Ends the task that waits for this answer of the node, if there is one.
-    pub(super) fn node_answers(
+    pub(super) fn on_node_response(
         &mut self,
         id: NodeId,
         ticket: Ticket,
@@ -199,31 +202,32 @@ impl World {
     ) -> Result<(), Violation> {
         let task = self.tasks.get_mut(&id).and_then(|tasks| tasks.tickets.remove(&ticket));
         let result = result.map(|()| TaskOutput::Done).map_err(TaskError::from);
-        task.map_or(Ok(()), |task| self.finish(id, task, result))
+        task.map_or(Ok(()), |task| self.finish_task(id, task, result))
     }
 
     pub(super) fn time_out(&mut self, id: NodeId, ticket: Ticket) -> Result<(), Violation> {
         if !self.tasks_of(id).tickets.contains_key(&ticket) {
             return Ok(());
         }
-        self.node_answers(id, ticket, Err(RequestError::TimedOut(TimeoutCause::Unknown)))?;
+        self.on_node_response(id, ticket, Err(RequestError::TimedOut(TimeoutCause::Unknown)))?;
         self.send_to_node(id, Event::Withdraw { ticket })
     }
 
     /// Reports the first result of a task to the member's upkeep.
-    pub(super) fn finish(
+    pub(super) fn finish_task(
         &mut self,
         id: NodeId,
         task: TaskId,
         result: TaskResult,
     ) -> Result<(), Violation> {
-        if !self.tasks_of(id).open.remove(&task) {
+        if !self.tasks_of(id).in_flight.remove(&task) {
             return Ok(());
         }
         self.log.add(self.now, || format!("{id} ends {task:?}: {result:?}"));
-        self.record_answer(id, task, &result);
+        self.record_response(id, task, &result);
         if self.members[&id].offline.is_some() {
-            return self.with_offline(id, |repair, now| repair.task_finished(now, task, result));
+            return self
+                .with_offline_repair(id, |repair, now| repair.task_finished(now, task, result));
         }
         self.send_to_upkeep(id, upkeep::Event::TaskFinished { id: task, result })
     }
@@ -235,16 +239,16 @@ impl World {
         delay: Duration,
         result: TaskResult,
     ) {
-        self.soon(id, delay..=delay, MemberEvent::Finished(task, Box::new(result)));
+        self.schedule_for(id, delay..=delay, MemberEvent::TaskFinished(task, Box::new(result)));
     }
 
     pub(super) fn finish_after_work(&mut self, id: NodeId, task: TaskId, result: TaskResult) {
-        let rest = self.members[&id].running.as_ref().map_or(Duration::ZERO, |running| {
+        let pause = self.members[&id].running.as_ref().map_or(Duration::ZERO, |running| {
             running.pacer.turn(Priority::Awaited, Duration::ZERO).rest
         });
-        let (least, most) = self.upkeep().work.clone().into_inner();
-        let finished = MemberEvent::Finished(task, Box::new(result));
-        self.soon(id, least + rest..=most + rest, finished);
+        let (min, max) = self.upkeep().work.clone().into_inner();
+        let finished = MemberEvent::TaskFinished(task, Box::new(result));
+        self.schedule_for(id, min + pause..=max + pause, finished);
     }
 
     /// Adds an event to the queue of a member's upkeep, if the member runs.
@@ -260,17 +264,17 @@ impl World {
     }
 
     /// Reads a member's data. Returns `None` if the member does not run, or stops because of that.
-    pub(crate) fn read<T>(
+    pub(crate) fn read_member<T>(
         &mut self,
         id: NodeId,
-        read: impl FnOnce(&Running) -> Result<T, MemberStop>,
+        read: impl FnOnce(&RunningMember) -> Result<T, MemberStop>,
     ) -> Result<Option<T>, Violation> {
         let mut found = None;
         self.with_member(id, |running, _| read(running).map(|read| found = Some(read)))?;
         Ok(found)
     }
 
-    pub(super) fn tasks_of(&mut self, id: NodeId) -> &mut Tasks {
+    pub(super) fn tasks_of(&mut self, id: NodeId) -> &mut PendingTasks {
         self.tasks.entry(id).or_default()
     }
 

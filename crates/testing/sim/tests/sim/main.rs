@@ -1,16 +1,16 @@
 //! Seeds that every change must pass. `cargo xtask sim` runs many more.
 
-use sim::{ConsensusPart, Options, Tally, run};
+use sim::{ConsensusKind, Options, Tally, run};
 
 /// The number of events of a run: a few seconds of a cluster with faults.
 const EVENTS: u64 = 2_000;
 
 /// Seeds in which a leader removes itself while others are behind. Consensus parts have failed
 /// here.
-const OF_LEAVING: [u64; 1] = [2_105];
+const LEADER_REMOVAL_SEEDS: [u64; 1] = [2_105];
 
 /// Situations that the runs with a journal must contain.
-const OF_JOURNALS: [&str; 7] = [
+const JOURNAL_SITUATIONS: [&str; 7] = [
     "journal trimmed",
     "journal: write fenced",
     "journal: write unknown",
@@ -21,7 +21,7 @@ const OF_JOURNALS: [&str; 7] = [
 ];
 
 /// Situations that the runs with the autopilot must contain.
-const OF_AUTOPILOTS: [&str; 20] = [
+const AUTOPILOT_SITUATIONS: [&str; 20] = [
     "autopilot: dead voter",
     "autopilot: leadership moved",
     "autopilot: surplus voter",
@@ -44,44 +44,52 @@ const OF_AUTOPILOTS: [&str; 20] = [
     "learner promoted",
 ];
 
-fn run_worlds(seeds: impl IntoIterator<Item = u64>, part: ConsensusPart) {
+fn run_seeds(seeds: impl IntoIterator<Item = u64>, consensus: ConsensusKind) {
     for seed in seeds {
-        if let Err(failure) = run(seed, &Options { part, ..Options::of(EVENTS) }) {
+        if let Err(failure) = run(seed, &Options { consensus, ..Options::new(EVENTS) }) {
             panic!("seed {seed}, after {} events: {}", failure.events, failure.violation);
         }
     }
 }
 
 #[test]
-fn random_worlds_violate_no_invariant() {
-    run_worlds(1..=150, ConsensusPart::Raft);
+fn random_runs_violate_no_invariant() {
+    run_seeds(1..=150, ConsensusKind::Raft);
 }
 
 #[test]
-fn worlds_with_raftrs_violate_no_invariant() {
-    run_worlds((1..=50).chain(OF_LEAVING), ConsensusPart::Raftrs);
+fn runs_with_raftrs_violate_no_invariant() {
+    run_seeds((1..=50).chain(LEADER_REMOVAL_SEEDS), ConsensusKind::Raftrs);
 }
 
 #[test]
-fn worlds_with_mixed_consensus_violate_no_invariant() {
-    run_worlds((1..=50).chain(OF_LEAVING), ConsensusPart::Either);
+fn runs_with_mixed_consensus_violate_no_invariant() {
+    run_seeds((1..=50).chain(LEADER_REMOVAL_SEEDS), ConsensusKind::Either);
 }
 
 #[test]
-fn worlds_with_a_journal_violate_no_invariant_and_meet_its_faults() {
-    meet(&OF_JOURNALS, 60, &Options { part: ConsensusPart::Journal, ..Options::of(EVENTS) });
+fn runs_with_a_journal_violate_no_invariant_and_cover_its_faults() {
+    assert_coverage(
+        &JOURNAL_SITUATIONS,
+        60,
+        &Options { consensus: ConsensusKind::Journal, ..Options::new(EVENTS) },
+    );
 }
 
 #[test]
-fn worlds_with_the_autopilot_violate_no_invariant_and_meet_its_steps() {
-    meet(&OF_AUTOPILOTS, 8, &Options { autopilot: true, ..Options::of(3 * EVENTS) });
+fn runs_with_the_autopilot_violate_no_invariant_and_cover_its_actions() {
+    assert_coverage(
+        &AUTOPILOT_SITUATIONS,
+        8,
+        &Options { autopilot: true, ..Options::new(3 * EVENTS) },
+    );
 }
 
-fn meet(situations: &[&str], seeds: u64, options: &Options) {
+fn assert_coverage(situations: &[&str], seeds: u64, options: &Options) {
     let mut tally = Tally::default();
     for seed in 1..=seeds {
         match run(seed, options) {
-            Ok(report) => tally.join(&report.tally),
+            Ok(report) => tally.merge(&report.tally),
             Err(failure) => panic!("seed {seed}: {}", failure.violation),
         }
     }
@@ -91,9 +99,9 @@ fn meet(situations: &[&str], seeds: u64, options: &Options) {
 }
 
 #[test]
-fn a_seed_always_gives_the_same_world() {
-    for (seed, part) in (1_000_001..=1_000_012).zip(ConsensusPart::ALL.into_iter().cycle()) {
-        let options = Options { part, ..Options::of(EVENTS) };
-        assert_eq!(run(seed, &options), run(seed, &options), "seed {seed} of {}", part.name());
+fn a_seed_always_produces_the_same_run() {
+    for (seed, consensus) in (1_000_001..=1_000_012).zip(ConsensusKind::ALL.into_iter().cycle()) {
+        let options = Options { consensus, ..Options::new(EVENTS) };
+        assert_eq!(run(seed, &options), run(seed, &options), "seed {seed} of {}", consensus.name());
     }
 }

@@ -10,7 +10,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use bytes::Bytes;
-use harness::{PATIENCE, free_address, until};
+use harness::{WAIT_MAX, free_address, until};
 use prost::Message as _;
 use proto::raftpb::{Entry, Message, MessageType};
 use tempfile::TempDir;
@@ -218,7 +218,7 @@ fn status_403_is_only_reported_as_a_removal_if_its_text_says_so() {
 #[test]
 fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
     let (runtime, temp_dir) = (runtime(), TempDir::new().unwrap());
-    let prober = Prober::new(&Settings::default(), PATIENCE, None);
+    let prober = Prober::new(&Settings::default(), WAIT_MAX, None);
     let probe = |urls: &[String]| runtime.block_on(prober.probe(urls)).map(|probed| probed.server);
 
     let etcd =
@@ -238,7 +238,7 @@ fn a_probe_distinguishes_etcd_from_old_and_current_etcdd() {
 
     let security = tls_settings(&temp_dir);
     let wrong_scheme = vec![etcd[0].replace("http", "https")];
-    let prober = Prober::new(&security, PATIENCE, None);
+    let prober = Prober::new(&security, WAIT_MAX, None);
     let failed = runtime.block_on(prober.probe(&[wrong_scheme, absent].concat()));
     assert!(matches!(failed, Err(ProbeError::Failed(_))), "{failed:?}");
 }
@@ -261,7 +261,7 @@ fn a_server_of_another_cluster_counts_as_absent() {
     let endpoints = version_endpoint().route("/raft/probing", get(|| async { "" }));
     let urls = serve_endpoints(&runtime, endpoints.route("/members", get(members)));
     let probe = |expected: ExpectedCluster| {
-        let prober = Prober::new(&Settings::default(), PATIENCE, None).expecting(expected);
+        let prober = Prober::new(&Settings::default(), WAIT_MAX, None).expecting(expected);
         runtime.block_on(prober.probe(&urls)).map(|probed| probed.server)
     };
     let etcd = Ok(PeerProgram::Etcd([3, 5, 33]));

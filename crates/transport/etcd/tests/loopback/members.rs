@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::get;
 use bytes::Bytes;
-use harness::PATIENCE;
+use harness::WAIT_MAX;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -67,7 +67,7 @@ impl TestMember {
         let head =
             format!("{request} HTTP/1.1\r\nhost: a\r\ncontent-length: {length}\r\n{headers}\r\n");
         let mut stream = TcpStream::connect(self.address).expect("the member listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("the timeout is not zero");
+        stream.set_read_timeout(Some(WAIT_MAX)).expect("the timeout is not zero");
         stream.write_all(&[head.as_bytes(), body].concat()).expect("the member reads");
         let mut status_line = String::new();
         BufReader::new(stream).read_line(&mut status_line).expect("the member answers");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use harness::{PATIENCE, soon};
+use harness::{WAIT_MAX, soon};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig, TokioRuntime};
 use tls::Connector;
@@ -238,7 +238,7 @@ fn unfinished_frames_and_requests_occupy_bounded_memory() {
             soon(send.write_all(&[&[2][..], &length].concat())).await.expect("it is open");
             let mut sent = 0;
             // The first request gets the room. On a busy machine that may take long.
-            let wait = if waiting.is_empty() { PATIENCE } else { QUIET_PERIOD };
+            let wait = if waiting.is_empty() { WAIT_MAX } else { QUIET_PERIOD };
             while let Ok(Ok(count)) = timeout(wait, send.write(&body[sent..])).await {
                 sent += count;
                 if sent == body.len() {

@@ -9,14 +9,14 @@ pub(super) const PREFIXES: [&str; 2] = ["app/", "pay/"];
 type Users = BTreeMap<&'static str, BTreeSet<&'static str>>;
 
 #[derive(Debug, Default)]
-pub(super) struct Model {
+pub(super) struct AccessModel {
     pub(super) users: Users,
     pub(super) revoked: BTreeSet<usize>,
-    pub(super) phase: Phase,
+    pub(super) phase: RotationPhase,
     /// The users and the revoked certificates in each backup.
     pub(super) backups: BTreeMap<u64, (Users, BTreeSet<usize>)>,
     /// The holder and the CA of each certificate.
-    certificates: Vec<(Holder, usize)>,
+    certificates: Vec<(CertificateOwner, usize)>,
     /// The number of each disk's `root.pem`.
     disks: Vec<usize>,
     /// The CA that a rotation replaces, and the last one that was created.
@@ -28,79 +28,80 @@ pub(super) struct Model {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Holder {
+pub(super) enum CertificateOwner {
     User(&'static str),
     Machine(usize),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum RotationPhase {
     #[default]
     Idle,
     Trusting,
     Reissuing,
 }
 
-impl Model {
+impl AccessModel {
     /// The prefixes that a certificate can read; `None` if it cannot connect.
     pub(super) fn access(&self, number: usize) -> Option<BTreeSet<&'static str>> {
-        let (holder, ca) = self.certificates[number];
+        let (owner, ca) = self.certificates[number];
         let is_valid =
             [self.current_ca, self.newest_ca()].contains(&ca) && !self.revoked.contains(&number);
-        is_valid.then(|| match holder {
-            Holder::User(user) => self.users.get(user).cloned().unwrap_or_default(),
-            Holder::Machine(_) => PREFIXES.into(),
+        is_valid.then(|| match owner {
+            CertificateOwner::User(user) => self.users.get(user).cloned().unwrap_or_default(),
+            CertificateOwner::Machine(_) => PREFIXES.into(),
         })
     }
 
     /// A disk gets new certificates exactly as long as its old ones count.
-    pub(super) fn admits_disk(&self, number: usize) -> bool {
+    pub(super) fn is_disk_valid(&self, number: usize) -> bool {
         self.access(self.disks[number]).is_some()
     }
 
     /// How many of the first backup keys must not open the newest CA.
-    pub(super) fn harmless_keys(&self) -> usize {
+    pub(super) fn retired_key_count(&self) -> usize {
         self.leaked_keys.get(&self.newest_ca()).copied().unwrap_or(0)
     }
 
     pub(super) fn user_certificates(&self) -> Vec<(usize, &'static str)> {
-        let of_user = |(number, (holder, _)): (usize, &(Holder, usize))| match holder {
-            Holder::User(user) => Some((number, *user)),
-            Holder::Machine(_) => None,
+        let of_user = |(number, (owner, _)): (usize, &(CertificateOwner, usize))| match owner {
+            CertificateOwner::User(user) => Some((number, *user)),
+            CertificateOwner::Machine(_) => None,
         };
         self.certificates.iter().enumerate().filter_map(of_user).collect()
     }
 
-    pub(super) fn add_certificate(&mut self, holder: Holder) {
-        let is_new = matches!(holder, Holder::User(_)) || self.phase == Phase::Reissuing;
-        self.certificates.push((holder, if is_new { self.newest_ca() } else { self.current_ca }));
+    pub(super) fn add_certificate(&mut self, owner: CertificateOwner) {
+        let is_new =
+            matches!(owner, CertificateOwner::User(_)) || self.phase == RotationPhase::Reissuing;
+        self.certificates.push((owner, if is_new { self.newest_ca() } else { self.current_ca }));
     }
 
     pub(super) fn add_disk(&mut self) {
         self.disks.push(self.certificates.len());
-        self.add_certificate(Holder::Machine(self.machine));
+        self.add_certificate(CertificateOwner::Machine(self.machine));
     }
 
-    pub(super) fn revoke(&mut self, holder: Holder) {
-        let numbers = (0..).zip(&self.certificates).filter(|(_, it)| it.0 == holder);
+    pub(super) fn revoke(&mut self, owner: CertificateOwner) {
+        let numbers = (0..).zip(&self.certificates).filter(|(_, it)| it.0 == owner);
         self.revoked.extend(numbers.map(|(number, _)| number));
     }
 
     pub(super) fn remove_machine(&mut self) {
-        self.revoke(Holder::Machine(self.machine));
+        self.revoke(CertificateOwner::Machine(self.machine));
         self.machine += 1;
     }
 
     pub(super) fn start_rotation(&mut self, leaked_keys: usize) {
-        (self.phase, self.last_ca) = (Phase::Trusting, self.last_ca + 1);
+        (self.phase, self.last_ca) = (RotationPhase::Trusting, self.last_ca + 1);
         self.leaked_keys.insert(self.last_ca, leaked_keys);
     }
 
     pub(super) fn rotate(&mut self, step: &str) {
         self.phase = match (step, self.phase) {
-            ("reissue", _) => Phase::Reissuing,
-            ("abort", Phase::Reissuing) => Phase::Trusting,
-            _ => Phase::Idle,
+            ("reissue", _) => RotationPhase::Reissuing,
+            ("abort", RotationPhase::Reissuing) => RotationPhase::Trusting,
+            _ => RotationPhase::Idle,
         };
         if step == "finish" {
             self.current_ca = self.last_ca;
@@ -118,6 +119,6 @@ impl Model {
     }
 
     fn newest_ca(&self) -> usize {
-        if self.phase == Phase::Idle { self.current_ca } else { self.last_ca }
+        if self.phase == RotationPhase::Idle { self.current_ca } else { self.last_ca }
     }
 }

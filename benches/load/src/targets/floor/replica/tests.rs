@@ -1,6 +1,6 @@
 use std::fs;
 
-use integration::{PATIENCE, eventually};
+use integration::{WAIT_MAX, eventually};
 use tempfile::TempDir;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -12,8 +12,8 @@ fn threads() -> ThreadGroup {
 
 #[test]
 fn writes_wrap_around_in_the_file() {
-    let folder = TempDir::new().unwrap();
-    let path = folder.path().join("log");
+    let directory = TempDir::new().unwrap();
+    let path = directory.path().join("log");
     let mut file = LogFile::create(&path, 4).unwrap();
     assert_eq!(file.append(b"abc").unwrap(), 3);
     assert_eq!(file.append(b"def").unwrap(), 6);
@@ -24,32 +24,32 @@ fn writes_wrap_around_in_the_file() {
 fn a_write_is_done_when_any_two_of_three_members_have_synced_all_its_bytes() {
     for (first, second) in [(0, 1), (2, 0), (1, 2)] {
         let state = Mutex::new((BatchQueue::default(), vec![0; 3]));
-        let log = LeaderLog { state, has_bytes: Condvar::new(), notices: Vec::new() };
+        let log = LeaderLog { state, has_bytes: Condvar::new(), forward_acks: Vec::new() };
         let (waiter, mut done) = oneshot::channel();
         log.push(b"abc", LogWaiter::Client(waiter));
-        log.note_synced(first, 3).unwrap();
-        log.note_synced(second, 2).unwrap();
+        log.record_synced(first, 3).unwrap();
+        log.record_synced(second, 2).unwrap();
         assert_eq!(done.try_recv(), Err(TryRecvError::Empty));
-        log.note_synced(second, 3).unwrap();
+        log.record_synced(second, 3).unwrap();
         assert_eq!(done.try_recv(), Ok(()));
     }
 }
 
 #[test]
 fn the_leader_waits_for_the_acknowledgement_of_a_follower() {
-    let folder = TempDir::new().unwrap();
-    let file = LogFile::create(&folder.path().join("log"), PAGE_BYTES).unwrap();
+    let directory = TempDir::new().unwrap();
+    let file = LogFile::create(&directory.path().join("log"), PAGE_BYTES).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let connect = || connections(|| TcpStream::connect(listener.local_addr()?)).unwrap();
+    let connect = || open_connections(|| TcpStream::connect(listener.local_addr()?)).unwrap();
     let followers = [connect(), connect()];
-    let leader = FloorMember::lead(file, &listener, 2, &threads()).unwrap();
+    let leader = FloorMember::start_leader(file, &listener, 2, &threads()).unwrap();
     let WriteRoute::Logged(log) = &leader.writes else { panic!("the leader has the log") };
     let mut done = leader.write(b"abc");
-    eventually(PATIENCE, "the leader's sync", || {
+    eventually(WAIT_MAX, "the leader's sync", || {
         if log.state.lock().1[0] == 3 { Ok(()) } else { Err("not synced") }
     });
     assert_eq!(done.try_recv(), Err(TryRecvError::Empty));
     assert_eq!(read_number(&mut &followers[1][0]).unwrap(), 3);
     write_position(&followers[1][0], 3).unwrap();
-    eventually(PATIENCE, "the answer", || done.try_recv());
+    eventually(WAIT_MAX, "the answer", || done.try_recv());
 }

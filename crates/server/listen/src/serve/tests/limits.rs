@@ -17,7 +17,7 @@ use tokio::time;
 use tonic::transport::Endpoint;
 use tower_service::Service;
 
-use super::{ConnectionThreads, Options, PATIENCE, for_all_clients, listening};
+use super::{ConnectionThreads, Options, WAIT_MAX, for_all_clients, listening};
 use crate::requests::GUARANTEED_REQUESTS;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -66,7 +66,7 @@ async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watc
         ConnectionThreads::on_current_runtime(),
         Options::PEERS,
         stopped,
-        PATIENCE,
+        WAIT_MAX,
     ));
     (address, stop)
 }
@@ -84,7 +84,7 @@ async fn serve_with(router: Router, options: Options) -> SocketAddr {
                 ConnectionThreads::on_current_runtime(),
                 options,
                 stopped,
-                PATIENCE,
+                WAIT_MAX,
             )
             .await;
         drop(stop);

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time;
 
 use super::super::ClientInfo;
-use super::{ConnectionThreads, Options, PATIENCE, http_get, listening_at};
+use super::{ConnectionThreads, Options, WAIT_MAX, http_get, listening_at};
 
 /// More than the buffers of sockets hold, so that the server has to wait for the reader.
 const LARGE_BYTES: usize = 16 << 20;
@@ -47,7 +47,7 @@ async fn serving(workers: ConnectionThreads, url: impl FnOnce(&TempDir) -> Strin
         let name = format!("{:?}", connection.certificate);
         router.clone().route("/name", get(async move || name))
     };
-    let serving = bound.serve(service, workers, options, stopped, PATIENCE);
+    let serving = bound.serve(service, workers, options, stopped, WAIT_MAX);
     let serving = tokio::spawn(serving);
     TlsFixture { address, connector, settings, stop, serving, directory }
 }

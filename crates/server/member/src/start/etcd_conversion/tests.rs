@@ -39,7 +39,7 @@ async fn serve_and_stop(starting: [StartTask; 2]) {
 
 /// Converts the directory of a stopped member for etcd.
 fn convert_to_etcd(setup: &MemberSetup) -> PathBuf {
-    let output_dir = setup.folder.path().join("of-etcd");
+    let output_dir = setup.dir.path().join("of-etcd");
     let conversion = Conversion {
         data_dir: setup.data_dir(),
         wal_dir: None,
@@ -69,7 +69,8 @@ fn http_get(url: &str, path: &str) -> io::Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn conversion_waits_until_a_majority_has_started_etcdd() {
     let setups = ["one", "two"].map(MemberSetup::new);
-    let cluster = format!("{},{}", setups[0].listing(), setups[1].listing());
+    let cluster =
+        format!("{},{}", setups[0].initial_cluster_entry(), setups[1].initial_cluster_entry());
     serve_and_stop(setups.each_ref().map(|setup| start(setup, &cluster, setup.data_dir()))).await;
     let [one, two] = block_in_place(|| setups.each_ref().map(convert_to_etcd));
 

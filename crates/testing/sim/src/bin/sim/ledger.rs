@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::soak::{Soak, Total};
+use crate::soak::{Soak, SoakTotals};
 
-const HEAD: &str = "# Results of simulator soaks
+const HEADER: &str = "# Results of simulator soaks
 
 `cargo xtask sim --hours H` and `--ledger` add a line each. To run one of its seeds again, use
 `cargo xtask sim --seed N --consensus C` with the version in that line, because a seed means
@@ -22,21 +22,21 @@ something else in another version.
 /// Adds a line.
 pub(crate) fn append(
     soak: &Soak,
-    (total, version): (&Total, &str),
+    (total, version): (&SoakTotals, &str),
     cpu_minutes: f64,
 ) -> io::Result<()> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("LEDGER.md");
     let is_new = !path.exists();
     let mut file = OpenOptions::new().create(true).append(true).open(path)?;
     if is_new {
-        file.write_all(HEAD.as_bytes())?;
+        file.write_all(HEADER.as_bytes())?;
     }
     writeln!(
         file,
         "| {} | {version} | {}{} | {} | {} | {} | {} | {:.1} | {} | {} | {} | {} | {} \
          | {cpu_minutes:.1} | {} |",
         jiff::Timestamp::now().strftime("%F"),
-        soak.options.part.name(),
+        soak.options.consensus.name(),
         if soak.options.autopilot { " --autopilot" } else { "" },
         soak.first,
         total.seeds,
@@ -44,15 +44,15 @@ pub(crate) fn append(
         total.events,
         total.hours(),
         total.all_faults(),
-        total.answered,
+        total.completed,
         total.compared,
         total.ordered,
         total.too_hard,
-        violations(total),
+        format_violations(total),
     )
 }
 
-fn violations(total: &Total) -> String {
+fn format_violations(total: &SoakTotals) -> String {
     if total.violations.is_empty() {
         return "0".into();
     }
@@ -61,7 +61,7 @@ fn violations(total: &Total) -> String {
 }
 
 /// The commit, marked with `+` if the tree has other changes. Call this when a soak begins.
-pub(crate) fn version() -> Option<String> {
+pub(crate) fn git_version() -> Option<String> {
     let git = |arguments: &[&str]| {
         let output = Command::new("git")
             .arg("-C")

@@ -9,8 +9,8 @@ use std::env;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use sim::{ConsensusPart, FaultKind, Options, Oracles, run};
-use soak::{Soak, Until};
+use sim::{ConsensusKind, FaultKind, Options, Oracles, run};
+use soak::{Soak, SoakLimit};
 
 const USAGE: &str = "usage:
   sim --seed N [--shrink] [--events N] [--without Kind,…] [--clients N]
@@ -35,7 +35,7 @@ struct Arguments {
     seed: Option<u64>,
     shrink: bool,
     first: Option<u64>,
-    until: Until,
+    until: SoakLimit,
     ledger: bool,
     options: Options,
 }
@@ -47,74 +47,75 @@ fn main() -> ExitCode {
     if arguments.first().is_some_and(|first| first == "planted") {
         return planted::run(&arguments[1..]);
     }
-    let Some(asked) = parse(&arguments) else {
+    let Some(parsed) = parse(&arguments) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    match asked.seed {
-        Some(seed) if asked.shrink => shrink::run_and_tell(seed, asked.options),
-        Some(seed) => replay(seed, asked.options),
+    match parsed.seed {
+        Some(seed) if parsed.shrink => shrink::shrink_and_print(seed, parsed.options),
+        Some(seed) => replay(seed, parsed.options),
         None => {
-            let Arguments { until, ledger, options, .. } = asked;
-            let first = asked.first.unwrap_or_else(soak::random_seed);
+            let Arguments { until, ledger, options, .. } = parsed;
+            let first = parsed.first.unwrap_or_else(soak::random_seed);
             Soak { first, until, ledger, options }.run()
         }
     }
 }
 
 fn parse(arguments: &[String]) -> Option<Arguments> {
-    let mut asked = Arguments {
+    let mut parsed = Arguments {
         seed: None,
         shrink: false,
         first: None,
-        until: Until::Runs(10_000),
+        until: SoakLimit::Runs(10_000),
         ledger: false,
-        options: Options::of(EVENTS),
+        options: Options::new(EVENTS),
     };
     let mut arguments = arguments.iter();
     while let Some(flag) = arguments.next() {
         match flag.as_str() {
-            "--autopilot" => asked.options.autopilot = true,
-            "--shrink" => asked.shrink = true,
-            "--ledger" => asked.ledger = true,
-            "--seed" => asked.seed = Some(arguments.next()?.parse().ok()?),
-            "--first" => asked.first = Some(arguments.next()?.parse().ok()?),
-            "--runs" => asked.until = Until::Runs(arguments.next()?.parse().ok()?),
+            "--autopilot" => parsed.options.autopilot = true,
+            "--shrink" => parsed.shrink = true,
+            "--ledger" => parsed.ledger = true,
+            "--seed" => parsed.seed = Some(arguments.next()?.parse().ok()?),
+            "--first" => parsed.first = Some(arguments.next()?.parse().ok()?),
+            "--runs" => parsed.until = SoakLimit::Runs(arguments.next()?.parse().ok()?),
             "--hours" => {
                 let hours: f64 = arguments.next()?.parse().ok()?;
-                asked.until = Until::Time(Duration::try_from_secs_f64(hours * 3600.0).ok()?);
-                asked.ledger = true;
+                parsed.until = SoakLimit::Time(Duration::try_from_secs_f64(hours * 3600.0).ok()?);
+                parsed.ledger = true;
             }
-            "--events" => asked.options.events = arguments.next()?.parse().ok()?,
-            "--clients" => asked.options.clients_max = arguments.next()?.parse().ok()?,
+            "--events" => parsed.options.events = arguments.next()?.parse().ok()?,
+            "--clients" => parsed.options.clients_max = arguments.next()?.parse().ok()?,
             "--consensus" => {
                 let name = arguments.next()?;
-                asked.options.part =
-                    ConsensusPart::ALL.into_iter().find(|part| part.name() == name)?;
+                parsed.options.consensus =
+                    ConsensusKind::ALL.into_iter().find(|consensus| consensus.name() == name)?;
             }
-            "--order-alone" => asked.options.judge = Oracles::OrderAlone,
+            "--order-alone" => parsed.options.oracles = Oracles::LinearizabilityOnly,
             "--plant" => planted::plant(arguments.next()?)?,
             "--without" => {
                 for name in arguments.next()?.split(',') {
                     let kind = FaultKind::ALL.iter().find(|kind| kind.to_string() == name)?;
-                    asked.options.without = asked.options.without.with(*kind);
+                    parsed.options.without = parsed.options.without.with(*kind);
                 }
             }
             _ => return None,
         }
     }
-    (!asked.options.autopilot || asked.options.part != ConsensusPart::Journal).then_some(asked)
+    (!parsed.options.autopilot || parsed.options.consensus != ConsensusKind::Journal)
+        .then_some(parsed)
 }
 
 /// Runs one seed. If it fails, prints the log of the run.
 fn replay(seed: u64, options: Options) -> ExitCode {
-    match run(seed, &Options { story: true, ..options }) {
+    match run(seed, &Options { keeps_log: true, ..options }) {
         Ok(report) => {
             println!("seed {seed} passed: {report:?}");
             ExitCode::SUCCESS
         }
         Err(failure) => {
-            for line in &failure.story {
+            for line in &failure.log {
                 println!("{line}");
             }
             println!("seed {seed}, after {} events: {}", failure.events, failure.violation);

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 #[cfg(feature = "planted")]
-use sim::{ConsensusPart, Options, Oracles, Violation};
+use sim::{ConsensusKind, Options, Oracles, Violation};
 #[cfg(feature = "planted")]
 use units::planted::PlantedBug;
 
@@ -40,23 +40,26 @@ pub(crate) fn run(names: &[String]) -> ExitCode {
         eprintln!("not all of these bugs exist: {}", names.join(" "));
         return ExitCode::from(2);
     }
-    let begun = crate::soak::cpu_time();
+    let cpu_start = crate::soak::cpu_time();
     println!("{:22} {:>6} {:>8}  violation", "bug", "seeds", "CPU s");
-    let missed = all.iter().filter(|bug| !is_found(**bug, Oracles::Both)).count();
+    let missed = all.iter().filter(|bug| !detect_and_report(**bug, Oracles::Both)).count();
     println!("{} of {} found", all.len() - missed, all.len());
     println!("with the search for an order as the only check:");
-    let seen: Vec<_> = SEEN_BY_CLIENTS.into_iter().filter(is_chosen).collect();
-    let unseen = seen.iter().filter(|bug| !is_found(**bug, Oracles::OrderAlone)).count();
-    println!("{} of {} found", seen.len() - unseen, seen.len());
-    if let (Some(begun), Some(end)) = (begun, crate::soak::cpu_time()) {
-        println!("all in {:.0} CPU s", end.saturating_sub(begun).as_secs_f64());
+    let visible: Vec<_> = CLIENT_VISIBLE_BUGS.into_iter().filter(is_chosen).collect();
+    let unseen = visible
+        .iter()
+        .filter(|bug| !detect_and_report(**bug, Oracles::LinearizabilityOnly))
+        .count();
+    println!("{} of {} found", visible.len() - unseen, visible.len());
+    if let (Some(cpu_start), Some(end)) = (cpu_start, crate::soak::cpu_time()) {
+        println!("all in {:.0} CPU s", end.saturating_sub(cpu_start).as_secs_f64());
     }
     if missed + unseen == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Bugs that the search for an order must find without other checks.
 #[cfg(feature = "planted")]
-const SEEN_BY_CLIENTS: [PlantedBug; 4] = [
+const CLIENT_VISIBLE_BUGS: [PlantedBug; 4] = [
     PlantedBug::CompareOfNothing,
     PlantedBug::ReadBeforeApplied,
     PlantedBug::ReadBeforeOpened,
@@ -65,7 +68,7 @@ const SEEN_BY_CLIENTS: [PlantedBug; 4] = [
 
 /// Bugs in the consensus part `journal`. All others are looked for with `raft`.
 #[cfg(feature = "planted")]
-const OF_JOURNAL: [PlantedBug; 9] = [
+const JOURNAL_BUGS: [PlantedBug; 9] = [
     PlantedBug::CheckpointUnverified,
     PlantedBug::FencedBatchRepeated,
     PlantedBug::FormerMemberKeepsUrl,
@@ -79,11 +82,11 @@ const OF_JOURNAL: [PlantedBug; 9] = [
 
 /// Prints how soon the bug is found. Returns whether it was found.
 #[cfg(feature = "planted")]
-fn is_found(bug: PlantedBug, judge: Oracles) -> bool {
+fn detect_and_report(bug: PlantedBug, oracles: Oracles) -> bool {
     let name = format!("{bug:?}");
-    match look_for(bug, judge) {
-        Some(Found { seeds, cpu, words }) => {
-            println!("{name:22} {seeds:>6} {:>8.2}  {}", cpu.as_secs_f64(), short(&words));
+    match detect(bug, oracles) {
+        Some(Detection { seeds, cpu, message }) => {
+            println!("{name:22} {seeds:>6} {:>8.2}  {}", cpu.as_secs_f64(), truncate(&message));
             true
         }
         None => {
@@ -99,27 +102,31 @@ fn is_found(bug: PlantedBug, judge: Oracles) -> bool {
 const SEEDS_MAX: u64 = 2_200;
 
 #[cfg(feature = "planted")]
-struct Found {
+struct Detection {
     seeds: u64,
     cpu: std::time::Duration,
-    words: String,
+    message: String,
 }
 
 /// Runs on one thread and from seed 1 on, so that the results are those of one core.
 #[cfg(feature = "planted")]
-fn look_for(bug: PlantedBug, judge: Oracles) -> Option<Found> {
-    let begun = crate::soak::cpu_time()?;
+fn detect(bug: PlantedBug, oracles: Oracles) -> Option<Detection> {
+    let cpu_start = crate::soak::cpu_time()?;
     PlantedBug::plant(Some(bug));
-    let part = if OF_JOURNAL.contains(&bug) { ConsensusPart::Journal } else { ConsensusPart::Raft };
+    let consensus =
+        if JOURNAL_BUGS.contains(&bug) { ConsensusKind::Journal } else { ConsensusKind::Raft };
     let mut found = None;
-    for (runs, seed) in (1..=SEEDS_MAX).zip((1..).filter(|seed| sim::can_show(bug, *seed, part))) {
-        let failure = sim::run(seed, &Options { part, judge, ..Options::of(crate::EVENTS) });
+    for (runs, seed) in
+        (1..=SEEDS_MAX).zip((1..).filter(|seed| sim::can_trigger(bug, *seed, consensus)))
+    {
+        let failure =
+            sim::run(seed, &Options { consensus, oracles, ..Options::new(crate::EVENTS) });
         // If the search is tested alone, violations that other checks find do not count.
-        let counts = |it: &Violation| judge == Oracles::Both || it.is_of_order();
+        let counts = |it: &Violation| oracles == Oracles::Both || it.is_linearizability();
         let failure = failure.err().filter(|failure| counts(&failure.violation));
-        let cpu = crate::soak::cpu_time()?.saturating_sub(begun);
+        let cpu = crate::soak::cpu_time()?.saturating_sub(cpu_start);
         if let Some(failure) = failure {
-            found = Some(Found { seeds: runs, cpu, words: failure.violation.to_string() });
+            found = Some(Detection { seeds: runs, cpu, message: failure.violation.to_string() });
         }
         if found.is_some() {
             break;
@@ -130,7 +137,7 @@ fn look_for(bug: PlantedBug, judge: Oracles) -> Option<Found> {
 }
 
 #[cfg(feature = "planted")]
-fn short(words: &str) -> String {
-    let line = words.lines().next().unwrap_or_default();
+fn truncate(message: &str) -> String {
+    let line = message.lines().next().unwrap_or_default();
     line.chars().take(90).collect()
 }

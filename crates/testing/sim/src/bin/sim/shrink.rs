@@ -9,21 +9,21 @@ const CLIENTS_MAX: usize = 8;
 
 /// Runs fewer events, and leaves out faults and clients, until nothing more can be left out.
 /// Returns the options that remain, and the failure.
-pub(crate) fn run_shrunk(seed: u64, options: Options) -> Option<(Options, Box<Failure>)> {
+pub(crate) fn shrink(seed: u64, options: Options) -> Option<(Options, Box<Failure>)> {
     let mut failure = run(seed, &options).err()?;
     // By default there is no limit of clients. Halving `usize::MAX` would take dozens of useless
     // runs.
     let mut best = Options { clients_max: options.clients_max.min(CLIENTS_MAX), ..options };
     loop {
         let before = (best.events, best.without, best.clients_max);
-        for smaller in SMALLER {
+        for smaller in SHRINK_STEPS {
             let Some(smaller) = smaller(&best, &failure) else { continue };
             if let Err(found) = run(seed, &smaller) {
                 (best, failure) = (smaller, found);
             }
         }
         for kind in FaultKind::ALL {
-            if best.without.has(kind) {
+            if best.without.contains(kind) {
                 continue;
             }
             let smaller = Options { without: best.without.with(kind), ..best };
@@ -32,17 +32,17 @@ pub(crate) fn run_shrunk(seed: u64, options: Options) -> Option<(Options, Box<Fa
             }
         }
         if before == (best.events, best.without, best.clients_max) {
-            let story = run(seed, &Options { story: true, ..best }).err();
-            return Some((best, story.unwrap_or(failure)));
+            let logged = run(seed, &Options { keeps_log: true, ..best }).err();
+            return Some((best, logged.unwrap_or(failure)));
         }
     }
 }
 
 /// A way to a smaller run.
-type Smaller = fn(&Options, &Failure) -> Option<Options>;
+type ShrinkStep = fn(&Options, &Failure) -> Option<Options>;
 
 /// Fewer events and fewer clients, in large and in small steps.
-const SMALLER: [Smaller; 5] = [
+const SHRINK_STEPS: [ShrinkStep; 5] = [
     |best, failure| fewer_events(best, failure.events),
     |best, failure| fewer_events(best, best.events.min(failure.events) / 2),
     |best, failure| fewer_events(best, best.events.min(failure.events) * 9 / 10),
@@ -59,18 +59,18 @@ fn fewer_clients(best: &Options, clients_max: usize) -> Option<Options> {
 }
 
 /// Shrinks the run of a seed, and prints its log.
-pub(crate) fn run_and_tell(seed: u64, options: Options) -> ExitCode {
-    let Some((best, failure)) = run_shrunk(seed, options) else {
+pub(crate) fn shrink_and_print(seed: u64, options: Options) -> ExitCode {
+    let Some((best, failure)) = shrink(seed, options) else {
         println!("seed {seed} passed");
         return ExitCode::SUCCESS;
     };
-    for line in &failure.story {
+    for line in &failure.log {
         println!("{line}");
     }
     println!("seed {seed}, after {} events: {}", failure.events, failure.violation);
     let without: Vec<String> = FaultKind::ALL
         .iter()
-        .filter(|it| best.without.has(**it))
+        .filter(|it| best.without.contains(**it))
         .map(ToString::to_string)
         .collect();
     print!("repeat with: --seed {seed} --events {} --clients {}", best.events, best.clients_max);

@@ -13,14 +13,14 @@ use sim::{Failure, FaultKind, Options, Report, Tally, Violation, run};
 use crate::ledger;
 
 /// One in this many seeds is run twice, to check that both runs are the same.
-const TWICE_EVERY: u64 = 100;
+const RERUN_EVERY: u64 = 100;
 
 /// How often progress is printed.
 const PROGRESS_EVERY: Duration = Duration::from_secs(15);
 
 /// When a soak ends.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Until {
+pub(crate) enum SoakLimit {
     Runs(u64),
     Time(Duration),
 }
@@ -28,39 +28,39 @@ pub(crate) enum Until {
 /// A run of many seeds.
 pub(crate) struct Soak {
     pub(crate) first: u64,
-    pub(crate) until: Until,
+    pub(crate) until: SoakLimit,
     pub(crate) ledger: bool,
     pub(crate) options: Options,
 }
 
 /// The results of a soak.
 #[derive(Default)]
-pub(crate) struct Total {
+pub(crate) struct SoakTotals {
     pub(crate) seeds: u64,
     pub(crate) events: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
     /// How many frames were lost, duplicated or delayed.
     pub(crate) disturbed: u64,
     pub(crate) tally: Tally,
-    pub(crate) answered: u64,
+    pub(crate) completed: u64,
     pub(crate) compared: u64,
     /// The number of calls that were put in order, and of histories on which the search gave up.
     pub(crate) ordered: u64,
     pub(crate) too_hard: u64,
     pub(crate) simulated: Duration,
-    pub(crate) twice: u64,
+    pub(crate) reruns: u64,
     pub(crate) violations: Vec<(u64, Box<Failure>)>,
 }
 
-impl Total {
+impl SoakTotals {
     fn add(&mut self, report: &Report) {
         self.events += report.events;
         for (kind, count) in &report.faults {
             *self.faults.entry(*kind).or_default() += count;
         }
         self.disturbed += report.disturbed;
-        self.tally.join(&report.tally);
-        self.answered += report.answered;
+        self.tally.merge(&report.tally);
+        self.completed += report.completed;
         self.compared += report.compared;
         self.ordered += report.ordered;
         self.too_hard += report.too_hard;
@@ -80,10 +80,10 @@ impl Total {
 impl Soak {
     /// Runs all seeds and prints the results.
     pub(crate) fn run(&self) -> ExitCode {
-        let (begun, cpu_begun) = (Instant::now(), cpu_time());
-        let version = ledger::version().unwrap_or_else(|| "unknown".into());
-        let (next, total) = (AtomicU64::new(0), Mutex::new(Total::default()));
-        let told = Mutex::new(begun);
+        let (started, cpu_start) = (Instant::now(), cpu_time());
+        let version = ledger::git_version().unwrap_or_else(|| "unknown".into());
+        let (next, total) = (AtomicU64::new(0), Mutex::new(SoakTotals::default()));
+        let last_printed = Mutex::new(started);
         let cores = thread::available_parallelism().map_or(1, usize::from);
         thread::scope(|scope| {
             for _ in 0..cores {
@@ -91,35 +91,35 @@ impl Soak {
                     loop {
                         let nth = next.fetch_add(1, Ordering::Relaxed);
                         let ends = match self.until {
-                            Until::Runs(runs) => nth >= runs,
-                            Until::Time(span) => begun.elapsed() >= span,
+                            SoakLimit::Runs(runs) => nth >= runs,
+                            SoakLimit::Time(span) => started.elapsed() >= span,
                         };
                         if ends {
                             return;
                         }
-                        self.one(nth, &total);
-                        self.tell(&told, &total, begun.elapsed());
+                        self.run_seed(nth, &total);
+                        self.print_progress(&last_printed, &total, started.elapsed());
                     }
                 });
             }
         });
         let total = total.into_inner();
-        let cpu = cpu_begun.and_then(|begun| Some(cpu_time()?.saturating_sub(begun)));
-        let minutes = cpu.unwrap_or(begun.elapsed()).as_secs_f64() / 60.0;
-        self.conclude((&total, &version), begun.elapsed(), minutes)
+        let cpu = cpu_start.and_then(|started| Some(cpu_time()?.saturating_sub(started)));
+        let minutes = cpu.unwrap_or(started.elapsed()).as_secs_f64() / 60.0;
+        self.print_summary((&total, &version), started.elapsed(), minutes)
     }
 
-    fn one(&self, nth: u64, total: &Mutex<Total>) {
+    fn run_seed(&self, nth: u64, total: &Mutex<SoakTotals>) {
         let seed = self.first.wrapping_add(nth);
         let result = run(seed, &self.options);
-        let twice = nth.is_multiple_of(TWICE_EVERY);
-        let other = twice && run(seed, &self.options) != result;
+        let is_rerun = nth.is_multiple_of(RERUN_EVERY);
+        let differs = is_rerun && run(seed, &self.options) != result;
         let mut total = total.lock();
         total.seeds += 1;
-        total.twice += u64::from(twice);
-        let result = if other {
+        total.reruns += u64::from(is_rerun);
+        let result = if differs {
             let violation = Violation::new("two runs of this seed differ");
-            Err(Box::new(Failure { violation, events: 0, story: Vec::new() }))
+            Err(Box::new(Failure { violation, events: 0, log: Vec::new() }))
         } else {
             result
         };
@@ -133,26 +133,36 @@ impl Soak {
     }
 
     /// Prints the progress now and then, with the time that is left.
-    fn tell(&self, told: &Mutex<Instant>, total: &Mutex<Total>, gone: Duration) {
-        let mut told = told.lock();
-        if told.elapsed() < PROGRESS_EVERY {
+    fn print_progress(
+        &self,
+        last_printed: &Mutex<Instant>,
+        total: &Mutex<SoakTotals>,
+        elapsed: Duration,
+    ) {
+        let mut last_printed = last_printed.lock();
+        if last_printed.elapsed() < PROGRESS_EVERY {
             return;
         }
-        *told = Instant::now();
+        *last_printed = Instant::now();
         let total = total.lock();
         let (seeds, violations) = (total.seeds, total.violations.len());
-        let whole = match self.until {
-            Until::Runs(runs) => gone.mul_f64(runs as f64 / seeds.max(1) as f64),
-            Until::Time(span) => span,
+        let expected = match self.until {
+            SoakLimit::Runs(runs) => elapsed.mul_f64(runs as f64 / seeds.max(1) as f64),
+            SoakLimit::Time(span) => span,
         };
         eprintln!(
             "{seeds} seeds, {:.1} hours simulated, {violations} violations, {:.0?} to go",
             total.hours(),
-            whole.saturating_sub(gone)
+            expected.saturating_sub(elapsed)
         );
     }
 
-    fn conclude(&self, (total, version): (&Total, &str), wall: Duration, minutes: f64) -> ExitCode {
+    fn print_summary(
+        &self,
+        (total, version): (&SoakTotals, &str),
+        wall: Duration,
+        minutes: f64,
+    ) -> ExitCode {
         println!(
             "{} seeds from {}: {} events, {:.1} hours simulated, {} faults, {} requests answered, \
              {} facts compared, {} calls put in order, {} histories too hard to order, {} seeds \
@@ -162,11 +172,11 @@ impl Soak {
             total.events,
             total.hours(),
             total.all_faults(),
-            total.answered,
+            total.completed,
             total.compared,
             total.ordered,
             total.too_hard,
-            total.twice,
+            total.reruns,
             total.violations.len(),
         );
         println!(

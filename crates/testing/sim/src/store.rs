@@ -1,0 +1,327 @@
+//! The published state of a member's state machine, and the engine below it.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
+use std::time::Duration;
+
+use backend::{Backend, Direction, Fault, MemBackend, MemDisk, Projection, Step, Table, View};
+use bytes::Bytes;
+use raftlog::Marker;
+use state::auth::{Access, Caller};
+use state::permit::{self, LeasePermit};
+use state::{Level, Published, Refusal, StateExport, TABLES};
+use units::{Index, LeaseId, NodeId, Revision};
+use watch::{PendingResponse, ReadOutcome, ReadRequest, Response};
+
+use crate::checks::real_time::ReadPoint;
+use crate::disk::Disk;
+use crate::engine::Engine;
+use crate::model::{RevisionRange, TTL_MIN_S};
+use crate::parameters::Parameters;
+use crate::stop::{MemberStop, or_stop};
+use crate::tally::TraceHasher;
+use crate::workload::{Query, QueryResponse};
+
+/// All records of an engine, as they are sent to a peer.
+pub(crate) type Records = Arc<Vec<(Table, Bytes, Bytes)>>;
+
+/// The published state of a member's state machine, and the engine. The state machine itself
+/// belongs to the pipeline.
+pub(crate) struct MemberStore {
+    config: state::Config,
+    /// The memory of changes after which a batch is written.
+    batch_bytes_max: NonZeroUsize,
+    engine: Arc<Engine>,
+    published: RefCell<Arc<Published>>,
+    /// The permits of users to renew leases.
+    permits: RefCell<BTreeMap<(String, i64), LeasePermit>>,
+}
+
+impl MemberStore {
+    pub(crate) fn open(
+        (id, level): (NodeId, Level),
+        disk: &Disk,
+        parameters: &Parameters,
+    ) -> Result<(Self, state::Machine), MemberStop> {
+        let engine = Arc::new(disk.open_engine()?);
+        let config = state::Config { level, ..config(id, parameters) };
+        // Members differ in this limit, which must have no effect on their state. With the small
+        // one, a command with more than two changes is written in pieces.
+        let is_small = parameters.ring_bytes == 500 && id.0 % 2 == 1;
+        let small = NonZeroUsize::new(mvcc::change_memory(100, 0)).filter(|_| is_small);
+        let batch_bytes_max = small.unwrap_or(NonZeroUsize::MAX);
+        let machine = state::Machine::open(engine.clone(), config)?;
+        let machine = machine.with_batch_bytes_max(batch_bytes_max);
+        let published = RefCell::new(Arc::clone(machine.published()));
+        Ok((
+            Self { config, batch_bytes_max, engine, published, permits: RefCell::default() },
+            machine,
+        ))
+    }
+
+    /// Makes this state visible to reads.
+    pub(crate) fn publish(&self, published: &Arc<Published>) {
+        *self.published.borrow_mut() = Arc::clone(published);
+    }
+
+    pub(crate) fn published(&self) -> Arc<Published> {
+        Arc::clone(&self.published.borrow())
+    }
+
+    /// The last applied position, and the configuration there.
+    pub(crate) fn applied(&self) -> Marker {
+        machine_etcd::marker(&self.published())
+    }
+
+    pub(crate) fn index(&self) -> Index {
+        self.published().applied.index
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.published().snapshot.revision()
+    }
+
+    /// The revisions that can be read.
+    pub(crate) fn revisions(&self) -> RevisionRange {
+        revision_range(&self.published())
+    }
+
+    /// The applied index and the revision, for comparison with what clients have seen.
+    pub(crate) fn read_point(&self) -> ReadPoint {
+        ReadPoint { index: self.index(), revision: self.revision() }
+    }
+
+    /// Answers a query from what is published, if the caller has permission for it. `api` combines
+    /// the two in the same way.
+    pub(crate) fn read(
+        &self,
+        query: &Query,
+        caller: Caller<'_>,
+    ) -> Result<Result<QueryResponse, Refusal>, MemberStop> {
+        let published = &*self.published();
+        let permitted = match query {
+            Query::Range(request) => permit::range(published, caller, request),
+            Query::Txn(request) => or_stop(permit::txn(published, caller, request))?,
+        };
+        if let Err(refusal) = permitted {
+            return Ok(Err(refusal));
+        }
+        Ok(match query {
+            Query::Range(request) => {
+                or_stop(state::read::range(published, request))?.map(QueryResponse::Range)
+            }
+            Query::Txn(request) => or_stop(state::read::txn(published, request))?.map(|response| {
+                QueryResponse::Txn(response.expect("the workload has only small answers"))
+            }),
+        })
+    }
+
+    /// Whether a caller may renew a lease. As in `api`, the keys of the lease are not checked as
+    /// long as a permit from an earlier check holds.
+    pub(crate) fn may_renew(
+        &self,
+        caller: Caller<'_>,
+        lease: i64,
+    ) -> Result<Result<(), Refusal>, MemberStop> {
+        let (published, mut permits) = (self.published(), self.permits.borrow_mut());
+        let key = (caller.user.to_owned(), lease);
+        if permits.get(&key).is_some_and(|permit| permit.is_valid(&published, caller)) {
+            return Ok(Ok(()));
+        }
+        let checked = permit::lease(&published, caller, Access::Write, LeaseId(lease));
+        Ok(or_stop(checked)?.map(|permit| {
+            permits.insert(key, permit);
+        }))
+    }
+
+    /// Syncs the engine. Returns the index up to which it is durable, or `None` if the disk is
+    /// full.
+    pub(crate) fn sync(&self) -> Result<Option<Index>, MemberStop> {
+        match self.engine.sync() {
+            Ok(()) => Ok(Some(self.index())),
+            // The log keeps the entries until there is space.
+            Err(Fault::Full { .. }) => Ok(None),
+            Err(other) => or_stop(Err(other)),
+        }
+    }
+
+    /// Damages a record of the engine. Returns whether there is one.
+    pub(crate) fn corrupt_record(&self, nth: usize) -> bool {
+        self.engine.rot(nth)
+    }
+
+    /// Changes a stored value without an error. Returns whether there is one.
+    pub(crate) fn alter_value(&self, nth: usize) -> bool {
+        self.engine.alter_value(nth)
+    }
+
+    /// All records of the published state.
+    pub(crate) fn records(&self) -> Result<Records, MemberStop> {
+        collect_records(&mut StateExport::new(&self.published()))
+    }
+
+    /// Reads the whole engine, to find damage.
+    pub(crate) fn scrub(&self) -> Result<(), MemberStop> {
+        self.engine.scrub()
+    }
+
+    /// Replaces the engine's content with these records, and opens the state machine again.
+    pub(crate) fn replace(&self, records: &Records) -> Result<state::Machine, state::Halt> {
+        self.engine.replace(&mut RecordsReader::new(records))?;
+        let machine = state::Machine::open(self.engine.clone(), self.config)?;
+        Ok(machine.with_batch_bytes_max(self.batch_bytes_max))
+    }
+
+    /// Reads old changes for a watcher. `host` does this on another thread.
+    pub(crate) fn read_changes(&self, request: &ReadRequest) -> Result<ReadOutcome, MemberStop> {
+        // With these small limits, watchers that are behind need several reads, and a revision
+        // with a few events stays in the engine.
+        let request =
+            ReadRequest { bytes_max: 1 << 10, revision_bytes_max: 300, ..request.clone() };
+        or_stop(request.read(&self.published().snapshot))
+    }
+
+    /// The response with the events that its stream reads from the engine; `None` if they are
+    /// compacted.
+    pub(crate) fn load_events(&self, pending: &PendingResponse) -> Result<Option<Response>, Fault> {
+        pending.load(&self.published().snapshot)
+    }
+
+    /// The value of an event's key before the event, for watchers that request it.
+    pub(crate) fn prev_kv(
+        &self,
+        revision: Revision,
+        event: &mvcc::Event,
+    ) -> Result<Option<Bytes>, MemberStop> {
+        or_stop(self.published().snapshot.previous(revision, event))
+    }
+}
+
+/// The changes of a group. Those that are not in memory are read from the engine.
+pub(crate) fn all_events(
+    applied: &state::AppliedGroup,
+) -> Result<Vec<Arc<mvcc::Changes>>, MemberStop> {
+    let mut events = applied.events.clone();
+    if let Some(mvcc::LargeRevision { revision, lowest, highest }) = &applied.large_revision {
+        let wants = &mut |_, key: &[u8]| (&lowest[..]..=&highest[..]).contains(&key);
+        let selection = mvcc::Selection {
+            wants,
+            kept_bytes_max: 0,
+            read_bytes_max: 0,
+            revision_bytes_max: usize::MAX,
+        };
+        let read = applied.published.snapshot.select(*revision, *revision, selection);
+        events.extend(or_stop(read)?.0);
+    }
+    Ok(events)
+}
+
+/// The revisions of a state that can be read.
+pub(crate) fn revision_range(published: &Published) -> RevisionRange {
+    let snapshot = &published.snapshot;
+    RevisionRange { newest: snapshot.revision().0, compacted: snapshot.compacted().0 }
+}
+
+/// The last finished compaction and the size of the stored data; `None` while a compaction runs.
+pub(crate) fn settled_size(published: &Published) -> Option<(Revision, u64)> {
+    let compacted = published.snapshot.compacted();
+    (!published.is_compacting()).then(|| (compacted, published.size()))
+}
+
+/// All records of an export.
+pub(crate) fn collect_records(source: &mut dyn backend::Records) -> Result<Records, MemberStop> {
+    let mut records = Vec::new();
+    while let Some(record) = source.next()? {
+        records.push(record);
+    }
+    Ok(Arc::new(records))
+}
+
+/// A state machine over a new engine with these records.
+pub(crate) fn load(
+    records: &Records,
+    config: state::Config,
+) -> Result<state::Machine, state::Halt> {
+    let engine = MemBackend::open(&MemDisk::new())?;
+    engine.replace(&mut RecordsReader::new(records))?;
+    state::Machine::open(Arc::new(engine), config)
+}
+
+/// A hash of everything that members must agree on: the keys at the newest, a recent and the oldest
+/// readable revision, the keys that the oldest one changed, and all tables that do not contain
+/// keys. The progress of a compaction is not included, because it differs between members.
+pub(crate) fn fingerprint(published: &Published) -> Result<u64, MemberStop> {
+    let reader = published.snapshot.reader();
+    let (newest, oldest) = (reader.newest(), reader.compacted().max(Revision(1)));
+    let mut hasher = TraceHasher::new();
+    for at in [newest, Revision(newest.0 - 3).max(oldest), oldest] {
+        hasher.add(&at.0.to_le_bytes());
+        let (order, projection) = (Direction::Ascending, Projection::Records);
+        let walk = mvcc::Walk { order, projection, ahead: usize::MAX };
+        or_stop(reader.scan(&mvcc::Interval::all(), at, walk, &mut |found| {
+            hasher.add(found.bytes());
+            ControlFlow::Continue(())
+        }))?;
+    }
+    // A compaction keeps the tombstones at its revision, but no range and no hash shows them. Each
+    // key counts once, because the compaction removes all but its last version in that revision.
+    let changes = or_stop(published.snapshot.changes(oldest, oldest, usize::MAX))?;
+    let events = changes.iter().flat_map(|it| &it.events);
+    for key in events.map(|event| &event.key[..]).collect::<BTreeSet<_>>() {
+        hasher.add(key);
+    }
+    let view = published.snapshot.view();
+    for table in TABLES.iter().filter(|table| !mvcc::KEY_TABLES.contains(table)) {
+        add_table(&mut hasher, &**view, *table)?;
+    }
+    Ok(hasher.finish())
+}
+
+fn add_table(hasher: &mut TraceHasher, view: &dyn View, table: Table) -> Result<(), MemberStop> {
+    let all = (Bound::Unbounded, Bound::Unbounded);
+    or_stop(view.scan(table, all, Direction::Ascending, Projection::Records, &mut |key, value| {
+        hasher.add(&[table.id]);
+        hasher.add(key);
+        hasher.add(value);
+        Step::Next
+    }))
+}
+
+/// Reads the records of a received snapshot.
+pub(crate) struct RecordsReader {
+    records: Records,
+    next: usize,
+}
+
+impl RecordsReader {
+    pub(crate) fn new(records: &Records) -> Self {
+        Self { records: Arc::clone(records), next: 0 }
+    }
+}
+
+impl backend::Records for RecordsReader {
+    fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
+        self.next += 1;
+        Ok(self.records.get(self.next - 1).cloned())
+    }
+}
+
+pub(crate) fn config(node: NodeId, parameters: &Parameters) -> state::Config {
+    state::Config {
+        node,
+        lease: lease::Config {
+            ttl_min_s: TTL_MIN_S,
+            election_timeout: Duration::from_secs(1),
+            retry: Duration::from_secs(7),
+            checkpoint_every: parameters.checkpoint_every,
+        },
+        quota_bytes: None,
+        learners_max: 2,
+        store_checkpoints: true,
+        retention: parameters.retention,
+        level: Level::NEWEST,
+    }
+}
