@@ -1,11 +1,12 @@
-//! The audit log: who has done what, as JSON lines.
+//! The audit log, which records who did what as JSON lines.
 //!
 //! A call starts a record (`shared/audit_record.rs`) before its handler consumes the request, and
 //! finishes it with the result. The line goes into a bounded buffer for each output, which the
-//! program drains. A call never waits for that: a full buffer drops the record, and counts it.
+//! application drains. A call never blocks on an output: if the buffer is full, the record is
+//! dropped and counted.
 //!
-//! `subject.rs` copies named fields from each request, so no value, password or token can reach a
-//! record. Error messages can quote a request, so only etcd's fixed ones are logged.
+//! `subject.rs` copies only selected fields from each request, so no value, password or token can
+//! reach a record. Error messages can quote a request, so only etcd's fixed messages are logged.
 
 pub(crate) mod line;
 pub(crate) mod subject;
@@ -21,17 +22,17 @@ use parking_lot::{Condvar, Mutex};
 
 use self::line::JsonLine;
 
-/// Lines that wait for an output. This is about 20,000 puts.
+/// The size limit of each output's buffer, enough for about 20,000 puts.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
-/// The bytes per second for the records of one user's refused calls. Any client can cause those. At
-/// this rate, one user needs three days to fill a gigabyte of rotated files.
+/// The per-user rate limit for records of rejected calls, which any client can cause. At this rate,
+/// one user needs three days to fill a gigabyte of rotated files.
 const REJECTION_BYTES_PER_SECOND: f64 = 4096.0;
 
-/// How much of that rate a user can save up: a mebibyte, or about 5,000 records.
+/// The burst allowance for that rate limit: 1 MiB, or about 5,000 records.
 const REJECTION_BURST: Duration = Duration::from_secs(256);
 
-/// Which calls are audited, besides logins, denials and administrative calls.
+/// Selects the calls to audit, in addition to logins, denied calls and administrative calls.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct AuditFilter {
@@ -46,11 +47,12 @@ pub struct AuditFilter {
 pub struct AuditLog {
     pub(crate) filter: AuditFilter,
     queues: Vec<Arc<AuditQueue>>,
-    /// For each user with recent refusals, the time at which its budget is full again.
+    /// For each user with recently rejected calls, the time at which its burst allowance is full
+    /// again.
     rejection_budgets: Mutex<BTreeMap<String, Instant>>,
 }
 
-/// The records that one output has not taken yet.
+/// Buffers the records for one output until the output takes them.
 #[derive(Debug, Default)]
 pub struct AuditQueue {
     lines: Mutex<Vec<u8>>,
@@ -59,7 +61,7 @@ pub struct AuditQueue {
 }
 
 impl AuditLog {
-    /// A log that puts each record into all of these queues.
+    /// Creates a log that appends each record to all of `queues`.
     #[must_use]
     pub fn new(filter: AuditFilter, queues: Vec<Arc<AuditQueue>>) -> Self {
         Self { filter, queues, rejection_budgets: Mutex::default() }
@@ -69,7 +71,8 @@ impl AuditLog {
         self.queues.iter().for_each(|queue| queue.push(line));
     }
 
-    /// Adds the record of a call that had no effect, unless its user has had too many of those.
+    /// Appends the record of a rejected call, unless the user has exceeded the rate limit for such
+    /// records.
     pub(crate) fn push_rejection(&self, user: &str, line: &[u8], now: Instant) {
         let mut budgets = self.rejection_budgets.lock();
         let full_at = budgets.get(user).map_or(now, |time| now.max(*time));
@@ -90,7 +93,8 @@ impl AuditLog {
 }
 
 impl AuditQueue {
-    /// Replaces `lines` with the waiting ones. Blocks for up to `wait` if there are none.
+    /// Replaces the contents of `lines` with the buffered lines. Blocks for up to `wait` if there
+    /// are none.
     pub fn take(&self, lines: &mut Vec<u8>, wait: Duration) {
         lines.clear();
         lines.shrink_to(BUFFER_BYTES_MAX);
@@ -101,17 +105,17 @@ impl AuditQueue {
         mem::swap(&mut *waiting, lines);
     }
 
-    /// Counts records that were lost.
+    /// Adds to the count of lost records.
     pub fn count_dropped(&self, records: u64) {
         self.dropped.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// The number of records that were lost since the start.
+    /// Returns the total number of lost records.
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    /// The line that stands for lost records.
+    /// Returns a line that reports how many records were lost.
     #[must_use]
     pub fn dropped_line(records: u64) -> Vec<u8> {
         let mut line = JsonLine::start("audit/Dropped");

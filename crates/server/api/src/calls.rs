@@ -1,6 +1,8 @@
-//! The table of all methods of etcd's services: which members answer them, what a caller needs, and
-//! their handlers. It is the member's only implementation of the contract, so no front end and no
-//! embedded client reaches a handler without the checks of its row.
+//! The RPC table. For every gRPC method, it lists whether learners serve it, the permission that it
+//! requires, and its handler.
+//!
+//! This table is the member's only implementation of the [`Services`] traits, so no front end or
+//! embedded client can reach a handler without passing the checks in its row.
 
 use futures_util::StreamExt;
 use lifecycle::{Requirements, UnavailableReason};
@@ -32,26 +34,28 @@ use crate::service::users::AuthService;
 use crate::service::watch::WatchService;
 use crate::shared::ApiContext;
 
-/// What a caller needs if authentication is enabled.
+/// The permission that a caller needs while authentication is enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequiredPermission {
-    /// The state machine checks the permission when it applies the command. Questions about users
-    /// and roles are checked like commands.
+    /// The state machine checks the permission when it applies the command. Queries about users and
+    /// roles are checked by the same rules.
     Applied,
-    /// The caller must have said who it is. An alarm request that changes something needs
-    /// [`Root`](Self::Root), and calls about leases also need permission for the attached keys.
+    /// The caller must be authenticated. An alarm request that changes something needs
+    /// [`Root`](Self::Root), and lease calls also need permission for the attached keys.
     Identity,
-    /// Permission for the keys in the request.
+    /// The caller needs permission for the keys in the request.
     Keys,
-    /// No permission.
+    /// No permission is needed.
     Nothing,
     /// The caller must be `root`.
     Root,
-    /// The same, but in a cluster with its own CA also while authentication is disabled.
+    /// The caller must be `root`. In a cluster with its own CA, this holds even while
+    /// authentication is disabled.
     VerifiedRoot,
 }
 
-/// The member as an implementation of the contract. The other fields have the handlers.
+/// Implements the service traits for this member, by running the checks for each call and
+/// dispatching it to a handler in one of these fields.
 pub(crate) struct RpcTable {
     pub(crate) origin: CallOrigin,
     pub(crate) shared: ApiContext,
@@ -62,7 +66,7 @@ pub(crate) struct RpcTable {
     pub(crate) inspect: InspectService,
     pub(crate) kv: KvService,
     pub(crate) lease: LeaseService,
-    /// The locks, the elections and the autopilot that the program has added.
+    /// The lock, election and autopilot services that the application has plugged in.
     pub(crate) extensions: Services,
     pub(crate) maintenance: MaintenanceService,
     pub(crate) repair: RepairService,
@@ -73,17 +77,18 @@ pub(crate) struct RpcTable {
     pub(crate) watch: WatchService,
 }
 
-/// Where the calls of a [`RpcTable`] come from. Permissions are checked for both.
+/// Where the calls to an [`RpcTable`] come from. Permissions are checked in both cases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CallOrigin {
     /// A front end or an embedded client.
     Client,
-    /// A call for a lock or an election, which has passed the gate. Its requests wait for a leader,
-    /// because a refused deletion would leave the caller's key until its lease ends.
+    /// The lock or election service, on behalf of a call that was already admitted. Its requests
+    /// wait for a leader instead of failing, because a rejected delete would leave the caller's key
+    /// in place until its lease expires.
     Locks,
 }
 
-/// What a call needs from the member. Every learner answers some methods.
+/// Returns what a call requires of the member. Most methods need a voter.
 pub(crate) fn requirements(method: Method, caller: &Caller) -> Requirements {
     Requirements {
         voter: !is_for_learners(method),
@@ -92,13 +97,14 @@ pub(crate) fn requirements(method: Method, caller: &Caller) -> Requirements {
     }
 }
 
-/// What keeps the member from serving a client's call.
+/// Returns the condition that prevents the member from serving a client's call, if any.
 pub(crate) fn obstacle(
     shared: &ApiContext,
     method: Method,
     caller: &Caller,
 ) -> Option<UnavailableReason> {
-    // The stream may replace one that etcd would have kept, so it gets `no leader` no earlier.
+    // The call may reopen a diverted stream that etcd would have kept open. So it must not fail
+    // with `no leader` earlier than that stream would have.
     let may_have_moved = || {
         caller.moves_streams && shared.health_probe.is_some() && !shared.terminator.is_leader_lost()
     };
@@ -107,7 +113,8 @@ pub(crate) fn obstacle(
 }
 
 impl RpcTable {
-    /// The checks that come before each handler.
+    /// Runs the checks that precede every handler: the member's state, diversion, the rate limit
+    /// and the permission.
     async fn admit(
         &self,
         method: Method,
@@ -119,14 +126,15 @@ impl RpcTable {
             CallOrigin::Locks => self.shared.obstacle(Requirements::DATA),
         };
         match obstacle {
-            // No user can log in at such a member, and its status says how to replace it.
+            // Skip the permission check: no user can log in at an out-of-service member, and its
+            // status explains how to replace it.
             Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => {
                 return Ok(());
             }
             Some(obstacle) => return Err(error::of_obstacle(obstacle)),
             None => {}
         }
-        // These two are boxed, so that the futures of all calls stay small.
+        // The next two futures are boxed to keep the future of every call small.
         if let Some(demand) = demand {
             let timeout = self.shared.handle.config().request_timeout;
             Box::pin(self.shared.diversion.admit(method, caller, demand, timeout)).await?;
@@ -137,7 +145,8 @@ impl RpcTable {
         self.check_permission(needed(method), caller).await
     }
 
-    /// The permission for keys is checked where they are read or written.
+    /// Checks the permissions that do not depend on the request. Key permissions are checked where
+    /// the keys are read or written.
     async fn check_permission(
         &self,
         permission: RequiredPermission,
@@ -155,7 +164,8 @@ impl RpcTable {
         }
     }
 
-    /// As in etcd, a learner refuses a downgrade before it checks the caller.
+    /// Rejects a `Downgrade` action that learners do not serve. As in etcd, this happens before the
+    /// caller's permission is checked.
     fn reject_change_on_learner(&self, request: &pb::DowngradeRequest) -> Result<(), Status> {
         if compat::is_for_learners(request) {
             Ok(())
@@ -164,9 +174,9 @@ impl RpcTable {
         }
     }
 
-    /// Whether a call counts toward the rate of its user. A user at its limit keeps its leases and
-    /// can release what others wait for. An administrator can change the limits, also by the
-    /// actions of `Downgrade`.
+    /// Returns whether a call counts against its user's rate limit. The exemptions let a throttled
+    /// user keep its leases alive and release what others are waiting for, and let an administrator
+    /// change the limits through `Downgrade` actions.
     fn is_rate_limited(&self, method: Method) -> bool {
         let is_exempt = matches!(
             method,
@@ -184,29 +194,30 @@ impl RpcTable {
     }
 }
 
-/// Defines `needed` from the permission of each method. It is exported only for these tests:
+/// Defines the `needed` function from a list of methods and their permissions. The macro is
+/// exported only for these doc tests:
 ///
 /// ```
-/// # use api::Permission;
+/// # use api::RequiredPermission;
 /// enum Method { Put, Compact }
 /// api::permissions! { Put Keys; Compact Root; }
-/// assert_eq!(needed(Method::Put), Permission::Keys);
-/// assert_eq!(needed(Method::Compact), Permission::Root);
+/// assert_eq!(needed(Method::Put), RequiredPermission::Keys);
+/// assert_eq!(needed(Method::Compact), RequiredPermission::Root);
 /// ```
 ///
 /// A method that declares no permission does not compile:
 ///
 /// ```compile_fail,E0004
-/// # use api::Permission;
+/// # use api::RequiredPermission;
 /// enum Method { Put, Compact }
 /// api::permissions! { Put Keys; }
-/// assert_eq!(needed(Method::Put), Permission::Keys);
+/// assert_eq!(needed(Method::Put), RequiredPermission::Keys);
 /// ```
 #[doc(hidden)]
 #[macro_export]
 macro_rules! permissions {
     ($($method:ident $permission:ident;)*) => {
-        /// What a caller of the method needs.
+        /// Returns the permission that a caller of `method` needs.
         #[must_use]
         pub fn needed(method: Method) -> RequiredPermission {
             match method {
@@ -216,8 +227,8 @@ macro_rules! permissions {
     };
 }
 
-/// Implements the traits of the contract, and defines functions that depend on the method. A method
-/// that is missing in the table is a compile error.
+/// Generates the service trait implementations and the per-method lookup functions from the RPC
+/// table. A method that is missing from the table is a compile error.
 macro_rules! calls {
     ($(
         $service:ident {
@@ -234,7 +245,8 @@ macro_rules! calls {
     )*) => {
         permissions! { $($($method $permission;)*)* }
 
-        /// Whether every learner answers the method. One with `--learner-serves` answers all.
+        /// Returns whether every learner serves the method. A learner with `--learner-serves`
+        /// serves all methods.
         fn is_for_learners(method: Method) -> bool {
             match method {
                 $($(Method::$method => learner!($learner),)*)*
@@ -286,10 +298,13 @@ macro_rules! learner {
 }
 
 calls! {
-    // method, members that answer it, permission that it needs, handler: function of the contract
-    // A member that cannot serve diverts the calls with `needs`; see `diversion/demand.rs`.
-    // The check that follows `after` sees the request before the gate and the permission do.
-    // The functions after `plain` decode the answers of those with encoded records.
+    // Each row has: method, members that serve it, required permission, handler, and trait method.
+    //
+    // - `needs` classifies the request, so that an unhealthy member can divert it; see
+    //   `diversion/demand.rs`.
+    // - `after` names a check that runs before the admission and permission checks.
+    // - `plain` lists the trait methods that decode a "spliced" response, which carries records in
+    //   their stored wire format.
 
     Kv {
         KvRange any Keys kv.send_range needs range: range_spliced(pb::RangeRequest) -> SplicedRange;
@@ -445,8 +460,8 @@ calls! {
     };
 }
 
-/// Implements etcdd's later services, with rows as above. These calls do not count toward the rate
-/// of a user, so that an administrator can always change the limits.
+/// Implements etcdd's own services, with rows as above. These calls do not count against a user's
+/// rate limit, so that an administrator can always change the limits.
 macro_rules! own_calls {
     ($($service:ident {
         $($method:ident $learner:ident $permission:ident $($field:ident).+:

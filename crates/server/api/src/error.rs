@@ -1,7 +1,7 @@
-//! The gRPC status of each error, with etcd's code and text.
+//! Converts errors to gRPC statuses with etcd's codes and messages.
 //!
-//! Clients recognize errors by their texts, so the texts are a contract. They equal those of
-//! `ErrGRPC…` in etcd's client library.
+//! Clients recognize errors by their messages, so the messages are part of the API. They match the
+//! `ErrGRPC…` values in etcd's client library.
 
 use host::{Handle, TimeoutCause};
 use lifecycle::UnavailableReason;
@@ -16,7 +16,7 @@ use urls::{Scheme, Url};
 
 use crate::policy::ApiPolicy;
 
-/// Defines a function for each error that etcd has a name for.
+/// Defines a constructor for each error that has a named constant in etcd.
 macro_rules! known {
     ($($name:ident => $reason:ident,)*) => {
         $(pub(crate) fn $name() -> Status {
@@ -86,7 +86,8 @@ known! {
     wrong_downgrade_format => WrongDowngradeVersionFormat,
 }
 
-/// Defines a function for each error without a name in etcd: its name, code and text.
+/// Defines a constructor for each error that has no named constant in etcd, from a name, a code and
+/// a message.
 macro_rules! others {
     ($($name:ident => $code:ident $words:literal,)*) => {
         $(pub(crate) fn $name() -> Status {
@@ -125,8 +126,8 @@ others! {
     wrong_limit_argument => InvalidArgument "etcdd: expected an encoded change of limits",
 }
 
-/// The status for a peer URL that the members' transport cannot connect to. It adds the schemes
-/// that the transport supports to etcd's text.
+/// Returns the status for a peer URL that the peer transport cannot connect to. It appends the
+/// supported schemes to etcd's message.
 pub(crate) fn unsupported_peer_url(url: &Url, schemes: &[Scheme]) -> Status {
     let supported: Vec<String> = schemes.iter().map(|scheme| format!("{scheme}://")).collect();
     let (bad_urls, supported) = (member_bad_urls(), supported.join(" or "));
@@ -142,12 +143,14 @@ pub(crate) fn of_rejection(rejection: WriteRejection) -> Status {
     }
 }
 
-/// The status for a request that an open cluster does not accept.
+/// Returns the status for a request that is not allowed in a mixed cluster (one that etcd members
+/// can join).
 pub(crate) fn forbidden(why: Forbidden) -> Status {
     Status::failed_precondition(format!("etcdd: {why}"))
 }
 
-/// The status for enabling authentication beside a release of etcd that lacks a rule.
+/// Returns the status for an attempt to enable authentication while a member runs an etcd release
+/// that lacks `rule`.
 pub(crate) fn outdated_etcd(member: NodeId, release: [u16; 3], rule: ApplyRule) -> Status {
     let dotted = |[major, minor, patch]: [u16; 3]| format!("{major}.{minor}.{patch}");
     let upgrade = rule.first_release(release).map_or("a newer version".to_owned(), dotted);
@@ -158,7 +161,8 @@ pub(crate) fn outdated_etcd(member: NodeId, release: [u16; 3], rule: ApplyRule) 
     ))
 }
 
-/// The status for enabling authentication while a member of an open cluster does not answer.
+/// Returns the status for an attempt to enable authentication while a member of a mixed cluster is
+/// unreachable.
 pub(crate) fn unknown_member_version(member: NodeId) -> Status {
     Status::failed_precondition(format!(
         "etcdd: cannot enable authentication, because member {member} does not answer and may run \
@@ -166,7 +170,8 @@ pub(crate) fn unknown_member_version(member: NodeId) -> Status {
     ))
 }
 
-/// The status for a grant whose effect in etcd depends on the order of a role's permissions.
+/// Returns the status for a permission grant whose effect in etcd depends on the order of the
+/// role's permissions.
 pub(crate) fn ambiguous_grant() -> Status {
     Status::failed_precondition(
         "etcdd: etcd may keep the role's former access to this range, because the role is large \
@@ -175,7 +180,7 @@ pub(crate) fn ambiguous_grant() -> Status {
     )
 }
 
-/// The status for a refusal by the state machine.
+/// Returns the status for a command that the state machine has refused.
 pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     match refusal {
         Refusal::AlarmAction | Refusal::Unsupported => unknown_action(),
@@ -198,18 +203,19 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Status {
     }
 }
 
-/// The status for a request that is not executed, because its answer has too many records.
+/// Returns the status for a request that was not executed, because its response would be too large.
 pub(crate) fn response_too_large() -> Status {
     exceeds_response_limit("the answer would be")
 }
 
-/// The status for a request that was executed, and whose answer has too many records.
+/// Logs a warning, and returns the status for a request that was executed, but whose response is
+/// too large to send.
 pub(crate) fn response_dropped() -> Status {
     tracing::warn!("a request was executed, but its answer is too large");
     exceeds_response_limit("the request was executed, but its answer is")
 }
 
-/// Clients do not retry after the code of this status.
+/// Builds the status for an oversized response, with a code that clients do not retry.
 fn exceeds_response_limit(what: &str) -> Status {
     let limit = state::RESPONSE_BYTES_MAX >> 20;
     Status::resource_exhausted(format!(
@@ -217,7 +223,7 @@ fn exceeds_response_limit(what: &str) -> Status {
     ))
 }
 
-/// The status for a refusal that concerns users, roles or permissions.
+/// Returns the status for a refusal that concerns users, roles or permissions.
 fn of_auth(refusal: auth::AuthRefusal) -> Status {
     match refusal {
         auth::AuthRefusal::Denied => permission_denied(),
@@ -240,14 +246,13 @@ fn of_auth(refusal: auth::AuthRefusal) -> Status {
     }
 }
 
-/// The status for an invalid request.
+/// Returns the status for an invalid request.
 pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
     match invalid {
         InvalidRequest::DuplicateKey => duplicate_key(),
         InvalidRequest::EmptyKey => empty_key(),
-        // etcd's text for an operation without content.
+        // etcd returns this error for an empty operation.
         InvalidRequest::EmptyOperation => key_not_found(),
-        // etcd accepts such a key.
         InvalidRequest::LeaseProvided => lease_provided(),
         InvalidRequest::SortOption => invalid_sort_option(),
         InvalidRequest::TooManyOperations => too_many_operations(),
@@ -255,11 +260,11 @@ pub(crate) fn of_invalid(invalid: InvalidRequest) -> Status {
     }
 }
 
-/// The status for an error of the member.
+/// Converts a member's error to a gRPC status.
 ///
-/// A request that is refused because too many wait gets the status `busy`. etcd lets such
-/// requests wait, and its clients retry after the code `Unavailable`. After `too_many_requests`,
-/// Go's client would end all its watches, and would not retry a read.
+/// A request that is rejected because too many are queued gets the `busy` status, whose code
+/// `Unavailable` makes clients retry. etcd would let such a request wait. The `too_many_requests`
+/// status would make the Go client cancel all its watches, and not retry a read.
 pub fn of_host(error: host::Error) -> Status {
     match error {
         host::Error::BadTransferee => bad_leader_transferee(),
@@ -284,9 +289,9 @@ pub fn of_host(error: host::Error) -> Status {
     }
 }
 
-/// The status for a command that failed. etcd's proposals wait for a leader until their deadline,
-/// so this reports a deadline if there was no leader. Like etcd, this refuses commands when too
-/// many are committed and not applied.
+/// Returns the status for a failed proposal. etcd's proposals wait for a leader until their
+/// deadline, so a missing leader is reported as an exceeded deadline. As in etcd,
+/// `too_many_requests` reports that too many entries are committed but not yet applied.
 pub(crate) fn of_proposal(error: host::Error) -> Status {
     match error {
         host::Error::NoLeader => deadline_exceeded(),
@@ -295,8 +300,8 @@ pub(crate) fn of_proposal(error: host::Error) -> Status {
     }
 }
 
-/// The status for a linearizable read that failed. etcd gives the same status whether there was a
-/// leader or not.
+/// Returns the status for a failed linearizable read. etcd reports a timeout whether or not there
+/// was a leader.
 pub(crate) fn of_read(error: host::Error) -> Status {
     match error {
         host::Error::NoLeader => timed_out(),
@@ -304,12 +309,14 @@ pub(crate) fn of_read(error: host::Error) -> Status {
     }
 }
 
-/// The status for a write that has failed because of a fault of the member's journal, if it has.
-/// A write that was proposed before the fault may still be applied.
+/// Returns the status for a write that failed because of a fault in the journal (the external log,
+/// such as PostgreSQL), or `None` if the cause is something else. A write that was proposed before
+/// the fault may still be applied.
 pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> {
     let fault = handle.journal_refusal()?;
     match error {
-        // Clients retry after `Unavailable` until their deadline, and do not show the text.
+        // Avoid `Unavailable`: clients would retry until their deadline, and never show the
+        // message.
         host::Error::NoLeader => Some(of_obstacle(UnavailableReason::Journal(fault))),
         host::Error::TimedOut(_) => {
             Some(Status::unavailable(format!("etcdd: {fault}; the write may still be applied")))
@@ -318,17 +325,18 @@ pub(crate) fn of_journal(handle: &Handle, error: host::Error) -> Option<Status> 
     }
 }
 
-/// The refusal of a call that has had no effect. Its client repeats it, also if it writes.
+/// Returns the status that diverts a call to another member. The client retries even a write, so
+/// the call must have had no effect.
 pub(crate) fn diverted() -> Status {
     Status::unavailable(proto::DIVERTED)
 }
 
-/// The refusal of a member whose data is wrong.
+/// Returns the status of a member that is out of service because its data is corrupt.
 pub(crate) fn out_of_service() -> Status {
     Status::unavailable(format!("{}: see `etcdctl endpoint status`", proto::OUT_OF_SERVICE))
 }
 
-/// The refusal of a member that cannot serve.
+/// Returns the status for a call that the member currently cannot serve.
 pub(crate) fn of_obstacle(obstacle: UnavailableReason) -> Status {
     match obstacle {
         UnavailableReason::Journal(fault) => Status::failed_precondition(format!("etcdd: {fault}")),
@@ -338,7 +346,7 @@ pub(crate) fn of_obstacle(obstacle: UnavailableReason) -> Status {
     }
 }
 
-/// Like [`of_proposal`], but names a fault of the journal.
+/// Like [`of_proposal`], but also explains a journal fault or a command level that is too low.
 pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
     if error == host::Error::NotCapable && ApiPolicy::of(handle).has_command_levels {
         let is_bootstrapping = handle.peek(state::Published::is_undecided);
@@ -347,14 +355,14 @@ pub(crate) fn of_write(handle: &Handle, error: host::Error) -> Status {
     of_journal(handle, error).unwrap_or_else(|| of_proposal(error))
 }
 
-/// Like [`of_read`], but names a fault of the journal.
+/// Like [`of_read`], but also explains a journal fault.
 pub(crate) fn of_linearize(handle: &Handle, error: host::Error) -> Status {
     let is_timeout = matches!(error, host::Error::TimedOut(_));
     let cause = if is_timeout { host::Error::NoLeader } else { error };
     of_journal(handle, cause).unwrap_or_else(|| of_read(error))
 }
 
-/// The status for a transfer of leadership that failed.
+/// Returns the status for a failed leadership transfer.
 pub(crate) fn of_transfer(error: host::Error) -> Status {
     match error {
         host::Error::TimedOut(_) => leader_transfer_timed_out(),
@@ -362,7 +370,7 @@ pub(crate) fn of_transfer(error: host::Error) -> Status {
     }
 }
 
-/// The text of an error on etcd's HTTP pages, which is the text alone.
+/// Returns an error as etcd's HTTP endpoints show it: the message without the code.
 pub(crate) fn http_body(status: &Status) -> String {
     status.message().to_owned()
 }
@@ -374,7 +382,7 @@ mod tests {
 
     use super::{of_host, of_proposal, of_read};
 
-    /// Errors that go away by themselves: too many requests, a stop, or no leader.
+    /// Errors that clear up on their own: overload, shutdown, or a missing leader.
     const TRANSIENT: [Error; 9] = [
         Error::LeaderChanged,
         Error::NoLeader,
@@ -387,9 +395,9 @@ mod tests {
         Error::Unhealthy,
     ];
 
-    /// etcd's Go client retries reads and resumes watches only after these codes. If it knows an
-    /// error's text, it uses the code in its own table instead. That table has another code for the
-    /// text `etcdserver: too many requests`.
+    /// etcd's Go client retries reads and resumes watches only after `Unavailable`. If it
+    /// recognizes an error message, it takes the code from its own table instead, and that table
+    /// has a different code for `etcdserver: too many requests`.
     #[test]
     fn transient_errors_get_a_status_that_clients_retry() {
         for error in TRANSIENT {
@@ -400,7 +408,7 @@ mod tests {
         }
     }
 
-    /// etcd's answers. A command that may be in the log must not be retried.
+    /// A command that may already be in the log must not be retried, so the statuses match etcd's.
     #[test]
     fn proposal_errors_match_etcd() {
         let refused = |error| {

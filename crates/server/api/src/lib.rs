@@ -1,45 +1,46 @@
-//! A running member as an implementation of etcd's client API, and the member's own HTTP pages.
+//! Implements etcd's client API and the HTTP endpoints on top of a running member.
 //!
 //! ```text
-//!   front ends, embedded clients ──► the table: gate, permission ──► handlers ──► host::Handle
-//!   client port ──► pages: /version, /health, /livez, /readyz, /metrics ──────────►  │
-//!   peer port  ───► pages: /members, /version ────────────────────────────────────►  │
-//!   answers, and errors in etcd's words ◄────────────────────────────────────────────┘
+//!   front ends, embedded clients ──► RPC table: gate, permission ──► handlers ──► host::Handle
+//!   client port ──► HTTP: /version, /health, /livez, /readyz, /metrics ───────────►  │
+//!   peer port  ───► HTTP: /members, /version ─────────────────────────────────────►  │
+//!   responses, and errors with etcd's codes and messages ◄───────────────────────────┘
 //! ```
 //!
-//! The answers are those that etcd gives, so that its clients notice no difference. This is the
-//! only crate that turns the member's errors into statuses with etcd's texts.
+//! The responses match etcd's, so that its clients notice no difference. This is the only crate
+//! that converts the member's errors to gRPC statuses with etcd's messages.
 //!
 //! # Permissions
 //!
-//! 1. `shared/identify.rs` finds the user by its token or certificate, and puts it into the
-//!    command's header.
-//! 2. `state` checks a command when it applies it. All members agree, because users and roles are
-//!    replicated.
-//! 3. A read is checked on the published state that it reads.
+//! 1. `shared/identify.rs` identifies the user from the token or the client certificate, and puts
+//!    the user name into the command's header.
+//! 2. `state` checks a command's permissions when it applies the command. All members reach the
+//!    same result, because users and roles are replicated.
+//! 3. A read's permissions are checked against the same published state that it reads from.
 //!
 //! # Client failover
 //!
-//! 1. `host` probes the member with reads of its own, and asks its peers if one is late.
-//!    `lifecycle` decides whether the member is fit.
-//! 2. If not, `admission/diversion.rs` rejects calls before their handlers run, provided that the
-//!    client retries them. It ends streams only for clients that opt in.
+//! 1. `host` probes the member with periodic linearizable reads, and queries the peers if a probe
+//!    is late. From the results, `lifecycle` decides whether the member is healthy.
+//! 2. If it is unhealthy, `admission/diversion.rs` rejects calls before their handlers run,
+//!    provided that the client will retry them. Streams are closed only for clients that opt in.
 //!
 //! # Invariants
 //!
-//! - Every call passes the checks of its row in `calls.rs`, whichever front end it comes from.
-//!   `service/v2/rights.rs` has the checks of the v2 API.
-//! - A request is checked before the member receives it, in etcd's order.
-//! - Reads that may wait for the disk run on threads for blocking calls. Only reads of a few
-//!   records run on the connection's thread.
-//! - Answers and changes take room in the budget of the caller's connection. A client that does not
-//!   read only delays itself.
-//! - Reads, proposals and logins of clients wait for their turn, and reads take their memory from
-//!   the member's budget before they collect records (`shared/fair_scheduling.rs`).
+//! - Every call passes the checks that `calls.rs` lists for its method, regardless of the front
+//!   end. The checks for the v2 API are in `service/v2/permissions.rs`.
+//! - A request is validated before the member receives it, in the same order as in etcd.
+//! - Reads that may block on the disk run on the blocking thread pool. Only reads of a few records
+//!   run on the connection's thread.
+//! - Responses and watch events count against the memory budget of the caller's connection. A
+//!   client that stops reading delays only itself.
+//! - Client reads, proposals and logins wait in fair queues, and reads reserve memory from the
+//!   member's budget before they collect records (`shared/fair_scheduling.rs`).
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Raft, disks, sockets, and which parts and front ends the member uses.
+//! This crate knows nothing about Raft, disks or sockets, or about which components and front ends
+//! the member uses.
 //!
 //! # Where to start
 //!

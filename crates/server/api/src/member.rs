@@ -1,4 +1,5 @@
-//! What a member offers to its program: its services, its pages, and the hooks for front ends.
+//! [`Api`], the crate's entry point. It builds a member's services, its HTTP routers, and the hooks
+//! for its front ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,8 +47,8 @@ use crate::shared::logins::Logins;
 use crate::shared::{ApiContext, Options};
 use crate::telemetry::activity;
 
-/// As in etcd, a stopping member lets lock and election calls finish. The rest of the request
-/// timeout is left for deleting the keys of those that still wait.
+/// How long a stopping member lets lock and election calls continue, as etcd does. The rest of the
+/// request timeout is left for deleting the keys of the callers that are still waiting.
 const LOCK_STOP_DELAY: Duration = Duration::from_secs(5);
 
 /// The API of a member. Cheap to clone.
@@ -61,8 +62,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// The API of this member. All streams end when `stopping` becomes true, because they would not
-    /// end by themselves. This must be called on a runtime.
+    /// Creates the API of a member. Streams do not end on their own, so they are all closed when
+    /// `stopping` becomes true. Must be called within a Tokio runtime.
     #[must_use]
     pub fn new(
         handle: Handle,
@@ -88,37 +89,38 @@ impl Api {
         }
     }
 
-    /// The same API, whose metrics show these facts.
+    /// Sets the build information and feature gates that the metrics report.
     #[must_use]
     pub fn with_facts(mut self, facts: BuildInfo) -> Self {
         self.http.build_info = Arc::new(facts);
         self
     }
 
-    /// The same API, whose failed health checks say what the member waits for before it serves.
+    /// Makes failed health checks report what the member is still waiting for before it serves
+    /// clients.
     #[must_use]
     pub fn with_wait(mut self, wait: watch::Receiver<Option<String>>) -> Self {
         self.http.startup_status = Some(wait);
         self
     }
 
-    /// The same API, whose metrics also show what this function adds.
+    /// Registers a callback that adds further metrics to `/metrics`.
     #[must_use]
     pub fn with_metrics(mut self, show: impl Fn(&mut Page) + Send + Sync + 'static) -> Self {
         Arc::make_mut(&mut self.http.extra_metrics).push(Arc::new(show));
         self
     }
 
-    /// The same API, which answers all calls while this member is a learner, and then counts as
-    /// ready. Services, hooks and pages that were made before keep refusing.
+    /// Lets this member serve all calls, and report itself as ready, while it is a learner.
+    /// Services, hooks and routers that were created earlier are not affected.
     #[must_use]
     pub fn with_serving_learner(mut self) -> Self {
         self.http.shared.learner_serves = true;
         self
     }
 
-    /// The same API, which sends clients to other members while this one cannot serve. This must be
-    /// called on a runtime.
+    /// Enables client failover: while this member is unhealthy, it diverts clients to other
+    /// members. Must be called within a Tokio runtime.
     #[must_use]
     pub fn with_diversion(mut self) -> Self {
         let (ApiContext { handle, diversion, .. }, mut task) =
@@ -139,29 +141,29 @@ impl Api {
         self.with_metrics(move |page| metrics_source.add_metrics(page))
     }
 
-    /// The same API, which reports the times of revisions from this map.
+    /// Sets the map from which the History service reports the times of revisions.
     #[must_use]
     pub fn with_times(mut self, times: Arc<Mutex<TimeMap>>) -> Self {
         self.times = times;
         self
     }
 
-    /// The same API, which records the calls of clients in this log.
+    /// Records client calls in this audit log.
     #[must_use]
     pub fn with_audit_log(mut self, log: Arc<AuditLog>) -> Self {
         self.http.shared.audit_log = Some(Arc::clone(&log));
         self.with_metrics(move |page| log.add_metrics(page))
     }
 
-    /// The same API, whose metrics name no users and no prefixes.
+    /// Omits user names and key prefixes from the metrics.
     #[must_use]
     pub fn without_tenant_metrics(mut self) -> Self {
         self.http.hides_tenants = true;
         self
     }
 
-    /// The same API with locks and elections. `over` makes them from the member's other services.
-    /// Without this, their calls are not supported.
+    /// Enables the lock and election services, which are otherwise unsupported. `over` builds them
+    /// on top of the member's other services.
     #[must_use]
     pub fn with_locks(mut self, over: impl FnOnce(Services) -> Services) -> Self {
         let Services { election, lock, .. } = over(self.build_services(CallOrigin::Locks));
@@ -169,14 +171,15 @@ impl Api {
         self
     }
 
-    /// The same API with the calls of the autopilot. They need the role `root`.
+    /// Enables the service of the autopilot, which manages members, certificates and backups. Its
+    /// calls require the `root` role.
     #[must_use]
     pub fn with_autopilot(mut self, autopilot: Arc<dyn Autopilot>) -> Self {
         self.extensions.autopilot = autopilot;
         self
     }
 
-    /// The same API for a cluster with its own CA. Its secrets and its users stay protected while
+    /// Marks the cluster as having its own CA. Its secrets and its users then stay protected while
     /// authentication is disabled.
     #[must_use]
     pub fn with_own_ca(mut self) -> Self {
@@ -184,7 +187,8 @@ impl Api {
         self
     }
 
-    /// The services for the member's own work. Each call is made as the user `root`.
+    /// Returns services for the member's internal tasks. Every call runs as `root`, and is not
+    /// audited.
     #[must_use]
     pub fn services_as_root(&self) -> Services {
         let mut api = self.clone();
@@ -193,46 +197,46 @@ impl Api {
         api.services()
     }
 
-    /// The member as an implementation of the contract. It checks each call and its permission.
+    /// Returns the services for clients. They validate each call and check its permissions.
     #[must_use]
     pub fn services(&self) -> Services {
         self.build_services(CallOrigin::Client)
     }
 
-    /// The member as the store of the v2 API. It checks each call and its permission. This must be
-    /// called on a runtime.
+    /// Returns the store behind the v2 API. It validates each call and checks its permissions. Must
+    /// be called within a Tokio runtime.
     #[must_use]
     pub fn v2_store(&self) -> Arc<dyn services::v2::Store> {
         Arc::new(MemberV2Store::new(self.http.shared.clone()))
     }
 
-    /// The hooks for the member's front ends. They count the traffic of clients for `etcdctl top`.
+    /// Returns the hooks for the member's front ends. They count client traffic for `etcdctl top`.
     #[must_use]
     pub fn hooks(&self) -> Arc<dyn Hooks> {
         Arc::new(self.http.shared.clone())
     }
 
-    /// The pages for clients: the version, the health checks and the metrics.
+    /// Returns the HTTP router for the client port: the version, the health checks and the metrics.
     pub fn http(&self) -> Router {
         routes::client_router(self.http.clone())
     }
 
-    /// The pages for monitoring: the health checks and the metrics.
+    /// Returns the HTTP router for monitoring: the health checks and the metrics.
     pub fn checks(&self) -> Router {
         routes::monitoring_router(self.http.clone())
     }
 
-    /// The pages for other members. The transport's own services are separate.
+    /// Returns the HTTP router for the peer port. It does not include the transport's own services.
     pub fn peers(&self) -> Router {
         routes::peer_router(self.http.shared.clone())
     }
 
-    /// The text of the page `/metrics`.
+    /// Renders the body of `/metrics`.
     pub async fn metrics_text(&self) -> String {
         metrics_text(&self.http).await
     }
 
-    /// The value of `raft.status` in `/debug/vars`. It is `null` if the node does not answer.
+    /// Returns the value of `raft.status` in `/debug/vars`, or `null` if the node does not respond.
     pub async fn raft_status(&self) -> Value {
         raft_status(&self.http.shared).await.unwrap_or_default()
     }
@@ -240,7 +244,8 @@ impl Api {
     fn build_services(&self, origin: CallOrigin) -> Services {
         let mut shared = self.http.shared.clone();
         if origin == CallOrigin::Locks {
-            // Such a call may have written already, so its client must not repeat it.
+            // Disable diversion: a lock or election call may have written already, so its client
+            // must not retry it.
             shared.diversion = Arc::default();
             shared.terminator.stop_delay = Some(LOCK_STOP_DELAY);
         }

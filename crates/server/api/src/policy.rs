@@ -1,24 +1,30 @@
-//! How the API behaves in an open cluster and with a journal. No other module asks for these.
+//! The API behavior that depends on the kind of cluster: whether it is mixed (etcd members can
+//! join), and whether it keeps its log in an external journal such as PostgreSQL. Other modules
+//! consult [`ApiPolicy`] instead of testing for these cases.
 
 use host::Handle;
 use state::{Published, Version};
 
-/// The choices for one call. An operator can open or close the cluster between two calls.
+/// The behavior that applies to one call. An operator can switch between a mixed and an etcdd-only
+/// cluster at any time, so do not cache it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ApiPolicy {
-    /// The version of etcd that can be a member.
+    /// The etcd version that may join the cluster, or `None` in an etcdd-only cluster.
     pub(crate) admitted_etcd: Option<Version>,
-    /// Whether all members apply commands about users alike. Releases of etcd differ in that.
+    /// Whether all members apply auth commands identically. etcd releases differ in how they apply
+    /// them.
     pub(crate) has_uniform_auth: bool,
-    /// Whether the index in a simple token is that of its login. etcd names the entry before it.
+    /// Whether a simple token contains the Raft index of its own login entry. etcd uses the index
+    /// of the preceding entry.
     pub(crate) has_exact_token_index: bool,
     /// Whether the v2 store keeps the history that its watchers need.
     pub(crate) has_v2_history: bool,
     /// Whether `upgrade finish` can raise the command level.
     pub(crate) has_command_levels: bool,
-    /// Whether followers ask for a promotion over HTTP, as those that run etcd do.
+    /// Whether followers forward learner promotions over HTTP, as etcd followers do.
     pub(crate) promotes_over_http: bool,
-    /// Whether a running member can be repaired. With a journal, an empty directory does that.
+    /// Whether a running member can be repaired. With a journal, a member is repaired by starting
+    /// it with an empty data directory instead.
     pub(crate) repairs_online: bool,
 }
 

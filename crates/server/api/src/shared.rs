@@ -1,4 +1,5 @@
-//! The state and the functions that all services share.
+//! [`ApiContext`], which gives all request handlers access to the member: proposals, reads and
+//! response headers.
 
 pub(crate) mod audit_record;
 pub(crate) mod fair_scheduling;
@@ -40,45 +41,45 @@ use crate::telemetry::api_metrics::ApiMetrics;
 /// The limits and timeouts of the API.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Operations in one list of a transaction: `--max-txn-ops`.
+    /// The maximum number of operations in one list of a transaction: `--max-txn-ops`.
     pub txn_ops_max: usize,
-    /// Bytes of one command: `--max-request-bytes`.
+    /// The maximum size of one command: `--max-request-bytes`.
     pub request_bytes_max: usize,
-    /// The election timeout. Streams check for a leader this often.
+    /// The election timeout, which is also the interval at which streams check for a leader.
     pub election_timeout: Duration,
-    /// Reads that take longer are logged: `--warning-apply-duration`, because etcd counts reads as
-    /// applied requests.
+    /// Reads that take longer than this are logged. The flag is `--warning-apply-duration`, because
+    /// etcd counts reads as applied requests.
     pub slow_read: Duration,
-    /// The schemes of URLs that the members' transport can connect to.
+    /// The URL schemes that the peer transport supports.
     pub peer_schemes: &'static [Scheme],
 }
 
-/// The bytes that a message may have in addition to its command. etcd's value.
+/// How much larger than its command a message may be. etcd uses the same value.
 const FRAMING_BYTES_MAX: usize = 512 << 10;
 
 impl Options {
-    /// The largest message that is accepted. Responses of watchers that are at least as large may
-    /// be split.
+    /// Returns the size of the largest accepted message. Watch responses of at least this size may
+    /// be fragmented.
     #[must_use]
     pub fn message_bytes_max(&self) -> usize {
         self.request_bytes_max.saturating_add(FRAMING_BYTES_MAX)
     }
 }
 
-/// What all services and pages share. Cheap to clone.
+/// The state shared by all services and HTTP endpoints. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ApiContext {
     pub(crate) handle: Handle,
     pub(crate) options: Options,
-    /// Whether this member answers all calls while it is a learner.
+    /// Whether this member serves all calls while it is a learner.
     pub(crate) learner_serves: bool,
-    /// Whether all calls are those of the member itself.
+    /// Whether the calls come from the member itself, and so run as `root`.
     pub(crate) acts_as_root: bool,
-    /// Whether the cluster is from `etcdd init`.
+    /// Whether the cluster has its own CA, created by `etcdd init`.
     pub(crate) has_own_ca: bool,
     pub(crate) terminator: StreamTerminator,
     pub(crate) diversion: Arc<Diversion>,
-    /// The task that sets the fitness in `diversion`, if clients are diverted.
+    /// The task that reports the member's health to `diversion`, if client failover is enabled.
     pub(crate) health_probe: Option<Arc<JoinSet<()>>>,
     pub(crate) logins: Arc<Logins>,
     pub(crate) queues: Arc<AdmissionQueues>,
@@ -122,19 +123,19 @@ impl ApiContext {
         }
     }
 
-    /// What keeps this member from serving a call with this need.
+    /// Returns the condition that prevents this member from meeting `need`, if any.
     #[inline]
     pub(crate) fn obstacle(&self, need: Requirements) -> Option<UnavailableReason> {
         let is_limited_learner = need.voter && !self.learner_serves && self.is_learner();
         ServingStatus { is_limited_learner, ..self.handle.condition(need) }.unavailable_reason(need)
     }
 
-    /// Refuses a call with this need, if there is an obstacle.
+    /// Fails if this member currently cannot meet `need`.
     pub(crate) fn require(&self, need: Requirements) -> Result<(), Status> {
         self.obstacle(need).map_or(Ok(()), |obstacle| Err(error::of_obstacle(obstacle)))
     }
 
-    /// Whether this member is a learner.
+    /// Returns whether this member is a learner.
     pub(crate) fn is_learner(&self) -> bool {
         let id = self.handle.identity().node;
         self.handle.peek(|state| state.conf_state.learners.contains(&id))
@@ -144,19 +145,19 @@ impl ApiContext {
         ApiPolicy::of(&self.handle)
     }
 
-    /// The leader, if this member knows one.
+    /// Returns the leader, if this member knows of one.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.handle.leading().leadership.leader
     }
 
-    /// A header with the newest revision that can be read here.
+    /// Returns a response header with the latest revision that is readable on this member.
     pub(crate) fn header(&self) -> ResponseHeader {
         let published = self.handle.published();
         let revision = published.snapshot.revision().0;
         ResponseHeader { revision, ..self.header_of(&published) }
     }
 
-    /// A header without a revision.
+    /// Returns a response header with the term of `published`, and no revision.
     fn header_of(&self, published: &Published) -> ResponseHeader {
         let identity = self.handle.identity();
         ResponseHeader {
@@ -167,20 +168,19 @@ impl ApiContext {
         }
     }
 
-    /// A header without a revision, as changes of members have it.
+    /// Returns a response header without a revision, as used for membership changes.
     pub(crate) fn header_without_revision(&self) -> ResponseHeader {
         self.handle.peek(|state| self.header_of(state))
     }
 
-    /// Adds the ids of the cluster and this member, and the term, to a header that has only a
-    /// revision.
+    /// Adds the cluster ID, the member ID and the term to a header that has only a revision.
     pub(crate) fn fill_header(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
         *header = Some(ResponseHeader { revision, ..self.header_without_revision() });
     }
 
-    /// Proposes a command, and waits until it is applied. It waits in no queue; the commands of
-    /// clients use [`propose_for`](Self::propose_for).
+    /// Proposes a command, and waits until it is applied. This bypasses the fair queue; client
+    /// commands use [`propose_for`](Self::propose_for).
     #[inline]
     pub(crate) fn propose(
         &self,
@@ -192,7 +192,7 @@ impl ApiContext {
                 Either::Left(ready(Err(self.tenants.reject_write(&quota))))
             }
             Ok(verdict) => Either::Left(ready(Ok(verdict))),
-            // Boxed, because it happens seldom and its future is large.
+            // Boxed, because this path is rare and its future is large.
             Err(error) => Either::Right(Box::pin(async move { Err(self.fail_write(error).await) })),
         })
     }
@@ -215,8 +215,8 @@ impl ApiContext {
         self.handle.peek(|state| admit(state, write)).map_err(error::of_rejection)
     }
 
-    /// Raises an alarm, so that all members know that this one is full. The client gets its refusal
-    /// even if that fails.
+    /// Raises the NOSPACE alarm, so that all members know that this one is full. A failure is only
+    /// logged, because the client's request is rejected either way.
     async fn raise_no_space_alarm(&self) {
         let alarm = AlarmRequest {
             member_id: self.handle.identity().node.0,
@@ -229,19 +229,19 @@ impl ApiContext {
         }
     }
 
-    /// Waits until reads on this member see every write that was completed before.
+    /// Waits until reads on this member see every write that completed before this call.
     pub(crate) async fn linearize(&self) -> Result<(), Status> {
         self.handle.linearize().await.map_err(|why| error::of_linearize(&self.handle, why))
     }
 
-    /// Like [`linearize`](Self::linearize), for a call that changes nothing. Its client may be sent
-    /// to another member meanwhile.
+    /// Like [`linearize`](Self::linearize), for a read-only call, which may be diverted to another
+    /// member while it waits.
     pub(crate) async fn linearize_for(&self, caller: &Caller) -> Result<(), Status> {
         self.diversion.unless_stuck(caller, self.linearize()).await
     }
 
-    /// Runs a read that may wait for the disk, on a thread for blocking calls. It waits in no fair
-    /// queue; the reads of clients use [`read_for`](Self::read_for) or [`collect`](Self::collect).
+    /// Runs a read that may block on the disk, on the blocking thread pool. This bypasses the fair
+    /// queues; client reads use [`read_for`](Self::read_for) or [`collect`](Self::collect).
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
@@ -259,8 +259,8 @@ impl ApiContext {
     }
 }
 
-/// Takes the answer out of an outcome, or returns an error if the answer was too large. An outcome
-/// of another kind than its command is a bug.
+/// Extracts the response from a command's outcome, or returns an error if the response was dropped
+/// for its size. Panics if the outcome does not match the command, which is a bug.
 macro_rules! expect_outcome {
     ($outcome:expr, $kind:ident) => {
         match $outcome {

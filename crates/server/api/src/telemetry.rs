@@ -1,4 +1,5 @@
-//! What calls report: traffic for `etcdctl top`, span attributes, metrics and slow-read logs.
+//! Telemetry for API calls: traffic statistics for `etcdctl top`, span attributes, metrics and
+//! slow-read logs.
 
 pub(crate) mod activity;
 pub(crate) mod api_metrics;

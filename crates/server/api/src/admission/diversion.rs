@@ -1,14 +1,15 @@
-//! Sends clients to other members while this one is not [fit](ServingHealth).
+//! Client failover: diverts clients to other members while this member is unhealthy (see
+//! [`ServingHealth`]).
 //!
-//! The member cannot know whether a client has another endpoint, so all of this must be harmless
-//! for a client that has none:
+//! The member cannot know whether a client has another endpoint, so diversion must be harmless for
+//! a client that has none:
 //!
-//! - Only calls that the client [retries] are refused. **A write is refused only before its handler
-//!   runs**, so the retry cannot apply it twice.
-//! - Go's client gives up after 100 attempts. A call that keeps [returning](returns) is therefore
-//!   admitted, and waits as it would in etcd.
-//! - Streams end only if the client has opted in. To reopen a stream, Go's client needs a login,
-//!   which needs a quorum, and it resumes quiet watchers at revisions that may be compacted.
+//! - A call is rejected only if the [client retries](client_retries) it. **A write is rejected only
+//!   before its handler runs**, so the retry cannot apply it twice.
+//! - etcd's Go client gives up after 100 attempts. A call that [keeps coming back](retry_tracker)
+//!   is therefore admitted, and waits as it would in etcd.
+//! - Streams are closed only if the client has opted in. To reopen a stream, the Go client must log
+//!   in, which needs a quorum, and it resumes idle watchers at revisions that may be compacted.
 
 pub(crate) mod demand;
 mod retry_tracker;
@@ -32,27 +33,29 @@ use self::demand::RequestDemand;
 use self::retry_tracker::{CallAttempt, RetryProgress, RetryTracker};
 use crate::error;
 
-/// A client that has returned so often probably has no other endpoint. It is asked to connect anew,
-/// because a gateway or a load balancer may be in between.
+/// A client that has retried here this much probably has no other endpoint. It is asked to
+/// reconnect, because a gateway or a load balancer in between may then choose another member.
 const RECONNECT_AFTER: RetryProgress =
     RetryProgress { age: Duration::from_millis(100), attempts: 6 };
 
-/// A call that has returned so often is admitted. With three endpoints, chance brings back one call
-/// in 40 million for as many attempts. The time is enough for a new connection.
+/// A call that has been retried here this much is admitted. With three endpoints, only one call in
+/// 40 million lands on this member that many times by chance. The duration leaves enough time to
+/// open a new connection.
 const ADMIT_AFTER: RetryProgress = RetryProgress { age: Duration::from_millis(500), attempts: 16 };
 
-/// For this long, streams that return end at once, so that all find another endpoint.
+/// During this period, reopened streams are closed immediately, so that they all get to another
+/// endpoint.
 const STREAM_REJECTION_PERIOD: Duration = Duration::from_secs(1);
 
-/// The longest life of a stream that keeps returning. It still ends, because the streams of one
-/// machine cannot be told apart, and this one may have another endpoint.
+/// The longest time for which a repeatedly reopened stream stays open. It is closed eventually,
+/// because streams from one host cannot be told apart, and this one may have another endpoint.
 const STREAM_LIFETIME_MAX: Duration = Duration::from_secs(5);
 
-/// A drained member lets younger connections be. They may have come back for lack of another
-/// member, and each handshake delays the client's calls.
+/// A drained member does not ask connections younger than this to reconnect. They may have come
+/// back because there is no other member, and each handshake delays the client's calls.
 const DRAINED_CONNECTION_AGE: Duration = Duration::from_secs(5);
 
-/// Whether the client retries this call after [`proto::DIVERTED`].
+/// Returns whether the client retries this call after a [`proto::DIVERTED`] error.
 pub(crate) fn client_retries(method: Method, caller: &Caller) -> bool {
     match caller.failover {
         Failover::Unknown => false,
@@ -61,22 +64,25 @@ pub(crate) fn client_retries(method: Method, caller: &Caller) -> bool {
     }
 }
 
-/// Completes with the status that ends a stream.
+/// A future that completes when a stream should move to another member, with the status to close it
+/// with.
 pub(crate) type DiversionFuture = Pin<Box<dyn Future<Output = Status> + Send + Sync>>;
 
-/// The member's fitness, and the clients that it has sent away. The default is fit.
+/// Tracks the member's health and the calls that it has diverted. The default state is healthy.
 #[derive(Default)]
 pub(crate) struct Diversion {
-    /// Whether the member is not fit. Each call reads this.
+    /// Whether the member is unhealthy. Every call reads this flag, so it is kept outside the
+    /// channel.
     is_active: AtomicBool,
     health: watch::Sender<ServingHealth>,
-    /// Wakes the reads that wait when the member gets stuck.
+    /// Wakes pending reads when the member stops making progress.
     became_stuck: Notify,
     retries: Mutex<RetryTracker>,
     diverted_count: AtomicU64,
 }
 
 impl Diversion {
+    /// Updates the member's health, and logs when diversion starts or stops.
     pub(crate) fn set_health(&self, health: ServingHealth) {
         let previous = self.health();
         if health == previous {
@@ -88,7 +94,7 @@ impl Diversion {
             self.became_stuck.notify_waiters();
         }
         if let Some(problem) = health.problem() {
-            // A member catches up at the end of each partition.
+            // Every partition ends with the member catching up, so that transition is not logged.
             if (previous, health) != (ServingHealth::Partitioned, ServingHealth::Behind)
                 && previous.problem() != Some(problem)
             {
@@ -113,13 +119,13 @@ impl Diversion {
         page.add("etcdd_diverted_total", &[], self.diverted_count.load(Ordering::Relaxed));
     }
 
-    /// Whether [`admit`](Self::admit) must see the calls of this caller.
+    /// Returns whether this caller's calls must go through [`admit`](Self::admit).
     #[inline]
     pub(crate) fn applies_to(&self, caller: &Caller) -> bool {
         caller.failover != Failover::Unknown && self.is_active.load(Ordering::Relaxed)
     }
 
-    /// Refuses a call that has not begun, if another member would serve it better.
+    /// Rejects a call before it starts, if another member would serve it better.
     pub(crate) async fn admit(
         &self,
         method: Method,
@@ -132,7 +138,8 @@ impl Diversion {
         }
         let attempt = CallAttempt::of_call(method, caller, demand.digest);
         let streak = self.record_attempt(attempt, caller);
-        // Only Go's client returns by chance. The others have tried all their endpoints.
+        // Only the Go client can land here again by chance. Any other client has already tried all
+        // its endpoints.
         let has_no_alternative = match caller.failover {
             Failover::NextEndpoint => streak.reaches(ADMIT_AFTER),
             _ => streak.age >= ADMIT_AFTER.age,
@@ -141,18 +148,20 @@ impl Diversion {
             return Err(self.reject());
         }
         self.retries.lock().expect_retry(attempt, Instant::now() + request_timeout);
-        // The node would forward a write when it hears the leader again, and lose it if the other
-        // direction does not work yet.
+        // Hold the call until the partition ends. Otherwise the node would forward a write as soon
+        // as it hears from the leader, and lose it if the outbound direction is still down.
         let mut health = self.subscribe();
         let reconnected = health.wait_for(|health| *health != ServingHealth::Partitioned);
         timeout(request_timeout, reconnected).await.map(drop).map_err(|_| match method {
             Method::KvRange | Method::KvRangeStream => error::timed_out(),
-            // This is etcd's status for a write that it has not proposed. Go's client retries it.
+            // etcd returns this status for a write that it has not proposed. The Go client retries
+            // it.
             _ => error::deadline_exceeded(),
         })
     }
 
-    /// Waits for a step of a call that only reads, unless the member falls behind meanwhile.
+    /// Awaits one step of a read-only call, but diverts the call if the member stops making
+    /// progress meanwhile.
     pub(crate) async fn unless_stuck(
         &self,
         caller: &Caller,
@@ -167,8 +176,9 @@ impl Diversion {
         }
     }
 
-    /// The end of a stream that this caller opens. Unless it has opted in, it keeps the stream
-    /// for at least as long as it would with etcd, which exits if its disk is full.
+    /// Returns a future that completes when this caller's stream should move to another member. A
+    /// caller that has not opted in keeps the stream at least as long as it would with etcd, which
+    /// exits when its disk is full.
     pub(crate) fn divert_stream(
         self: &Arc<Self>,
         method: Method,
@@ -197,7 +207,8 @@ impl Diversion {
         })
     }
 
-    /// Steers Go's client to another member in ways that its application does not see.
+    /// Asks the Go client to reconnect if this member is drained, or if it has no leader and the
+    /// client has opted in to stream failover. The client's application does not notice.
     pub(crate) fn redirect(&self, caller: &Caller, obstacle: Option<UnavailableReason>) {
         let is_drained = self.health() == ServingHealth::Drained
             && caller.connection.opened.elapsed() >= DRAINED_CONNECTION_AGE;
@@ -206,11 +217,12 @@ impl Diversion {
         }
     }
 
-    /// Asks Go's client to reconnect, so that a load balancer can choose another member. Its open
-    /// calls and streams continue. Its round robin restarts at a random endpoint, so doing this
-    /// after each failed call would bring more calls to this member.
+    /// Asks the Go client to reconnect, so that a load balancer can choose another member. Open
+    /// calls and streams continue. Reconnecting restarts the client's round robin at a random
+    /// endpoint, so doing it after every failed call would bring more calls to this member.
     fn request_reconnect(&self, caller: &Caller) {
-        // If the quorum is lost, a load balancer has no healthy member for a new connection.
+        // If the cluster has lost its quorum, a load balancer has no healthy member for a new
+        // connection.
         let is_safe = self.health() != ServingHealth::Partitioned || caller.moves_streams;
         if caller.failover == Failover::NextEndpoint && is_safe {
             caller.connection.dismiss();
@@ -218,7 +230,8 @@ impl Diversion {
     }
 
     fn record_attempt(&self, attempt: CallAttempt, caller: &Caller) -> RetryProgress {
-        // An attempt that cannot be recorded could be refused for ever.
+        // If the tracker is full, treat the call as retried past all limits. Otherwise it could be
+        // rejected forever.
         let saturated = RetryProgress { age: Duration::MAX, attempts: u32::MAX };
         let streak = self.retries.lock().record(attempt, Instant::now()).unwrap_or(saturated);
         if streak.reaches(RECONNECT_AFTER) {

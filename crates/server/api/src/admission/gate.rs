@@ -1,5 +1,8 @@
-//! Refuses calls that this member cannot answer at present. The table checks every call here. A
-//! front end does so in addition before it reads a message, with the headers of the call.
+//! Rejects calls that this member currently cannot serve, for example because it is a learner or
+//! has no leader.
+//!
+//! A front end runs this check on a call's headers, before it reads the request message. The RPC
+//! table in `calls.rs` checks every call for the same conditions.
 
 use axum::http::HeaderMap;
 use lifecycle::UnavailableReason;
@@ -9,7 +12,8 @@ use tonic::Status;
 
 use crate::error;
 
-/// Refuses a call that meets an obstacle, or has an invalid header.
+/// Rejects a call if `obstacle` prevents the member from serving it, or if its client version
+/// header is invalid.
 pub(crate) fn admit(
     method: Method,
     headers: &HeaderMap,
@@ -17,7 +21,7 @@ pub(crate) fn admit(
 ) -> Result<(), Status> {
     let version = metadata(headers, GO_CLIENT_HEADER);
     let is_malformed = version.is_some_and(|version| str::from_utf8(version.as_bytes()).is_err());
-    // The order is etcd's. It decides the error when several checks fail.
+    // The checks run in etcd's order, which decides the error when several of them fail.
     match obstacle {
         Some(UnavailableReason::OutOfService) if method == Method::MaintenanceStatus => Ok(()),
         Some(UnavailableReason::OutOfService) if version.is_some() => Err(error::diverted()),

@@ -1,7 +1,9 @@
-//! The queues in which reads, proposals and logins wait for their turn.
+//! Limits how many reads, proposals and logins run at once, and queues the rest fairly among
+//! clients.
 //!
-//! Each kind of work has a [`ConcurrencyLimiter`] with a capacity. Work beyond it waits in a fair queue.
-//! Keep-alives, health checks, raft, and what the member proposes itself use no lane.
+//! Each kind of work has its own [`ConcurrencyLimiter`]. A request holds a [`QueuePermit`] while it
+//! runs, and waits in a fair queue if the limiter is at capacity. Keep-alives, health checks, Raft
+//! traffic and the member's own proposals bypass the limiters.
 
 mod window;
 
@@ -19,46 +21,49 @@ use tokio::sync::{Semaphore, oneshot};
 
 use self::window::AdaptiveWindow;
 
-/// The least weight of the proposals in flight. This is enough for 1,000 small puts, and little
-/// enough to be committed in about 10 ms, for which a quiet client's write or read may wait.
+/// The minimum size of the proposal window, which limits the bytes of proposals in flight. It fits
+/// 1,000 small puts, and commits in about 10 ms, which is how long a quiet client's write or read
+/// may have to wait.
 const WINDOW_BYTES_MIN: usize = 1 << 20;
 
-/// The leader's room for uncommitted entries must hold so many windows. Each member has one, and
-/// may exceed it by a proposal.
+/// The leader's limit for uncommitted entries must fit this many windows. Each member has one
+/// window, and may exceed it by one proposal.
 const WINDOWS_PER_LEADER: usize = 32;
 
-/// Further weight for clients that have no proposal in flight. Their writes wait only for the
-/// proposals in flight, and not for a turn before that.
+/// Extra window capacity for clients that have no proposal in flight. Their writes skip the queue,
+/// and wait only behind the proposals that are already in flight.
 const WINDOW_SPARE_BYTES: usize = WINDOW_BYTES_MIN / 4;
 
-/// The weight of a proposal besides its bytes, for ordering and applying it.
+/// The weight added to each proposal's size, for the cost of ordering and applying it.
 pub(crate) const PROPOSAL_OVERHEAD_BYTES: usize = 512;
 
-/// If this many requests wait in a lane, it accepts only one of each connection. This many
-/// proposals take about a second.
+/// Once this many requests wait for a limiter, it queues only one request per connection.
+/// Committing this many proposals takes about a second.
 const WAITING_MAX: usize = if cfg!(test) { 4 } else { 65_536 };
 
-/// What a read or a login is charged until its time is known, in microseconds.
+/// The provisional cost of a read or a login until its duration is known, in microseconds.
 const COST_ESTIMATE_US: u64 = 1_000;
 
-/// The lanes of a member.
+/// A member's concurrency limiters, one for each kind of work.
 pub(crate) struct AdmissionQueues {
-    /// Reads that end within some milliseconds, or give up.
+    /// Reads that finish or give up within a few milliseconds.
     pub(crate) short_reads: Arc<ConcurrencyLimiter>,
-    /// All other reads. One client's reads leave a processor free.
+    /// All other reads. A single client's reads leave one CPU free.
     pub(crate) long_reads: Arc<ConcurrencyLimiter>,
     pub(crate) proposals: Arc<ConcurrencyLimiter>,
-    /// Hashes of passwords, on as many processors as `identity` uses for them.
+    /// Password hashing, limited to the number of CPUs that `identity` uses for it.
     pub(crate) logins: Arc<ConcurrencyLimiter>,
-    /// Hashes of the store run one at a time, so that they leave the threads for reads to others.
+    /// Store hashes run one at a time, so that the read threads stay available for other requests.
     pub(crate) hashes: Arc<Semaphore>,
-    /// The most bytes with which the writes in flight that were not measured can answer.
+    /// The worst-case total response size of the in-flight writes whose responses were not measured
+    /// in advance.
     pub(crate) unmeasured_bytes: AtomicU64,
     hasher: RandomState,
 }
 
 impl AdmissionQueues {
-    /// Both lanes of reads together stay within the `reads_max` reads that the member runs at once.
+    /// Creates the limiters. Short and long reads together stay within `reads_max`, the number of
+    /// reads that the member runs at once.
     pub(crate) fn new(reads_max: usize, uncommitted_bytes_max: usize) -> Self {
         let extra_max =
             (uncommitted_bytes_max / WINDOWS_PER_LEADER).saturating_sub(WINDOW_BYTES_MIN);
@@ -80,8 +85,9 @@ impl AdmissionQueues {
         }
     }
 
-    /// The flow of a call. Its client is the user, or else the name in the certificate, or else the
-    /// address without the port. `user` is empty if there is none.
+    /// Returns the fair-queue flow of a call. The client is identified by its user name, or else by
+    /// its certificate's common name, or else by its IP address. `user` is empty if there is no
+    /// user.
     pub(crate) fn flow(&self, caller: &Caller, user: &str) -> ClientFlow {
         let name = Some(user).filter(|user| !user.is_empty()).or_else(|| caller.certified_user());
         let address = caller.connection.address.filter(|_| name.is_none());
@@ -90,26 +96,30 @@ impl AdmissionQueues {
     }
 }
 
-/// What a request costs its client.
+/// How the fair queue charges a client for a request.
 #[derive(Clone, Copy)]
 enum CostModel {
-    /// The duration of its turn.
+    /// By how long the request holds its permit.
     Time,
+    /// By the request's weight.
     Weight,
 }
 
-/// Limits the weight of the requests that have their turn.
+/// Limits the total weight of running requests, and queues the others fairly.
 pub(crate) struct ConcurrencyLimiter {
-    /// A turn begins while the load is below this. Its own weight does not matter.
+    /// A permit is granted while `load` is below this capacity, regardless of the request's own
+    /// weight.
     capacity: usize,
-    /// Adds to the capacity.
+    /// Additional capacity that adapts to the commit latency.
     adaptive: AdaptiveWindow,
-    /// Further capacity for clients that have no turn.
+    /// Additional capacity for clients that hold no permit.
     spare: usize,
     cost_model: CostModel,
+    /// The total weight of the outstanding permits.
     load: AtomicUsize,
-    /// The length of the queue. A request sets this and then reads the load; a turn that ends
-    /// lowers the load and then reads this. So one of them sees the other.
+    /// The queue length. A new request stores this field and then reads `load`; a released permit
+    /// lowers `load` and then reads this field. So at least one sees the other, and no wakeup is
+    /// lost.
     waiting: AtomicUsize,
     queue: Mutex<FairQueue<PermitWaiter>>,
 }
@@ -119,13 +129,14 @@ struct PermitWaiter {
     sender: oneshot::Sender<QueuePermit>,
 }
 
-/// A part of a lane's capacity, until this is dropped.
+/// A share of a limiter's capacity, released on drop.
 pub(crate) struct QueuePermit {
     limiter: Arc<ConcurrencyLimiter>,
     weight: usize,
-    /// The load when the turn began.
+    /// The limiter's load when this permit was granted.
     load_ahead: usize,
-    /// `None` if the request has not passed the queue. Boxed, so that futures stay small.
+    /// The request's fair-queue entry and its start time, or `None` if it bypassed the queue. Boxed
+    /// to keep futures small.
     queued: Option<Box<(RunningRequest, Instant)>>,
 }
 
@@ -134,7 +145,8 @@ impl ConcurrencyLimiter {
         Self::adaptive(capacity, spare, cost_model, 0)
     }
 
-    /// A lane whose capacity can grow by `extra_max`; see [`QueuePermit::record_commit`].
+    /// Creates a limiter whose capacity can grow by up to `extra_max`; see
+    /// [`QueuePermit::record_commit`].
     fn adaptive(
         capacity: usize,
         spare: usize,
@@ -158,8 +170,8 @@ impl ConcurrencyLimiter {
         self.capacity + self.adaptive.bytes()
     }
 
-    /// A turn, if the lane has room and no request waits. This takes no lock, and charges no
-    /// client.
+    /// Returns a permit if there is free capacity and no request is waiting. This fast path takes
+    /// no lock, and charges no client.
     pub(crate) fn try_acquire(self: &Arc<Self>, weight: usize) -> Option<QueuePermit> {
         if self.waiting.load(SeqCst) > 0 {
             return None;
@@ -170,7 +182,7 @@ impl ConcurrencyLimiter {
         (load < self.capacity()).then_some(permit)
     }
 
-    /// Waits for a turn; `None` if too many requests wait.
+    /// Waits for a permit. Returns `None` if too many requests are already waiting.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         flow: ClientFlow,
@@ -193,9 +205,10 @@ impl ConcurrencyLimiter {
         permit.await.ok()
     }
 
-    /// Gives turns to requests that wait, while there is room.
+    /// Grants permits to waiting requests while there is free capacity.
     fn dispatch(self: &Arc<Self>) {
-        // The lock is free here, because a turn that its request no longer wants takes it.
+        // The queue must be unlocked here: if the request was canceled, its permit is dropped, and
+        // that takes the lock.
         while let Some((sender, permit)) = self.grant_next() {
             drop(sender.send(permit));
         }
@@ -224,7 +237,8 @@ impl ConcurrencyLimiter {
 }
 
 impl QueuePermit {
-    /// Ends the turn of a proposal that has succeeded in this time.
+    /// Releases the permit of a committed proposal, and adapts the window to the proposal's
+    /// latency.
     pub(crate) fn record_commit(self, latency: Duration) {
         self.limiter.adaptive.record_commit(self.weight, self.load_ahead, latency);
     }
@@ -260,7 +274,7 @@ mod tests {
 
     type PendingPermit<'a> = Pin<Box<dyn Future<Output = Option<QueuePermit>> + 'a>>;
 
-    /// A request of this client that has to wait.
+    /// Queues a request for this client, and asserts that it has to wait.
     fn waiting(limiter: &Arc<ConcurrencyLimiter>, client: u64) -> PendingPermit<'_> {
         let mut pending = Box::pin(limiter.acquire(ClientFlow::new(client, client), 1));
         assert!((&mut pending).now_or_never().is_none());

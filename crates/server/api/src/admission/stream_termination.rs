@@ -1,5 +1,5 @@
-//! When the server ends a client's stream: when the member stops or leaves service, or when the
-//! cluster has no leader and the client asked to be told.
+//! Decides when the server closes a client's stream: when the member stops or goes out of service,
+//! or when the cluster has no leader and the client requires one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use tonic::Status;
 
 use crate::error;
 
-/// Successive checks without a leader after which it counts as lost, one per election timeout.
-/// etcd's number.
+/// The leader counts as lost after this many consecutive checks without one. There is one check per
+/// election timeout. etcd uses the same number.
 const LEADERLESS_CHECKS: u32 = 3;
 
-/// Decides when streams end. Checks for a leader as long as this or a clone exists.
+/// Signals streams when they must close. It polls for a leader until its last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct StreamTerminator {
-    /// How long watch streams continue after the member was asked to stop.
+    /// How long watch streams stay open after the member is asked to stop.
     pub(crate) stop_delay: Option<Duration>,
     stopping: watch::Receiver<bool>,
     leader_lost: watch::Receiver<bool>,
@@ -29,29 +29,30 @@ pub(crate) struct StreamTerminator {
     _task: Arc<LeaderCheckTask>,
 }
 
-/// The conditions that end one stream.
+/// Tells one stream when it must close.
 pub(crate) struct StreamEndSignal {
     stopping: watch::Receiver<bool>,
     out_of_service: watch::Receiver<bool>,
-    /// `None` if the client did not ask to be told.
+    /// `None` if the client does not require a leader.
     leader_lost: Option<watch::Receiver<bool>>,
 }
 
-/// The task that checks for a leader. Dropping this ends the task.
+/// The task that polls for a leader. It is aborted on drop.
 struct LeaderCheckTask(JoinHandle<()>);
 
-/// The checks for a leader.
+/// Detects the loss of the leader from periodic checks.
 #[derive(Default)]
 struct LeaderMonitor {
-    /// The successive checks that have found none.
+    /// The number of consecutive checks that found no leader.
     leaderless_checks: u32,
-    /// Signals each check at which the leader counts as lost. That ends the streams that are open
-    /// then. A later stream is not affected, because a leader may have been elected before it.
+    /// Notified by each check at which the leader counts as lost, which closes the streams that are
+    /// open at that moment. A stream opened later is not affected, because a leader may have been
+    /// elected in between.
     leader_lost: watch::Sender<bool>,
 }
 
 impl StreamTerminator {
-    /// Starts to check for a leader, on the runtime that this is called from.
+    /// Spawns the task that polls for a leader, on the current Tokio runtime.
     pub(crate) fn new(
         handle: Handle,
         election_timeout: Duration,
@@ -81,12 +82,12 @@ impl StreamTerminator {
         }
     }
 
-    /// Whether the last check has ended the streams that require a leader.
+    /// Returns whether the last check closed the streams that require a leader.
     pub(crate) fn is_leader_lost(&self) -> bool {
         *self.leader_lost.borrow()
     }
 
-    /// The conditions that end a stream of this caller.
+    /// Returns the signal that closes a stream of this caller.
     pub(crate) fn signal_for(&self, caller: &Caller) -> StreamEndSignal {
         let leader_lost = caller.requires_leader.then_some(&self.leader_lost);
         StreamEndSignal::new(&self.stopping, &self.out_of_service, leader_lost)
@@ -95,7 +96,8 @@ impl StreamTerminator {
 
 impl LeaderMonitor {
     fn check(&mut self, has_leader: impl FnOnce() -> bool) {
-        // The check holds the channel's lock, so no stream begins between the check and its signal.
+        // The check runs under the channel's lock, so no stream can open between the check and its
+        // notification.
         self.leader_lost.send_if_modified(|is_lost| {
             self.leaderless_checks =
                 if has_leader() { 0 } else { LEADERLESS_CHECKS.min(self.leaderless_checks + 1) };
@@ -118,7 +120,7 @@ impl StreamEndSignal {
         Self { stopping: stopping.clone(), out_of_service: out_of_service.clone(), leader_lost }
     }
 
-    /// Fails if [`wait`](Self::wait) would return at once.
+    /// Fails if [`wait`](Self::wait) would return immediately.
     pub(crate) fn check(&self) -> Result<(), Status> {
         if *self.stopping.borrow() {
             Err(error::stopped())
@@ -131,13 +133,13 @@ impl StreamEndSignal {
         }
     }
 
-    /// Waits until the stream must end, and returns the reason.
+    /// Waits until the stream must close, and returns the reason.
     pub(crate) async fn wait(&mut self) -> Status {
         let Self { stopping, out_of_service, leader_lost } = self;
         let lost = async {
             let lost = leader_lost.as_mut()?;
             lost.changed().await.ok()?;
-            // A further call gives the same reason.
+            // Keep the notification pending, so that later calls return the same reason.
             lost.mark_changed();
             Some(())
         };

@@ -1,5 +1,5 @@
-//! What this member counts for the limits of tenants: the calls and the watchers of users, and the
-//! refusals.
+//! Enforces per-user rate limits and watcher limits on this member, and counts rejections,
+//! including those by prefix quotas, for the metrics.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,22 +12,23 @@ use proto::limits::{LimitList, PrefixQuota};
 use tokio::time::Instant;
 use tonic::Status;
 
-/// A user that has been idle can make the calls of this span at once.
+/// An idle user can spend this much time's worth of its rate limit in one burst.
 const BURST: Duration = Duration::from_secs(1);
 
-/// The counts of this member. Those of a limit that was deleted are dropped by
-/// [`retain`](Self::retain).
+/// This member's usage and rejection counters. [`retain`](Self::retain) drops the counters of
+/// deleted limits.
 #[derive(Default)]
 pub(crate) struct TenantLimiter {
     users: Mutex<HashMap<String, UserCounts>>,
-    /// The watchers of each user that has any. They are counted without a limit, too, so that a new
-    /// limit includes them.
+    /// The number of watchers of each user that has any. Users without a limit are counted too, so
+    /// that a new limit covers their existing watchers.
     watchers: Arc<WatchersByUser>,
-    /// The refused writes of each prefix.
+    /// The number of rejected writes for each prefix quota.
     rejected_writes: Mutex<BTreeMap<Bytes, u64>>,
 }
 
-/// Counts as a watcher of a user until it is dropped. The default counts for no user.
+/// Counts one watcher against a user's limit until it is dropped. The default value belongs to no
+/// user.
 #[derive(Debug, Default)]
 pub(crate) struct WatcherSlot(Option<(Arc<WatchersByUser>, String)>);
 
@@ -35,15 +36,15 @@ type WatchersByUser = Mutex<HashMap<String, u64>>;
 
 #[derive(Default)]
 struct UserCounts {
-    /// When the admitted calls would have ended if they had come evenly at the allowed rate. This
-    /// is the generic cell rate algorithm.
+    /// The theoretical arrival time of the generic cell rate algorithm (GCRA): when the admitted
+    /// calls would have finished if they had arrived evenly at the allowed rate.
     busy_until: Option<Instant>,
     rejected_requests: u64,
     rejected_watchers: u64,
 }
 
 impl TenantLimiter {
-    /// Admits a call of a user that may make so many in a second.
+    /// Admits a call, unless the user would exceed `per_second` calls per second.
     pub(crate) fn admit(&self, user: &str, per_second: u64, now: Instant) -> Result<(), Status> {
         let cost = BURST.checked_div(u32::try_from(per_second).unwrap_or(u32::MAX));
         let is_admitted = self.with_counts(user, |counts| {
@@ -56,7 +57,7 @@ impl TenantLimiter {
         if is_admitted { Ok(()) } else { Err(over_limit(user, per_second, "requests per second")) }
     }
 
-    /// Counts a new watcher of a user that may have so many.
+    /// Counts a new watcher, unless the user already has `max` watchers.
     pub(crate) fn add_watcher(&self, user: &str, max: Option<u64>) -> Result<WatcherSlot, Status> {
         let mut watchers = self.watchers.lock();
         let count = watchers.get(user).copied().unwrap_or(0);
@@ -69,7 +70,7 @@ impl TenantLimiter {
         Ok(WatcherSlot(Some((Arc::clone(&self.watchers), user.to_owned()))))
     }
 
-    /// Drops the counts of all limits but these.
+    /// Drops the counters of all limits that are not in `limits`.
     pub(crate) fn retain(&self, limits: &LimitList) {
         let LimitList { quotas, users, .. } = limits;
         self.users
@@ -79,7 +80,7 @@ impl TenantLimiter {
         self.rejected_writes.lock().retain(|prefix, _| exists(prefix));
     }
 
-    /// Adds the usage and the refusals of these limits to the page of metrics.
+    /// Adds the usage and the rejection count of each limit to the metrics.
     pub(crate) fn add_metrics(&self, limits: &LimitList, page: &mut Page) {
         self.retain(limits);
         for quota in &limits.quotas {
@@ -110,7 +111,7 @@ impl TenantLimiter {
         }
     }
 
-    /// Adds the refusals of all these limits together, without prefixes and names.
+    /// Adds only the total rejection counts to the metrics, without prefix or user labels.
     pub(crate) fn add_total_metrics(&self, limits: &LimitList, page: &mut Page) {
         self.retain(limits);
         page.add(
@@ -124,7 +125,7 @@ impl TenantLimiter {
         page.add("etcdd_user_refusals_total", &[], per_user.sum::<u64>());
     }
 
-    /// Counts a write that would exceed this quota, and returns its status.
+    /// Counts a write that would exceed this quota, and returns the error for the client.
     #[cold]
     pub(crate) fn reject_write(&self, quota: &PrefixQuota) -> Status {
         *self.rejected_writes.lock().entry(quota.prefix.clone()).or_default() += 1;

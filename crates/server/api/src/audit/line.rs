@@ -1,4 +1,5 @@
-//! Writes the JSON of a record. Each audited put runs this, so it builds no tree of values.
+//! Writes an audit record as a line of JSON. This runs for every audited put, so it writes bytes
+//! directly instead of building a JSON value.
 
 use std::cell::RefCell;
 use std::time::SystemTime;
@@ -7,18 +8,19 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 
-/// Keys and names that are longer in JSON are truncated, so that a record has a bounded size.
+/// Keys and names with a longer JSON encoding are truncated, so that a record has a bounded size.
 pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// The room for the record of a put with a key of Kubernetes.
+/// The initial capacity of a line, enough for a put with a typical Kubernetes key.
 const TYPICAL_LINE_BYTES: usize = 384;
 
 thread_local! {
-    /// The last Unix time that was formatted, and its text.
+    /// The most recently formatted Unix time in seconds, and its text.
     static CACHED_SECOND: RefCell<(u64, String)> = const { RefCell::new((u64::MAX, String::new())) };
 }
 
-/// A line, or some of its fields. Each field is followed by a comma.
+/// A JSON line under construction, or a list of fields to append to one. Each field is followed by
+/// a comma.
 #[derive(Debug, Default)]
 pub(crate) struct JsonLine(Vec<u8>);
 
@@ -41,17 +43,18 @@ impl JsonLine {
         line
     }
 
-    /// Adds text from a client. Bytes that are not UTF-8 go into `<name>_base64`, as in an export.
+    /// Adds a field with untrusted text from a client. Bytes that are not UTF-8 go into a
+    /// `<name>_base64` field instead, as in an export.
     pub(crate) fn text(&mut self, name: &str, bytes: &[u8]) {
         self.text_with_limit(name, bytes, TEXT_BYTES_MAX);
     }
 
-    /// Like [`text`](Self::text), with another limit for the encoded value.
+    /// Like [`text`](Self::text), but truncates the encoded value to `limit` bytes.
     pub(crate) fn text_with_limit(&mut self, name: &str, bytes: &[u8], limit: usize) {
         let head = &bytes[..bytes.len().min(limit)];
         let is_plain =
             |byte: &u8| (b' '..=b'~').contains(byte) & (*byte != b'"') & (*byte != b'\\');
-        // The cut may have split a character.
+        // Truncation may have split a UTF-8 character.
         let valid = head.utf8_chunks().next().map_or("", |chunk| chunk.valid());
         let is_text =
             valid.len() == head.len() || head.len() < bytes.len() && head.len() - valid.len() < 4;
@@ -72,7 +75,7 @@ impl JsonLine {
         }
     }
 
-    /// Adds text that needs no escaping.
+    /// Adds a string field whose value needs no escaping.
     #[inline]
     pub(crate) fn literal(&mut self, name: &str, literal: &str) {
         self.open_field(name, "\"");
@@ -102,8 +105,8 @@ impl JsonLine {
         self.open_field(name, if value { "true," } else { "false," });
     }
 
-    /// Adds a list with an object for each item, as long as the line stays within `limit` bytes.
-    /// Returns how many items it has left out.
+    /// Adds an array with one object per item, for as long as the line stays within `limit` bytes.
+    /// Returns the number of omitted items.
     pub(crate) fn objects<T>(
         &mut self,
         name: &str,
@@ -153,8 +156,9 @@ impl JsonLine {
     }
 }
 
-/// Escapes all but printable ASCII, so that a key can neither forge a line nor control a terminal.
-/// Stops at `limit` bytes, and also returns how many bytes of the text it has taken.
+/// Escapes everything except printable ASCII, so that a key can neither forge a line nor control a
+/// terminal. Stops at `limit` output bytes. Returns the escaped text and the number of input bytes
+/// consumed.
 fn escape_json(text: &str, limit: usize) -> (String, usize) {
     let escape = |unit: &mut u16| match u8::try_from(*unit).map(char::from) {
         Ok(quote @ ('"' | '\\')) => format!("\\{quote}"),

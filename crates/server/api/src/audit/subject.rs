@@ -1,4 +1,5 @@
-//! What a record says about each request. An RPC whose request is missing here does not compile.
+//! Selects the fields of each request that go into its audit record. An RPC whose request type is
+//! missing here does not compile.
 
 use bytes::Bytes;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -14,21 +15,22 @@ use services::Messages;
 use self::KeyOperation::{Compare, Delete, Get, Lock, Put, Watch};
 use super::line::{JsonLine, TEXT_BYTES_MAX};
 
-/// The longest common name, serial number or token ID. A longer name may be a whole join token.
+/// The longest common name, serial number or token ID. A longer name is not logged, because it may
+/// be a complete join token.
 const REVOKED_BYTES_MAX: usize = 64;
 
-/// When a call is logged. A denied call always is.
+/// Decides when a call is logged. Denied calls are always logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AuditClass {
     /// A write, a login, a snapshot or an administrative change.
     Always,
-    /// A read. It is logged on request.
+    /// A read, which is logged only if the filter includes reads.
     Read,
-    /// A probe or a keep-alive.
+    /// A health probe or a keep-alive, which is logged only if it is denied.
     IfDenied,
 }
 
-/// What a call does with a key.
+/// The operation that a call performs on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyOperation {
     Compare,
@@ -39,30 +41,31 @@ pub(crate) enum KeyOperation {
     Watch,
 }
 
-/// A key or a range in a record.
+/// A key or a key range that a call accesses.
 #[derive(Debug)]
 pub(crate) struct KeyAccess {
     pub(crate) operation: KeyOperation,
     pub(crate) key: Bytes,
     pub(crate) range_end: Bytes,
-    /// The number of keys that a deletion has removed.
+    /// For a deletion, the number of keys removed.
     pub(crate) deleted: Option<i64>,
 }
 
-/// The parts of a request that are logged.
+/// The fields of a request that go into its audit record.
 #[derive(Debug)]
 pub(crate) struct AuditSubject {
     pub(crate) class: AuditClass,
     pub(crate) keys: Vec<KeyAccess>,
-    /// IDs, numbers and fixed words.
+    /// IDs, numbers and constant strings, which are always safe to log.
     pub(crate) details: JsonLine,
-    /// Text from the client, by field. It may be a mistyped secret unless the call has succeeded.
+    /// Free text from the client, with field names. Unless the call succeeds, such text may be a
+    /// mistyped secret.
     pub(crate) texts: Vec<(&'static str, Vec<u8>)>,
     /// The lease that the call revokes.
     pub(crate) revoked_lease: Option<i64>,
-    /// The keys of a transaction depend on its result.
+    /// The transaction, kept until its result shows which keys it accessed.
     pub(crate) txn: Option<pb::TxnRequest>,
-    /// The name in a login.
+    /// The unverified user name in a login request.
     pub(crate) claimed_user: Option<String>,
 }
 
@@ -115,7 +118,8 @@ impl AuditSubject {
         self
     }
 
-    /// Adds the keys of the branches that ran. Without a response, it adds all keys.
+    /// Adds the keys of the comparisons and of the branch that ran. Without a response, adds the
+    /// keys of both branches.
     pub(crate) fn add_txn(&mut self, txn: &pb::TxnRequest, response: Option<&TxnResponse>) {
         for compare in &txn.compare {
             self.range(Compare, &compare.key, &compare.range_end);
@@ -145,7 +149,7 @@ impl AuditSubject {
     }
 
     pub(crate) fn text(&mut self, name: &'static str, text: impl AsRef<[u8]>) -> &mut Self {
-        // One more byte shows that it is truncated.
+        // Keep one byte more than the limit, so that the line writer marks the text as truncated.
         let truncated = text.as_ref().iter().take(TEXT_BYTES_MAX + 1).copied();
         self.texts.extend(Some((name, Vec::from_iter(truncated))).filter(|it| !it.1.is_empty()));
         self
@@ -164,7 +168,7 @@ impl AuditSubject {
         if id == 0 { self } else { self.literal("lease", &format!("{id:016x}")) }
     }
 
-    /// A URL can contain a password before its host.
+    /// Adds peer URLs without the `user:password@` that may precede the host.
     fn peer_urls(&mut self, urls: &[String]) -> &mut Self {
         self.text(
             "peer_urls",
@@ -173,7 +177,8 @@ impl AuditSubject {
     }
 }
 
-/// Implements [`Audited`]. A row has the class, the requests, and what it copies from them.
+/// Implements [`Audited`]. Each row has the audit class, the request types, and an expression that
+/// copies their fields.
 macro_rules! subjects {
     ($it:ident, $subject:ident; $($class:ident $($request:ty),+ => $fill:expr;)*) => {
         $($(impl Audited for $request {

@@ -1,4 +1,4 @@
-//! The page `/metrics`.
+//! The Prometheus `/metrics` endpoint, and the state that it shares with the health endpoints.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -21,41 +21,41 @@ use crate::telemetry::api_metrics::ApiMetrics;
 const PROMETHEUS_CONTENT_TYPE: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8; escaping=underscores");
 
-/// The state of the pages for clients and for monitoring. Cheap to clone.
+/// The state of the client and monitoring endpoints. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct HttpState {
     pub(crate) shared: ApiContext,
-    /// Whether the metrics leave out users and prefixes.
+    /// Whether the metrics omit user names and key prefixes.
     pub(crate) hides_tenants: bool,
-    /// What the member waits for before it serves clients.
+    /// Describes what the member is still waiting for before it serves clients.
     pub(crate) startup_status: Option<watch::Receiver<Option<String>>>,
     pub(crate) build_info: Arc<BuildInfo>,
-    /// The figures of front ends, and others that the member does not know.
+    /// Sources of additional metrics, such as the front ends.
     pub(crate) extra_metrics: Arc<Vec<MetricsSource>>,
 }
 
-/// Adds figures to the page of metrics.
+/// A callback that adds metrics to the `/metrics` response.
 type MetricsSource = Arc<dyn Fn(&mut Page) + Send + Sync>;
 
-/// Facts about the program that the page shows.
+/// Build information and feature gates, which are exported as metrics.
 #[derive(Clone, Debug, Default)]
 pub struct BuildInfo {
     /// The feature gates.
     pub features: Vec<FeatureGate>,
-    /// The version of the language's runtime, as `--version` shows it.
+    /// The language runtime's version, as `--version` shows it.
     pub runtime: &'static str,
-    /// The release of etcdd, and its commit after a `+` if that is known.
+    /// The etcdd release, followed by `+` and the commit if that is known.
     pub release: &'static str,
 }
 
 /// A feature gate.
 #[derive(Clone, Copy, Debug)]
 pub struct FeatureGate {
-    /// Its name.
+    /// The feature's name.
     pub name: &'static str,
-    /// Its stage, in capitals.
+    /// The feature's maturity stage, in upper case.
     pub stage: &'static str,
-    /// Whether it is on.
+    /// Whether the feature is enabled.
     pub is_on: bool,
 }
 
@@ -72,7 +72,7 @@ impl BuildInfo {
     }
 }
 
-/// A request for the page that is being answered.
+/// Decrements the gauge of in-flight scrapes on drop.
 struct ScrapeGuard<'a>(&'a ApiMetrics);
 
 impl Drop for ScrapeGuard<'_> {
@@ -81,7 +81,7 @@ impl Drop for ScrapeGuard<'_> {
     }
 }
 
-/// All metrics of the member, the API and the process.
+/// Renders all metrics of the member, the API and the process.
 pub(crate) async fn metrics_text(state: &HttpState) -> String {
     let shared = &state.shared;
     shared.metrics.scrapes_in_flight.add(1);
@@ -113,7 +113,7 @@ pub(crate) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) 
     if !prefers_gzip(&headers) {
         return (format, text).into_response();
     }
-    // This takes milliseconds, in which other requests on the connection's thread would wait.
+    // Compression takes milliseconds, and would block other requests on the connection's thread.
     match spawn_blocking(move || gzip(&text))
         .await
         .unwrap_or_else(|join_error| Err(join_error.into()))
@@ -123,7 +123,8 @@ pub(crate) async fn metrics(State(state): State<HttpState>, headers: HeaderMap) 
     }
 }
 
-/// Whether `Accept-Encoding` gives gzip a higher weight than the plain text, as etcd decides it.
+/// Returns whether `Accept-Encoding` gives gzip a higher weight than no compression, by etcd's
+/// rules.
 fn prefers_gzip(headers: &HeaderMap) -> bool {
     let weight = |names: &[&str]| {
         let lists = headers.get_all(header::ACCEPT_ENCODING).iter();

@@ -1,4 +1,4 @@
-//! The HTTP pages that only the peer port has.
+//! The HTTP endpoints that are served only on the peer port.
 
 use std::sync::Arc;
 
@@ -17,20 +17,21 @@ use crate::shared::ApiContext;
 
 const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
 
-/// The longest request for a hash, in bytes. It contains one number.
+/// The size limit of a `/members/hashkv` request, which contains a single number.
 const HASH_REQUEST_BYTES_MAX: usize = 4 << 10;
 
-/// `/members`
+/// Serves `/members`: the member list as JSON.
 pub(crate) async fn members(State(shared): State<ApiContext>) -> Response {
     members_response(&shared, &shared.handle.published().members)
 }
 
-/// `/members/promote/ID`, with which a follower that runs etcd asks its leader for a promotion.
+/// Serves `/members/promote/ID`, which an etcd follower uses to forward a learner promotion to its
+/// leader.
 pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) -> Response {
     if !shared.policy().promotes_over_http {
         return not_found(request).await;
     }
-    // The connection's certificate is that of a member, so only a token can name a user.
+    // The connection's certificate belongs to a member, so only a token can identify the user.
     let caller = Caller::new(&Arc::default(), request.headers());
     let id = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
     let is_post = request.method() == Method::POST;
@@ -55,7 +56,7 @@ pub(crate) async fn promote(State(shared): State<ApiContext>, request: Request) 
         .into_response()
 }
 
-/// `/downgrade/enabled`
+/// Serves `/downgrade/enabled`: whether a downgrade is in progress.
 pub(crate) async fn downgrade_enabled(State(shared): State<ApiContext>) -> Response {
     if let Err(status) = shared.linearize().await {
         let text = format!("failed linearized read: {}\n", error::http_body(&status));
@@ -69,7 +70,7 @@ pub(crate) async fn downgrade_enabled(State(shared): State<ApiContext>) -> Respo
     )
 }
 
-/// `/members/hashkv`
+/// Serves `/members/hashkv`: the hash of this member's keyspace at a revision.
 pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) -> Response {
     let identity = shared.handle.identity();
     let cluster = request.headers().get(CLUSTER_ID_HEADER).filter(|id| !id.is_empty());
@@ -95,14 +96,14 @@ pub(crate) async fn hash_kv(State(shared): State<ApiContext>, request: Request) 
         ("compact_revision", hashed.compacted.0),
         ("hash_revision", hashed.revision.0),
     ];
-    // Go's JSON library leaves out numbers that are 0.
+    // Go's JSON encoder omits these fields when they are 0.
     for (name, number) in fields.into_iter().filter(|(_, number)| *number != 0) {
         text.push_str(&format!(",\"{name}\":{number}"));
     }
     response_with_cluster_id(&shared, JSON, text + "}")
 }
 
-/// The status and the text by which etcd recognizes why a promotion has failed.
+/// Returns the HTTP status and the message by which etcd recognizes why a promotion failed.
 fn promotion_error(why: host::Error) -> (StatusCode, String) {
     let message = error::http_body(&error::of_host(why));
     match why {
@@ -131,7 +132,7 @@ fn parse_revision(body: &[u8]) -> Option<i64> {
     request.as_object()?.get("revision").map_or(Some(0), Value::as_i64)
 }
 
-/// A page with the cluster's id in a header.
+/// Builds a response with the cluster ID in a header.
 fn response_with_cluster_id(
     shared: &ApiContext,
     content_type: HeaderValue,

@@ -1,4 +1,4 @@
-//! The status of consensus, in the form of etcd's variable `raft.status`.
+//! Reports the Raft status in the format of etcd's `raft.status` entry in `/debug/vars`.
 
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
@@ -6,7 +6,8 @@ use units::NodeId;
 
 use crate::shared::ApiContext;
 
-/// `None` if the node has stopped or is stuck.
+/// Returns the Raft status as JSON, or `None` if the node has stopped or does not respond within an
+/// election timeout.
 pub(crate) async fn raft_status(shared: &ApiContext) -> Option<Value> {
     let status = timeout(shared.options.election_timeout, shared.handle.status()).await;
     let status = status.ok()?.ok()?.consensus;

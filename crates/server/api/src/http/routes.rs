@@ -1,6 +1,8 @@
-//! HTTP pages for browsers, load balancers, kubelets and other members.
+//! The HTTP routers, and the version and health endpoints for browsers, load balancers, kubelets
+//! and other members.
 //!
-//! Paths, bodies, codes and headers are etcd's; a header's case may differ.
+//! Paths, bodies, status codes and headers match etcd's, except that header names may differ in
+//! case.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -21,17 +23,17 @@ use crate::http::metrics_endpoint::{HttpState, metrics};
 use crate::http::peer_endpoints::{downgrade_enabled, hash_kv, members, promote};
 use crate::shared::ApiContext;
 
-/// The pages for clients.
+/// Builds the router for the client port.
 pub(crate) fn client_router(state: HttpState) -> Router {
     monitoring_routes().route("/version", get_only(version)).with_state(state)
 }
 
-/// The pages for monitoring: the health checks and the metrics.
+/// Builds the router for monitoring, with only the health checks and the metrics.
 pub(crate) fn monitoring_router(state: HttpState) -> Router {
     monitoring_routes().fallback(not_found).with_state(state)
 }
 
-/// The pages of both.
+/// Returns the routes that the client and monitoring routers share.
 fn monitoring_routes() -> Router<HttpState> {
     Router::new()
         .route("/health", get_only(health))
@@ -42,7 +44,7 @@ fn monitoring_routes() -> Router<HttpState> {
         .route("/readyz/{check}", get_only(readyz_check))
 }
 
-/// The pages for other members.
+/// Builds the router for the peer port.
 pub(crate) fn peer_router(shared: ApiContext) -> Router {
     Router::new()
         .route("/downgrade/enabled", get_only(downgrade_enabled))
@@ -59,8 +61,9 @@ async fn version(State(state): State<HttpState>) -> Response {
         .into_response()
 }
 
-/// A leader of etcd raises the cluster's version to the lowest one on these pages. So the members
-/// of an open cluster report the version for which it is open.
+/// Serves `/version` to peers. An etcd leader raises the cluster version to the lowest version that
+/// the members report here. So in a mixed cluster, this member reports the etcd version that the
+/// cluster admits, instead of its own.
 async fn peer_version(State(shared): State<ApiContext>) -> Response {
     let server = shared.policy().admitted_etcd.map_or(VERSION.to_owned(), |open| open.to_string());
     version_response(&shared, &server)
@@ -87,7 +90,8 @@ async fn health(State(state): State<HttpState>, RawQuery(query): RawQuery) -> Re
         None => (StatusCode::OK, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
         Some(reason) => {
             let reason = serde_json::Value::from(reason);
-            // Go's `http.Error` adds the line feed, so a healthy answer has none.
+            // etcd's trailing newline comes from Go's `http.Error`, so only the unhealthy response
+            // has one.
             let text = format!("{{\"health\":\"false\",\"reason\":{reason}}}\n");
             (StatusCode::SERVICE_UNAVAILABLE, text)
         }
@@ -127,7 +131,7 @@ async fn readyz_check(
     }
 }
 
-/// The names of the pages with health checks, in metrics.
+/// The names of the health endpoints, as they appear in metric labels.
 const LIVEZ: &str = "livez";
 const READYZ: &str = "readyz";
 
@@ -172,7 +176,8 @@ impl HealthCheck {
 }
 
 impl HttpState {
-    /// Runs checks of a page, all of them even when one fails.
+    /// Runs an endpoint's health checks, and continues after a failure so that all results are
+    /// listed.
     async fn run_checks(
         &self,
         endpoint: &'static str,
@@ -220,8 +225,8 @@ impl HttpState {
             HealthCheck::LinearizableRead => {
                 let member_health = self.shared.diversion.health();
                 match member_health.problem() {
-                    // The check waits as in etcd. Otherwise a short loss of the quorum would make a
-                    // load balancer drop all members.
+                    // Wait for the read, as etcd does, instead of failing immediately. Otherwise a
+                    // brief loss of quorum would make a load balancer drop all members.
                     Some(problem) if member_health == lifecycle::ServingHealth::Partitioned => self
                         .read_one(ReadConsistency::Linearizable)
                         .await
@@ -241,9 +246,11 @@ impl HttpState {
         }
     }
 
-    /// Why the member is unhealthy, in the words of `/health`; `None` if it is healthy.
+    /// Returns the reason that `/health` reports for an unhealthy member, or `None` if the member
+    /// is healthy.
     async fn health_problem(&self, query: &QueryString) -> Option<String> {
-        // Older kubelets use the serializable check for liveness, and a restart would cost a vote.
+        // Older kubelets use the serializable check as a liveness probe. An out-of-service member
+        // passes it, because a restart would cost the cluster a vote.
         let is_serializable = query.values("serializable").next() == Some("true");
         let obstacle = self.shared.obstacle(if is_serializable {
             Requirements::DATA
@@ -267,7 +274,7 @@ impl HttpState {
             ReadConsistency::Linearizable
         };
         match obstacle {
-            // The page needs no login, so it names only the kind of the fault.
+            // The endpoint is unauthenticated, so it reports only the kind of fault.
             Some(UnavailableReason::Journal(fault)) => Some(format!("JOURNAL ERROR:{fault}")),
             Some(UnavailableReason::NoLeader) => Some("RAFT NO LEADER".to_owned()),
             _ => self.read_one(consistency).await.err().map(|why| format!("RANGE ERROR:{why}")),
@@ -290,16 +297,16 @@ impl HttpState {
     }
 }
 
-/// How recent the state must be that a read returns.
+/// How up to date a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadConsistency {
-    /// It contains all writes that were completed before.
+    /// The read sees all writes that completed before it started.
     Linearizable,
-    /// It may be out of date.
+    /// The read may be stale.
     Serializable,
 }
 
-/// Whether a query leaves out the check or the alarm with this name.
+/// Returns whether the query string excludes the check or alarm with this name.
 fn is_excluded(query: &QueryString, name: &str) -> bool {
     query.values("exclude").any(|value| value == name)
 }

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Cluster`: members.
+//! The `etcdserverpb.Cluster` service, which lists, adds, updates, promotes and removes members.
 
 use std::slice;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use urls::{Urls, ids};
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Cluster` service.
 pub(crate) struct ClusterService {
     pub(crate) shared: ApiContext,
 }
@@ -100,8 +100,10 @@ impl ClusterService {
         Ok(MemberPromoteResponse { header, members: members_to_proto(&members) })
     }
 
-    /// Keeps out a member that the autopilot has replaced, or a machine without a member, whose ID
-    /// begins its hash. Returns the members if it is such a one.
+    /// Handles the removal of an ID that the autopilot's replicated registry knows, so that it
+    /// cannot rejoin automatically. The ID is either that of a member that the autopilot has
+    /// replaced, or the hash prefix of a joined machine that has no member. Returns the current
+    /// members in these cases, and otherwise `None`.
     async fn forbid_rejoin(&self, id: NodeId) -> Result<Option<Arc<Members>>, Status> {
         let handle = &self.shared.handle;
         let hex_id = format!("{:016x}", id.0);
@@ -121,7 +123,8 @@ impl ClusterService {
                 let machines = &registry.machines;
                 if is_at_url || !machines.is_empty() && machines.iter().all(|it| it.member != id.0)
                 {
-                    // It has returned with another ID, so this one is not found.
+                    // The replaced member has rejoined under another ID, so this ID counts as not
+                    // found.
                     return Ok(None);
                 }
             }
@@ -137,9 +140,9 @@ impl ClusterService {
         changed.await.map_err(error::of_host)?
     }
 
-    /// Refuses URLs that the members' transport cannot connect to. Such a member would count
-    /// towards the quorum, but could never take part. (etcd's transport connects to every URL that
-    /// etcd accepts.)
+    /// Rejects URLs that the peer transport cannot connect to. Such a member would count toward the
+    /// quorum, but could never participate. (etcd needs no such check, because its transport
+    /// supports every URL that it accepts.)
     fn check_url_schemes(&self, urls: &Urls) -> Result<(), Status> {
         let schemes = self.shared.options.peer_schemes;
         match urls.iter().find(|url| !schemes.contains(&url.scheme())) {
@@ -154,7 +157,7 @@ impl ClusterService {
         | MemberChange::Update { peer_urls, .. } = &change
         {
             for url in peer_urls {
-                // Like etcd, an update accepts a text that is not a URL.
+                // As in etcd, an update accepts a string that is not a valid URL.
                 if let Ok(url) = Urls::parse(slice::from_ref(url)) {
                     self.check_url_schemes(&url)?;
                 }
@@ -167,7 +170,7 @@ impl ClusterService {
     }
 }
 
-/// All members, by id.
+/// Converts all current members to protobuf messages, ordered by ID.
 pub(crate) fn members_to_proto(members: &Members) -> Vec<Member> {
     members.current.values().map(member_to_proto).collect()
 }

@@ -1,5 +1,6 @@
-//! Answers the calls about limits and migrations that released clients send as actions of
-//! `Maintenance.Downgrade`. Each is converted to a call of its service.
+//! Backward compatibility for released clients, which send limit and migration calls as extra
+//! actions of `Maintenance.Downgrade`. Each such action is converted to a call of the `Limits` or
+//! `Migrate` service.
 
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
 use proto::limits::{LimitAction, LimitChange};
@@ -15,14 +16,15 @@ use crate::service::downgrade::DowngradeService;
 use crate::service::limits::LimitsService;
 use crate::service::migrate::MigrateService;
 
-/// The services that answer the actions of `Downgrade`.
+/// Dispatches each `Downgrade` action to the service that implements it.
 pub(crate) struct DowngradeDispatcher {
     pub(crate) downgrades: DowngradeService,
     pub(crate) limits: LimitsService,
     pub(crate) migrate: MigrateService,
 }
 
-/// Whether a learner answers the request. The gate admits all actions, because it has not read it.
+/// Returns whether a learner serves this action. The gate cannot check that, because it runs before
+/// the request is read.
 pub(crate) fn is_for_learners(request: &DowngradeRequest) -> bool {
     MigrationAction::of(request.action).is_some_and(MigrationAction::only_reads)
 }
@@ -92,6 +94,7 @@ impl DowngradeDispatcher {
     }
 }
 
+/// Parses a member ID and a revision, separated by a space.
 fn parse_hash_argument(argument: &str) -> Option<HashRequest> {
     let (id, revision) = argument.split_once(' ')?;
     let mut request = HashRequest::default();

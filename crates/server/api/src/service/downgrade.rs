@@ -10,7 +10,7 @@ use tracing::warn;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Handles etcd's own actions of the `Downgrade` RPC.
 pub(crate) struct DowngradeService {
     pub(crate) shared: ApiContext,
 }
@@ -46,7 +46,8 @@ impl DowngradeService {
         })
     }
 
-    /// Checks that the cluster can be downgraded to this version. Returns the cluster's version.
+    /// Checks that the cluster can be downgraded to the version in `text`. Returns the current
+    /// cluster version.
     async fn validate_downgrade(&self, text: &str) -> Result<Version, Status> {
         let downgrade = downgrade_to(None);
         self.shared
@@ -59,7 +60,7 @@ impl DowngradeService {
         if target.is_some() { Err(error::downgrade_in_process()) } else { Ok(current) }
     }
 
-    /// The cluster's version and the target of its downgrade, by a linearizable read.
+    /// Returns the cluster version and the downgrade target, using a linearizable read.
     async fn versions(&self) -> Result<(Version, Option<Version>), Status> {
         self.shared.linearize().await?;
         let published = self.shared.handle.published();
@@ -68,7 +69,7 @@ impl DowngradeService {
     }
 }
 
-/// Reads `3.6`, or a semantic version such as `3.6.2-rc.1`.
+/// Parses the major and minor version from `3.6`, or from a semantic version such as `3.6.2-rc.1`.
 pub(crate) fn parse_major_minor(text: &str) -> Option<(i64, i64)> {
     let core = text.split(['-', '+']).next()?;
     let numbers: Option<Vec<i64>> = core.splitn(3, '.').map(|number| number.parse().ok()).collect();

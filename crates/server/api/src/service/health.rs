@@ -1,5 +1,5 @@
-//! `grpc.health.v1.Health`. The member reports one service, itself, which serves unless it
-//! sends all its clients to other members.
+//! The `grpc.health.v1.Health` service. It reports a single status for the whole member: serving,
+//! unless the member is diverting clients to other members.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use tonic::Status;
 
 use crate::shared::ApiContext;
 
-/// The name that stands for the whole server, the only one that etcd has.
+/// The service name that stands for the whole server. It is the only name that etcd reports.
 const WHOLE_SERVER: &str = "";
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Health` service.
 pub(crate) struct HealthService {
     pub(crate) shared: ApiContext,
 }

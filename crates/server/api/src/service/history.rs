@@ -1,4 +1,5 @@
-//! `etcdd.history.v1.History`: the times of revisions.
+//! The `etcdd.history.v1.History` service, which maps revisions to the wall-clock times at which
+//! they were written.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use tonic::Status;
 
 use crate::shared::ApiContext;
 
-/// The handler of the call.
+/// Handles the RPC of the `History` service.
 pub(crate) struct HistoryService {
     pub(crate) shared: ApiContext,
     pub(crate) times: Arc<Mutex<TimeMap>>,
@@ -29,7 +30,8 @@ impl HistoryService {
         self.shared.linearize().await?;
         let mut map = self.times.lock().clone();
         let (header, now_seconds) = (self.shared.header(), Timestamp::now().as_second());
-        // This gives a time to the writes of the current second.
+        // Add a sample for the current revision, so that the writes of the current second have a
+        // time too.
         map.record(TimeSample::new(now_seconds + 1, header.revision));
         map.flush();
         let time_map = map.as_bytes().to_vec().into();

@@ -1,4 +1,5 @@
-//! `etcdd.inspect.v1.Inspect`: the sizes of intervals, and the traffic of this member.
+//! The `etcdd.inspect.v1.Inspect` service, which reports the storage used by key ranges and, for
+//! `etcdctl top`, this member's traffic.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -19,10 +20,11 @@ use crate::shared::ApiContext;
 use crate::shared::identify::UserIdentity;
 use crate::telemetry::activity::{TrafficGrouping, TrafficRecording};
 
-/// The time between reports. Each report visits all watchers, so it must not be too frequent.
+/// The allowed intervals between `Top` reports. Each report visits all watchers, so reports must
+/// not be too frequent.
 const REPORT_INTERVALS_MS: RangeInclusive<u64> = 100..=3_600_000;
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Inspect` service.
 pub(crate) struct InspectService {
     pub(crate) shared: ApiContext,
 }
@@ -39,6 +41,7 @@ impl InspectService {
         self.shared.linearize().await?;
         let identity = self.shared.identify(caller).await?;
         let flow = self.shared.queues.flow(caller, identity.user());
+        // If a prefix quota already tracks this range's usage, no scan is needed.
         let counted =
             Some(self.shared.handle.published()).filter(|state| state.is_counted(&request));
         let measure = move |state: &Published| {
@@ -91,7 +94,7 @@ impl InspectService {
     }
 }
 
-/// The stream of one call of `Top`.
+/// The state of one `Top` response stream.
 struct TopStream {
     shared: ApiContext,
     identity: UserIdentity,
@@ -107,9 +110,11 @@ impl TopStream {
             status = self.end.wait() => return Err(status),
         }
         let recording = Arc::clone(&self.recording);
-        // The number of watchers has no limit, so a report counts as a long answer.
+        // The number of watchers is unbounded, so always treat a report as large, and build it off
+        // this thread.
         let report = offload_if_large(usize::MAX, move || Ok(recording.report())).await?;
-        // The user may have lost the role, or authentication may have been enabled.
+        // Check the permission for each report: the user may have lost the `root` role, or
+        // authentication may have been enabled.
         let permitted = self.shared.handle.published().auth.check_root(self.identity.user());
         permitted.map_err(|refusal| error::of_refusal(refusal.into()))?;
         Ok(TopResponse { header: Some(self.shared.header()), ..report })

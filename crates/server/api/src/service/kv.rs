@@ -1,4 +1,4 @@
-//! `etcdserverpb.KV`: keys and values.
+//! The `etcdserverpb.KV` service: ranges, puts, deletes, transactions and compaction.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -37,30 +37,32 @@ use crate::telemetry::activity::{received, sent};
 use crate::telemetry::attributes::SpanAttributes;
 use crate::telemetry::slow::ReadTimer;
 
-/// A range whose chunks are not all read yet.
+/// The state of a `ChunkedRange` call that has chunks left to read.
 struct RangeStreamState {
     range: ChunkedRange,
     flow: ClientFlow,
-    /// The caller and its request, until the first chunk is read.
+    /// The caller and its request, kept until the read of the first chunk checks the permission
+    /// again.
     pending_check: Option<(UserIdentity, RangeRequest)>,
-    /// The memory of the records that are sorted and not sent.
+    /// The memory grant for sorted records that have not been sent yet.
     sort_memory: Grant,
 }
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `KV` service.
 #[derive(Clone)]
 pub(crate) struct KvService {
     pub(crate) shared: ApiContext,
 }
 
 impl KvService {
-    /// Reads a range, or its beginning if it is long.
+    /// Reads a range. If the range is large, returns its first records and a cursor for the rest.
     pub(crate) async fn begin_range(
         &self,
         caller: &Caller,
         request: &RangeRequest,
     ) -> Result<RangeFragment, Status> {
-        // The gate admits learners to every range, because it has not read the request.
+        // Learners serve only serializable ranges. The gate cannot check that, because it runs
+        // before the request is read.
         if !request.serializable {
             self.shared.require(Requirements::VOTER)?;
         }
@@ -101,8 +103,8 @@ impl KvService {
         let key = request.key.clone();
         self.shared.activity.count_key(&key, || received(request.encoded_len()));
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
-        // The first chunk fixes the revision of all chunks, and the client can delay it. So its
-        // read checks the permission again.
+        // The first chunk determines the revision of all chunks, and the client can delay it. So
+        // the read of that chunk checks the permission again.
         let flow = self.shared.queues.flow(caller, identity.user());
         let (pending_check, sort_memory) = (Some((identity, request)), Grant::default());
         let chunks = Some(RangeStreamState { range, flow, pending_check, sort_memory });
@@ -110,10 +112,11 @@ impl KvService {
             let (service, connection, key) =
                 (service.clone(), Arc::clone(&connection), key.clone());
             async move {
-                // The former chunk counts until the client has room for the next one.
+                // The previous chunk counts against the connection's budget until the client is
+                // ready for the next one.
                 drop(unsent);
-                // A client that stops reading must not keep a turn, so the read has its own task.
-                // Dropping the set ends that task.
+                // Read in a separate task, so that a client that stops polling cannot hold on to a
+                // read permit. Dropping the `JoinSet` aborts the task.
                 let mut task = JoinSet::new();
                 task.spawn(async move {
                     let _permit = connection.budget.for_a_long_answer().await;
@@ -190,7 +193,8 @@ impl KvService {
         caller: &Caller,
         request: TxnRequest,
     ) -> Result<TxnResponse, Status> {
-        // An embedded client's request is not decoded, and no member could decode its command.
+        // An embedded client's request bypasses the decoder's nesting limit. Check the limit here,
+        // or no member could decode the command.
         if is_nested_deeper(&request, NESTING_MAX) {
             return Err(error::too_many_operations());
         }
@@ -246,8 +250,7 @@ impl KvService {
         Ok(response)
     }
 
-    /// Reads a single key on the connection's thread, and a range of keys on a thread for blocking
-    /// calls.
+    /// Reads a single key on the connection's thread, or a key range on the blocking thread pool.
     async fn read_range(
         &self,
         caller: &Caller,
@@ -258,7 +261,7 @@ impl KvService {
         }
         let identity = self.shared.identify(caller).await?;
         let budget = &caller.connection.budget;
-        // The other reads are boxed, because they would enlarge the future of every call.
+        // The slow paths are boxed, because they would enlarge the future of every call.
         let (start, result) = if request.range_end.is_empty() {
             budget.to_send(PayloadKind::Answer).await;
             let start = Instant::now();
@@ -293,14 +296,15 @@ impl KvService {
         })
     }
 
-    /// Whether the budget has room for an answer. The connection is charged for it later.
+    /// Returns whether the memory budget can fit this response now. The connection is charged for
+    /// it later.
     fn has_memory_for(&self, response: &RangeResponse) -> bool {
         let bytes = response.kvs.encoded_len();
         bytes <= SMALL_READ_BYTES
             || self.shared.handle.memory().try_take(Purpose::Answer, bytes).is_ok()
     }
 
-    /// Reads a key when the budget has room for so many bytes.
+    /// Waits until the memory budget can fit `bytes`, and then reads the key.
     async fn read_key_after_reserving(
         &self,
         request: &RangeRequest,
@@ -341,7 +345,7 @@ impl KvService {
             if let Err(refusal) = permitted.and(identity.check_read(state)) {
                 return Ok(Err(refusal));
             }
-            // More memory does not help an answer that exceeds the limit of all answers.
+            // A larger allowance does not help once it has reached the response size limit.
             let is_final = allowance.bytes >= RESPONSE_BYTES_MAX;
             let response = read::txn_within(state, &request, allowance)?;
             Ok(response.map(|response| (is_final || response.is_some()).then_some(response)))
@@ -356,7 +360,7 @@ impl KvService {
             .peek(|state| writes_despite_failed_ranges(state.level, state.cluster_version))
     }
 
-    /// Waits until this member has removed the versions that were compacted.
+    /// Waits until this member has physically removed the key versions compacted at `revision`.
     async fn wait_for_compaction(&self, revision: Revision) -> Result<(), Status> {
         let _awaited = self.shared.handle.pace().await_compaction();
         let mut published = self.shared.handle.watch_published();
@@ -367,7 +371,8 @@ impl KvService {
         }
     }
 
-    /// The next chunk of a range, and the rest of the range. Only the last chunk has a header.
+    /// Reads the next chunk of a range, and returns it with the state for the remaining chunks.
+    /// Only the last chunk has a header.
     async fn next_chunk(
         &self,
         chunks: Option<RangeStreamState>,
@@ -409,7 +414,7 @@ impl KvService {
     }
 }
 
-/// Whether a transaction contains more levels of transactions than this.
+/// Returns whether a transaction contains more than `levels` levels of nested transactions.
 fn is_nested_deeper(txn: &TxnRequest, levels: usize) -> bool {
     txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
         Some(Operation::RequestTxn(inner)) => levels == 0 || is_nested_deeper(inner, levels - 1),
@@ -417,7 +422,7 @@ fn is_nested_deeper(txn: &TxnRequest, levels: usize) -> bool {
     })
 }
 
-/// Whether a range answers with records that are sorted by another field than the key.
+/// Returns whether a range returns records sorted by a field other than the key.
 fn is_sorted(request: &RangeRequest) -> bool {
     request.sort_target != i32::from(SortTarget::Key) && !request.count_only
 }
@@ -430,8 +435,9 @@ fn check_range_permission(
     permit::range(state, identity.caller(), request).and(identity.check_read(state))
 }
 
-/// Whether a transaction writes although one of its ranges fails, as in etcd 3.4 to 3.6. The open
-/// version does not decide that, because it can be above the cluster's version.
+/// Returns whether a transaction's writes are applied even if one of its ranges fails, as in etcd
+/// 3.4 to 3.6. This depends on the cluster version, not on the etcd version that a mixed cluster
+/// admits, which can be higher.
 fn writes_despite_failed_ranges(level: Level, cluster_version: Option<Version>) -> bool {
     level == Level::FIRST && matches!(cluster_version, Some(Version { major: 3, minor: 4..=6, .. }))
 }

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Lease`: leases.
+//! The `etcdserverpb.Lease` service, which grants, revokes, renews and lists leases.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,12 +30,13 @@ use crate::telemetry::attributes::SpanAttributes;
 /// The TTL that `LeaseTimeToLive` reports for a lease that does not exist. A keep-alive reports 0.
 const NO_TTL: i64 = -1;
 
-/// Renewals of a stream that run at once. A follower asks the leader for each, and the answers come
-/// in the order of the requests. Further requests wait in the client's flow control. Go's client
-/// repeats a request every 500 ms until it is answered, unless flow control holds it back.
+/// The maximum number of concurrent renewals on one keep-alive stream. A follower forwards each
+/// renewal to the leader, and responses are sent in request order. Flow control holds back further
+/// requests, which also stops the Go client from resending each one every 500 ms until it gets a
+/// response.
 const RENEWALS_IN_FLIGHT_MAX: usize = 128;
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Lease` service.
 #[derive(Clone)]
 pub(crate) struct LeaseService {
     pub(crate) shared: ApiContext,
@@ -109,7 +110,7 @@ impl LeaseService {
             })
             .try_buffered(RENEWALS_IN_FLIGHT_MAX)
             .boxed();
-        // The stream ends after the first renewal that fails.
+        // The stream ends at the first failed renewal.
         let responses =
             stream::try_unfold((responses, diverted), |(mut responses, mut diverted)| async {
                 let response = tokio::select! {
@@ -134,8 +135,8 @@ impl LeaseService {
         let mut response = LeaseTimeToLiveResponse { id, ttl: NO_TTL, ..Default::default() };
         if let Some(found) = found {
             let auth = &self.shared.handle.published().auth;
-            // The keys are checked that the leader has named, because this member may not know yet
-            // that they are attached.
+            // Check the keys that the leader returned, because this member may not know yet that
+            // they are attached to the lease.
             let readable = found
                 .keys
                 .iter()
@@ -156,7 +157,7 @@ impl LeaseService {
     ) -> Result<LeaseLeasesResponse, Status> {
         let identity = self.shared.identify(caller).await?;
         let mut ids = self.shared.handle.leases().await.map_err(error::of_host)?;
-        // Only administrators can access the keys of all leases without a look at them.
+        // Only root can access every key. For other users, check the keys attached to each lease.
         if self.shared.handle.published().auth.check_root(identity.user()).is_err() {
             let flow = self.shared.queues.flow(caller, identity.user());
             let permitted = move |state: &Published| {
@@ -174,7 +175,7 @@ impl LeaseService {
         Ok(LeaseLeasesResponse { header: Some(self.shared.header()), leases })
     }
 
-    /// Refuses a new lease while leases fill their share of the budget.
+    /// Rejects a new lease if leases have used up their share of the memory budget.
     fn require_memory_for_lease(&self) -> Result<(), Status> {
         let memory = self.shared.handle.memory();
         let bytes_max = memory.lease_bytes_max();
@@ -188,7 +189,7 @@ impl LeaseService {
         )))
     }
 
-    /// An id for a new lease. It is unique in the cluster like the id of a request, and positive.
+    /// Generates a positive lease ID. Like a request ID, it is unique across the cluster.
     fn fresh_lease_id(&self) -> i64 {
         loop {
             let id = (self.shared.handle.draw_id() & i64::MAX.unsigned_abs()).cast_signed();
@@ -199,7 +200,7 @@ impl LeaseService {
     }
 }
 
-/// The requests of a stream of keep-alives.
+/// The incoming half of a keep-alive stream.
 struct KeepAliveRequests {
     requests: Messages<LeaseKeepAliveRequest>,
     end: StreamEndSignal,
@@ -207,9 +208,10 @@ struct KeepAliveRequests {
 }
 
 impl KeepAliveRequests {
-    /// The lease of the next request; `None` when the client sends no more.
+    /// Returns the lease ID of the next request, or `None` once the client has finished sending.
     async fn next(&mut self) -> Result<Option<LeaseId>, Status> {
-        // Waiting for the end costs more than a renewal, so a busy stream only checks for it.
+        // Registering for the end signal costs more than a renewal, so a busy stream only polls it
+        // here.
         self.end.check()?;
         let request = tokio::select! {
             biased;
@@ -227,19 +229,19 @@ impl LeaseService {
         let _step = caller.traces.step("lease_renew", || id.attributes());
         let identity = self.shared.require_user(caller).await?;
         self.require_renewable(identity, id).await?;
-        // The header is made before the renewal. So its revision is not later than a deletion that
+        // Build the header before renewing, so that its revision is not later than a deletion that
         // the client may have missed.
         let header = Some(self.shared.header());
         if planted!(ApiRenewsLocally) {
             return Ok(LeaseKeepAliveResponse { header, id: id.0, ttl: 1 });
         }
         let renewed = self.shared.handle.keep_alive(id).await;
-        // A TTL of 0 means that there is no such lease.
+        // A TTL of 0 means that the lease does not exist.
         let ttl = renewed.map_err(error::of_host)?.unwrap_or(0);
         Ok(LeaseKeepAliveResponse { header, id: id.0, ttl })
     }
 
-    /// Refuses a user that cannot write all keys of a lease.
+    /// Fails unless the user may write every key that is attached to the lease.
     async fn require_renewable(&self, identity: UserIdentity, id: LeaseId) -> Result<(), Status> {
         let published = self.shared.handle.published();
         let is_root = published.auth.check_root(identity.user()).is_ok();
@@ -255,20 +257,20 @@ impl LeaseService {
     }
 }
 
-/// The leases that users were permitted to renew. Keep-alives are frequent, so that the keys of a
-/// lease are not read and checked for each.
+/// Caches which user may renew which lease. Keep-alives are frequent, and without the cache each
+/// one would have to read and check all keys of its lease.
 #[derive(Clone, Default)]
 pub(crate) struct RenewalPermitCache(Arc<RwLock<RenewalPermits>>);
 
-/// Each lease with the name of a user that could write all of its keys.
+/// Maps a lease to a user that was found to have write access to all its keys.
 type RenewalPermits = HashMap<LeaseId, (Box<str>, LeasePermit)>;
 
-/// The most leases that are kept, with one user each. They take about 20 MB. If there are more, all
-/// are checked again.
+/// The maximum number of cached leases, with one user each, which take about 20 MB. A full cache is
+/// cleared.
 const CACHED_PERMITS_MAX: usize = 1 << 18;
 
 impl RenewalPermitCache {
-    /// Whether the user has a permit for this lease that still holds.
+    /// Returns whether the user has a cached permit for this lease that is still valid.
     fn contains(&self, published: &Published, identity: &UserIdentity, id: LeaseId) -> bool {
         let permits = self.0.read();
         permits.get(&id).is_some_and(|(user, permit)| {

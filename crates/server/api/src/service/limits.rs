@@ -1,4 +1,4 @@
-//! `etcdd.limits.v1.Limits`: lists and changes the limits for tenants.
+//! The `etcdd.limits.v1.Limits` service, which lists and changes prefix quotas and per-user limits.
 
 use host::WriteError;
 use proto::limits::{LIMITS_MAX, LimitChange, NAME_BYTES_MAX};
@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Limits` service.
 pub(crate) struct LimitsService {
     pub(crate) shared: ApiContext,
 }
@@ -66,7 +66,8 @@ impl LimitsService {
         };
         Err(match failure {
             host::Error::NotCapable => error::limits_need_upgrade(),
-            // The usual status of this refusal would tell the client that this member is too old.
+            // The default status for this refusal would tell the client that this member is too
+            // old.
             host::Error::Refused(Refusal::Unsupported) => error::cluster_changed(),
             host::Error::Refused(Refusal::KeyNotFound) => limit_not_found(&change),
             host::Error::Refused(Refusal::KeyLength) => Status::failed_precondition(format!(
@@ -77,7 +78,7 @@ impl LimitsService {
     }
 }
 
-/// The status for the deletion of a limit that does not exist.
+/// Returns the status for an attempt to delete a limit that does not exist.
 fn limit_not_found(change: &LimitChange) -> Status {
     Status::not_found(match change {
         LimitChange::DeleteQuota(prefix) => {

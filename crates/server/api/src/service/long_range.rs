@@ -1,4 +1,5 @@
-//! Sends the answer to a range in bounded memory: its rest is read while the client receives it.
+//! Sends a large range response in bounded memory. After the first chunk, the remaining records are
+//! read from the storage engine while the client receives them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,17 +20,18 @@ use tracing::warn;
 use crate::error;
 use crate::service::kv::KvService;
 
-/// What a view is charged. It keeps indexes of files in memory that the engine has replaced.
+/// The memory charged for an open engine view, which keeps the indexes of replaced files in memory.
 const VIEW_BYTES: usize = 256 << 10;
 
-/// The size of later pieces. Each begins with a search, and may read 1 MiB beyond its end.
+/// The size of each chunk after the first. Reading a chunk starts with a seek, and may read up to 1
+/// MiB past its end.
 const CHUNK_BYTES: usize = 4 << 20;
 
-/// An answer ends if its client accepts no piece for so long, because its view keeps old files of
-/// the engine on the disk.
+/// A response is aborted if its client accepts no chunk for this long, because its view keeps
+/// obsolete engine files on disk.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(600);
 
-/// The messages that a task sends, followed by its error if it fails.
+/// Returns a stream of the messages that `task` sends, followed by the task's error if it fails.
 pub(crate) fn stream_from_task<T: Send + 'static>(
     task: JoinHandle<Result<(), Status>>,
     mut messages: mpsc::Receiver<T>,
@@ -41,7 +43,7 @@ pub(crate) fn stream_from_task<T: Send + 'static>(
 }
 
 impl KvService {
-    /// Answers a range.
+    /// Serves a `Range` call, and streams the rest of the response if it is large.
     pub(crate) async fn send_range(
         &self,
         caller: &Caller,
@@ -54,7 +56,8 @@ impl KvService {
         let (sender, chunks) = mpsc::channel(1);
         let bytes = rest.bytes();
         let (service, connection) = (self.clone(), Arc::clone(&caller.connection));
-        // A body is not polled while its client does not read. The view must be released then too.
+        // A response body is not polled while its client is not reading. The view must be released
+        // even then, so a separate task holds it.
         let task = tokio::spawn(async move {
             let _view = view;
             let sent = service.shared.handle.with_view(service.send_rest(
@@ -70,7 +73,8 @@ impl KvService {
         Ok(SplicedRange::begun(first, bytes, stream_from_task(task, chunks)))
     }
 
-    /// The flow of a caller whose permission was checked. Its token may have expired since.
+    /// Returns the fair-queue flow of a caller that is already authorized. Its token may have
+    /// expired since then, so an authentication error is ignored.
     async fn flow_of(&self, caller: &Caller) -> ClientFlow {
         self.shared
             .queues

@@ -1,4 +1,5 @@
-//! `etcdserverpb.Maintenance`: the status and the upkeep of a member.
+//! The `etcdserverpb.Maintenance` service: status, alarms, defragmentation, hashes and leadership
+//! transfer.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +23,7 @@ use units::{NodeId, Revision};
 use crate::error;
 use crate::shared::{ApiContext, expect_outcome};
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Maintenance` service, except `Snapshot` and `Downgrade`.
 pub(crate) struct MaintenanceService {
     pub(crate) shared: ApiContext,
 }
@@ -47,8 +48,8 @@ impl MaintenanceService {
         _: &Caller,
         _: StatusRequest,
     ) -> Result<StatusResponse, Status> {
-        // The published state is read first, so that the applied index is not above the committed
-        // one.
+        // Read the published state first, so that the reported applied index never exceeds the
+        // commit index.
         let published = self.shared.handle.published();
         let status = self.shared.handle.status().await.map_err(error::of_host)?.consensus;
         let (size, in_use) = self.db_sizes(&published);
@@ -123,11 +124,11 @@ impl MaintenanceService {
         Ok(DefragmentResponse::default())
     }
 
-    /// The size of the engine's files, and the size in use.
+    /// Returns the size of the storage engine's files, and the size in use.
     fn db_sizes(&self, published: &Published) -> (u64, u64) {
         let in_use = published.size();
-        // The engine's files may not contain the newest writes yet. Tools subtract the size in use
-        // from the size of the files, so the latter must not be smaller.
+        // The files may not contain the latest writes yet. Tools subtract the size in use from the
+        // file size, so the file size must not be the smaller one.
         (self.shared.handle.engine_stats().disk_bytes.max(in_use), in_use)
     }
 
@@ -143,7 +144,8 @@ impl MaintenanceService {
             let revision = published.snapshot.revision().0;
             Ok(read::hash_all(&pace.awaited_state(published))?.map(|hash| (hash, revision)))
         });
-        // The hash does not cover revisions that are published meanwhile.
+        // Report the revision that was hashed, because newer ones may have been published
+        // meanwhile.
         let (hash, revision) = hashed.await?;
         self.shared.handle.metrics().hash.took(start.elapsed());
         let header = ResponseHeader { revision, ..self.shared.header_without_revision() };
@@ -173,7 +175,7 @@ impl MaintenanceService {
         hash: impl Future<Output = Result<host::KeyspaceHash, host::Error>> + Send + 'static,
     ) -> Result<HashKvResponse, Status> {
         let permit = self.hash_permit().await?;
-        // The read continues if the call is cancelled, so a task keeps its turn.
+        // The read continues even if the call is canceled, so a separate task holds the permit.
         let hashed = tokio::spawn(async move {
             let _permit = permit;
             hash.await
@@ -207,14 +209,14 @@ fn saturating_i64(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-/// The errors that the status reports.
+/// Returns the `errors` field of a status response: a missing leader, and the active alarms.
 fn errors(leader: Option<NodeId>, published: &Published) -> Vec<String> {
     let alarms = published.alarms.of(AlarmType::None);
     let no_leader = leader.is_none().then(|| error::no_leader().message().to_owned());
     no_leader.into_iter().chain(alarms.iter().map(format_alarm)).collect()
 }
 
-/// An alarm in protobuf's text form, which leaves out a member that is 0.
+/// Formats an alarm in protobuf's text format, which omits a member ID of 0.
 fn format_alarm(alarm: &AlarmMember) -> String {
     let kind = AlarmType::try_from(alarm.alarm);
     let kind = kind.map_or_else(|_| alarm.alarm.to_string(), |kind| kind.as_str_name().to_owned());

@@ -1,4 +1,8 @@
-//! `etcdd.migrate.v1.Migrate`: the move of a cluster between etcd and etcdd.
+//! The `etcdd.migrate.v1.Migrate` service, which moves a running cluster from etcd to etcdd and
+//! back.
+//!
+//! During a migration, the cluster is mixed: both etcd and etcdd can be members. `Finish` makes it
+//! etcdd-only, and `Reopen` lets etcd join again.
 
 use proto::migratepb::{
     FinishRequest, FinishResponse, HashRequest, HashResponse, MemberProgram, ReopenRequest,
@@ -16,7 +20,7 @@ use crate::error;
 use crate::service::downgrade::parse_major_minor;
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Migrate` service.
 pub(crate) struct MigrateService {
     pub(crate) shared: ApiContext,
 }
@@ -27,7 +31,8 @@ impl MigrateService {
         _: &Caller,
         _: StatusRequest,
     ) -> Result<StatusResponse, Status> {
-        // Operators also ask when the cluster has no quorum. They then get what this member knows.
+        // Operators also request the status when the cluster has no quorum. They then get this
+        // member's possibly stale view.
         let linearized =
             timeout(self.shared.options.election_timeout, self.shared.linearize()).await;
         if !matches!(linearized, Ok(Ok(()))) {
@@ -84,7 +89,8 @@ impl MigrateService {
         Ok(response)
     }
 
-    /// The version of etcd for which the cluster is or was open, or else the newest.
+    /// Returns the default version for `Reopen`: the etcd version that the cluster admits or last
+    /// admitted, or else the newest one.
     async fn version_to_reopen(&self) -> Result<Version, Status> {
         self.shared.linearize().await?;
         let origin = self.shared.read_inline(|state| Ok(Ok(state.origin()?)))?;
@@ -96,7 +102,7 @@ impl MigrateService {
         match self.shared.handle.migrate(transition).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(reasons)) => Err(Status::failed_precondition(reasons.join("; "))),
-            // The usual status of this refusal would tell the client that this member runs etcd.
+            // The default status for this refusal would tell the client that this member runs etcd.
             Err(host::Error::Refused(Refusal::Unsupported)) => Err(error::cluster_changed()),
             Err(why) => Err(error::of_host(why)),
         }

@@ -1,7 +1,7 @@
-//! Polls a source only after it has asked for that.
+//! A wrapper that polls a future or a stream only after that source has used its waker.
 //!
-//! A watch stream waits for events, for requests and for its end. Each event would otherwise poll
-//! the other two several times.
+//! A watch stream waits for three sources: events, requests, and the signal to close. Without this
+//! wrapper, each event would poll the other two several times.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 
-/// A future or a stream that is polled more often than it is ready.
+/// Skips redundant polls of a future or a stream that is rarely ready.
 pub(crate) struct PollOnWake<S> {
     source: S,
     signal: Arc<WakeSignal>,
@@ -26,7 +26,7 @@ impl<S> PollOnWake<S> {
         Self { source, signal: Arc::new(signal) }
     }
 
-    /// Waits until `poll` is ready. Nothing is lost if the future is dropped.
+    /// Waits until `poll` is ready. The returned future is cancel safe.
     pub(crate) fn next<T>(
         &mut self,
         poll: impl Fn(&mut S, &mut Context<'_>) -> Poll<T>,
@@ -34,7 +34,7 @@ impl<S> PollOnWake<S> {
         std::future::poll_fn(move |context| self.poll(context, &poll))
     }
 
-    /// Calls `poll`, unless it was pending and has not woken the task since.
+    /// Calls `poll`, unless it last returned `Pending` and has not woken the task since.
     pub(crate) fn poll<T>(
         &mut self,
         context: &Context<'_>,
@@ -46,7 +46,7 @@ impl<S> PollOnWake<S> {
         }
         let waker = Waker::from(Arc::clone(&self.signal));
         let polled = poll(&mut self.source, &mut Context::from_waker(&waker));
-        // A source that is ready has not kept the waker.
+        // A source that was ready has registered no waker, so it must be polled next time.
         if polled.is_ready() {
             self.signal.is_set.store(true, Ordering::Release);
         }

@@ -1,4 +1,4 @@
-//! `etcdd.repair.v1.Repair`: replaces the data of a member with a verified copy.
+//! The `etcdd.repair.v1.Repair` service, which replaces a member's data with a verified copy.
 
 use proto::repairpb::{MemberRepairRequest, MemberRepairResponse};
 use services::Caller;
@@ -9,7 +9,7 @@ use units::NodeId;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Handles the RPC of the `Repair` service.
 pub(crate) struct RepairService {
     pub(crate) shared: ApiContext,
 }

@@ -1,4 +1,6 @@
-//! The autopilot's calls whose responses are partly for a verified root identity alone.
+//! Redacts secrets, such as join tokens and backup targets, from the responses of the autopilot
+//! (the service that manages members, certificates and backups), unless the caller is verified as
+//! root.
 
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use tonic::Status;
 
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Wraps the autopilot's RPCs whose responses can contain secrets.
 pub(crate) struct SecretFilter {
     pub(crate) shared: ApiContext,
     pub(crate) autopilot: Arc<dyn Autopilot>,
@@ -35,7 +37,7 @@ impl SecretFilter {
     ) -> Result<pb::EventList, Status> {
         let is_verified = self.shared.require_verified_root(caller).await.is_ok();
         let mut list = self.autopilot.events(caller, request).await?;
-        // The reason for a failed backup names the target.
+        // The reason for a failed backup reveals the backup target.
         let hidden = list.events.iter_mut().filter(|event| !is_verified && event.kind == "backup");
         hidden.for_each(|event| event.reason.clear());
         Ok(list)
@@ -50,7 +52,7 @@ impl SecretFilter {
             self.shared.require_verified_root(caller).await?;
         }
         let mut response = self.autopilot.backup_facts(caller, request).await?;
-        // They name the target.
+        // The problem descriptions reveal the backup target.
         if !response.problems.is_empty() && self.shared.require_verified_root(caller).await.is_err()
         {
             response.problems.clear();

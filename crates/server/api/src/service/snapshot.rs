@@ -1,4 +1,5 @@
-//! `Maintenance.Snapshot`: streams the state as a database file of etcd, followed by its SHA-256.
+//! The `Maintenance.Snapshot` RPC, which streams the state as an etcd database file, followed by
+//! its SHA-256 hash.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,23 +16,25 @@ use crate::error;
 use crate::service::long_range::{STALL_MAX, stream_from_task};
 use crate::shared::ApiContext;
 
-/// Downloads that run at once; others wait. Each occupies one of the threads for long reads.
+/// The maximum number of concurrent downloads; further ones wait. Each occupies one of the threads
+/// for long reads.
 pub(crate) const DOWNLOADS_MAX: usize = 4;
 
-/// Bytes of the file in one message, as in etcd.
+/// The number of file bytes in one message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
 
-/// Messages that wait for the client. They bridge the time to wake a thread.
+/// The number of messages buffered for the client, enough to hide the latency of waking a thread.
 const QUEUED_MESSAGES_MAX: usize = 16;
 
-/// Chunks that wait to be cut into messages. They bridge the rests of the thread that reads.
+/// The number of chunks buffered before they are split into messages, enough to cover the pauses of
+/// the throttled reader thread.
 const QUEUED_CHUNKS_MAX: usize = 8;
 
-/// The handlers of the calls.
+/// Handles the `Snapshot` RPC.
 #[derive(Clone)]
 pub(crate) struct SnapshotService {
     pub(crate) shared: ApiContext,
-    /// Permits for downloads.
+    /// Limits the number of concurrent downloads.
     pub(crate) downloads: Arc<Semaphore>,
 }
 
@@ -43,8 +46,9 @@ impl SnapshotService {
     ) -> Result<Messages<SnapshotResponse>, Status> {
         let (to_client, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let (service, mut end) = (self.clone(), self.shared.terminator.signal_for(caller));
-        // A stream is not polled while its client does not read. The download must end then too,
-        // because a member that stops waits for its reads.
+        // A response stream is not polled while its client is not reading. The download must be
+        // able to end even then, because a stopping member waits for its reads. So it runs in a
+        // separate task.
         let task = tokio::spawn(async move {
             let sent = tokio::select! {
                 sent = service.download(&to_client) => sent,
@@ -59,7 +63,7 @@ impl SnapshotService {
         Ok(stream_from_task(task, messages))
     }
 
-    /// Sends the file. Dropping the future ends the read.
+    /// Sends the snapshot file to the client. Dropping the future stops the read.
     async fn download(&self, to_client: &mpsc::Sender<SnapshotResponse>) -> Result<(), Status> {
         let _permit = self.downloads.acquire().await.map_err(|_| error::stopped())?;
         let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);

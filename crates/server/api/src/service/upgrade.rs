@@ -1,4 +1,5 @@
-//! `etcdd.upgrade.v1.Upgrade`: the releases of the members, and the end of an upgrade.
+//! The `etcdd.upgrade.v1.Upgrade` service, which reports the release that each member runs, and
+//! finishes a rolling upgrade by enabling the new release's replicated features.
 
 use host::UpgradeAction;
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse};
@@ -11,7 +12,7 @@ use units::Revision;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Upgrade` service.
 pub(crate) struct UpgradeService {
     pub(crate) shared: ApiContext,
 }

@@ -1,4 +1,4 @@
-//! `etcdserverpb.Auth`: users, roles and logins.
+//! The `etcdserverpb.Auth` service: users, roles and logins.
 
 use std::mem;
 
@@ -28,15 +28,15 @@ use crate::error;
 use crate::shared::ApiContext;
 use crate::shared::identify;
 
-/// The program of a member that does not answer, in [`host::Handle::programs`].
+/// The name that [`host::Handle::programs`] reports for a member that does not respond.
 const UNREACHABLE: &str = "unreachable";
 
-/// The handlers of the calls.
+/// Handles the RPCs of the `Auth` service.
 pub(crate) struct AuthService {
     pub(crate) shared: ApiContext,
 }
 
-/// Defines the handlers of calls that become a command as they are, and whose answer is a header.
+/// Defines the handlers whose request is proposed unchanged, and whose response has only a header.
 macro_rules! commands {
     ($($handler:ident($request:ident) -> $response:ident, $field:ident;)*) => {
         impl AuthService {
@@ -65,7 +65,8 @@ commands! {
 }
 
 impl AuthService {
-    /// Enables authentication, unless a member may apply transactions that this one refuses.
+    /// Enables authentication, unless an etcd member might apply transactions that this member
+    /// would deny.
     pub(crate) async fn auth_enable(
         &self,
         caller: &Caller,
@@ -98,13 +99,13 @@ impl AuthService {
         })
     }
 
-    /// Logs a user in.
+    /// Checks a user's password, and returns a token.
     pub(crate) async fn authenticate(
         &self,
         caller: &Caller,
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, Status> {
-        // The password may have been changed on another member just before.
+        // The password may have just been changed through another member.
         self.shared.linearize().await?;
         let AuthenticateRequest { name, password } = request;
         let password = Password::new(password);
@@ -112,7 +113,8 @@ impl AuthService {
             let revision = self.shared.handle.published().auth.revision();
             if let Err(status) = self.shared.check_password(caller, &name, &password).await {
                 if self.shared.handle.published().auth.is_enabled() {
-                    // etcd logs the error before it gets the prefix for clients.
+                    // etcd logs this error with the prefix `auth:`, not with the one that clients
+                    // see.
                     let error = status.message().replace("etcdserver: ", "auth: ");
                     warn!("user" = name, "error" = error, "invalid authentication was requested");
                 }
@@ -126,7 +128,7 @@ impl AuthService {
         }
     }
 
-    /// Adds a user. Its password is hashed here, so that the log does not contain it.
+    /// Adds a user. The password is hashed here, so that it never enters the Raft log.
     pub(crate) async fn user_add(
         &self,
         caller: &Caller,
@@ -149,7 +151,9 @@ impl AuthService {
         let name = request.name.clone();
         let command = Command { auth_user_delete: Some(request), ..Command::default() };
         let deleted = self.propose_auth_change(caller, command).await;
-        // An earlier attempt may have failed between the two steps.
+        // Also revoke the user's certificates that the autopilot has no record of. Do so even if
+        // the user is already gone, because an earlier attempt may have failed between the two
+        // steps.
         if deleted.as_ref().err().is_none_or(|it| Reason::of(it.message()) == Reason::UserNotFound)
         {
             self.shared.handle.revoke_unlisted(&name).await.map_err(error::of_host)?;
@@ -198,7 +202,8 @@ impl AuthService {
         Ok(AuthUserListResponse { header: Some(self.shared.header()), users })
     }
 
-    /// Grants a permission, unless etcd may give the role other access than this member does.
+    /// Grants a permission, unless an etcd member might give the role different access than this
+    /// member would.
     pub(crate) async fn role_grant_permission(
         &self,
         caller: &Caller,
@@ -207,7 +212,7 @@ impl AuthService {
         if !self.shared.policy().has_uniform_auth
             && let Some(permission) = &request.perm
         {
-            // Other callers must not learn about the role. The state machine refuses them.
+            // Only root may learn about the role here. The state machine denies all other callers.
             let query = |auth: &Auth, user: &str| {
                 Ok(auth.check_root(user).is_ok()
                     && auth.grant_depends_on_order(&request.name, permission))
@@ -248,9 +253,10 @@ impl AuthService {
         Ok(AuthRoleListResponse { header: Some(self.shared.header()), roles })
     }
 
-    /// Checks that each member runs a program beside which authentication can be enabled.
+    /// Checks that no member runs, or might run, an etcd release that is too old for authentication
+    /// to be enabled.
     async fn check_member_versions(&self) -> Result<(), Status> {
-        // A member may have been added through another one just before.
+        // A member may have just been added through another member.
         self.shared.linearize().await?;
         if self.shared.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
@@ -266,7 +272,8 @@ impl AuthService {
         }
     }
 
-    /// Proposes a command about users or roles. The state machine checks the caller's permission.
+    /// Proposes a command that changes users or roles. The state machine checks the caller's
+    /// permission.
     async fn propose_auth_change(&self, caller: &Caller, command: Command) -> Result<(), Status> {
         // Otherwise any client could make itself root while authentication is disabled.
         if self.shared.has_own_ca && !self.shared.handle.published().auth.is_enabled() {
@@ -279,7 +286,7 @@ impl AuthService {
         }
     }
 
-    /// Answers a question about users and roles for the caller, whose name `query` gets.
+    /// Runs a linearizable query on the users and roles. `query` receives the caller's user name.
     async fn query_auth<T>(
         &self,
         caller: &Caller,
@@ -291,7 +298,8 @@ impl AuthService {
         result.map_err(|refusal| error::of_refusal(refusal.into()))
     }
 
-    /// The hash of a password, as base64. Members exchange it in this form, as in etcd.
+    /// Hashes a password, and clears the plaintext. Returns the hash in base64, the form in which
+    /// members exchange it, as in etcd.
     async fn hash_password(
         &self,
         caller: &Caller,

@@ -1,4 +1,5 @@
-//! The member as the store of the v2 API. `rights.rs` has all checks of permissions.
+//! Implements the store behind the v2 API for a member. All permission checks are in
+//! `permissions.rs`.
 
 mod audited;
 mod permissions;
@@ -43,7 +44,7 @@ struct V2StoreState {
     gets_succeeded: Counter,
     gets_failed: Counter,
     watchers: V2Watchers,
-    /// By the id of a current member.
+    /// Round-trip statistics for each current peer.
     probes: Mutex<BTreeMap<NodeId, Probes>>,
 }
 
@@ -54,7 +55,7 @@ struct V2Session {
 }
 
 impl MemberV2Store {
-    /// This must be called on a runtime.
+    /// Creates the store. Must be called within a Tokio runtime.
     pub(crate) fn new(shared: ApiContext) -> Self {
         Self(Arc::new(V2StoreState {
             watchers: V2Watchers::new(&shared),
@@ -104,7 +105,8 @@ impl Store for MemberV2Store {
 #[async_trait]
 impl Session for V2Session {
     async fn apply(&self, request: &Request, suffix: Suffix) -> Result<Event, Failure> {
-        // The state machine checks no permission for expiries and for imported requests.
+        // The state machine checks no permissions for TTL expiry (`Sync`) or imported requests, so
+        // a client must not be able to send them.
         let is_from_client = request.method() != Method::Sync && request.imported_after.is_none();
         let mut query =
             Query::new(request.path().filter(|_| is_from_client).ok_or(Failure::Denied)?);
@@ -217,14 +219,15 @@ impl Session for V2Session {
     }
 }
 
-/// `None` if the peer does not answer within an election timeout.
+/// Measures the round-trip time to a peer. Returns `None` if it does not respond within an election
+/// timeout.
 async fn round_trip_ms(shared: &ApiContext, peer: NodeId) -> Option<f64> {
     let start = Instant::now();
     timeout(shared.options.election_timeout, shared.handle.version(peer)).await.ok()??;
     Some(start.elapsed().as_secs_f64() * 1e3)
 }
 
-/// Adds a measurement to the earlier ones.
+/// Adds a round-trip time, or a failure for `None`, to a peer's running statistics.
 fn record_round_trip(probes: &mut Probes, round_trip_ms: Option<f64>) {
     let Some(ms) = round_trip_ms else {
         probes.failures += 1;

@@ -1,4 +1,8 @@
-//! `etcdserverpb.Watch`: streams of changes.
+//! The `etcdserverpb.Watch` service, which streams key changes to clients.
+//!
+//! Each stream checks its client's requests, and forwards them to the watch hub, which tracks all
+//! watchers of the member. It encodes the hub's responses in chunks, at the pace at which the
+//! client reads them.
 
 mod encode;
 pub(crate) mod reservations;
@@ -34,32 +38,36 @@ use crate::telemetry::activity::{StreamWatchers, received};
 use crate::telemetry::api_metrics::{WatchResponseKind, count_stream_failure};
 use crate::telemetry::attributes::SpanAttributes;
 
-/// Up to this many previous values are read on the connection's thread. Each is one access.
+/// Up to this many previous values are read on the connection's thread. Each takes one engine
+/// lookup.
 const READS_INLINE_MAX: usize = 32;
 
-/// The size of the pieces in which a long message is encoded. A stream whose client does not read
-/// keeps one. Nearly all responses for watchers that catch up fit into a single one.
+/// The size of the chunks in which a large message is encoded. A stream whose client is not reading
+/// holds one chunk. Nearly all responses for watchers that are catching up fit into a single chunk.
 const CHUNK_BYTES: usize = 2 << 20;
 
-/// A stream asks the hub for a receipt after so many requests.
+/// A stream asks the hub to confirm its requests with a receipt after every this many requests.
 const REQUESTS_PER_RECEIPT: usize = 32;
 
-/// Requests of a stream that the hub has not confirmed. Further ones wait in the client's flow
-/// control. Committed entries wait behind these requests, so there are few. Their answers fill half
-/// of the stream's queue at most, so no progress request is dropped because of the others.
+/// The maximum number of requests per stream that the hub has not confirmed. Flow control holds
+/// back further ones. The limit is low because committed entries are queued behind these requests.
+/// Their responses fill at most half of the stream's queue, so they never cause a progress request
+/// to be dropped.
 const UNCONFIRMED_MAX: usize = 2 * REQUESTS_PER_RECEIPT;
 
-/// After so many bytes, a stream lets the other tasks of its thread run. Encoding and sending them
-/// takes some tenths of a millisecond.
+/// A stream yields to the other tasks on its thread after this many bytes. Encoding and sending
+/// them takes a few tenths of a millisecond.
 const YIELD_AFTER_BYTES: usize = 256 << 10;
 
-/// It also does so after this much encoding, because previous values may come from the disk.
+/// A stream also yields after this much encoding time, because previous values may be read from
+/// disk.
 const YIELD_AFTER_TIME: Duration = Duration::from_millis(2);
 
-/// How long the end of a stream waits for its resume point. A stalled disk can block the hub.
+/// How long a closing stream waits for its resume point, a final progress notification from which
+/// the client can resume its watchers. A stalled disk can block the hub.
 const RESUME_POINT_WAIT: Duration = Duration::from_millis(500);
 
-/// The handlers of the calls.
+/// Handles the RPC of the `Watch` service.
 pub(crate) struct WatchService {
     pub(crate) shared: ApiContext,
 }
@@ -108,29 +116,30 @@ impl WatchService {
         }
         let fragment_bytes_max = self.shared.options.message_bytes_max();
         let limits = EncodeLimits { fragment_bytes_max, chunk_bytes: CHUNK_BYTES };
-        // Boxed, because each piece moves it.
+        // The session is boxed, because it is moved once per chunk.
         let chunks = stream::try_unfold(Box::new(session), move |mut session| async move {
             Ok(Some((session.next(limits).await?, session)))
         });
-        // A front end polls a stream four times for each piece that it sends.
+        // Skip redundant polls: a front end polls the stream four times for each chunk that it
+        // sends.
         let mut chunks = PollOnWake::new(chunks.boxed());
         Ok(stream::poll_fn(move |context| chunks.poll(context, StreamExt::poll_next_unpin)).boxed())
     }
 }
 
-/// Checks that the caller can read the keys that it wants to watch. As in etcd, a watcher
-/// remains when the permission is revoked later. Returns the caller's identity.
+/// Checks that the caller may read the keys that it wants to watch, and returns its identity. As in
+/// etcd, the watcher survives if the permission is revoked later.
 async fn authorize_watcher(
     shared: &ApiContext,
     caller: &Caller,
     request: &WatchCreateRequest,
 ) -> Result<UserIdentity, Status> {
-    // Such a request is refused in any case, with another reason.
+    // A negative start revision is rejected later anyway, with a different error.
     if request.start_revision < 0 || !shared.handle.published().auth.is_enabled() {
         return Ok(UserIdentity::default());
     }
     let identity = shared.identify(caller).await?;
-    // An empty key stands for the lowest one.
+    // An empty key stands for the lowest possible key.
     let key = if request.key.is_empty() { &[0][..] } else { &request.key };
     let auth = &shared.handle.published().auth;
     let permitted = auth.check(identity.caller(), Access::Read, key, &request.range_end);
@@ -138,43 +147,47 @@ async fn authorize_watcher(
     Ok(identity)
 }
 
-/// One stream of a client, with any number of watchers.
+/// The state of one client's watch stream, with any number of watchers.
 struct WatchSession {
     shared: ApiContext,
     caller: Caller,
-    /// The origin of its long reads. The user is known from the first watcher on.
+    /// The fair-queue flow for this stream's reads. It identifies the user once the first watcher
+    /// is requested.
     flow: ClientFlow,
-    /// `None` when the client sends no more, which does not end the stream.
+    /// `None` once the client has finished sending, which does not end the stream.
     requests: Option<PollOnWake<Messages<WatchRequest>>>,
     changes: WatchStream,
-    /// The status with which this member ends the stream.
+    /// Completes with a status when this member must close the stream.
     end: PollOnWake<BoxFuture<'static, Status>>,
-    /// That status, while the stream waits for its last resume point.
+    /// The closing status, held while the stream waits for its final resume point.
     pending_status: Option<Status>,
     watchers: StreamWatchers,
     reservations: WatcherReservations,
-    /// Whether a watcher was requested. The first one has counted toward the rate with the call.
+    /// Whether a watcher was requested. The first request is exempt from the rate limit, because
+    /// opening the stream was already counted.
     has_created: bool,
-    /// The requests that were passed to the hub, and for which no receipt has arrived.
+    /// The number of requests forwarded to the hub that no receipt has confirmed yet.
     unconfirmed: usize,
-    /// The bytes that were encoded since the task last yielded, and the time that this took.
+    /// The bytes encoded since the task last yielded.
     bytes_since_yield: usize,
+    /// The time spent on encoding since the task last yielded.
     time_since_yield: Duration,
-    /// The refusal of a watcher, until all earlier watchers are answered. Clients match the answers
-    /// to their requests by their order.
+    /// A watcher's rejection, held back until all earlier create requests have their responses.
+    /// Clients match responses to requests by order.
     denied: Option<WatchResponse>,
-    /// The rest of the response that is being sent, with its kind and the time spent on encoding.
+    /// The remainder of the response that is being sent, with its kind and the encoding time so
+    /// far.
     encoding: Option<(WatchEncoder, WatchResponseKind, Duration)>,
-    /// Counts the piece that is being sent.
+    /// Charges the chunk that is being sent to the connection's budget.
     unsent: Option<Unsent>,
 }
 
 impl WatchSession {
-    /// The next piece, or the error that ends the stream. A stream never ends without an error,
-    /// because Go's client would end all its watches; it resumes them after
-    /// [`Code::Unavailable`](tonic::Code).
+    /// Returns the next chunk, or the error that ends the stream. A stream never ends without an
+    /// error, because the Go client would then cancel all its watches, whereas it resumes them
+    /// after [`Code::Unavailable`](tonic::Code).
     async fn next(&mut self, limits: EncodeLimits) -> Result<WatchPiece, Status> {
-        // The client has room for the next piece, so it has received most of the former one.
+        // The client is ready for the next chunk, so it has received most of the previous one.
         self.unsent = None;
         if self.bytes_since_yield >= YIELD_AFTER_BYTES || self.time_since_yield >= YIELD_AFTER_TIME
         {
@@ -197,8 +210,7 @@ impl WatchSession {
             let accepts_requests = self.unconfirmed < UNCONFIRMED_MAX
                 && self.denied.is_none()
                 && self.pending_status.is_none();
-            // `select!` drops the branches that lose. No message is lost, because each branch takes
-            // its message only when it completes.
+            // All branches are cancel safe: each consumes a message only when it completes.
             tokio::select! {
                 request = next_request(&mut self.requests), if accepts_requests => {
                     let broken = &self.shared.metrics.watch_failures;
@@ -240,7 +252,8 @@ impl WatchSession {
         }
     }
 
-    /// Returns the status that ends the stream, unless a resume point must come first.
+    /// Starts closing the stream. Fails with `status` immediately, unless the client must first get
+    /// a resume point.
     fn begin_close(&mut self, status: Status) -> Result<(), Status> {
         let is_wanted = self.caller.moves_streams || self.caller.wants_resume_points;
         if !is_wanted
@@ -256,8 +269,9 @@ impl WatchSession {
 
     async fn handle_request(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(RequestUnion::CreateRequest(request)) = &request.request_union {
-            // A member that is behind waits here for the login that has made the caller's token.
-            // After that wait it would deny the watcher, and Go's client would not resume it.
+            // A lagging member waits here until it has applied the login that issued the caller's
+            // token. If that wait timed out, the watcher would be denied and the Go client would
+            // not resume it. So the stream must be able to close meanwhile.
             let permitted = tokio::select! {
                 biased;
                 permitted = authorize_watcher(&self.shared, &self.caller, request) => permitted,
@@ -282,7 +296,7 @@ impl WatchSession {
         Ok(())
     }
 
-    /// Takes a place for a watcher, within the limits of its user.
+    /// Checks the user's limits for a new watcher, and reserves its memory and its slot.
     fn admit(
         &mut self,
         identity: &UserIdentity,
@@ -327,7 +341,8 @@ impl WatchSession {
         }
     }
 
-    /// Waits until the connection has room, and then encodes the next piece of a response.
+    /// Waits until the connection's budget has capacity, and then encodes the next chunk of a
+    /// response.
     async fn encode(
         &mut self,
         (encoding, kind, took): (WatchEncoder, WatchResponseKind, Duration),
@@ -339,10 +354,10 @@ impl WatchSession {
         let is_long = encoding.reads_more_than(READS_INLINE_MAX);
         let read = move |state: &Published| encoding.next_chunk(limits, state);
         let encoded = if is_long {
-            // Other streams must not find the same room meanwhile.
+            // Reserve the capacity, so that other streams cannot claim it during the read.
             let _reserved = Unsent::reserved(connection, PayloadKind::Changes, CHUNK_BYTES);
-            // A client that stops reading must not keep a turn, so the read has its own task.
-            // Dropping the set ends that task.
+            // Read in a separate task, so that a client that stops polling cannot hold on to a read
+            // permit. Dropping the `JoinSet` aborts the task.
             let (shared, flow, mut task) = (self.shared.clone(), self.flow, JoinSet::new());
             task.spawn(async move {
                 shared.read_chunk_for(flow, move |state| read(state).map(Ok)).await
@@ -370,8 +385,8 @@ impl WatchSession {
     }
 }
 
-/// The client's next request, or `None` if it sends no more. The caller then sets `requests` to
-/// `None`, and with that, this function waits forever.
+/// Returns the client's next request, or `None` once it has finished sending. The caller then sets
+/// `requests` to `None`, after which this future never completes.
 async fn next_request(
     requests: &mut Option<PollOnWake<Messages<WatchRequest>>>,
 ) -> Result<Option<WatchRequest>, Status> {

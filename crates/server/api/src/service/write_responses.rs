@@ -1,7 +1,10 @@
-//! Memory for the records in the answers to writes.
+//! Reserves memory for the records that a write returns: previous values, and the ranges of a
+//! transaction.
 //!
-//! The state machine reads these records while it applies the command, and cannot wait or refuse
-//! then. So the answer is measured, and its memory is taken, before the command is proposed.
+//! The state machine reads these records while it applies the command, when it can neither wait for
+//! memory nor reject the command. So the response is measured, and its memory is reserved, before
+//! the command is proposed. A write whose response is probably small skips the measurement, and
+//! only its worst-case size is counted.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,14 +21,14 @@ use crate::error;
 use crate::service::kv::KvService;
 use crate::shared::fair_scheduling::{INITIAL_GRANT_DIVISOR, ReadMemoryProfile, SMALL_READ_BYTES};
 
-/// A transaction that answers with so few single records is measured only if memory is scarce.
-/// Those of Kubernetes and of locks have up to three.
+/// A transaction that returns at most this many single records is measured only if memory is
+/// scarce. Kubernetes and lock transactions return up to three.
 const FEW_READS: usize = 4;
 
-/// The answers that were not measured can take at most this fraction of the largest grant.
+/// Unmeasured responses may total at most the largest memory grant divided by this.
 const UNMEASURED_DIVISOR: usize = 2;
 
-/// Counts the largest possible answer of a write that was not measured, until this is dropped.
+/// Counts the worst-case response size of an unmeasured write until it is dropped.
 pub(crate) struct UnmeasuredWrite<'a> {
     total: &'a AtomicU64,
     bytes: u64,
@@ -40,7 +43,8 @@ impl Drop for UnmeasuredWrite<'_> {
 }
 
 impl KvService {
-    /// Admits a transaction that writes; `None` if it must [reserve](Self::reserve_response) memory.
+    /// Admits a writing transaction without measuring its response. Returns `None` if the caller
+    /// must [reserve](Self::reserve_response) memory instead.
     pub(crate) fn try_unmeasured_txn(&self, request: &TxnRequest) -> Option<UnmeasuredWrite<'_>> {
         let reads = count_reads(request);
         if reads == 0 {
@@ -58,7 +62,7 @@ impl KvService {
         }
     }
 
-    /// The same for a put.
+    /// Like [`try_unmeasured_txn`](Self::try_unmeasured_txn), for a put.
     pub(crate) fn try_unmeasured_put(&self, request: &PutRequest) -> Option<UnmeasuredWrite<'_>> {
         self.try_unmeasured(if request.prev_kv { self.record_bytes_max() } else { 0 })
     }
@@ -78,7 +82,8 @@ impl KvService {
         (sum <= sum_max && !memory.is_tight()).then_some(guard)
     }
 
-    /// Takes the memory for the answer to a transaction, or refuses it if that is too large.
+    /// Measures a transaction's response, and reserves memory for it. Fails if the response would
+    /// be too large.
     pub(crate) async fn reserve_response(
         &self,
         caller: &Caller,
@@ -86,13 +91,13 @@ impl KvService {
     ) -> Result<Box<Grant>, Status> {
         let mut bytes = self.measure_response(caller, request).await?;
         if bytes > RESPONSE_BYTES_MAX {
-            // This member may have been behind.
+            // This member may be lagging, so catch up and measure again before rejecting.
             self.shared.linearize().await?;
             bytes = self.measure_response(caller, request).await?;
         }
         match bytes {
             ..=SMALL_READ_BYTES => Ok(Box::default()),
-            // The answer is copied when it is encoded.
+            // Reserve twice the size, because encoding copies the response.
             _ if bytes <= RESPONSE_BYTES_MAX => {
                 self.shared.reserve_memory(Purpose::Transaction, 2 * bytes).await.map(Box::new)
             }
@@ -100,7 +105,8 @@ impl KvService {
         }
     }
 
-    /// Like [`reserve_response`](Self::reserve_response), for a put or a deletion.
+    /// Like [`reserve_response`](Self::reserve_response), for the previous values that a put or a
+    /// delete returns.
     pub(crate) async fn reserve_prev_kv(
         &self,
         caller: &Caller,
@@ -122,7 +128,8 @@ impl KvService {
         let (identity, request) = (self.shared.identify(caller).await?, request.clone());
         let flow = self.shared.queues.flow(caller, identity.user());
         let measure = move |state: &Published, allowance: ReadBudget| {
-            // A caller without permission must not learn sizes. The state machine refuses it.
+            // A caller without permission must not learn any sizes. The state machine will deny its
+            // command.
             if permit::txn(state, identity.caller(), &request)?.is_err() {
                 return Ok(Ok(Some(0)));
             }
@@ -132,7 +139,7 @@ impl KvService {
     }
 }
 
-/// The number of operations in all branches that answer with records.
+/// Counts the operations in all branches that return records.
 fn count_reads(txn: &TxnRequest) -> usize {
     let count = |op: &RequestOp| match &op.request {
         Some(Operation::RequestDeleteRange(delete)) => usize::from(delete.prev_kv),

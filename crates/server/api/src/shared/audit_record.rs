@@ -1,4 +1,5 @@
-//! The record of one call, from its request to its line.
+//! Builds the audit record of one call: it starts from the request, adds the result, and writes one
+//! JSON line.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -17,16 +18,20 @@ use crate::audit::line::{JsonLine, TEXT_BYTES_MAX};
 use crate::audit::subject::{AuditClass, AuditSubject, Audited, KeyAccess, KeyOperation};
 use crate::shared::ApiContext;
 
-/// The size of a record up to its last key. Its other fields add at most four texts.
+/// The size limit of a record up to the end of its key list. The fields after that add at most four
+/// text values.
 const KEYS_BYTES_MAX: usize = 47 << 10;
 
-/// The same for a call that had no effect. Anyone who can connect can cause such records.
+/// The same limit for a rejected call. It is lower, because any client that can connect can cause
+/// such records.
 const REJECTED_KEYS_BYTES_MAX: usize = 3 << 10;
 
-/// Keys are cut to share a record, but not below this length. Usual keys are shorter.
+/// Keys are truncated so that they all fit into a record, but never below this length. Typical keys
+/// are shorter.
 const KEY_BYTES_MIN: usize = 256;
 
-/// A call in progress. It is logged when it is dropped, so a canceled write is logged too.
+/// The audit record of a call in progress. It is written on drop, so that a canceled write is
+/// logged too.
 pub(crate) struct AuditRecord<'a> {
     log: &'a AuditLog,
     shared: &'a ApiContext,
@@ -36,7 +41,7 @@ pub(crate) struct AuditRecord<'a> {
     subject: AuditSubject,
     result: CallResult,
     revision: Option<i64>,
-    /// The revision before a call that revokes a lease.
+    /// For a lease revocation, the revision before the call.
     revision_before: i64,
 }
 
@@ -45,12 +50,12 @@ enum CallResult {
     Ok,
     Denied,
     Failed,
-    /// The call was canceled or has timed out. It may still take effect.
+    /// The call was canceled or timed out. It may still take effect.
     Unknown,
 }
 
 impl ApiContext {
-    /// Starts the record of an RPC. If auditing is off, this is one comparison.
+    /// Starts the audit record of an RPC. If auditing is disabled, this costs a single comparison.
     #[inline]
     pub(crate) fn audit<'a>(
         &'a self,
@@ -72,9 +77,10 @@ impl<'a> AuditRecord<'a> {
         subject: AuditSubject,
     ) -> Box<Self> {
         let user = match &subject.claimed_user {
-            // An unknown name may be a password that was typed into the wrong field.
+            // Log only existing user names: an unknown one may be a password typed into the wrong
+            // field.
             Some(name) => Some(if shared.has_user(name) { name.as_str() } else { "" }.into()),
-            // The call can invalidate its own token, so this cannot wait for its end.
+            // Resolve the user now, because the call may invalidate its own token.
             None => shared.known_user(caller),
         };
         let revision = || shared.handle.peek(|state| state.snapshot.revision().0);
@@ -92,7 +98,7 @@ impl<'a> AuditRecord<'a> {
         })
     }
 
-    /// Names a user that the v2 API has identified.
+    /// Sets the user, for v2 calls, which identify it themselves.
     pub(crate) fn set_user(&mut self, user: &str) {
         self.user = Some(user.into());
     }
@@ -104,7 +110,7 @@ impl<'a> AuditRecord<'a> {
         }
     }
 
-    /// The v2 store has no revisions.
+    /// Records the result of a v2 call. It has no revision, because the v2 store has none.
     pub(crate) fn finish_v2(&mut self, failure: Option<&Failure>) {
         match failure {
             None => self.result = CallResult::Ok,
@@ -137,7 +143,8 @@ impl<'a> AuditRecord<'a> {
         {
             subject.member(added.id);
         }
-        // Other calls report a revision that another one has created.
+        // Mark the calls that created their revision. All others report a revision that another
+        // call created.
         let is_change = |it: &KeyAccess| it.operation == KeyOperation::Put || it.deleted > Some(0);
         let (has_changed, lease) = (subject.keys.iter().any(is_change), subject.revoked_lease);
         if let Some(lease) = lease {
@@ -149,11 +156,11 @@ impl<'a> AuditRecord<'a> {
         }
     }
 
-    /// Whether the revocation of a lease has created this revision. That of an empty lease responds
-    /// with the revision of another call, or of an expiry.
+    /// Returns whether revoking the lease created this revision. Revoking a lease without keys
+    /// creates none, and its response carries the revision of another call or of an expiry.
     fn has_revocation_created(&self, lease: i64, revision: i64) -> bool {
         let state = self.shared.handle.published();
-        // After a fault of the engine, the member stops, and the record claims nothing.
+        // If the engine fails, the member stops, and the record does not claim the revision.
         revision > self.revision_before
             && state.deletes_leased_key(Revision(revision), LeaseId(lease)).is_ok_and(|it| it)
     }
@@ -176,7 +183,7 @@ impl<'a> AuditRecord<'a> {
         self.subject.details.text("error", error.as_bytes());
     }
 
-    /// Removes the keys that are not logged, and returns whether the call is.
+    /// Removes the keys that the filter excludes, and returns whether the call should be logged.
     fn apply_filter(&mut self) -> bool {
         let (filter, AuditSubject { keys, class, .. }) = (&self.log.filter, &mut self.subject);
         if self.result == CallResult::Denied {
@@ -193,7 +200,8 @@ impl<'a> AuditRecord<'a> {
         !keys.is_empty()
     }
 
-    /// Unless the call has succeeded, a text may be a mistyped secret. An existing name is none.
+    /// Returns whether text from the client is safe to log. Unless the call succeeded, the text may
+    /// be a mistyped secret, so only existing user and role names are logged.
     fn is_loggable(&self, field: &str, text: &[u8]) -> bool {
         let name = str::from_utf8(text).unwrap_or_default();
         self.result == CallResult::Ok
@@ -201,7 +209,8 @@ impl<'a> AuditRecord<'a> {
             || field == "role" && self.shared.handle.peek(|it| it.auth.roles().any(|it| it == name))
     }
 
-    /// Whether the call has had no effect. Any client can also cancel a call before it is denied.
+    /// Returns whether the call had no effect. A canceled call counts as rejected if its caller
+    /// lacks permission, because any client can cancel a call before it is denied.
     fn is_rejected(&self) -> bool {
         match self.result {
             CallResult::Ok => false,
@@ -210,7 +219,7 @@ impl<'a> AuditRecord<'a> {
         }
     }
 
-    /// Whether the caller has the rights to change something with this call.
+    /// Returns whether the caller has permission to change something with this call.
     fn is_permitted(&self, auth: &Auth) -> bool {
         let (user, keys) = (self.verified_user(), &self.subject.keys);
         let caller = auth::Caller { user, revision: auth.revision() };
@@ -221,12 +230,12 @@ impl<'a> AuditRecord<'a> {
         !auth.is_enabled() || !user.is_empty() && is_change && writes.all(allows)
     }
 
-    /// The user, unless a login has only claimed the name.
+    /// Returns the user name, or an empty string if it is only the name claimed in a login request.
     fn verified_user(&self) -> &str {
         self.user.as_deref().filter(|_| self.subject.claimed_user.is_none()).unwrap_or_default()
     }
 
-    /// The record, and whether it is that of a refused call.
+    /// Returns the record's JSON line, and whether the call was rejected.
     fn to_line(&self) -> (Vec<u8>, bool) {
         let mut line = JsonLine::start(self.path.rsplit('.').next().unwrap_or(self.path));
         let user = self.user.as_deref().unwrap_or_default();
@@ -243,7 +252,8 @@ impl<'a> AuditRecord<'a> {
             &self.subject.keys,
             if is_rejected { REJECTED_KEYS_BYTES_MAX } else { KEYS_BYTES_MAX },
         );
-        // A key can have a range end, and the other fields need room too.
+        // Each key gets a third of its share, which leaves space for a range end and for the other
+        // fields.
         let key_bytes_max = (limit / (3 * keys.len().max(1))).clamp(KEY_BYTES_MIN, TEXT_BYTES_MAX);
         let omitted = line.objects("keys", (keys, limit), |line, access| {
             line.literal("op", access.operation.as_str());
@@ -288,11 +298,11 @@ impl Drop for AuditRecord<'_> {
             self.subject.add_txn(&txn, None);
         }
         if self.apply_filter() {
-            // Reads must not push a write out of a full record.
+            // List writes first, so that reads cannot push them out of a full record.
             if self.subject.keys.len() > KEYS_BYTES_MAX / (3 * KEY_BYTES_MIN) {
                 self.subject.keys.sort_by_key(|access| !access.operation.is_write());
             }
-            // A lagging member learns of a token during the call.
+            // A lagging member may only have learned of the token during the call.
             if self.user.is_none() && self.caller.token.is_some() {
                 self.user = self.shared.known_user(self.caller);
             }
@@ -306,7 +316,7 @@ impl Drop for AuditRecord<'_> {
     }
 }
 
-/// The header of a response that has read or written keys.
+/// Returns the header of a response to a call that read or wrote keys.
 fn header_of(response: &dyn Any) -> Option<pb::ResponseHeader> {
     macro_rules! first_of {
         ($($response:ty),*) => {
@@ -327,7 +337,7 @@ fn header_of(response: &dyn Any) -> Option<pb::ResponseHeader> {
     .or_else(|| response.downcast_ref::<SplicedRange>()?.first.header)
 }
 
-/// Whether all keys of a range have a prefix.
+/// Returns whether all keys in the range start with `prefix`.
 fn is_within(KeyAccess { key, range_end, .. }: &KeyAccess, prefix: &[u8]) -> bool {
     let is_prefix_end = || {
         prefix.split_last().zip(range_end.split_last()).is_some_and(|(prefix, end)| {

@@ -1,9 +1,13 @@
-//! Runs the reads, proposals and logins of clients in their turn, and within the member's memory.
+//! Runs client reads, proposals and logins through the fair queues, and within the member's memory
+//! budget.
 //!
-//! The size of an answer is not known before it is read. So a read first runs as a short one, with
-//! few keys and little memory. If that is not enough, it starts again as a long one, and again with
-//! more memory. A read takes its turn before its memory, so that reads in a queue hold none.
-//! Only a long read that has had to wait for memory keeps it, and queues again.
+//! A response's size is unknown until it has been read. So a read first runs as a *short read*,
+//! with an allowance of few keys and little memory. If that is not enough, it restarts as a *long
+//! read*, and then again with more memory each time.
+//!
+//! A read acquires its queue permit before its memory, so that queued reads hold no memory. The
+//! exception is a long read that had to wait for memory: it keeps that memory, and queues again for
+//! a permit.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -24,55 +28,58 @@ use crate::admission::queues::{PROPOSAL_OVERHEAD_BYTES, QueuePermit};
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The most keys of a short read. This many take about a millisecond.
+/// The maximum number of keys in a short read. Reading this many takes about a millisecond.
 const SHORT_READ_KEYS_MAX: u64 = 4_096;
 
-/// The most bytes of a short read. A page of 500 objects of Kubernetes usually has fewer.
+/// The maximum size of a short read. A page of 500 Kubernetes objects is usually smaller.
 const SHORT_READ_BYTES_MAX: usize = 4 << 20;
 
-/// The bytes of a short read if memory is scarce. Twice as many are still a small grant, for which
-/// the budget has a reserve.
+/// The size of a short read when memory is scarce. Even two copies of it are a small grant, for
+/// which the budget keeps a reserve.
 pub(crate) const SMALL_READ_BYTES: usize = budget::SMALL_BYTES_MAX / 2;
 
-/// A request assumes that it needs at most this fraction of the largest grant, until it knows more.
+/// Until a request knows its size, it assumes that it needs at most the largest grant divided by
+/// this.
 pub(crate) const INITIAL_GRANT_DIVISOR: usize = 64;
 
-/// The bytes with which a long read begins. The rest of a range in the order of keys is read while
-/// it is sent, and its heads are read twice. A connection may have as many unsent bytes.
+/// The allowance for a long read's first attempt. Beyond it, a key-ordered range is read while it
+/// is sent, which looks up each remaining key's latest version twice. A connection may have the
+/// same number of unsent bytes.
 const LONG_READ_BYTES: usize = 32 << 20;
 
-/// Each further attempt of a long read gets this many times the memory. So all failed attempts
-/// together take about as long as the last one, at most.
+/// Each retry of a long read gets this many times as much memory. So all failed attempts together
+/// take at most about as long as the last one.
 const GROWTH_FACTOR: usize = 4;
 
-/// A read does not ask for this fraction of the largest grant, because other work always has some.
+/// A read leaves the largest grant divided by this unclaimed, because other work always uses some
+/// memory.
 const HEADROOM_DIVISOR: usize = 8;
 
-/// A little more than the time for which the allocator keeps freed memory.
+/// Slightly longer than the allocator retains freed memory.
 const ALLOCATOR_PURGE_DELAY: Duration = Duration::from_millis(1_100);
 
-/// What a read collects.
+/// Describes how a kind of read uses memory.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadMemoryProfile {
     purpose: Purpose,
-    /// How often the records are in memory at once.
+    /// How many copies of the records are in memory at once.
     copies: usize,
-    /// More bytes than these do not help the read.
+    /// The largest allowance that is useful to the read.
     bytes_max: usize,
 }
 
 impl ReadMemoryProfile {
-    /// Records in the order of keys. They are sent as they are.
+    /// Records in key order, which are sent without being copied.
     pub(crate) const RANGE: Self =
         Self { purpose: Purpose::Answer, copies: 1, bytes_max: usize::MAX };
     pub(crate) const SORTED: Self = Self { purpose: Purpose::Sorting, copies: 2, ..Self::RANGE };
     pub(crate) const TRANSACTION: Self =
         Self { purpose: Purpose::Transaction, copies: 2, bytes_max: RESPONSE_BYTES_MAX };
-    /// Nodes of the v2 store, and their JSON.
+    /// Nodes of the v2 store, and their JSON encoding.
     pub(crate) const LISTING: Self = Self { copies: 2, ..Self::RANGE };
 }
 
-/// The turn and the memory of one attempt to read.
+/// The queue permit and the memory for one read attempt.
 struct ReadAdmission {
     permit: QueuePermit,
     grant: Grant,
@@ -80,7 +87,8 @@ struct ReadAdmission {
 }
 
 impl ApiContext {
-    /// Like [`propose`](Self::propose), in the caller's turn.
+    /// Like [`propose`](Self::propose), but waits in the caller's fair queue if the proposal window
+    /// is full.
     pub(crate) fn propose_for(
         &self,
         caller: &Caller,
@@ -96,11 +104,11 @@ impl ApiContext {
         }
         let user = command.header.as_ref().map_or("", |header| header.username.as_str());
         let flow = self.queues.flow(caller, user);
-        // Boxed, because its future contains the command.
+        // Boxed, because this future contains the command.
         Either::Right(Box::pin(self.propose_queued(flow, weight, command)))
     }
 
-    /// Like [`read`](Self::read), in the flow's turn among the long reads.
+    /// Like [`read`](Self::read), but first waits for a long-read permit.
     pub(crate) async fn read_for<T: Send + 'static>(
         &self,
         flow: ClientFlow,
@@ -114,7 +122,7 @@ impl ApiContext {
         .await
     }
 
-    /// Like [`read_for`](Self::read_for), for a read that is short and has its memory already.
+    /// Like [`read_for`](Self::read_for), for a short read whose memory is already reserved.
     pub(crate) async fn read_chunk_for<T: Send + 'static>(
         &self,
         flow: ClientFlow,
@@ -128,8 +136,8 @@ impl ApiContext {
         .await
     }
 
-    /// Runs a read with larger and larger allowances, until it returns an answer. Keep the grant
-    /// until the connection counts the answer.
+    /// Runs a read with growing allowances until it returns a result. Keep the returned grant until
+    /// the response is charged to the connection.
     pub(crate) async fn collect<T, F>(
         &self,
         flow: ClientFlow,
@@ -153,7 +161,7 @@ impl ApiContext {
         }
     }
 
-    /// Runs a read that is short by itself if it collects no more than the given number of bytes.
+    /// Runs a read that stays short by limiting itself to the number of bytes that it is passed.
     pub(crate) async fn read_short<T: Send + 'static>(
         &self,
         flow: ClientFlow,
@@ -164,7 +172,8 @@ impl ApiContext {
         self.read_admitted(admission, move |state| read(state, bytes)).await
     }
 
-    /// Adds memory to a turn among the long reads. While it waits for memory, others have the turn.
+    /// Reserves memory for a long read that holds a permit. If the read has to wait for memory, it
+    /// releases the permit meanwhile.
     pub(crate) async fn with_memory(
         &self,
         flow: ClientFlow,
@@ -180,18 +189,18 @@ impl ApiContext {
         Ok((self.long_read_permit(flow).await?, grant))
     }
 
-    /// Waits for a turn among the long reads.
+    /// Waits for a long-read permit.
     pub(crate) async fn long_read_permit(&self, flow: ClientFlow) -> Result<QueuePermit, Status> {
         self.queues.long_reads.acquire(flow, 1).await.ok_or_else(too_many_reads)
     }
 
-    /// Waits for the caller's turn to hash a password. The name of a user is not proved yet, so it
-    /// does not count.
+    /// Waits for a permit to hash a password. The user name is not verified yet, so it does not
+    /// determine the caller's queue.
     pub(crate) async fn login_permit(&self, caller: &Caller) -> Result<QueuePermit, Status> {
         self.queues.logins.acquire(self.queues.flow(caller, ""), 1).await.ok_or_else(error::busy)
     }
 
-    /// Waits for memory.
+    /// Waits for memory from the member's budget.
     pub(crate) async fn reserve_memory(
         &self,
         purpose: Purpose,
@@ -253,7 +262,7 @@ impl ApiContext {
         })
     }
 
-    /// Admits the attempt after one whose allowance was too small.
+    /// Admits the next attempt of a read whose allowance `tried` was too small.
     async fn admit_long(
         &self,
         flow: ClientFlow,
@@ -269,7 +278,8 @@ impl ApiContext {
             (LONG_READ_BYTES.min(largest), SHORT_READ_BYTES_MAX.min(largest))
         } else {
             let more = tried.bytes.saturating_mul(GROWTH_FACTOR).min(bytes_max);
-            // The largest size varies with the connections. A little more is not worth an attempt.
+            // `largest` varies with the number of connections. A slightly larger allowance is not
+            // worth another attempt.
             if more > largest && tried.bytes + tried.bytes / HEADROOM_DIVISOR > largest {
                 return self.admit_oversized(flow, profile, tried, largest).await;
             }
@@ -283,8 +293,8 @@ impl ApiContext {
         Ok(ReadAdmission { permit, grant, allowance: ReadBudget::new(None, bytes) })
     }
 
-    /// Admits a read that needs more than the `largest` grant has room for, if the caches leave
-    /// that much unused. It takes that grant first, so that only one such read runs at a time.
+    /// Admits a read that needs more than `largest`, if the caches leave that much memory unused.
+    /// It takes the largest grant first, so that only one such read runs at a time.
     async fn admit_oversized(
         &self,
         flow: ClientFlow,
@@ -321,7 +331,8 @@ impl ApiContext {
         })
     }
 
-    /// Takes memory for `preferred` bytes of records if it is free, and otherwise waits for `minimum`.
+    /// Reserves memory for `preferred` bytes of records if that much is free, and otherwise waits
+    /// for `minimum`.
     async fn reserve_up_to(
         &self,
         profile: ReadMemoryProfile,
@@ -337,7 +348,8 @@ impl ApiContext {
         }
     }
 
-    /// The thread keeps the turn and the memory, because it continues if the call is cancelled.
+    /// Runs an admitted read. The reading thread owns the permit and the memory, because it
+    /// continues even if the call is canceled.
     async fn read_admitted<T: Send + 'static>(
         &self,
         admission: ReadAdmission,
@@ -352,8 +364,8 @@ impl ApiContext {
     }
 }
 
-/// Memory that earlier requests have freed still counts as resident. The allocator returns it to
-/// the system at its first large allocation after a delay.
+/// Makes the allocator return freed memory, which still counts as resident, to the operating
+/// system. The allocator does so at its first large allocation after a delay.
 async fn return_freed_memory() {
     sleep(ALLOCATOR_PURGE_DELAY).await;
     drop(black_box(Vec::<u8>::with_capacity(SHORT_READ_BYTES_MAX)));

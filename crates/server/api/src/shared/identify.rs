@@ -1,4 +1,4 @@
-//! Finds out for whom a call is made, and whether that user may make it.
+//! Authenticates the user behind a call, and checks that user's role and limits.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -15,12 +15,12 @@ use crate::admission::tenants::WatcherSlot;
 use crate::error;
 use crate::shared::ApiContext;
 
-/// The user for whom a call is made. It has no name if authentication is disabled, or if the caller
-/// has not said who it is.
+/// The authenticated user of a call. It has no name if authentication is disabled, or if the caller
+/// sent no credentials.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UserIdentity {
     user: Option<Arc<str>>,
-    /// The revision of users and roles at which the user proved who it is.
+    /// The auth revision at which the user authenticated.
     revision: u64,
 }
 
@@ -29,28 +29,28 @@ impl UserIdentity {
         auth::Caller { user: self.user(), revision: self.revision }
     }
 
-    /// Refuses a read if the user proved who it is at a revision that this state has not reached.
-    /// After a restore, the name in such a token can belong to another user. As in etcd, commands
-    /// have no such check.
+    /// Rejects a read if the user authenticated at an auth revision that `state` has not reached.
+    /// After a restore, the name in such a token may belong to a different user. As in etcd,
+    /// commands have no such check.
     pub(crate) fn check_read(&self, state: &Published) -> Result<(), Refusal> {
         let is_ahead = self.revision > state.auth.revision();
         if is_ahead { Err(auth::AuthRefusal::OldRevision.into()) } else { Ok(()) }
     }
 
-    /// The name of the user; empty if there is none.
+    /// Returns the user name, or an empty string if there is none.
     pub(crate) fn user(&self) -> &str {
         self.user.as_deref().unwrap_or_default()
     }
 
-    /// The header of a command for this user. All members check its permission when they apply the
-    /// command.
+    /// Returns the header for this user's commands. Every member checks the user's permission when
+    /// it applies a command.
     pub(crate) fn header(&self) -> Option<RequestHeader> {
         let username = self.user.as_ref()?.to_string();
         Some(RequestHeader { username, auth_revision: self.revision, ..RequestHeader::default() })
     }
 }
 
-/// The status for a password or a token that cannot be processed. Its text is etcd's.
+/// Returns the status for a failure to process a password or a token, with etcd's message.
 pub(crate) fn credential_error(error: identity::Error) -> Status {
     match error {
         identity::Error::Busy => error::busy(),
@@ -59,11 +59,12 @@ pub(crate) fn credential_error(error: identity::Error) -> Status {
 }
 
 impl ApiContext {
-    /// Finds out for whom a call is made.
+    /// Identifies the user of a call from its token or its client certificate.
     ///
     /// # Errors
     ///
-    /// When the call has an invalid token. A call without a token has no user.
+    /// Fails if the call has an invalid token. A call without credentials succeeds, and has no
+    /// user.
     pub(crate) async fn identify(&self, caller: &Caller) -> Result<UserIdentity, Status> {
         if !self.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(UserIdentity::default());
@@ -78,8 +79,8 @@ impl ApiContext {
         result
     }
 
-    /// Counts a call toward the rate of its user. Wrong credentials are left to the call's handler,
-    /// so that errors keep etcd's order.
+    /// Counts a call against its user's rate limit. Invalid credentials are left for the call's
+    /// handler to report, so that errors keep etcd's order.
     pub(crate) async fn check_caller_rate(&self, caller: &Caller) -> Result<(), Status> {
         if !self.handle.peek(|state| state.auth.is_enabled()) {
             return Ok(());
@@ -113,7 +114,7 @@ impl ApiContext {
         Ok(UserIdentity { user: Some(user), revision })
     }
 
-    /// The authenticated user of a call, as far as this member knows without waiting.
+    /// Returns the authenticated user of a call, as far as this member can tell without waiting.
     pub(crate) fn known_user(&self, caller: &Caller) -> Option<Arc<str>> {
         match (&caller.token, &self.logins.tokens) {
             (Some(token), AuthToken::Simple) => self.handle.user_of(token),
@@ -131,7 +132,7 @@ impl ApiContext {
         self.handle.peek(|state| state.auth.roles_of(name, name).is_ok())
     }
 
-    /// The user of a simple token.
+    /// Returns the user that a simple token belongs to.
     async fn simple_token_user(&self, token: &str) -> Result<Arc<str>, Status> {
         let mut user = self.handle.user_of(token);
         if user.is_none() && !self.policy().has_exact_token_index {
@@ -141,8 +142,8 @@ impl ApiContext {
         user.ok_or_else(error::invalid_auth_token)
     }
 
-    /// Waits until this member has applied the login that created the token. The token ends with
-    /// the index of that entry.
+    /// Waits until this member has applied the login that created a simple token. The token ends
+    /// with the Raft index of that entry.
     async fn wait_for_login(&self, token: &str) -> Result<(), Status> {
         let index = token.split_once('.').and_then(|(_, index)| index.parse().ok());
         let index: u64 = index.ok_or_else(error::invalid_auth_token)?;
@@ -154,12 +155,12 @@ impl ApiContext {
         match timeout(self.handle.config().request_timeout, applied).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(error::stopped()),
-            // The index may be invented, and no entry may ever have it.
+            // The token may be forged, with an index that the log never reaches.
             Err(_) => Err(error::invalid_auth_token()),
         }
     }
 
-    /// Refuses a caller that has not said who it is, if authentication is enabled.
+    /// Rejects an anonymous caller, if authentication is enabled.
     pub(crate) async fn require_user(&self, caller: &Caller) -> Result<UserIdentity, Status> {
         let identity = self.identify(caller).await?;
         if identity.user.is_none() && self.handle.published().auth.is_enabled() {
@@ -168,8 +169,9 @@ impl ApiContext {
         Ok(identity)
     }
 
-    /// Like [`require_root`](Self::require_root). The keys of a CA outlast a time without
-    /// authentication, so a cluster that has them goes by the client certificate during that time.
+    /// Like [`require_root`](Self::require_root), but a cluster with its own CA requires a root
+    /// user's client certificate while authentication is disabled. CA keys that leaked during that
+    /// time would stay valid afterward.
     pub(crate) async fn require_verified_root(&self, caller: &Caller) -> Result<(), Status> {
         if !self.has_own_ca || self.acts_as_root {
             return self.require_root(caller).await;
@@ -196,7 +198,7 @@ impl ApiContext {
             .ok_or_else(|| Status::permission_denied(why))
     }
 
-    /// Refuses a caller that is not an administrator.
+    /// Rejects a caller without the `root` role, if authentication is enabled.
     pub(crate) async fn require_root(&self, caller: &Caller) -> Result<(), Status> {
         let identity = self.identify(caller).await?;
         let permitted = self.handle.published().auth.check_root(identity.user());
@@ -205,18 +207,20 @@ impl ApiContext {
 }
 
 impl ApiContext {
-    /// Whether any user has limits that apply here. The member's own tasks are exempt.
+    /// Returns whether per-user limits must be checked: some user has one, and the call does not
+    /// come from the member itself.
     pub(crate) fn has_user_limits(&self) -> bool {
         !self.acts_as_root && self.handle.peek(|state| state.limits().has_user_limits())
     }
 
-    /// Counts a call of a user, and refuses it if the user is at its limit of requests.
+    /// Counts a call against the user's rate limit, and rejects it if the limit is reached.
     pub(crate) fn check_rate(&self, user: &str) -> Result<(), Status> {
         let limit = self.handle.peek(|state| state.limits().user(user)?.requests_per_second);
         limit.map_or(Ok(()), |per_second| self.tenants.admit(user, per_second, Instant::now()))
     }
 
-    /// Counts a new watcher of a user, and refuses it if the user is at its limit of watchers.
+    /// Counts a new watcher against the user's watcher limit, and rejects it if the limit is
+    /// reached.
     pub(crate) fn acquire_watcher_slot(&self, user: &str) -> Result<WatcherSlot, Status> {
         if user.is_empty() || self.acts_as_root {
             return Ok(WatcherSlot::default());

@@ -1,14 +1,13 @@
-//! The options for logins.
+//! The options for authenticating users.
 
 use identity::{AuthToken, Passwords};
 
-/// How users prove who they are.
+/// Configures how users authenticate.
 pub struct Logins {
-    /// The kind of token that a user gets for its password: `--auth-token`.
+    /// The kind of token that a password login returns: `--auth-token`.
     pub tokens: AuthToken,
     /// Checks and hashes passwords.
     pub passwords: Passwords,
-    /// Whether the common name in a client's certificate is the name of its user:
-    /// `--client-cert-auth`.
+    /// Whether the common name in a client certificate identifies the user: `--client-cert-auth`.
     pub by_certificate: bool,
 }

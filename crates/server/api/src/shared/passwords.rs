@@ -1,4 +1,4 @@
-//! Checks passwords and creates tokens, for the logins of the v3 and the v2 API.
+//! Checks passwords and creates tokens, for both v3 and v2 logins.
 
 use std::time::SystemTime;
 
@@ -33,8 +33,8 @@ impl ApiContext {
                 matches
             }
             Err(auth::AuthRefusal::LoginFailed) => {
-                // An unknown user takes as long as a wrong password, so that callers cannot find
-                // out which users exist.
+                // Take as long for an unknown user as for a wrong password, so that callers cannot
+                // find out which users exist.
                 passwords.match_unknown_user(password).await.map_err(identify::credential_error)?;
                 false
             }
@@ -43,7 +43,7 @@ impl ApiContext {
         if matches { Ok(()) } else { Err(error::auth_failed()) }
     }
 
-    /// Creates a token for a user whose password was checked at this revision.
+    /// Creates a token for a user whose password was checked at this auth revision.
     pub(crate) async fn create_token(
         &self,
         caller: &Caller,

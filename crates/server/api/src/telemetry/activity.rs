@@ -1,7 +1,8 @@
-//! Attributes requests, bytes and watchers to prefixes and clients, for `etcdctl top`.
+//! Attributes requests, bytes and watchers to key prefixes and to clients, for `etcdctl top`.
 //!
-//! Traffic is counted only while a [`TrafficRecording`] exists. Otherwise a request only reads a flag.
-//! Watchers are always listed, because most of them are older than a recording.
+//! Traffic is counted only while a [`TrafficRecording`] exists. Otherwise a request costs one
+//! atomic load. Watchers are always tracked, because most of them are created before a recording
+//! starts.
 
 mod ranking;
 mod watchers;
@@ -25,20 +26,20 @@ use self::ranking::TrafficRanking;
 pub(crate) use self::watchers::StreamWatchers;
 use self::watchers::WatchedKeys;
 
-/// Recordings at the same time. Every request is counted once for each of them.
+/// The maximum number of concurrent recordings. Every request is counted once per recording.
 const RECORDINGS_MAX: usize = 8;
 
-/// The recordings and the watch streams of a member.
+/// Tracks a member's active recordings and its watch streams.
 #[derive(Default)]
 pub(crate) struct ActivityTracker {
-    /// Whether `periods` has an entry. It changes only under the lock of `periods`.
+    /// Whether `periods` is non-empty. It changes only while `periods` is locked.
     is_recording: AtomicBool,
     periods: Mutex<BTreeMap<u64, ReportPeriod>>,
     streams: Mutex<BTreeMap<u64, Arc<WatchedKeys>>>,
     next_id: AtomicU64,
 }
 
-/// Which keys count as one prefix, and which connections as one client.
+/// Defines how keys are grouped into prefixes, and connections into clients.
 #[derive(Clone, Copy)]
 pub(crate) struct TrafficGrouping {
     pub(crate) separator: u8,
@@ -46,13 +47,13 @@ pub(crate) struct TrafficGrouping {
     pub(crate) by_host: bool,
 }
 
-/// Counts traffic until it is dropped.
+/// One `etcdctl top` session. Traffic is counted until it is dropped.
 pub(crate) struct TrafficRecording {
     activity: Arc<ActivityTracker>,
     id: u64,
 }
 
-/// The traffic since the last report of a recording.
+/// The traffic since a recording's last report.
 struct ReportPeriod {
     grouping: TrafficGrouping,
     start: Instant,
@@ -60,12 +61,12 @@ struct ReportPeriod {
     clients: TrafficRanking,
 }
 
-/// The traffic of one request.
+/// Returns the traffic of one request.
 pub(crate) fn received(bytes: usize) -> Traffic {
     Traffic { requests: 1, received_bytes: bytes as u64, ..Traffic::default() }
 }
 
-/// The traffic of one answer.
+/// Returns the traffic of one response.
 pub(crate) fn sent(bytes: usize) -> Traffic {
     Traffic { sent_bytes: bytes as u64, ..Traffic::default() }
 }
@@ -86,7 +87,7 @@ impl ActivityTracker {
         Ok(TrafficRecording { activity: Arc::clone(self), id })
     }
 
-    /// Counts a message of any call for its client.
+    /// Counts traffic for the client on this connection.
     pub(crate) fn count_client(&self, connection: &Connection, traffic: impl FnOnce() -> Traffic) {
         if self.is_recording() {
             let traffic = traffic();
@@ -119,7 +120,7 @@ impl ActivityTracker {
         });
     }
 
-    /// Counts the operations that a transaction has executed. Without any, the transaction counts
+    /// Counts the operations that a transaction executed. If there are none, counts the transaction
     /// for the key of its first comparison.
     pub(crate) fn count_txn(&self, request: &TxnRequest, response: &TxnResponse) {
         let executed = if response.succeeded { &request.success } else { &request.failure };
@@ -140,8 +141,8 @@ impl ActivityTracker {
         }
     }
 
-    /// A copy of a request, if it has to be counted after its execution. The copy is boxed, so that
-    /// the future of a call stays small.
+    /// Returns a copy of the request if a recording is active, so that it can be counted after it
+    /// has executed. The copy is boxed to keep the call's future small.
     pub(crate) fn clone_if_recording<M: Clone>(&self, request: &M) -> Option<Box<M>> {
         self.is_recording().then(|| Box::new(request.clone()))
     }
@@ -152,7 +153,7 @@ impl ActivityTracker {
 }
 
 impl TrafficRecording {
-    /// The traffic since the last report, and the present watchers.
+    /// Returns the traffic since the last report, and the current watchers.
     pub(crate) fn report(&self) -> TopResponse {
         let ReportPeriod { grouping, start, mut prefixes, mut clients } = {
             let mut periods = self.activity.periods.lock();
@@ -190,13 +191,13 @@ impl ReportPeriod {
 }
 
 impl TrafficGrouping {
-    /// The key up to the end of its last complete level, but at most `depth` levels. A leading
-    /// separator ends no level. A key without a complete level is its own prefix.
+    /// Returns the key up to and including its last separator, but at most `depth` path segments. A
+    /// leading separator does not count. A key without another separator is its own prefix.
     fn prefix(self, key: &[u8]) -> &[u8] {
         let ends = (1..key.len()).filter(|at| key[*at] == self.separator);
         match ends.take(self.depth as usize).last() {
             Some(end) => &key[..=end],
-            // A watcher can have an empty key, which stands for the lowest one.
+            // A watcher can have an empty key, which stands for the lowest possible key.
             None if key.is_empty() => b"\0",
             None => key,
         }

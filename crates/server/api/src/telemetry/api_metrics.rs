@@ -1,4 +1,5 @@
-//! Counts health checks, broken streams and the work for watchers, for metrics.
+//! The API's own metrics: health checks, stream failures, the time spent on watch responses, and
+//! scrapes.
 
 use std::time::Duration;
 
@@ -7,38 +8,39 @@ use parking_lot::Mutex;
 use tonic::{Code, Status};
 use watch::{Body, PendingResponse};
 
-/// What the API counts. Front ends count the calls.
+/// The metrics that the API records. The front ends count the calls themselves.
 #[derive(Debug)]
 pub(crate) struct ApiMetrics {
     pub(crate) healthy: Counter,
     pub(crate) unhealthy: Counter,
     checks: Mutex<Vec<HealthCheckStats>>,
-    /// Broken streams of watchers and of keep-alives.
+    /// The number of watch streams that failed while receiving.
     pub(crate) watch_failures: Counter,
+    /// The number of keep-alive streams that failed while receiving.
     pub(crate) keep_alive_failures: Counter,
     pub(crate) watch_sends: WatchSendMetrics,
     pub(crate) scrapes: Counter,
     pub(crate) scrapes_in_flight: Gauge,
 }
 
-/// How long it takes to prepare the responses of watchers.
+/// Histograms of the time that it takes to encode watch responses.
 #[derive(Debug)]
 pub(crate) struct WatchSendMetrics {
     control: Histogram,
     progress: Histogram,
     events: Histogram,
-    /// The time for each event of a response, on average.
+    /// The average time per event of a response.
     per_event: Histogram,
 }
 
-/// What a response to watchers contains.
+/// The kind of a watch response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum WatchResponseKind {
-    /// An answer to the client: a watcher was created, canceled or refused, or has ended.
+    /// A notification that a watcher was created, canceled, rejected or compacted.
     Control,
-    /// This many events.
+    /// A response with this many events.
     Events(u32),
-    /// The stream's progress.
+    /// A progress notification.
     Progress,
 }
 
@@ -65,7 +67,7 @@ impl WatchSendMetrics {
         }
     }
 
-    /// Counts a response that took this long.
+    /// Records how long a response took to encode.
     pub(crate) fn record(&self, kind: WatchResponseKind, took: Duration) {
         match kind {
             WatchResponseKind::Control => self.control.took(took),
@@ -90,8 +92,8 @@ impl WatchSendMetrics {
     }
 }
 
-/// Counts a stream that a client has broken off. As in etcd, a stream that the client has canceled
-/// does not count.
+/// Counts a failure to receive from a client's stream, and returns `status` unchanged. As in etcd,
+/// a cancellation by the client does not count.
 pub(crate) fn count_stream_failure(status: Status, count: &Counter) -> Status {
     count.add(u64::from(status.code() != Code::Cancelled));
     status
@@ -103,7 +105,7 @@ struct HealthCheckStats {
     endpoint: &'static str,
     name: &'static str,
     is_ok: bool,
-    /// By whether the check succeeded.
+    /// The number of failures and of successes, indexed by `is_ok`.
     counts: [u64; 2],
 }
 
@@ -121,7 +123,7 @@ impl ApiMetrics {
         }
     }
 
-    /// Counts the result of a health check. `endpoint` is the page that the check belongs to.
+    /// Records the result of a health check. `endpoint` is `livez` or `readyz`.
     pub(crate) fn record_health_check(
         &self,
         endpoint: &'static str,
@@ -139,7 +141,7 @@ impl ApiMetrics {
         checks[at].counts[usize::from(is_ok)] += 1;
     }
 
-    /// Adds all figures of the API to the page.
+    /// Adds all of the API's metrics to `page`.
     pub(crate) fn add_metrics(&self, page: &mut Page) {
         self.add_health_metrics(page);
         self.watch_sends.add_metrics(page);

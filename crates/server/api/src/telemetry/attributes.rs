@@ -1,4 +1,4 @@
-//! The attributes that etcd's spans have for each kind of request.
+//! The tracing span attributes for each kind of request, the same as in etcd.
 
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{
@@ -8,10 +8,10 @@ use proto::etcdserverpb::{
 use services::Attribute::{self, Flag, Number, Text};
 use units::LeaseId;
 
-/// Longer keys are cut, because thousands of spans can wait for their collector.
+/// Longer keys are truncated, because thousands of spans can be buffered for the trace collector.
 const KEY_BYTES_MAX: usize = 1 << 10;
 
-/// A request that has a step in traces.
+/// A request that is traced with a span.
 pub(crate) trait SpanAttributes {
     fn attributes(&self) -> Vec<(&'static str, Attribute)>;
 }

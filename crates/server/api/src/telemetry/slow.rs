@@ -1,4 +1,5 @@
-//! Logs slow reads in etcd's words, which count reads as applied requests.
+//! Times reads for the metrics, and logs slow ones. The log message is etcd's, which counts reads
+//! as applied requests.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +10,11 @@ use state::{CommandKind, RangeFragment, describe};
 use tonic::Status;
 use tracing::warn;
 
-/// A read that has begun.
+/// Measures the duration of one read.
 pub(crate) struct ReadTimer<'a> {
     metrics: &'a Metrics,
     start: Instant,
-    /// Reads that take no longer are not logged.
+    /// Only reads that take longer than this are logged.
     threshold: Duration,
 }
 
@@ -22,7 +23,7 @@ impl<'a> ReadTimer<'a> {
         Self { metrics, start: Instant::now(), threshold }
     }
 
-    /// Ends the read of a range.
+    /// Records a finished range read.
     pub(crate) fn finish_range(
         self,
         request: &RangeRequest,
@@ -41,7 +42,7 @@ impl<'a> ReadTimer<'a> {
         });
     }
 
-    /// Ends the read of a transaction that consists of ranges.
+    /// Records a finished read-only transaction.
     pub(crate) fn finish_txn(self, request: &TxnRequest, result: &Result<TxnResponse, Status>) {
         let ranges = result.as_ref().map_or(0, |response| response.responses.len() as u64);
         self.metrics.range_reads.add(ranges);
@@ -72,7 +73,7 @@ impl<'a> ReadTimer<'a> {
             return;
         }
         self.metrics.slow_applies.add(1);
-        // The texts are made only here, because most reads are fast.
+        // Format the fields only now, because most reads are fast.
         let (request, result) = format_fields();
         warn!(
             "took" = ?took,

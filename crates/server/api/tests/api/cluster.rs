@@ -1,4 +1,4 @@
-//! Members, their status and their alarms.
+//! Tests for membership changes, member status and alarms.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -72,7 +72,7 @@ async fn a_member_reports_its_status() {
     assert_eq!(status.db_size_quota, QUOTA_BYTES.cast_signed());
     assert!(status.downgrade_info.is_some());
     let hashed = maintenance.hash_kv(HashKvRequest { revision: 0 }).await.expect("it is hashed");
-    // The values that etcd gives for an empty store.
+    // These are the values that etcd returns for an empty store.
     let hashed = hashed.into_inner();
     assert_eq!((hashed.hash, hashed.compact_revision), (1_084_519_789, -1));
     let defragmented = maintenance.defragment(DefragmentRequest {}).await.expect("it is done");
@@ -90,8 +90,8 @@ async fn a_member_reports_its_status() {
     assert_refused(check("x").await, Code::NotFound, "unknown service");
 }
 
-/// Waits for the first alarm. A member that finds its quota exceeded while it applies a command
-/// keeps the changes, answers with `NoSpace`, and raises the alarm afterwards.
+/// Waits for the first alarm. A member that exceeds its quota while applying a command keeps the
+/// changes, responds with `NoSpace`, and only then raises the alarm.
 async fn first_alarm(maintenance: &mut MaintenanceClient<InProcessChannel>) -> AlarmMember {
     loop {
         let alarms = maintenance.alarm(AlarmRequest::default()).await.expect("they are known");

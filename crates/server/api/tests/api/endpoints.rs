@@ -1,4 +1,4 @@
-//! HTTP pages.
+//! Tests for the HTTP endpoints: health checks, the version, metrics and the peer port.
 
 use std::io::read_to_string;
 

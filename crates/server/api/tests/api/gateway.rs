@@ -1,4 +1,4 @@
-//! The JSON gateway: the calls of a member as HTTP requests.
+//! Tests for the JSON gateway, which serves the gRPC methods over plain HTTP.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Request};
@@ -10,14 +10,14 @@ use tonic::codegen::Service as _;
 
 use crate::test_member::{APPLY_TIMEOUT, ClientPort, TestMember, within};
 
-/// What `every_gateway_path_returns_the_expected_response` sends, and the answers that it expects.
+/// Pairs of lines: a request to send, and the response to expect.
 const EXCHANGES: &str = include_str!("gateway.txt");
 
 fn post(path: &str, text: impl Into<Body>) -> Request<Body> {
     Request::post(path).body(text.into()).expect("it is a request")
 }
 
-/// The answer to a request.
+/// An HTTP response from the gateway, whose body is read incrementally.
 struct GatewayResponse {
     code: u16,
     headers: HeaderMap,
@@ -31,7 +31,8 @@ impl GatewayResponse {
         Self { code: head.status.as_u16(), headers: head.headers, body }
     }
 
-    /// The next part of the text: a line of a stream, or the whole text. It is empty at the end.
+    /// Reads the next chunk of the body: one line of a stream, or a whole unary response. Returns
+    /// an empty string at the end.
     async fn next_chunk(&mut self) -> String {
         let frame = within("the next part", self.body.frame()).await;
         let Some(frame) = frame else { return String::new() };
@@ -41,8 +42,8 @@ impl GatewayResponse {
     }
 }
 
-/// Sends a request, and returns the code and the first part of the text. Repeats a question about a
-/// lease that times out.
+/// Sends a request, and returns the status code and the first chunk of the body. Retries a lease
+/// query that times out.
 async fn send(server: &TestMember, path: &str, text: &str) -> (u16, String) {
     within(path, async {
         loop {
@@ -57,7 +58,8 @@ async fn send(server: &TestMember, path: &str, text: &str) -> (u16, String) {
     .await
 }
 
-/// Waits until users can be added, because all members know such commands.
+/// Waits until the cluster is at the newest command level, so that all members support the commands
+/// that add users.
 async fn wait_for_newest_level(server: &TestMember) {
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
 }
@@ -134,7 +136,8 @@ async fn errors_map_to_http_status_codes() {
     assert_eq!(refused.next_chunk().await, r#"{"code":12,"message":"Method Not Allowed"}"#);
     let empty = r#"{"code":3,"message":"etcdserver: key is not provided"}"#.to_owned();
     assert_eq!(send(&server, "/v3/kv/range", "").await, (400, empty));
-    // A JSON text may be longer than its message, so it is the message that is checked.
+    // JSON may be longer than the protobuf message that it encodes, so the size limit applies to
+    // the message.
     let long = format!(r#"{{"key":"YQ==","value":"{}"}}"#, "AAAA".repeat(300_000));
     let (code, text) = send(&server, "/v3/kv/put", &long).await;
     assert_eq!(code, 429, "{text}");
@@ -216,7 +219,7 @@ async fn auth_tokens_are_accepted_in_http_headers() {
         let response = GatewayResponse::fetch(&server.clients, request).await;
         assert_eq!(response.code, code, "{name}: {value}");
     }
-    // The certificate does not count, and the answer says so.
+    // The gateway does not authenticate by client certificate, and the response says so.
     let mut connection = services::Connection::default();
     (connection.certificate, connection.is_secure) = (Some("root".to_owned()), true);
     let mut response =

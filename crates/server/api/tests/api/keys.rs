@@ -1,4 +1,4 @@
-//! Keys and values.
+//! Tests for the `KV` service.
 
 use prost::Message;
 use proto::etcdserverpb::request_op::Request as Op;

@@ -1,4 +1,4 @@
-//! Leases.
+//! Tests for the `Lease` service.
 
 use futures_util::{TryStreamExt, stream};
 use proto::etcdserverpb::{
@@ -22,7 +22,7 @@ async fn a_lease_can_be_granted_renewed_and_revoked() {
     let remaining = retry_on_apply_timeout(async || lease.lease_time_to_live(request).await).await;
     let remaining = remaining.expect("it is known").into_inner();
     assert!(remaining.ttl > TTL / 2 && remaining.granted_ttl == TTL && remaining.keys == ["a"]);
-    // An unknown lease is answered with a TTL of 0.
+    // A keep-alive for an unknown lease returns a TTL of 0.
     let ttls = retry_on_apply_timeout(async || {
         let requests = [granted.id, 99].map(|id| LeaseKeepAliveRequest { id });
         let responses = lease.lease_keep_alive(stream::iter(requests)).await?.into_inner();

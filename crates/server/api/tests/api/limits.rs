@@ -1,4 +1,4 @@
-//! Quotas of prefixes.
+//! Tests for prefix quotas.
 
 use axum::body::Body;
 use axum::http::Request;

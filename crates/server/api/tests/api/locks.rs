@@ -1,4 +1,4 @@
-//! The services for locks and elections.
+//! Tests for the `Lock` and `Election` services.
 
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
 use proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
@@ -33,7 +33,7 @@ async fn unlocking_passes_the_lock_to_the_next_waiter() {
 
     let second = lease(&server, 0x2f).await;
     let mut waiting = tokio::spawn(lock(server.lock(), second));
-    // The second caller waits as soon as its key exists.
+    // The second caller is waiting once its key exists.
     server.wait_until("the second key", |state| state.snapshot.revision().0 == 3).await;
     tokio::select! {
         biased;
@@ -94,7 +94,7 @@ async fn a_lock_needs_an_existing_lease() {
     assert_refused(lock(server.lock(), 99).await, Code::Unknown, message);
     let id = lease(&server, 5).await;
     lock(server.lock(), id).await.expect("it is free");
-    // The end of the lease releases the lock.
+    // Revoking the lease releases the lock.
     server.lease().lease_revoke(LeaseRevokeRequest { id }).await.expect("the lease exists");
     lock(server.lock(), 0).await.expect("it is free");
 }

@@ -1,4 +1,4 @@
-//! Tests of the API through gRPC and HTTP, over a whole member in one process.
+//! Tests the API through gRPC and HTTP, against a complete in-process member.
 
 mod cluster;
 mod endpoints;

@@ -1,4 +1,4 @@
-//! Space and hashes.
+//! Tests for reclaiming storage space, and for hashes.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{
@@ -12,7 +12,7 @@ use crate::test_member::{
     put,
 };
 
-/// The three steps that etcd's documentation describes.
+/// Follows the three steps that etcd's documentation gives for clearing a NOSPACE alarm.
 #[tokio::test(flavor = "multi_thread")]
 async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
     let server = TestMember::new().await;
@@ -35,7 +35,7 @@ async fn compact_defrag_and_disarm_make_a_full_member_accept_writes() {
         action: AlarmAction::Deactivate.into(),
         alarm: AlarmType::Nospace.into(),
     };
-    // The alarm may have been proposed, and not yet applied, when the put was refused.
+    // When the put was rejected, the alarm may have been proposed but not yet applied.
     while maintenance.alarm(disarm).await.expect("it is known").into_inner().alarms.is_empty() {}
     kv.put(put("after", "ok")).await.expect("there is room again");
     let status = server.status().await;
@@ -70,7 +70,7 @@ async fn the_member_hash_covers_leases_and_compaction() {
         let hashed = maintenance.hash(HashRequest {}).await.expect("it is hashed");
         hashed.into_inner().hash
     };
-    // The member sets the cluster's version soon after its start.
+    // The member sets the cluster version shortly after it starts, which changes the hash.
     while server.status().await.storage_version.is_empty() {}
     let before = hash().await;
     assert_eq!(hash().await, before);

@@ -1,4 +1,4 @@
-//! Reads and leases within the member's budget of memory.
+//! Tests that reads, writes and leases stay within the member's memory budget.
 
 use budget::Purpose;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::test_member::{TestMember, get, put, within};
 
-/// A member with 400 kB in eight keys from `k0` on, and the small key `s`.
+/// Starts a member with 400 kB in the eight keys `k0` to `k7`, and a small value in `s`.
 async fn with_small_values() -> TestMember {
     let server = TestMember::with_memory(512 << 20).await;
     for number in 0..8 {
@@ -20,7 +20,7 @@ async fn with_small_values() -> TestMember {
     server
 }
 
-/// A member with the least memory, and so many values of 80 kB.
+/// Starts a member with the minimum memory limit, and `count` values of 80 kB each.
 async fn with_large_values(count: usize) -> TestMember {
     let server = TestMember::with_memory(256 << 20).await;
     let value = "v".repeat(80_000);

@@ -1,4 +1,4 @@
-//! A cluster that is open for etcd.
+//! Tests for migration, and for mixed clusters, in which etcd can be a member alongside etcdd.
 
 use axum::body::Body;
 use axum::http::{Method, Request};
@@ -37,7 +37,7 @@ async fn migrate_json(server: &TestMember, action: MigrationAction, argument: &s
     serde_json::from_str(&response).expect("it is JSON")
 }
 
-/// A member whose cluster is open for etcd 3.5.
+/// Starts a member of a mixed cluster that admits etcd 3.5.
 async fn mixed_cluster() -> TestMember {
     reopen(TestMember::new().await).await
 }
@@ -54,7 +54,7 @@ async fn add_learner(server: &TestMember) -> u64 {
     added.expect("it is the first learner").into_inner().member.expect("it is listed").id
 }
 
-/// Adds the user `root` with its role. Returns the request that logs it in.
+/// Adds the user `root` with the `root` role, and returns its login request.
 async fn add_root(server: &TestMember) -> AuthenticateRequest {
     let mut auth = server.auth();
     let (name, password) = ("root".to_owned(), "secret".to_owned());

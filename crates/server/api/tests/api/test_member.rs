@@ -1,4 +1,4 @@
-//! One member with its disks in memory, and clients that call it without a socket.
+//! The test fixture: one member with in-memory storage, and clients that call it without a socket.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -50,24 +50,24 @@ pub(crate) use harness::within;
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const MEMBER: NodeId = NodeId(0x8e9e);
 
-/// Small, so that a test can exceed it.
+/// A small request size limit, so that a test can exceed it.
 pub(crate) const REQUEST_BYTES_MAX: usize = 100_000;
 pub(crate) const TXN_OPS_MAX: usize = 4;
 pub(crate) const QUOTA_BYTES: u64 = 1 << 20;
-/// The TTL of leases that no test outlasts, in seconds.
+/// A lease TTL, in seconds, that is longer than any test.
 pub(crate) const TTL: i64 = 3600;
-/// A part of the error of a question that has waited too long for the state machine.
+/// A substring of the error for a lease query that timed out waiting for the state machine.
 pub(crate) const APPLY_TIMEOUT: &str = "waiting for the applied index";
 pub(crate) const COMPACTED_ERROR: &str = "etcdserver: mvcc: required revision has been compacted";
 pub(crate) const FUTURE_REVISION_ERROR: &str =
     "etcdserver: mvcc: required revision is a future revision";
-/// The lowest cost, so that tests are fast.
+/// The lowest bcrypt cost, so that tests are fast.
 const BCRYPT_COST: u64 = 4;
 
 /// The client port with its front ends.
 pub(crate) type ClientPort = Port<Grpc>;
 
-/// The only voter of a cluster, or its learner.
+/// A running member: the only voter of its cluster, or a learner in that cluster.
 pub(crate) struct TestMember {
     pub(crate) handle: Handle,
     pub(crate) api: Api,
@@ -83,7 +83,7 @@ impl TestMember {
         Self::with_peers_running(Some(PeerProgram::Etcd([3, 5, 1]))).await
     }
 
-    /// A member for which each peer has last run this program.
+    /// Starts a member that believes every peer last ran `peer_binary`.
     pub(crate) async fn with_peers_running(peer_binary: Option<PeerProgram>) -> Self {
         Self::start(
             Network::default(),
@@ -95,14 +95,14 @@ impl TestMember {
         .await
     }
 
-    /// A member with this limit for its memory, and without a quota.
+    /// Starts a member with this memory limit and no storage quota.
     pub(crate) async fn with_memory(limit: u64) -> Self {
         let mut resources = MemberResources::default();
         resources.memory = budget::Memory::new(limit);
         Self::start(Network::default(), MEMBER, None, resources, None).await
     }
 
-    /// Starts a member that was added to this one's cluster.
+    /// Starts another member, which must already have been added to this member's cluster.
     pub(crate) async fn start_peer(&self, id: NodeId) -> Self {
         Self::start(self.network.clone(), id, None, MemberResources::default(), Some(QUOTA_BYTES))
             .await
@@ -213,12 +213,12 @@ impl TestMember {
         MaintenanceClient::new(self.channel())
     }
 
-    /// The service for clients, in the form that generated clients need.
+    /// Returns the client port in the form that tonic's generated clients need.
     pub(crate) fn channel(&self) -> InProcessChannel {
         InProcessChannel(self.clients.clone())
     }
 
-    /// Waits until the state that the member has applied fulfils a condition.
+    /// Waits until the member's applied state meets a condition.
     pub(crate) async fn wait_until(&self, what: &str, condition: impl Fn(&Published) -> bool) {
         let mut published = self.handle.watch_published();
         drop(
@@ -232,7 +232,7 @@ impl TestMember {
         self.maintenance().status(StatusRequest {}).await.expect("it is known").into_inner()
     }
 
-    /// Requests a page.
+    /// Sends an HTTP request to the client port, and returns the response head and body.
     pub(crate) async fn http_request(&self, request: Request<Body>) -> (Response<()>, String) {
         let mut router = self.clients.clone();
         let response = within("a page", router.call(request)).await.expect("routers do not fail");
@@ -243,7 +243,7 @@ impl TestMember {
     }
 }
 
-/// Converts bodies to the type that generated clients need.
+/// Adapts the client port's response bodies to the type that tonic's generated clients need.
 #[derive(Clone)]
 pub(crate) struct InProcessChannel(ClientPort);
 
@@ -291,7 +291,7 @@ pub(crate) fn get(key: &'static str, range_end: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() }
 }
 
-/// Repeats a question about a lease while it times out. The member waits only a second for its
+/// Retries a lease query for as long as it times out. The member waits only one second for its
 /// state machine.
 pub(crate) async fn retry_on_apply_timeout<T>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
@@ -307,7 +307,7 @@ pub(crate) async fn retry_on_apply_timeout<T>(
     .await
 }
 
-/// Checks that a request was refused with this code and text.
+/// Asserts that a request failed with this code and message.
 #[track_caller]
 pub(crate) fn assert_refused<T: std::fmt::Debug>(
     result: Result<T, Status>,

@@ -1,4 +1,4 @@
-//! Users, roles and permissions.
+//! Tests for users, roles and permissions.
 
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
@@ -25,7 +25,7 @@ const DENIED: &str = "etcdserver: permission denied";
 const NO_USER: &str = "etcdserver: user name is empty";
 const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 
-/// A request with a token.
+/// Wraps a message in a request that carries this auth token.
 fn with_token<M>(token: &str, message: M) -> Request<M> {
     let mut request = Request::new(message);
     let token = MetadataValue::try_from(token).expect("tokens are ASCII");
@@ -47,7 +47,7 @@ async fn renew(server: &TestMember, token: &str, id: i64) -> Result<i64, Code> {
     response.map(|response| response.expect("there is one").ttl).map_err(|status| status.code())
 }
 
-/// Revokes the permission of `ann` for the keys from `a` to `b`.
+/// Revokes `ann`'s permission for the keys from `a` to `b`.
 async fn revoke_writing(server: &TestMember, root: &str) {
     let (role, key, range_end) = ("some".into(), "a".into(), "b".into());
     let revoke = AuthRoleRevokePermissionRequest { role, key, range_end };
@@ -59,11 +59,11 @@ async fn log_in(server: &TestMember, name: &str, password: &str) -> Result<Strin
     Ok(server.auth().authenticate(request).await?.into_inner().token)
 }
 
-/// A member with the users `root` and `ann`, and their tokens. The user `ann` can read and write
-/// the keys from `a` to `b`, and read those from `b` to `c`.
+/// Starts a member with authentication enabled, and returns it with the tokens of `root` and `ann`.
+/// The user `ann` can read and write the keys from `a` to `b`, and read those from `b` to `c`.
 async fn with_auth_enabled() -> (TestMember, String, String) {
     let server = TestMember::new().await;
-    // Users can be added once all members know such commands.
+    // Users can be added only at a command level at which all members support auth commands.
     server.wait_until("the newest level", |state| state.level == Level::NEWEST).await;
     let mut auth = server.auth();
     for name in ["root", "ann"] {
@@ -112,7 +112,7 @@ async fn keys_are_read_and_written_with_permission() {
     assert_eq!(found.into_inner().count, 1);
     assert_denied(kv.range(with_token(&ann, get("a", "d"))).await);
     assert_refused(kv.range(get("a", "")).await, Code::InvalidArgument, NO_USER);
-    // The shape of a request is checked first.
+    // A request is validated before its caller is checked.
     let message = "etcdserver: key is not provided";
     assert_refused(kv.range(get("", "")).await, Code::InvalidArgument, message);
 
@@ -165,7 +165,8 @@ async fn lease_calls_need_permission_for_the_attached_keys() {
     lease.lease_revoke(with_token(&root, revoke)).await.expect("the administrator can revoke it");
 }
 
-/// Keep-alives are not checked again as long as nothing changes. Each change must be noticed.
+/// The permission for keep-alives is cached. Every change to the lease's keys or to the user's
+/// permissions must invalidate it.
 #[tokio::test(flavor = "multi_thread")]
 async fn leases_are_renewed_as_long_as_their_keys_can_be_written() {
     let (server, root, ann) = with_auth_enabled().await;
@@ -282,7 +283,7 @@ async fn users_log_in_with_their_password() {
         auth.user_list(with_token(&root, AuthUserListRequest {})).await.expect("it is permitted");
     assert_eq!(users.into_inner().users, ["ann", "certified", "root"]);
 
-    // A new password ends the tokens of the old one.
+    // Changing the password invalidates the user's existing tokens.
     let change = AuthUserChangePasswordRequest {
         name: "ann".into(),
         password: "new".into(),
@@ -297,7 +298,8 @@ async fn users_log_in_with_their_password() {
     server.kv().range(with_token("wrong", get("a", ""))).await.expect("tokens are ignored");
     let status = auth.auth_status(AuthStatusRequest {}).await.expect("it is always permitted");
     let status = status.into_inner();
-    // Nine changes before authentication was enabled, then three more.
+    // The auth revision starts at 1. Seven changes preceded enabling authentication, and three
+    // followed.
     assert_eq!((status.enabled, status.auth_revision), (false, 11));
     let message = "etcdserver: authentication is not enabled";
     assert_refused(log_in(&server, "ann", "new").await, Code::FailedPrecondition, message);

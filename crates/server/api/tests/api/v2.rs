@@ -1,4 +1,4 @@
-//! The member as the store of the v2 API.
+//! Tests for the store behind the v2 API.
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -7,10 +7,10 @@ use services::v2::{Method, Path, Query, Request, Suffix};
 
 use crate::test_member::{TestMember, within};
 
-/// More than the long reads that a member lets wait.
+/// More watches than a member allows long reads to be queued.
 const WATCHES: usize = 4_200;
 
-/// More events than a watch reads on its own thread.
+/// More events than a watch reads inline, on the connection's thread.
 const BURST: usize = 20;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Streams of watchers.
+//! Tests for the `Watch` service.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -11,7 +11,7 @@ use tonic::{Code, Streaming};
 
 use crate::test_member::{COMPACTED_ERROR, TestMember, assert_refused, put, within};
 
-/// A client's stream.
+/// The client side of a watch stream.
 struct WatchClientStream {
     send: mpsc::UnboundedSender<WatchRequest>,
     recv: Streaming<WatchResponse>,
@@ -69,7 +69,7 @@ async fn a_watcher_receives_past_and_future_changes() {
     stream.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
     let progress = stream.recv().await;
     assert_eq!((progress.watch_id, progress.events.len()), (-1, 0));
-    // An empty request is ignored. A watcher is cancelled only once.
+    // An empty request is ignored, and a watcher is canceled only once.
     stream.send.send(WatchRequest::default()).expect("the stream is open");
     for _ in 0..2 {
         stream.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
@@ -122,7 +122,7 @@ async fn a_stream_ends_with_an_error_when_the_member_stops() {
     let mut stream = WatchClientStream::open(&server).await;
     stream.create(key("a"));
     assert!(stream.recv().await.created);
-    // The API does not know of the stop in advance, as when the member fails.
+    // Stop the member without telling the API first, as happens when the member fails.
     server.handle.stop().await;
     let end = within("the end", stream.recv.message()).await;
     assert_refused(end, Code::Unavailable, "etcdserver: server stopped");

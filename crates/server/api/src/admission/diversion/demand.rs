@@ -1,5 +1,8 @@
-//! What a request needs from the cluster. The table of calls names one of these functions after
-//! `needs`. They return `None` for a request that a member answers alone.
+//! Classifies requests by what a member needs in order to serve them, so that an unhealthy member
+//! diverts only the requests that it cannot serve.
+//!
+//! The RPC table in `calls.rs` names one of these functions after `needs`. They return `None` for a
+//! request that a member can serve without the rest of the cluster.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -9,15 +12,15 @@ use proto::etcdserverpb::{LeaseTimeToLiveRequest, MemberListRequest, RangeReques
 use services::Failover;
 use state::Command;
 
-/// A request that a member cannot always serve.
+/// What a request requires of the member, with a hash that identifies retries of the request.
 #[derive(Clone, Copy)]
 pub(crate) struct RequestDemand {
     requirement: ServingRequirement,
-    /// It is equal for all attempts of a call.
+    /// A hash of the request, which is the same for all attempts of a call.
     pub(super) digest: u64,
 }
 
-/// Each requirement includes the ones before it.
+/// What the member must have to serve a request. Each variant implies the ones before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ServingRequirement {
     Leader,
@@ -33,10 +36,11 @@ impl RequestDemand {
         Self { requirement, digest: hasher.finish() }
     }
 
+    /// Returns whether a member in this state of health should serve the request itself.
     pub(super) fn is_met_by(self, health: ServingHealth, failover: Failover) -> bool {
         let missing = match health {
             ServingHealth::Healthy | ServingHealth::Drained => return true,
-            // Refusals would add to the latency of a client with one endpoint.
+            // Rejections would only add latency for a client that has a single endpoint.
             ServingHealth::Slow if failover != Failover::OtherEndpoint => return true,
             ServingHealth::Partitioned => ServingRequirement::Leader,
             ServingHealth::Slow | ServingHealth::Behind | ServingHealth::BehindAndFull => {
@@ -49,14 +53,17 @@ impl RequestDemand {
     }
 }
 
+/// Classifies a linearizable read.
 pub(crate) fn read(request: &impl Message) -> Option<RequestDemand> {
     Some(RequestDemand::new(ServingRequirement::CurrentState, request))
 }
 
+/// Classifies a write that needs no additional storage space.
 pub(crate) fn write(request: &impl Message) -> Option<RequestDemand> {
     Some(RequestDemand::new(ServingRequirement::WritableLog, request))
 }
 
+/// Classifies a write that needs additional storage space.
 pub(crate) fn space(request: &impl Message) -> Option<RequestDemand> {
     Some(RequestDemand::new(ServingRequirement::FreeSpace, request))
 }

@@ -1,8 +1,9 @@
-//! Estimates for how long a call has been returning to this member.
+//! Estimates how long a client has been retrying the same call against this member.
 //!
-//! Attempts carry no id. Those of one call come from one machine, have the same request, follow
-//! each other closely, and have falling timeouts. Equal calls without timeouts therefore look like
-//! one call. That error is harmless: they are treated as etcd would treat them.
+//! Attempts carry no call ID, so this is a heuristic: the attempts of one call come from one IP
+//! address, carry the same request, follow each other closely, and have decreasing timeouts.
+//! Identical calls without timeouts therefore look like retries of one call. That mistake is
+//! harmless: such calls are admitted, and treated as etcd would treat them.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,42 +12,43 @@ use std::time::{Duration, Instant};
 use proto::Method;
 use services::Caller;
 
-/// The longest gap between two attempts of a call: the client's pause, and a new connection over a
-/// long distance.
+/// The longest gap between two attempts of a call. It covers the client's backoff and a new
+/// connection over a high-latency link.
 const CALL_GAP_MAX: Duration = Duration::from_millis(750);
 
-/// The same for a stream, after its end. Go's client resumes keep-alives after 500 ms.
+/// The longest gap between closing a stream and its reopening. The Go client resumes keep-alives
+/// after 500 ms.
 const STREAM_GAP_MAX: Duration = Duration::from_secs(1);
 
-/// The most calls that are remembered, in about 12 MB.
+/// The maximum number of tracked calls, which take about 12 MB.
 const TRACKED_CALLS_MAX: usize = 100_000;
 
-/// The client's machine, the path of the method, and the digest of the request.
+/// The client's IP address, the method's path, and the hash of the request.
 type CallKey = (Option<IpAddr>, &'static str, u64);
 
-/// One arrival of a call or a stream.
+/// One attempt to make a call or to open a stream.
 #[derive(Clone, Copy)]
 pub(super) struct CallAttempt {
     key: CallKey,
     timeout: Option<Duration>,
 }
 
-/// For how long, and how often, a call has arrived.
+/// How long a call has been retried, and how many times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RetryProgress {
     pub(super) age: Duration,
-    /// This includes the attempts of equal calls.
+    /// The number of attempts, including those of identical calls.
     pub(super) attempts: u32,
 }
 
-/// The calls that were sent away a moment ago.
+/// Tracks the calls that were recently diverted.
 #[derive(Default)]
 pub(super) struct RetryTracker {
     streaks: HashMap<CallKey, RetryStreak>,
     next_sweep: Option<Instant>,
 }
 
-/// Attempts with one key, without a long gap.
+/// Consecutive attempts with the same key and no long gap between them.
 #[derive(Clone, Copy)]
 struct RetryStreak {
     started: Instant,
@@ -73,7 +75,8 @@ impl CallAttempt {
 }
 
 impl RetryTracker {
-    /// Records an attempt. Returns `None` if too many calls are remembered.
+    /// Records an attempt, and returns how long and how often its call has been tried. Returns
+    /// `None` if the call is new and the tracker is full.
     pub(super) fn record(&mut self, attempt: CallAttempt, now: Instant) -> Option<RetryProgress> {
         let expires = now + CALL_GAP_MAX;
         if self.next_sweep.is_none_or(|due| due <= now) {
@@ -90,13 +93,15 @@ impl RetryTracker {
         streak.attempts = streak.attempts.saturating_add(1);
         let mut age = now - streak.started;
         if let Some(timeout) = attempt.timeout {
+            // A retry carries what is left of the call's timeout, which bounds the call's age.
             streak.longest_timeout = streak.longest_timeout.max(timeout);
             age = age.min(streak.longest_timeout - timeout);
         }
         Some(RetryProgress { age, attempts: streak.attempts })
     }
 
-    /// Keeps the streak of an admitted attempt until its client has had time to return after `end`.
+    /// Keeps the streak of an admitted attempt alive until the client has had time to retry after
+    /// `end`.
     pub(super) fn expect_retry(&mut self, attempt: CallAttempt, end: Instant) {
         if let Some(streak) = self.streaks.get_mut(&attempt.key) {
             streak.expires = streak.expires.max(end + STREAM_GAP_MAX);
@@ -112,7 +117,8 @@ impl RetryTracker {
 mod tests {
     use super::*;
 
-    /// The ages of attempts, each with its time, its digest and its timeout. Times are in ms.
+    /// Records attempts given as `(time, digest, timeout)`, and returns their ages. All times are
+    /// in milliseconds.
     fn ages<const N: usize>(attempts: [(u64, u64, Option<u64>); N]) -> [u128; N] {
         let (mut tracker, start) = (RetryTracker::default(), Instant::now());
         attempts.map(|(at, digest, timeout)| {

@@ -30,8 +30,8 @@ fn a_learner_serves_only_a_few_methods() {
     let learner = ServingStatus { is_limited_learner: true, ..HEALTHY };
     let no_headers = HeaderMap::new();
     let admitted = Method::all().filter(|method| admit(*method, &no_headers, learner).is_ok());
-    // Only serializable ranges are answered, and only the actions of `Downgrade` that examine a
-    // migration. Their handlers check that.
+    // A learner serves only serializable ranges, and only the read-only migration actions of
+    // `Downgrade`. The handlers check that, not the gate.
     let expected = [
         Method::KvRange,
         Method::MaintenanceStatus,

@@ -1,16 +1,18 @@
-//! Sizes the window of proposals by the time that a commit takes without load.
+//! Sizes the proposal window (the limit on the bytes of in-flight proposals) by the commit latency
+//! of an unloaded member.
 //!
-//! Slow disks and long links keep proposals in flight without any work for this member. So the
-//! window grows by the bytes that it could have committed in that time.
+//! Slow disks and high-latency links keep proposals in flight without costing this member any work.
+//! So the window grows by the bytes that could have been committed in that time, like a
+//! bandwidth-delay product.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The assumed rate of commits: about that of three members on two processors.
+/// The assumed commit throughput: about that of three members on two CPUs.
 const BYTES_PER_MICROSECOND: usize = 100;
 
-/// The bytes by which a window is wider than its least size.
+/// The bytes by which the proposal window exceeds its minimum size.
 pub(super) struct AdaptiveWindow {
     bytes: AtomicUsize,
     bytes_max: usize,
@@ -25,10 +27,11 @@ impl AdaptiveWindow {
         self.bytes.load(Relaxed)
     }
 
-    /// Learns from a committed proposal of this weight, which began behind the load `load_ahead`.
+    /// Adapts the window to the latency of a committed proposal. `load_ahead` is the weight that
+    /// was already in flight when the proposal started.
     ///
-    /// Any fast proposal narrows the window. Only one that had none ahead of it can widen it,
-    /// because the delay of a queue would otherwise lengthen that queue.
+    /// Any fast proposal shrinks the window. Only a proposal with nothing ahead of it can grow the
+    /// window, because queueing delay would otherwise make the queue longer still.
     pub(super) fn record_commit(&self, weight: usize, load_ahead: usize, latency: Duration) {
         let micros = usize::try_from(latency.as_micros()).unwrap_or(usize::MAX);
         let idle_bytes = micros.saturating_mul(BYTES_PER_MICROSECOND).saturating_sub(weight);

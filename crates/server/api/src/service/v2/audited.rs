@@ -15,6 +15,7 @@ use crate::audit::subject::{AuditClass, AuditSubject, KeyOperation};
 use crate::shared::ApiContext;
 use crate::shared::audit_record::AuditRecord;
 
+/// Wraps a v2 session, and writes an audit record for each call.
 pub(super) struct AuditedSession {
     log: Arc<AuditLog>,
     shared: ApiContext,
@@ -24,7 +25,7 @@ pub(super) struct AuditedSession {
 }
 
 impl AuditedSession {
-    /// Each v2 request logs in anew, so only a failed login is recorded.
+    /// Wraps the result of a login. Every v2 request logs in, so only failed logins are recorded.
     pub(super) fn start(
         log: &Arc<AuditLog>,
         shared: &ApiContext,
@@ -61,7 +62,8 @@ impl AuditedSession {
         record
     }
 
-    /// Users and roles are nodes too. They are not keys, so no excluded prefix hides their changes.
+    /// Starts the record of a call on a v2 node. Users and roles are stored as nodes too. They are
+    /// logged as accounts instead of keys, so that no excluded prefix can hide changes to them.
     fn record_node(
         &self,
         name: &'static str,

@@ -1,11 +1,12 @@
-//! Who may do what through the v2 API.
+//! Authentication and permission checks for the v2 API. The v2 and v3 APIs each have their own
+//! users and roles, so access depends on which of them has authentication enabled:
 //!
-//! | authentication | keys, users and roles | changes of members |
+//! | authentication | access to keys, users and roles | membership changes |
 //! |---|---|---|
 //! | none | all callers | all callers |
-//! | v2 | by the roles of v2 | the role `root` of v2 |
-//! | v3 | the role `root` of v3 | the role `root` of v3 |
-//! | both | the role `root` of v3, or by the roles of v2 | the role `root` of v3 |
+//! | v2 | according to the v2 roles | the v2 `root` role |
+//! | v3 | the v3 `root` role | the v3 `root` role |
+//! | both | the v3 `root` role, or according to the v2 roles | the v3 `root` role |
 
 use identity::Password;
 use proto::etcdserverpb::RequestHeader;
@@ -19,29 +20,30 @@ use tracing::warn;
 use crate::shared::ApiContext;
 use crate::shared::identify;
 
-/// What a caller may do.
+/// The permissions of a v2 caller.
 pub(super) enum V2Permissions {
-    /// Everything. The caller is this root user of the v3 API.
+    /// Full access. The caller is a v3 user with the `root` role.
     V3Root {
         name: String,
-        /// Whether it has sent a password, and no token or certificate.
+        /// Whether the caller authenticated with a password rather than a token or a certificate.
         has_password: bool,
     },
-    /// Everything that the authentication of the v3 API permits to a caller without a name.
+    /// Full access as far as v2 authentication is concerned. For v3 authentication, the caller is
+    /// anonymous.
     V2Root,
-    /// Only the keys of these roles.
+    /// Access only to the keys that these v2 roles cover.
     Roles(Vec<Role>),
 }
 
-/// Who a caller is, for the audit log.
+/// The outcome of a v2 login, for the audit log.
 #[derive(Default)]
 pub(super) struct V2Login {
-    /// A user that exists. It is not proven if the login has failed.
+    /// The name of an existing user. It is unverified if the login failed.
     pub(super) user: String,
     pub(super) has_failed: bool,
 }
 
-/// What a call does to a node.
+/// The kind of access that a call needs to a v2 node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum V2Access {
     Read,
@@ -49,7 +51,7 @@ pub(super) enum V2Access {
 }
 
 impl V2Permissions {
-    /// Checks the credentials of a caller.
+    /// Checks a caller's credentials, and returns its permissions.
     pub(super) async fn authenticate(
         shared: &ApiContext,
         caller: &Caller,
@@ -79,7 +81,7 @@ impl V2Permissions {
         Ok(Self::Roles(roles))
     }
 
-    /// The name of the caller in the v3 API; empty if it is not a root user there.
+    /// Returns the caller's v3 user name, or an empty string if it is not a v3 root user.
     pub(super) fn v3_user(&self) -> &str {
         match self {
             Self::V3Root { name, .. } => name,
@@ -87,7 +89,8 @@ impl V2Permissions {
         }
     }
 
-    /// The header of the caller's commands. All members check it when they apply a command.
+    /// Returns the header for the caller's commands. Every member checks it when it applies a
+    /// command.
     pub(super) fn header(&self) -> Option<RequestHeader> {
         let Self::V3Root { name, .. } = self else { return None };
         Some(RequestHeader { username: name.clone(), ..RequestHeader::default() })
@@ -97,7 +100,7 @@ impl V2Permissions {
         if matches!(self, Self::Roles(_)) { Err(Failure::Denied) } else { Ok(()) }
     }
 
-    /// Refuses the access to a node that the caller's roles do not cover.
+    /// Denies access to a node that the caller's roles do not cover.
     pub(super) fn check(&self, access: V2Access, query: &Query) -> Result<(), Failure> {
         let Self::Roles(roles) = self else { return Ok(()) };
         let mut key = query.path.relative().to_vec();
@@ -110,7 +113,8 @@ impl V2Permissions {
         if is_permitted { Ok(()) } else { Err(Failure::Denied) }
     }
 
-    /// The caller for changes of members. The table of calls checks it again.
+    /// Returns the v3 caller to use for membership changes. The RPC table checks its permission
+    /// again.
     pub(super) async fn admin_caller(
         &self,
         shared: &ApiContext,
@@ -131,7 +135,7 @@ impl V2Permissions {
     }
 }
 
-/// Reads the store, unless the authentication of the v3 API forbids that to this user of it.
+/// Runs `read` on the v2 store, unless v3 authentication denies access to `v3_user`.
 pub(super) fn read_if_permitted<T>(
     state: &Published,
     v3_user: &str,
@@ -143,7 +147,7 @@ pub(super) fn read_if_permitted<T>(
     }
 }
 
-/// The caller's name, if the authentication of the v3 API is enabled and knows it as a root user.
+/// Returns the caller's name if v3 authentication is enabled and the caller is a v3 root user.
 async fn v3_root_name(
     shared: &ApiContext,
     caller: &Caller,
@@ -157,7 +161,7 @@ async fn v3_root_name(
         match shared.check_password(caller, name, &Password::new(password.as_slice())).await {
             Ok(()) => name.clone(),
             Err(status) if status.code() == Code::Unavailable => return Err(status),
-            // The credentials may be those of a user of the v2 API.
+            // The credentials may belong to a v2 user instead.
             Err(_) => return Ok(None),
         }
     } else {
@@ -171,7 +175,7 @@ async fn v3_root_name(
     Ok(shared.handle.peek(is_root).then_some(name))
 }
 
-/// The names of the caller's roles in the v2 API. Wrong credentials give none.
+/// Returns the names of the caller's v2 roles. A caller with wrong credentials has no roles.
 async fn role_names(
     shared: &ApiContext,
     caller: &Caller,
@@ -212,11 +216,13 @@ fn roles_of(user: User) -> Vec<String> {
 fn user(shared: &ApiContext, name: &str) -> Result<Option<User>, Status> {
     let found =
         read_auth_record(shared, &User::path(name), |text| serde_json::from_slice::<User>(text))?;
-    // A name such as `../roles/guest` leads to another record.
+    // Compare the stored name, because a name such as `../roles/guest` resolves to a different
+    // record.
     Ok(found.filter(|user| user.user == name))
 }
 
-/// The record of a user or a role. A malformed one permits nothing.
+/// Reads the record of a user or a role. A malformed record counts as missing, and so grants
+/// nothing.
 fn read_auth_record<T>(
     shared: &ApiContext,
     path: &Path,
@@ -226,7 +232,7 @@ fn read_auth_record<T>(
     Ok(node.and_then(|node| parse(&node.value?).ok()))
 }
 
-/// Whether a role permits this access. Only a prefix covers the nodes below a key.
+/// Returns whether a role permits this access. Only a prefix pattern covers the nodes below a key.
 fn covers(role: &Role, access: V2Access, key: &[u8], scope: Scope) -> bool {
     let patterns = match access {
         V2Access::Read => &role.permissions.kv.read,

@@ -1,4 +1,5 @@
-//! Watches of the v2 API. Each is a position in the store's history, and has no queue.
+//! Watches of the v2 API. A watch has no event queue: it is a cursor into the v2 store's event
+//! history.
 
 use std::mem;
 use std::sync::Arc;
@@ -21,25 +22,26 @@ use crate::error;
 use crate::service::watch::reservations::charge_watcher;
 use crate::shared::ApiContext;
 
-/// The memory of a watch besides its key: its state, and the futures of its answer.
+/// The memory charged for a watch in addition to its key: its state, and the futures of its
+/// response.
 const WATCH_BYTES: usize = 2 << 10;
 
 /// A watch that is at most this many events behind reads them on the connection's thread. That is
-/// cheaper than a long read, and one write wakes all watches.
+/// cheaper than a read on the blocking pool, which matters because one write wakes all watches.
 const INLINE_EVENTS_MAX: u64 = 16;
 
-/// Long reads of the history that may run or wait for a thread. Other watches wait for their turn,
-/// so a range waits behind this many at most.
+/// The maximum number of history scans that run on the blocking pool or are queued for it. Other
+/// watches wait for a permit, so a range request is queued behind at most this many scans.
 const LONG_READS_MAX: usize = 4;
 
-/// What the watches of a member share.
+/// The state shared by all v2 watches of a member.
 #[derive(Clone)]
 pub(super) struct V2Watchers {
     shared: ApiContext,
-    /// The index of the store. A write of the v3 API does not change it, and so wakes no watch.
+    /// The v2 store's index. A v3 write does not change it, and so wakes no v2 watch.
     index: watch::Receiver<u64>,
     open_count: Arc<Gauge>,
-    /// Permits for long reads. Each open watch waits for one at most.
+    /// Permits for history scans. Each open watch waits for at most one.
     read_permits: Arc<Semaphore>,
 }
 
@@ -48,16 +50,17 @@ struct V2WatchStream {
     watchers: V2Watchers,
     v3_user: String,
     position: Watch,
-    /// The event that the client gets next.
+    /// The next event to send to the client.
     next_event: Option<Event>,
     end: StreamEndSignal,
-    /// Counts the watch for the limit of its user.
+    /// Counts this watch against its user's watcher limit.
     _slot: WatcherSlot,
     _memory: Grant,
 }
 
 impl V2Watchers {
-    /// Follows the index of the store as long as this or a clone exists.
+    /// Spawns a task that tracks the v2 store's index until the last clone of the result is
+    /// dropped.
     pub(super) fn new(shared: &ApiContext) -> Self {
         let mut published = shared.handle.watch_published();
         let (sender, index) = watch::channel(0_u64);
@@ -78,12 +81,12 @@ impl V2Watchers {
         Self { shared: shared.clone(), index, open_count: Arc::default(), read_permits }
     }
 
-    /// The number of open watches.
+    /// Returns the number of open watches.
     pub(super) fn count(&self) -> i64 {
         self.open_count.get()
     }
 
-    /// Opens a watch. Also returns the index of the store.
+    /// Opens a watch, and returns its events along with the v2 store's current index.
     pub(super) async fn open_watch(
         &self,
         caller: &Caller,
@@ -105,19 +108,21 @@ impl V2Watchers {
             _slot: slot,
             _memory: memory,
         };
-        // An index before the history is reported in the status of the answer.
+        // Scan once now, so that an index older than the history is reported in the response's
+        // status.
         watch.scan_history().await?;
         Ok((stream::try_unfold(watch, V2WatchStream::next).boxed(), index))
     }
 
-    /// Waits for a turn, and runs a long read. It is not refused, however many reads wait.
+    /// Waits for a permit, and runs `read` on the blocking pool. The read is never rejected, no
+    /// matter how many reads are queued.
     async fn read_with_permit<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
     ) -> Result<T, Status> {
         let (read_permits, handle) = (Arc::clone(&self.read_permits), self.shared.handle.clone());
-        // A client that stops reading must not keep a turn, so the read has its own task. Dropping
-        // the set ends that task.
+        // Read in a separate task, so that a client that stops polling cannot hold on to a permit.
+        // Dropping the `JoinSet` aborts the task.
         let mut task = JoinSet::new();
         task.spawn(async move {
             let _permit = read_permits.acquire().await.map_err(|_| host::Error::Stopped)?;
@@ -150,7 +155,7 @@ impl V2WatchStream {
         }
     }
 
-    /// Examines the history up to the next matching event.
+    /// Advances the cursor through the history, up to the next matching event.
     async fn scan_history(&mut self) -> Result<(), Failure> {
         let (mut position, user) = (self.position.clone(), self.v3_user.clone());
         let shared = &self.watchers.shared;

@@ -1,9 +1,9 @@
-//! Encodes the responses of watchers like etcd.
+//! Encodes watch responses as etcd does.
 //!
-//! The events of one revision form one message, unless the client accepts fragments. They can be
-//! as large as the keyspace. So a long message is first measured, and then encoded piece by piece
-//! while the client receives it. No snapshot is held between two pieces, because a client that does
-//! not read must not keep old files of the engine on the disk.
+//! The events of one revision form one message, unless the client accepts fragments, and such a
+//! message can be as large as the keyspace. So a large message is measured first, and then encoded
+//! chunk by chunk while the client receives it. No snapshot is held between chunks, because a
+//! client that stops reading must not keep obsolete engine files on disk.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tonic::Status;
 use units::Revision;
 use watch::{Body, Delivery, KeyEvent, PendingResponse, StoredEvents, WatchRejection};
 
-/// The tag of `prev_kv` in `mvccpb.Event`: field 3, preceded by its length.
+/// The protobuf tag of `prev_kv` in `mvccpb.Event`: field 3, length-delimited.
 const PREV_KV_TAG: u8 = 0x1a;
 
 /// The sizes at which responses are split.
@@ -29,27 +29,29 @@ const PREV_KV_TAG: u8 = 0x1a;
 pub(super) struct EncodeLimits {
     /// A fragment is smaller than this, unless it consists of a single event.
     pub(super) fragment_bytes_max: usize,
-    /// A piece ends after the event that reaches this size.
+    /// A chunk ends with the event that makes it reach this size.
     pub(super) chunk_bytes: usize,
 }
 
-/// The part of a response that is not encoded yet.
+/// Encodes one watch response incrementally, and holds the events that are not encoded yet.
 pub(super) struct WatchEncoder {
-    /// The fields of each message besides its events.
+    /// The fields other than the events, which every message repeats.
     envelope: WatchResponse,
     delivery: Delivery,
     stored: Option<Arc<StoredEvents>>,
-    /// The position of the next event: that of its revision in the delivery, and its own there.
+    /// The position of the next event: the index of its revision in `delivery`, and its index
+    /// within that revision.
     next: (usize, usize),
-    /// The number of events that the current message lacks, and their bytes.
+    /// The number of events, and their bytes, that the current message still needs.
     remaining: (usize, usize),
 }
 
-/// A piece, and the rest of its response. `None` if the message cannot be completed, because a
-/// compaction has removed its events, or previous values since it was measured.
+/// A chunk, with the encoder for the rest of the response if there is more. `None` if the message
+/// cannot be completed, because a compaction has removed its events, or has removed previous values
+/// since it was measured.
 pub(super) type EncodedChunk = Option<(WatchPiece, Option<WatchEncoder>)>;
 
-/// An event that is not encoded yet, after the position that follows it and its revision.
+/// An event to encode: the position after it, its revision, and the event itself.
 type PendingEvent<'a> = ((usize, usize), Revision, Cow<'a, KeyEvent>);
 
 impl WatchEncoder {
@@ -87,24 +89,24 @@ impl WatchEncoder {
         })
     }
 
-    /// A response without events.
+    /// Creates an encoder for a response without events.
     pub(super) fn without_events(envelope: WatchResponse) -> Self {
         let delivery = Delivery { picked: Vec::new(), previous: false, fragment: false };
         Self { envelope, delivery, stored: None, next: (0, 0), remaining: (0, 0) }
     }
 
-    /// The id of the watcher.
+    /// Returns the watcher's ID.
     pub(super) fn watch_id(&self) -> i64 {
         self.envelope.watch_id
     }
 
-    /// Whether the remaining events may need more than so many reads of the engine.
+    /// Returns whether encoding the remaining events may take more than `count` engine reads.
     pub(super) fn reads_more_than(&self, count: usize) -> bool {
         self.stored.is_some()
             || self.delivery.previous && self.in_memory_events().nth(count).is_some()
     }
 
-    /// Encodes the next piece. Previous values are read from the published state, unless they were
+    /// Encodes the next chunk. Previous values are read from the published state, unless they were
     /// compacted.
     pub(super) fn next_chunk(
         mut self,
@@ -119,7 +121,8 @@ impl WatchEncoder {
         let source = retained.as_ref().unwrap_or(newest);
         let (mut events, mut bytes) = (Vec::new(), 0);
         let is_continuation = self.remaining.0 > 0;
-        // The events of the message that are found here, and their bytes.
+        // Measure the message in this loop. Its first chunk must announce the total length, so it
+        // also counts the events that go into later chunks.
         let (mut count, mut length, mut fragment) = (0, 0, false);
         let empty_fragment = || WatchResponse { fragment: true, ..self.envelope.clone() };
         let overhead = if self.delivery.fragment { empty_fragment().encoded_len() } else { 0 };
@@ -172,7 +175,7 @@ impl WatchEncoder {
             || self.in_memory_events().next().is_some()
     }
 
-    /// Reads the remaining events that are in the engine.
+    /// Reads the remaining events from the storage engine.
     fn stored<'a>(
         &'a self,
         source: &'a Snapshot,
@@ -188,7 +191,7 @@ impl WatchEncoder {
         })
     }
 
-    /// The remaining events that are in memory.
+    /// Returns the remaining events that are in memory.
     fn in_memory_events(&self) -> impl Iterator<Item = PendingEvent<'_>> {
         let (current, done) = self.next;
         self.delivery.picked.iter().enumerate().skip(current).flat_map(
@@ -204,7 +207,7 @@ impl WatchEncoder {
     }
 }
 
-/// The response to a watcher that the caller may not create.
+/// Builds the response for a watcher that the caller is not allowed to create.
 pub(super) fn denied_response(status: &Status, header: ResponseHeader) -> WatchResponse {
     WatchResponse {
         header: Some(header),
@@ -224,7 +227,8 @@ fn cancel_reason(refusal: WatchRejection) -> &'static str {
     }
 }
 
-/// The length of a field with a short tag and so many bytes.
+/// Returns the encoded length of a length-delimited field with a one-byte tag and a payload of
+/// `bytes`.
 fn field_len(bytes: usize) -> usize {
     1 + encoded_len_varint(bytes as u64) + bytes
 }
@@ -232,7 +236,7 @@ fn field_len(bytes: usize) -> usize {
 fn with_previous(event: &Bytes, previous: Option<&[u8]>) -> Bytes {
     let Some(previous) = previous else { return event.clone() };
     let mut bytes = BytesMut::with_capacity(event.len() + field_len(previous.len()));
-    // `prev_kv` is the last field of an event, so it can follow the encoded ones.
+    // `prev_kv` is an event's last field, so it can be appended to the encoded event.
     bytes.put_slice(event);
     bytes.put_u8(PREV_KV_TAG);
     encode_varint(previous.len() as u64, &mut bytes);

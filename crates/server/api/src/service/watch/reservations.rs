@@ -1,4 +1,5 @@
-//! What the watchers of a stream take from the member's memory and from their user's limit.
+//! Tracks what each watcher of a stream holds: memory from the member's budget, and a slot in its
+//! user's watcher limit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,17 +9,19 @@ use watch::{Body, WatchId};
 
 use crate::admission::tenants::WatcherSlot;
 
-/// The memory of a watcher besides its keys: its entries in the hub's maps and in those of its
-/// stream.
+/// The memory charged for a watcher in addition to its keys: its entries in the maps of the watch
+/// hub and of its stream.
 const WATCHER_BYTES: usize = 768;
 
-/// New watchers are refused if watchers would take more than the memory for work divided by this.
-/// A watcher stays as long as its client wants, so the rest must remain for requests.
+/// Watchers may use at most the budget's working memory divided by this. A watcher lives as long as
+/// its client wants, so the rest must stay available for requests.
 const WORK_DIVISOR: usize = 2;
 
-/// The places of a stream's watchers. `P` counts a watcher for its user until it is dropped.
+/// The reservations of one stream's watchers. `P` is a guard that counts a watcher against its
+/// user's limit.
 pub(super) struct WatcherReservations<P = WatcherSlot> {
-    /// Those of watchers that are neither created nor refused. The hub answers in order.
+    /// The reservations of watchers that the hub has not created or rejected yet. The hub responds
+    /// in request order.
     requested: VecDeque<WatcherReservation<P>>,
     created: BTreeMap<WatchId, WatcherReservation<P>>,
 }
@@ -36,20 +39,20 @@ impl<P> Default for WatcherReservations<P> {
 }
 
 impl<P> WatcherReservations<P> {
-    /// Takes a place for a watcher that the hub is asked for next.
+    /// Reserves memory for the watcher that is requested from the hub next.
     pub(super) fn reserve(
         &mut self,
         memory: &Memory,
         key_bytes: usize,
         user_slot: P,
     ) -> Result<(), Status> {
-        // The index of ranges has a copy of the keys.
+        // The keys count twice, because the hub's range index keeps a copy.
         let grant = charge_watcher(memory, WATCHER_BYTES + 2 * key_bytes)?;
         self.requested.push_back(WatcherReservation { _memory: grant, user_slot: Some(user_slot) });
         Ok(())
     }
 
-    /// Notes a response of the hub.
+    /// Updates the reservations for a response from the hub.
     pub(super) fn handle_response(&mut self, id: WatchId, body: &Body) {
         match body {
             Body::Created => {
@@ -59,7 +62,8 @@ impl<P> WatcherReservations<P> {
             }
             Body::Refused(_) => _ = self.requested.pop_front(),
             Body::Canceled => _ = self.created.remove(&id),
-            // The hub keeps such a watcher until the client cancels it.
+            // The hub keeps a compacted watcher until the client cancels it, so release only the
+            // user's slot.
             Body::Compacted { .. } => {
                 if let Some(reservation) = self.created.get_mut(&id) {
                     drop(reservation.user_slot.take());
@@ -70,7 +74,7 @@ impl<P> WatcherReservations<P> {
     }
 }
 
-/// Takes the memory of a watcher from the share of all watchers.
+/// Charges a watcher's memory to the budget. Fails if watchers would exceed their share.
 pub(crate) fn charge_watcher(memory: &Memory, bytes: usize) -> Result<Grant, Status> {
     let bytes_max = memory.shares().work / WORK_DIVISOR;
     if memory.used(Purpose::Watcher) + bytes > bytes_max {
@@ -79,7 +83,8 @@ pub(crate) fn charge_watcher(memory: &Memory, bytes: usize) -> Result<Grant, Sta
              --memory-limit"
         )));
     }
-    // Clients do not retry a refused watcher, so a burst of other work must not refuse one.
+    // Charge unconditionally: clients do not retry a rejected watcher, so a burst of other work
+    // must not cause a rejection.
     Ok(memory.charge(Purpose::Watcher, bytes))
 }
 

@@ -1,15 +1,17 @@
-//! Traffic by name, in bounded memory.
+//! Sums traffic by name (a key prefix or a client) in bounded memory.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use proto::inspectpb::{Source, Traffic};
 
-/// Names in a ranking. With [`NAME_BYTES_MAX`], a ranking takes less than 1 MB.
+/// The maximum number of names in a ranking. With [`NAME_BYTES_MAX`], a ranking takes less than 1
+/// MB.
 const NAMES_MAX: usize = 2_048;
-/// Longer names are cut. They would not fit into a line of a terminal.
+/// Longer names are truncated. They would not fit on a terminal line anyway.
 const NAME_BYTES_MAX: usize = 256;
-/// The names that a full ranking keeps for each measure. More than half of it becomes free.
+/// How many top names an eviction retains for each measure: requests, bytes and watchers. This
+/// frees more than half of a full ranking.
 const RETAINED_PER_MEASURE: usize = 256;
 
 /// Keeps the names with the most traffic, and the sum of all others.

@@ -1,4 +1,4 @@
-//! Lists the watchers of a stream for reports.
+//! Tracks the watchers of each watch stream, for the reports of `etcdctl top`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
@@ -18,11 +18,12 @@ pub(crate) struct StreamWatchers {
     activity: Arc<ActivityTracker>,
     id: u64,
     watched: Arc<WatchedKeys>,
-    /// The keys of the watchers that are neither created nor refused. The hub answers in order.
+    /// The keys of the watchers that the watch hub has not created or rejected yet. The hub
+    /// responds in request order.
     requested: VecDeque<Bytes>,
 }
 
-/// The state that a stream shares with reports.
+/// A stream's connection and watched keys, shared between the stream and the reports.
 pub(super) struct WatchedKeys {
     pub(super) connection: Arc<Connection>,
     keys: Mutex<BTreeMap<WatchId, Bytes>>,
@@ -37,17 +38,17 @@ impl StreamWatchers {
         Self { activity: Arc::clone(activity), id, watched, requested: VecDeque::new() }
     }
 
-    /// The number of watchers that are requested, and neither created nor refused.
+    /// Returns the number of requested watchers that the hub has not created or rejected yet.
     pub(crate) fn pending_count(&self) -> usize {
         self.requested.len()
     }
 
-    /// Notes that the hub was asked for a watcher.
+    /// Records that a watcher on `key` was requested from the hub.
     pub(crate) fn requested(&mut self, key: Bytes) {
         self.requested.push_back(key);
     }
 
-    /// Notes a response of the hub.
+    /// Updates the watchers for a response from the hub.
     pub(crate) fn handle_response(&mut self, id: WatchId, body: &Body) {
         match body {
             Body::Created => {
@@ -60,7 +61,7 @@ impl StreamWatchers {
         }
     }
 
-    /// Counts a message for the prefix of its watcher.
+    /// Counts a sent message for the prefix of its watcher's key.
     pub(crate) fn count_sent(&self, id: WatchId, bytes: usize) {
         if self.activity.is_recording()
             && let Some(key) = self.watched.keys.lock().get(&id)
@@ -77,8 +78,8 @@ impl Drop for StreamWatchers {
 }
 
 impl WatchedKeys {
-    /// The first key of each watcher. The lock is released after each, so that a report does not
-    /// delay a stream with many watchers.
+    /// Iterates over the start key of each watcher. The lock is released after each key, so that a
+    /// report does not stall a stream with many watchers.
     pub(super) fn keys(&self) -> impl Iterator<Item = Bytes> {
         let mut after = Bound::Unbounded;
         iter::from_fn(move || {

@@ -16,7 +16,7 @@ use super::{EncodeLimits, WatchEncoder};
 
 mod stored;
 
-/// The state of an empty store.
+/// Returns the published state of an empty store.
 fn empty_state() -> Arc<Published> {
     machine().published().clone()
 }
@@ -51,7 +51,8 @@ fn encoding(response: PendingResponse) -> WatchEncoder {
     WatchEncoder::new(response, header)
 }
 
-/// The messages that a client decodes from a response. They do not depend on the size of pieces.
+/// Encodes a response, and returns the messages that a client decodes. Asserts that they do not
+/// depend on the chunk size.
 fn decode_all(body: Body, fragment_bytes_max: usize) -> Vec<WatchResponse> {
     decode_all_in(&empty_state(), &response(body), fragment_bytes_max)
 }

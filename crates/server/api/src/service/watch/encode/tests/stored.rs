@@ -1,4 +1,4 @@
-//! Revisions whose events are read from the engine while they are sent.
+//! Tests for revisions whose events are read from the storage engine while they are sent.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -35,8 +35,8 @@ fn txn(machine: &mut Machine, requests: impl Iterator<Item = Request>) -> Applie
     apply(machine, &Command { txn, ..Command::default() })
 }
 
-/// The deliveries of revision 3 for several watchers. It rewrites and deletes keys of `value_bytes`
-/// bytes. `adapt` can change the hub's reads.
+/// Returns the responses that several watchers get for revision 3, which overwrites and deletes
+/// keys with values of `value_bytes` bytes. `adapt` can modify the watch hub's read requests.
 fn deliveries(
     (batch_bytes_max, value_bytes): (NonZeroUsize, usize),
     adapt: fn(ReadRequest) -> ReadRequest,
@@ -122,7 +122,7 @@ fn stored_events_are_encoded_like_those_in_memory_even_after_a_compaction() {
     while machine.compaction_step(budget).expect("memory has no faults").is_some() {}
     assert_eq!(messages(&machine, &responses), expected);
 
-    // Without the hub's snapshot the events are gone, so the stream must end.
+    // Once the hub releases its snapshot, the events are gone, so the stream must end.
     hub.handle_timeout(hub.deadline().expect("the snapshot is kept"));
     let limits = EncodeLimits { fragment_bytes_max: usize::MAX, chunk_bytes: 1 };
     let chunk = encoding(responses[0].clone()).next_chunk(limits, machine.published());
