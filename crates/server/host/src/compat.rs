@@ -1,9 +1,10 @@
-//! Released types, and their conversions from their successors.
+//! Types that remain for compatibility with the released API, and conversions into them.
 
 pub use lifecycle::Ending;
 use upkeep::{RepairError, RequestError};
 
-/// The text of a [`RepairError`], the form that released signatures use.
+/// The error of a failed repair, as a message. Released functions return this instead of a
+/// [`RepairError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Unrepaired(pub String);

@@ -14,8 +14,8 @@ use upkeep::Checks;
 use crate::disks::{OpenJournal, Scratch};
 use crate::removal_claims::RemovalClaims;
 
-/// The default of [`JournalingConfig::checkpoint_bytes_min`]. A new member reads and applies this much in
-/// about a second.
+/// The default for [`JournalingConfig::checkpoint_bytes_min`]. A new member reads and applies this
+/// many bytes of entries in about a second.
 pub const CHECKPOINT_BYTES_MIN: u64 = 32 << 20;
 
 /// Settings of a member.
@@ -27,84 +27,90 @@ pub struct Config {
     pub client_urls: Vec<String>,
     /// The version of etcd that this member implements.
     pub version: Version,
-    /// Settings of consensus. The member sets `id` and `seed` itself.
+    /// Consensus settings. The member sets `id` and `seed` itself.
     pub consensus: consensus::Config,
-    /// Settings of the state machine. The member sets `node` itself.
+    /// State machine settings. The member sets `node` itself.
     pub state: state::Config,
-    /// Settings of watchers. The member sets `seed` itself.
+    /// Watch settings. The member sets `seed` itself.
     pub watch: watch::Config,
-    /// How much of the log is kept.
+    /// How much of the Raft log is retained.
     pub trim: TrimPolicy,
-    /// How long a request may take (etcd: 5 s and two election timeouts).
+    /// The request timeout (etcd: 5 s plus two election timeouts).
     pub request_timeout: Duration,
-    /// The largest command, in bytes (etcd: 1.5 MiB).
+    /// The maximum size of a command, in bytes (etcd: 1.5 MiB).
     pub request_bytes_max: usize,
-    /// How long the token of a user is valid after its last use (etcd: 5 min).
+    /// How long an auth token is valid after its last use (etcd: 5 min).
     pub token_ttl: Duration,
-    /// A group of entries that takes longer to apply is logged as a warning.
+    /// A warning is logged if a batch of entries takes longer than this to apply.
     pub slow_apply: Duration,
-    /// The most versions in one step of a compaction; `None` for the default.
+    /// The maximum number of key versions in one compaction step; `None` for the default.
     pub compaction_versions_max: Option<usize>,
-    /// The rest between two such steps; `None` if the scheduler decides it.
+    /// The pause between two compaction steps; `None` to let the scheduler decide.
     pub compaction_rest: Option<Duration>,
-    /// Whether a member that starts shortens its first election timeout once it is connected to a
+    /// Whether a starting member shortens its first election timeout once it is connected to a
     /// majority of the voters.
     pub hasten_first_election: bool,
-    /// Whether the member refuses changes of members that could cost the cluster its quorum.
+    /// Whether the member rejects membership changes that could cost the cluster its quorum.
     pub strict_changes: bool,
-    /// The largest number of members that the consensus part supports; `None` if it supports any
-    /// number.
+    /// The maximum number of members that the consensus implementation supports; `None` if there is
+    /// no limit.
     pub members_max: Option<usize>,
-    /// How often the engine is synced. After a crash, the member applies all later entries again.
-    /// A member with few writes and several voters skips most of these syncs. With a log, only
-    /// writes of keys and leases wait for more than five seconds.
+    /// The interval between engine syncs. After a crash, the member reapplies all entries since the
+    /// last sync. In a cluster with several voters, a member with few writes skips most of these
+    /// syncs. With a Raft log, entries other than key and lease writes are synced within five
+    /// seconds, even if the interval is longer.
     pub sync_every: Duration,
-    /// The directory for received snapshots. They are removed when the member starts.
+    /// The directory that buffers received snapshots until they are installed. Leftover snapshots
+    /// are removed when the member starts.
     pub spool: PathBuf,
     /// The largest snapshot that is accepted from a peer, in bytes.
     pub snapshot_bytes_max: u64,
-    /// How many long reads may run at once.
+    /// The maximum number of long reads, such as ranges, that run concurrently.
     pub reads_max: usize,
-    /// Which work the ordering thread does inline, if the thread that owns it is idle.
+    /// Which work the node's thread does inline when the thread that owns that work is idle.
     pub inline: Inline,
-    /// Whether clients can revoke leases while the state machine is further behind than other
-    /// proposals allow (etcd: the feature gate `PriorityRequest`).
+    /// Whether lease revocations are still accepted when the apply backlog is so large that other
+    /// proposals are rejected (etcd: the `PriorityRequest` feature gate).
     pub urgent_revocations: bool,
-    /// Whether a leader renews a lease only after it has applied every committed entry (etcd: when
-    /// the feature gate `FastLeaseKeepAlive` is off).
+    /// Whether a leader renews a lease only after it has applied every committed entry (as etcd
+    /// does when the `FastLeaseKeepAlive` feature gate is off).
     pub renewals_wait: bool,
     /// Whether the member removes all other members when it starts, without a quorum.
     pub force_new_cluster: bool,
-    /// What the member checks regularly while it leads.
+    /// The periodic checks that the member runs while it is the leader.
     pub checks: Checks,
-    /// Where a repair verifies its copy; `None` if this member cannot be repaired. An engine of the
-    /// same kind sorts the records of a snapshot from etcd.
+    /// The temporary engine in which a repair verifies the data that it copies from a peer; `None`
+    /// if this member cannot be repaired. An engine of the same kind sorts the records of a
+    /// snapshot from etcd.
     pub scratch: Option<Scratch>,
-    /// Whether the member repairs itself when the alarm CORRUPT names it.
+    /// Whether the member repairs itself when a CORRUPT alarm names it.
     pub auto_repair: bool,
 }
 
-/// How a member shares its memory and its time.
+/// A member's memory budget, its background pacing, and other settings that are not in [`Config`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MemberResources {
-    /// The budget from which requests, answers and buffers draw. By default, it has no limit.
+    /// The memory budget for requests, responses and buffers. By default, it has no limit.
     pub memory: Memory,
-    /// How many times slower requests may become while background work runs. 1 is the gentlest
-    /// value. With 0, background work never waits.
+    /// The factor by which background work may increase request latency. 1 is the gentlest value.
+    /// With 0, background work never pauses.
     pub upkeep_slowdown: u32,
-    /// Whether the member is a founder that waits for [`Handle::trust`](crate::Handle::trust).
+    /// Whether this is a bootstrap member that ignores peers which have already had a leader, until
+    /// [`Handle::trust`](crate::Handle::trust) is called for them.
     pub distrusts_peers: bool,
-    /// The mark by which a start notices a stale log. Only a log that is synced can have one.
+    /// The file that records a committed index which the Raft log has synced, so that startup can
+    /// detect a log that was rolled back. Only a durable log can have one.
     pub high_water_mark: Option<home::HighWaterMark>,
-    /// Receives the claims of peers that this member was removed, while it has a timeline. Without
-    /// this, the member stops at the first claim.
+    /// Collects the claims of peers that this member was removed, if the member has a timeline (an
+    /// ID of its cluster's history) against which they can be checked. With `None`, the member
+    /// stops at the first claim.
     pub removal_claims: Option<Arc<RemovalClaims>>,
-    /// The most log that a leader keeps for peers that lag, beyond [`Config::trim`]. The size of
-    /// the store limits it, too.
+    /// The maximum bytes of log that a leader retains for lagging peers, beyond [`Config::trim`].
+    /// The size of the store is a second limit.
     #[doc(hidden)]
     pub catch_up_bytes_max: u64,
-    /// The disk space that the log takes at the start; 0 if that is unknown.
+    /// The size of the log on disk at startup; 0 if it is unknown.
     #[doc(hidden)]
     pub log_bytes: u64,
 }
@@ -123,21 +129,22 @@ impl Default for MemberResources {
     }
 }
 
-/// The settings of a member whose consensus has a journal.
+/// The settings of a member whose consensus uses a journal, a log in an external database.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct JournalingConfig {
-    /// Makes a connection. Consensus has one, and each checkpoint has another.
+    /// Opens a connection to the journal. Consensus uses one connection, and each checkpoint
+    /// another.
     pub open: OpenJournal,
-    /// The URLs at which peers reach the member. It registers them.
+    /// The URLs at which peers reach the member. The member adds them to the member list.
     pub peer_urls: Vec<String>,
-    /// The leader stores a checkpoint when the journal's entries exceed this size and half of the
-    /// state.
+    /// The leader stores a checkpoint when the journal's entries exceed both this size and half the
+    /// size of the state.
     pub checkpoint_bytes_min: u64,
 }
 
 impl JournalingConfig {
-    /// The default settings for this journal and these URLs.
+    /// Returns the default settings for this journal and these peer URLs.
     #[must_use]
     pub fn new(open: OpenJournal, peer_urls: Vec<String>) -> Self {
         Self { open, peer_urls, checkpoint_bytes_min: CHECKPOINT_BYTES_MIN }

@@ -1,18 +1,19 @@
-//! Measures how far the data of a member reaches, without changing it.
+//! Measures how recent a member's data is, including unapplied log entries, without changing it.
 
 use lifecycle::fencing::DataExtent;
 use raftlog::{LogReader, ReadError};
 use state::{CommandOp, Published, is_read_only};
 use units::{Entry, EntryKind, Index};
 
-/// How many bytes of entries are read at once. This limits the memory.
+/// How many bytes of entries are read at once. This limits memory use.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// The extent of a state and the log that continues it, with the term of the entry at `index`.
+/// Returns the revision of `state`, the number of writes in `log` that it has not applied, the term
+/// of the last entry, and the term of the entry at `index`.
 ///
 /// # Errors
 ///
-/// When the log lacks the entries after the state, or cannot be read.
+/// Returns an error if the log lacks the entries that follow the state, or cannot be read.
 pub fn data_extent(
     state: &Published,
     log: &dyn LogReader,

@@ -1,5 +1,5 @@
-//! Work on the disks outside the way of a put: syncs, long reads, hashes, snapshots, checkpoints
-//! and free space.
+//! Disk work outside the write path: engine syncs, long reads, hashes, snapshots, checkpoints and
+//! free space monitoring.
 
 mod checkpoints;
 mod defragment;

@@ -1,4 +1,4 @@
-//! Why a request failed, and why a member has stopped.
+//! The errors of requests, and the reasons for which a member stops.
 
 pub use lifecycle::StopReason;
 use state::Refusal;
@@ -28,7 +28,7 @@ impl From<WriteError> for Error {
     }
 }
 
-/// The reason to stop after an operation on a file has failed.
+/// Returns the stop reason for a failed file operation.
 pub(crate) fn io_failure(operation: &str, error: &std::io::Error) -> StopReason {
     StopReason::Engine(backend::Fault::Io { doing: operation.into(), error: error.to_string() })
 }

@@ -31,17 +31,17 @@ use crate::requests::probes::HealthProber;
 use crate::requests::{LeaseKeys, Proposer, WatchStream};
 use crate::running::MemberSubsystems;
 
-/// The reason of the events that calls cause.
+/// The reason recorded for cluster events that an API call causes.
 const OPERATOR_REQUEST: &str = "an operator requested it";
 
 /// A running member. All clones refer to the same member. It runs until it is
-/// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone has the
-/// effect of killing the process.
+/// [stopped](Self::stop), fails, or the last clone is dropped. Dropping the last clone stops the
+/// member abruptly, as if its process had been killed.
 #[derive(Clone)]
 pub struct Handle(pub(crate) Arc<MemberSubsystems>);
 
 impl Handle {
-    /// The ids of this member and its cluster.
+    /// Returns the IDs of this member and its cluster.
     #[must_use]
     pub fn identity(&self) -> Identity {
         self.0.latest.identity
@@ -65,20 +65,20 @@ impl Handle {
         &self.0.stores.pace
     }
 
-    /// The current leader, as far as this member knows.
+    /// Returns the current leader, as far as this member knows.
     #[must_use]
     pub fn leading(&self) -> LeaderStatus {
         self.0.latest.leader_status()
     }
 
-    /// The current leader, and all later changes.
+    /// Subscribes to leadership changes.
     #[must_use]
     pub fn watch_leading(&self) -> watch::Receiver<LeaderStatus> {
         self.0.latest.watch_leader_status()
     }
 
-    /// The state that this member has applied. It may be behind what the cluster has committed; see
-    /// [`linearize`](Self::linearize).
+    /// Returns the state that this member has applied. It may be behind what the cluster has
+    /// committed; see [`linearize`](Self::linearize).
     #[must_use]
     pub fn published(&self) -> Arc<Published> {
         self.0.latest.published()
@@ -90,82 +90,83 @@ impl Handle {
         self.0.latest.peek(|published| field(published))
     }
 
-    /// The state that this member has applied, and all later states.
+    /// Subscribes to the state that this member has applied.
     #[must_use]
     pub fn watch_published(&self) -> watch::Receiver<Arc<Published>> {
         self.0.latest.watch_published()
     }
 
-    /// Whether a journal orders and stores this member's entries.
+    /// Whether this member uses a journal, a log in an external database, instead of Raft.
     #[must_use]
     pub fn has_journal(&self) -> bool {
         self.0.latest.journal.is_some()
     }
 
-    /// The journal's present fault. It ends when such a call succeeds, or when this member follows
-    /// a leader again.
+    /// Returns the journal's current fault. It clears when the kind of call that failed succeeds,
+    /// or when this member follows a leader again.
     #[must_use]
     pub fn journal_fault(&self) -> Option<journal::Fault> {
         self.0.latest.journal.as_ref()?.fault()
     }
 
-    /// The kind of that fault, unless the database only cannot be reached. While there is one,
-    /// proposals and linearizable reads fail at once with [`Error::NoLeader`]. Those that wait
-    /// already fail with [`Error::TimedOut`].
+    /// Returns the kind of the journal's fault if it makes the member reject requests, which every
+    /// kind except an unreachable database does. New proposals and linearizable reads then fail
+    /// immediately with [`Error::NoLeader`], and those in flight fail with [`Error::TimedOut`].
     #[must_use]
     pub fn journal_refusal(&self) -> Option<FaultKind> {
         self.0.latest.journal_refusal()
     }
 
-    /// The status of the node: consensus, and what waits.
+    /// Returns the node's status: its consensus state and its pending requests.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`], or [`Error::TooManyRequests`].
+    /// Fails with [`Error::Stopped`] or [`Error::TooManyRequests`].
     pub async fn status(&self) -> Result<node::Status, Error> {
         self.0.requests.status().await
     }
 
-    /// The engine's sizes; zeros once the member has stopped.
+    /// Returns the engine's sizes, or zeros once the member has stopped.
     #[must_use]
     pub fn engine_stats(&self) -> backend::Stats {
         self.0.stores.stats()
     }
 
-    /// What this member counts and measures. The code that serves clients adds to some metrics.
+    /// Returns this member's metrics. The API layer updates some of them.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.0.metrics
     }
 
-    /// Another name of [`metrics`](Self::metrics).
+    /// An alias of [`metrics`](Self::metrics), kept for compatibility.
     #[must_use]
     #[deprecated(since = "0.1.5", note = "use `metrics`")]
     pub fn figures(&self) -> &Metrics {
         self.metrics()
     }
 
-    /// Adds all metrics of this member to the page. They can be shown at any time, also while the
-    /// member waits for its cluster.
+    /// Adds all of this member's metrics to a Prometheus scrape. This works at any time, even while
+    /// the member is waiting for its cluster.
     pub async fn show(&self, page: &mut Page) {
         self.0.collector.collect(page).await;
     }
 
-    /// For how long this member has been connected to the peer; `None` if it is not connected.
+    /// Returns how long this member has been connected to `peer`; `None` if it is not connected.
     #[must_use]
     pub fn connected(&self, peer: NodeId) -> Option<std::time::Duration> {
         self.0.peers.connected_for(peer)
     }
 
-    /// Draws an id that is unique in the cluster. Requests and leases draw their ids here, so that
-    /// they never share one.
+    /// Generates an ID that is unique in the cluster. Request IDs and lease IDs both come from
+    /// here, so they never collide.
     #[must_use]
     pub fn draw_id(&self) -> u64 {
         self.0.ids.next_id()
     }
 
-    /// What is wrong with this member, as far as it matters for the need. Only the API knows which
-    /// learners are limited.
+    /// Returns the problems of this member that matter to a call with the requirements `need`.
+    /// `is_limited_learner` is always `false`, because only the API layer knows which learners
+    /// serve a limited set of calls.
     #[doc(hidden)]
     #[inline]
     #[must_use]
@@ -174,19 +175,20 @@ impl Handle {
             is_out_of_service: self.is_out_of_service(),
             is_limited_learner: false,
             journal_fault: if need.journal { self.journal_refusal() } else { None },
-            // The leader is read only if it is needed, because that takes a lock.
+            // Check the leader only if the call needs one, because that takes a lock.
             lacks_leader: need.leader && self.0.latest.lacks_leader(),
         }
     }
 
-    /// Like [`linearize`](Self::linearize), but retries until it succeeds, and counts neither in
-    /// metrics nor as load.
+    /// Like [`linearize`](Self::linearize), but retries until it succeeds, and is not counted in
+    /// metrics or as client load.
     #[doc(hidden)]
     pub async fn wait_until_caught_up(&self) {
         self.0.requests.probe().await;
     }
 
-    /// Reports this member's fitness again and again, from when it is ready until it stops.
+    /// Waits until this member is ready, then probes its health and passes each result to `report`,
+    /// until the member stops.
     #[doc(hidden)]
     pub async fn run_health_probes(&self, report: impl Fn(lifecycle::ServingHealth)) {
         if self.ready().await.is_ok() {
@@ -195,25 +197,25 @@ impl Handle {
         }
     }
 
-    /// Like its successor [`execute`](Self::execute). A write above the quota of a prefix is
+    /// Like [`execute`](Self::execute), which supersedes it. A write that exceeds a prefix quota is
     /// refused with [`NoSpace`](state::Refusal::NoSpace).
     ///
     /// # Errors
     ///
-    /// When the request is refused, or when its outcome is unknown.
+    /// Returns an error if the request is refused, or if its outcome is unknown.
     #[deprecated(since = "0.1.5", note = "use `execute`")]
     pub fn propose(&self, command: Command) -> impl Future<Output = Result<Outcome, Error>> + Send {
         let verdict = self.execute(command);
         async move { Ok(verdict.await?.try_into()?) }
     }
 
-    /// Proposes a command, and waits until it is applied. Sets the id in the command's header and
-    /// keeps the other fields. If the response would exceed [`state::RESPONSE_BYTES_MAX`], the
-    /// command takes effect, and its verdict is [`Verdict::Done`].
+    /// Proposes a command, and waits until it is applied. Sets the ID in the command's header, and
+    /// leaves the other fields unchanged. If the response would exceed [`state::RESPONSE_BYTES_MAX`],
+    /// the command takes effect, but the result is only [`Verdict::Done`].
     ///
     /// # Errors
     ///
-    /// When the request is refused, or when its outcome is unknown.
+    /// Returns an error if the request is refused, or if its outcome is unknown.
     #[inline]
     pub fn execute(&self, command: Command) -> impl Future<Output = Result<Verdict, Error>> + Send {
         let urgency = self.urgency(&command);
@@ -239,11 +241,11 @@ impl Handle {
         if is_urgent { ProposalPriority::Urgent } else { ProposalPriority::Normal }
     }
 
-    /// Proposes a change of members if it is safe, and waits until it is applied.
+    /// Proposes a membership change if it is safe, and waits until it is applied.
     ///
     /// # Errors
     ///
-    /// When the request is refused, or when its outcome is unknown.
+    /// Returns an error if the request is refused, or if its outcome is unknown.
     pub async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
         let incident = match change {
             MemberChange::Add(_) => Some(Incident::Added(change.id())),
@@ -256,12 +258,12 @@ impl Handle {
         Ok(members)
     }
 
-    /// Makes a learner a voter, like [`change`](Self::change). A leader that runs etcd is sent the
-    /// client's token, because it checks the client's permission itself.
+    /// Promotes a learner to a voter, like [`change`](Self::change). If the leader runs etcd, it is
+    /// sent the client's auth token, because it checks the client's permission itself.
     ///
     /// # Errors
     ///
-    /// When the request is refused, or when its outcome is unknown.
+    /// Returns an error if the request is refused, or if its outcome is unknown.
     pub async fn promote_with_token(
         &self,
         id: NodeId,
@@ -274,21 +276,22 @@ impl Handle {
             .inspect(|_| self.record_incident(&Incident::Promoted(id), OPERATOR_REQUEST))
     }
 
-    /// Makes a learner a voter, without asking another member.
+    /// Promotes a learner to a voter, without forwarding the request to the leader.
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`] unless this member leads; otherwise like [`change`](Self::change).
+    /// Fails with [`Error::NotLeader`] unless this member is the leader; otherwise like
+    /// [`change`](Self::change).
     pub async fn promote_here(&self, id: NodeId) -> Result<Arc<Members>, Error> {
         self.0.members.promote_as_leader(id).await
     }
 
-    /// Closes the cluster for etcd, or opens it. The inner error lists the reasons that prevent
-    /// this. The work continues if this future is dropped.
+    /// Turns a mixed cluster into an etcdd-only cluster, or back. The inner error lists the
+    /// obstacles that prevent the transition. The work continues if this future is dropped.
     ///
     /// # Errors
     ///
-    /// When the request is refused, or when its outcome is unknown.
+    /// Returns an error if the request is refused, or if its outcome is unknown.
     pub async fn migrate(
         &self,
         transition: ClusterTransition,
@@ -296,45 +299,46 @@ impl Handle {
         self.0.peer_rpc.migrate(transition).await
     }
 
-    /// Asks all members for their releases. With [`UpgradeAction::Finish`], also raises the command
-    /// level, unless the answer has obstacles.
+    /// Queries all members for their etcdd releases. With [`UpgradeAction::Finish`], also raises
+    /// the command level, which enables new replicated features, unless the response lists
+    /// obstacles.
     ///
     /// # Errors
     ///
-    /// When the request is refused, or when its outcome is unknown.
+    /// Returns an error if the request is refused, or if its outcome is unknown.
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
         self.0.peer_rpc.upgrade(action).await
     }
 
-    /// Sets what this member tells its peers about its program.
+    /// Sets the release and the settings that this member advertises to its peers.
     pub fn introduce(&self, introduction: Introduction) {
         self.0.peer_rpc.queues.upkeep.post(Event::Configured(introduction));
     }
 
-    /// In an open cluster, waits until this member has compared its data with that of the others.
-    /// It may be [out of service](Self::is_out_of_service) then.
+    /// In a mixed cluster, waits until this member has compared its data with that of the other
+    /// members. The comparison may take it [out of service](Self::is_out_of_service).
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`].
+    /// Fails with [`Error::Stopped`] if the member has stopped.
     pub async fn compare_beside_etcd(&self) -> Result<(), Error> {
         self.0.peer_rpc.query_upkeep(Event::Compare).await.map(drop)
     }
 
-    /// Whether the data of this member must not be served: see [`Published::out_of_service`].
+    /// Whether this member's data must not be served: see [`Published::out_of_service`].
     #[must_use]
     pub fn is_out_of_service(&self) -> bool {
         self.0.latest.is_out_of_service()
     }
 
-    /// Asks all members which program they run: `etcdd`, `etcd 3.5.33` or `unreachable`. The
-    /// members are in the order of their ids.
+    /// Queries all members for the server that they run: `etcdd`, `etcd 3.5.33` or `unreachable`.
+    /// The result is sorted by member ID.
     pub async fn programs(&self) -> Vec<(NodeId, String)> {
         self.0.peers.server_names().await
     }
 
-    /// A current member whose last known program is a release of etcd without the rule, and that
-    /// release. Always `None` in a closed cluster.
+    /// Returns a member that was last seen running an etcd release which does not implement `rule`,
+    /// and that release. Always `None` in an etcdd-only cluster.
     #[must_use]
     pub fn etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
         self.0.peers.find_etcd_without(rule)
@@ -345,18 +349,18 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// When a leader and a quorum do not confirm this in time.
+    /// Returns an error if a leader and a quorum do not confirm the read in time.
     pub async fn linearize(&self) -> Result<(), Error> {
         self.0.requests.linearize_in_group().await
     }
 
-    /// Runs a read that may take long, on a thread for blocking calls. For short reads, see
+    /// Runs a read that may take long, on a blocking thread. For short reads, see
     /// [`glance`](Self::glance).
     ///
     /// # Errors
     ///
-    /// [`Error::TooManyRequests`] when too many reads wait already; [`Error::Stopped`] when the
-    /// member has stopped, or stops because the read met a fault of the engine.
+    /// Fails with [`Error::TooManyRequests`] if too many reads are queued. Fails with
+    /// [`Error::Stopped`] if the member has stopped, or stops because the read hit an engine fault.
     pub async fn read<T, F>(&self, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -365,12 +369,13 @@ impl Handle {
         self.0.reads.read_for_client(self.pace(), read).await
     }
 
-    /// Continues a [`read`](Self::read) that has kept its view. It is not refused, however many
-    /// reads wait, because its client has a part of the answer.
+    /// Continues a [`read`](Self::read) that still holds its view. It is never rejected for
+    /// overload, because its client has already received some of the response.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`].
+    /// Fails with [`Error::Stopped`] if the member has stopped, or if the read hits an engine
+    /// fault.
     pub async fn read_on<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> Result<T, Fault> + Send + 'static,
@@ -378,40 +383,41 @@ impl Handle {
         self.0.reads.read(|_| read()).await
     }
 
-    /// Runs work that keeps a view of the engine. A member that stops drops the work before it
-    /// closes the engine, and the result is `None` then.
+    /// Runs `work`, which holds a view of the engine. If the member stops, it drops the work before
+    /// it closes the engine, and this returns `None`.
     pub async fn with_view<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.0.reads.with_view(work).await
     }
 
-    /// Runs a read on the calling thread. It may access only a few records. The engine's caches
-    /// hold most of them, and handing the read to another thread would cost several times as much.
+    /// Runs a short read on the calling thread. The read may access only a few records: most of
+    /// them are in the engine's caches, and handing the read to another thread would cost several
+    /// times as much.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`], when the read met a fault of the engine.
+    /// Fails with [`Error::Stopped`] if the read hits an engine fault.
     pub fn glance<T>(&self, read: impl FnOnce(&Published) -> Result<T, Fault>) -> Result<T, Error> {
         self.pace().run_short_read(|| read(&self.published())).map_err(|fault| self.fault(fault))
     }
 
-    /// Stops the member, because a read of the published state met a fault. Returns the error for
-    /// the request.
+    /// Stops the member because a read of the published state hit a fault. Returns the error for
+    /// that request.
     pub fn fault(&self, fault: Fault) -> Error {
         self.0.shutdown.fail(fault)
     }
 
-    /// The user that has logged in and received this token; `None` if the token is not valid. It
-    /// stays valid for some time after each use.
+    /// Returns the user to whom an auth token was issued; `None` if the token is not valid. Each
+    /// use extends the token's lifetime.
     #[must_use]
     pub fn user_of(&self, token: &str) -> Option<Arc<str>> {
         self.0.tokens.user(token)
     }
 
-    /// Opens a stream of watchers.
+    /// Opens a watch stream.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`], or [`Error::TooManyRequests`].
+    /// Fails with [`Error::Stopped`] or [`Error::TooManyRequests`].
     pub fn watch(&self) -> Result<WatchStream, Error> {
         WatchStream::open(&self.0.requests, Arc::clone(&self.0.reads), &self.0.memory)
     }
@@ -421,16 +427,17 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// When the leader does not answer.
+    /// Returns an error if the leader does not respond.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         self.0.leases.keep_alive(id).await
     }
 
-    /// The remaining time of a lease, as the leader knows it; `None` if there is no such lease.
+    /// Returns the remaining TTL of a lease, as the leader knows it; `None` if there is no such
+    /// lease.
     ///
     /// # Errors
     ///
-    /// When the leader does not answer.
+    /// Returns an error if the leader does not respond.
     pub async fn time_to_live(
         &self,
         id: LeaseId,
@@ -439,21 +446,21 @@ impl Handle {
         self.0.leases.time_to_live(id, keys).await
     }
 
-    /// All leases that this member knows of. On the leader, the lease that expires next comes
+    /// Lists all leases that this member knows of. On the leader, the lease that expires next comes
     /// first.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`], or [`Error::TooManyRequests`].
+    /// Fails with [`Error::Stopped`] or [`Error::TooManyRequests`].
     pub async fn leases(&self) -> Result<Vec<LeaseId>, Error> {
         self.0.leases.list().await
     }
 
-    /// Transfers leadership to a voter, and waits until this member knows it as the leader.
+    /// Transfers leadership to a voter, and waits until this member sees it as the leader.
     ///
     /// # Errors
     ///
-    /// [`Error::NotLeader`], [`Error::BadTransferee`], or [`Error::TimedOut`].
+    /// Fails with [`Error::NotLeader`], [`Error::BadTransferee`] or [`Error::TimedOut`].
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         if !self.0.latest.is_leader() {
             return Err(Error::NotLeader);
@@ -465,41 +472,42 @@ impl Handle {
             .inspect(|()| self.record_incident(&Incident::Elected(to), OPERATOR_REQUEST))
     }
 
-    /// Returns the space of dropped history to the file system, and waits until that is done.
-    /// Requests are served meanwhile, unless the engine's documentation says that they wait.
+    /// Returns the space of compacted history to the file system, and waits until that is done.
+    /// Requests are served meanwhile, unless the engine's documentation says that they block.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`].
+    /// Fails with [`Error::Stopped`] if the member has stopped.
     pub async fn defragment(&self) -> Result<Defragmented, Error> {
         self.0.defragmenter.defragment().await
     }
 
     /// Replaces the data of a running member with a copy that a majority of the voters confirms,
-    /// and clears its alarm CORRUPT. The repair continues if this future is dropped.
+    /// and clears its CORRUPT alarm. The repair continues if this future is dropped.
     ///
     /// # Errors
     ///
-    /// When the member does not answer, or cannot get such a copy.
+    /// Returns an error if the member does not respond, or cannot get such a copy.
     pub async fn repair_member(&self, member: NodeId) -> Result<(), RepairError> {
         self.0.upkeep.repair(member).await
     }
 
-    /// [`repair_member`](Self::repair_member), with the error as text.
+    /// Like [`repair_member`](Self::repair_member), but returns the error as a message.
     ///
     /// # Errors
     ///
-    /// When that function fails.
+    /// Fails in the same cases as [`repair_member`](Self::repair_member).
     #[deprecated(since = "0.1.5", note = "use `repair_member`")]
     pub async fn repair(&self, member: NodeId) -> Result<(), Unrepaired> {
         Ok(self.repair_member(member).await?)
     }
 
-    /// A hash of a member's keyspace at a revision; 0 is the member's newest revision.
+    /// Returns the hash of a member's keyspace at a revision; 0 means that member's latest
+    /// revision.
     ///
     /// # Errors
     ///
-    /// When the member does not answer, or cannot read the revision.
+    /// Returns an error if the member does not respond, or cannot read the revision.
     pub async fn hash(&self, of: NodeId, revision: Revision) -> Result<KeyspaceHash, Error> {
         self.0.peer_rpc.hash(of, revision).await
     }
@@ -509,12 +517,12 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// When the member cannot read the revision.
+    /// Returns an error if the member cannot read the revision.
     pub async fn cached_hash(&self, revision: Revision) -> Result<KeyspaceHash, Error> {
         self.0.peer_rpc.cached_hash(revision).await
     }
 
-    /// The version of etcd that a member implements; `None` if it does not answer.
+    /// Returns the etcd version that a member implements; `None` if it does not respond.
     pub async fn version(&self, of: NodeId) -> Option<Version> {
         if of == self.identity().node {
             return Some(self.config().version);
@@ -522,12 +530,12 @@ impl Handle {
         self.0.peers.version_of(of).await
     }
 
-    /// Waits until the cluster's list of members contains this member's name and client URLs.
-    /// Clients can be served from then on.
+    /// Waits until the cluster's member list contains this member's name and client URLs. Clients
+    /// can be served from then on.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`].
+    /// Fails with [`Error::Stopped`] if the member stops first.
     pub async fn ready(&self) -> Result<(), Error> {
         let mut published = self.watch_published();
         // The channel of published states stays open after the member has stopped, because this
@@ -543,20 +551,22 @@ impl Handle {
         self.0.shutdown.unless_stopped(published_self).await.flatten().ok_or(Error::Stopped)
     }
 
-    /// Whether a disk has no room for further entries.
+    /// Whether a disk has no space for more log entries.
     #[doc(hidden)]
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         self.0.requests.free_space.intake() == node::Intake::Closed
     }
 
-    /// Lets a founder that [distrusts its peers](crate::MemberResources) follow this one, or all.
+    /// Lets a bootstrap member that [distrusts its peers](crate::MemberResources) vote for and
+    /// follow `peer`, or all peers if it is `None`.
     #[doc(hidden)]
     pub fn trust(&self, peer: Option<NodeId>) {
         self.0.peer_rpc.queues.post(node::Event::Trust { peer });
     }
 
-    /// See [`state::Machine::bootstrap_as_mixed`].
+    /// Makes a cluster that is being bootstrapped a mixed cluster, for etcd of this version. See
+    /// [`state::Machine::bootstrap_as_mixed`].
     #[doc(hidden)]
     pub fn bootstrap_as_mixed(&self, version: Version) {
         self.0
@@ -565,7 +575,7 @@ impl Handle {
             .post_request(machine_etcd::MachineRequest::BootstrapAsMixed(version));
     }
 
-    /// Stops the member at once, unless it has stopped before.
+    /// Stops the member immediately, unless it has already stopped.
     #[doc(hidden)]
     pub fn abort(&self, reason: StopReason) {
         self.0.shutdown.stop(reason);
@@ -576,20 +586,22 @@ impl Handle {
         self.0.shutdown.stopped().await
     }
 
-    /// The released form of [`stopped`](Self::stopped).
+    /// Like [`stopped`](Self::stopped), but returns the reason as the older type, for
+    /// compatibility.
     #[deprecated(since = "0.1.5", note = "use `stopped`")]
     pub async fn ended(&self) -> Ending {
         self.stopped().await.into()
     }
 
-    /// Stops the member. A leader first transfers leadership to another voter, if one is connected.
-    /// A member with a journal removes itself from the list of members.
+    /// Stops the member gracefully. A leader first transfers leadership to another voter, if one is
+    /// connected. A member with a journal removes itself from the member list.
     ///
     /// The member then finishes the work that it has accepted, and makes it durable. When this
     /// returns, the engine and the log can be opened again, even if clones of this handle remain.
     /// The member has also dropped its transport.
     ///
-    /// Returns why the member ended. If it had failed before, that is the earlier reason.
+    /// Returns the reason for which the member stopped. If it had already failed, that is the
+    /// earlier reason.
     pub async fn stop(&self) -> Ending {
         self.0.stop().await;
         self.stopped().await.into()

@@ -1,4 +1,4 @@
-//! Receives frames, calls and snapshots from the transport, and passes them to the member.
+//! Receives Raft frames, peer RPCs and snapshots from the transport, and passes them to the member.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
@@ -33,19 +33,19 @@ use crate::threads::EffectExecutor;
 /// of a millisecond.
 const INLINE_FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// Questions of other members that are answered at the same time. Further questions get no answer.
+/// The maximum number of peer RPCs that are served concurrently. Further requests get no response.
 pub(crate) const PEER_REQUESTS_MAX: usize = 256;
 
-/// Receives what a transport delivers to a member. The transport is created before the member.
-/// Everything that it delivers before the member has started is dropped, because raft tolerates
-/// lost messages.
+/// Receives what a transport delivers to a member. The transport is created before the member, and
+/// anything that it delivers before the member has started is dropped. Raft tolerates lost
+/// messages.
 #[derive(Default)]
 pub struct Inbox {
-    /// A weak reference, because the member owns the transport, and the transport owns this.
+    /// A weak reference, because the member owns the transport, and the transport owns the inbox.
     member: OnceLock<Weak<InboxRecipients>>,
 }
 
-/// The jobs that take what a transport delivers.
+/// The subsystems to which the inbox passes incoming messages.
 pub(crate) struct InboxRecipients {
     pub(crate) effects: Arc<EffectExecutor>,
     pub(crate) etcd_snapshots: EtcdSnapshotReceiver,
@@ -60,12 +60,12 @@ pub(crate) struct InboxRecipients {
     pub(crate) runtime: Runtime,
     pub(crate) node: NodeId,
     pub(crate) removal_claims: Option<Arc<RemovalClaims>>,
-    /// Permits for answering questions of other members.
+    /// Limits the number of peer RPCs that are served concurrently.
     pub(crate) peer_request_permits: Arc<Semaphore>,
 }
 
 impl Inbox {
-    /// Delivers everything that arrives from now on to this member.
+    /// Starts delivering incoming messages to `member`.
     pub(crate) fn open(&self, member: Weak<InboxRecipients>) {
         assert!(self.member.set(member).is_ok(), "an inbox belongs to one member");
     }
@@ -74,8 +74,8 @@ impl Inbox {
         self.member.get()?.upgrade()
     }
 
-    /// Queues an event behind the frames that have arrived. If too much work waits, it is dropped
-    /// like a message that the network loses.
+    /// Queues an event behind the frames that have arrived. If the queue is full, the event is
+    /// dropped, like a message that the network loses.
     fn offer(&self, event: Event) {
         if let Some(member) = self.member() {
             drop(member.queues.orderer.offer(OrderWork::Event(event), FRAME_WORK_MAX));
@@ -93,13 +93,13 @@ impl Sink for Inbox {
     fn frame(&self, from: NodeId, _lane: Lane, frame: Bytes) {
         let Some(member) = self.member() else { return };
         let is_small = frame.len() <= INLINE_FRAME_BYTES_MAX;
-        // The node decodes each frame itself. To decode all of them here as well would double the
-        // work, so this checks only frames with proposals.
+        // The node decodes each frame itself. Decoding all of them here as well would double the
+        // work, so only frames with proposals are checked.
         if frame::is_proposal(&frame) && !member.are_proposals_valid(from, &frame) {
             return member.record_rejected_frame(from);
         }
         let work = OrderWork::Event(Event::Receive { from, frame });
-        // If too much work waits, this is dropped like a message that the network loses.
+        // If the queue is full, the frame is dropped, like a message that the network loses.
         if is_small {
             _ = member.effects.run_or_queue(work, FRAME_WORK_MAX);
         } else {
@@ -109,7 +109,8 @@ impl Sink for Inbox {
 
     fn call(&self, _from: NodeId, request: Bytes, responder: Box<dyn Responder>) {
         let Some(member) = self.member() else { return };
-        // A hash from another timeline would raise the CORRUPT alarm, or start a repair.
+        // Ignore peers on another timeline (a history that has diverged through a restore or a
+        // forced start). Their hashes would raise the CORRUPT alarm, or start a repair.
         if !member.latest.timeline_gate().accepts(&request) {
             return;
         }
@@ -159,8 +160,8 @@ impl Sink for Inbox {
         metrics.snapshots_received.end(from, received.is_ok());
         let (header, spool) = received?;
         metrics.snapshot_saves.took(began.elapsed());
-        // The node answers by installing or discarding the snapshot. If the member stops before
-        // that, its next start removes the snapshot.
+        // The node will install or discard the snapshot. If the member stops before that, the file
+        // is removed at the next start.
         member.queues.post(Event::SnapshotReceived { from, header, spool });
         Ok(())
     }
@@ -168,7 +169,7 @@ impl Sink for Inbox {
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
         let Some(member) = self.member() else { return };
         if let Some(SnapshotPurpose::Repair(report)) = member.peers.finish_snapshot(to) {
-            // The task is gone if the member stops.
+            // The receiver is gone if the member is stopping.
             _ = report.send(arrived);
             return;
         }
@@ -176,8 +177,8 @@ impl Sink for Inbox {
         if let Some(took) = took.filter(|_| arrived) {
             member.metrics.exports.took(took);
         }
-        // This event must not be dropped, because the node sends the peer no other snapshot before
-        // it knows how this one ended.
+        // The report must not be dropped, because the node sends this peer no other snapshot until
+        // it knows the outcome of this one.
         if arrived {
             member.effects.snapshot_sender.report_arrival(to);
         } else {
@@ -185,7 +186,8 @@ impl Sink for Inbox {
         }
     }
 
-    /// etcd cannot resume, and a repair turns to another source instead.
+    /// Returns whether an interrupted transfer can be resumed. etcd cannot resume one, and a repair
+    /// switches to another source instead.
     fn resumes_snapshot(&self, header: &[u8]) -> bool {
         let is_running = self.member().is_some_and(|member| !member.shutdown.has_stopped());
         is_running && !is_repair_copy(header) && !header.starts_with(ETCD_SNAPSHOT)
@@ -217,9 +219,9 @@ impl Sink for Inbox {
 }
 
 impl InboxRecipients {
-    /// Converts a snapshot of etcd, and waits until it is installed or discarded. etcd keeps the
-    /// entries after the snapshot only for 30 s once it has the answer, and a large snapshot takes
-    /// longer to install.
+    /// Converts a snapshot from etcd, and waits until it is installed or discarded. The response
+    /// must be delayed that long, because etcd retains the entries after the snapshot for only 30 s
+    /// after the response, and a large snapshot takes longer to install.
     fn install_from_etcd(
         &self,
         from: NodeId,
@@ -241,9 +243,9 @@ impl InboxRecipients {
         released.ok_or_else(|| UnreadableSnapshot("the member has stopped".into()))
     }
 
-    /// Whether the state machine can apply the commands that a frame proposes. This must be known
-    /// before they enter the log: every member has to stop at a committed command that it cannot
-    /// decode. A frame that is malformed itself passes, because the node rejects it.
+    /// Whether the state machine can apply the commands that a frame proposes. This must be checked
+    /// before they enter the log, because every member has to stop at a committed command that it
+    /// cannot decode. A malformed frame passes this check, because the node rejects it.
     fn are_proposals_valid(&self, from: NodeId, frame: &Bytes) -> bool {
         let Ok((message, _)) = frame::decode(from, self.node, frame) else { return true };
         let Body::Propose { entries } = message.body else { return true };
@@ -255,8 +257,8 @@ impl InboxRecipients {
         commands.all(|(_, data)| state::decode(data).is_ok())
     }
 
-    /// Counts a rejected frame. Only counts that are a power of two are logged, so that a broken
-    /// peer cannot fill the log.
+    /// Counts a rejected frame. It is logged only when the count is a power of two, so that a
+    /// broken peer cannot flood the log.
     fn record_rejected_frame(&self, from: NodeId) {
         let rejected_count = self.peers.count_rejected_frame();
         if rejected_count.is_power_of_two() {

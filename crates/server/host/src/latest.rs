@@ -1,4 +1,4 @@
-//! What a member knows at the moment: its leader and its applied state.
+//! A member's current leader and latest applied ("published") state, shared by all its threads.
 
 mod events;
 mod history;
@@ -30,57 +30,59 @@ use crate::policy::{ClusterPolicy, HostConsensusPolicy};
 pub struct LeaderStatus {
     /// The leader, the term, and this member's role in it.
     pub leadership: Leadership,
-    /// Whether this member leads and has applied all entries of earlier terms.
+    /// Whether this member is the leader and has applied all entries of earlier terms.
     pub ready: bool,
-    /// When the newest leader became known.
+    /// When this member learned of the most recent leader.
     pub elected: Option<Instant>,
-    /// How often another leader became known.
+    /// The number of leader changes that this member has seen, counting the first leader.
     pub changes: u64,
 }
 
 impl LeaderStatus {
-    /// Whether a member that knew no leader at that time has known one since. A proposal may have
-    /// reached that leader, even if it is lost again.
+    /// Whether a member that knew no leader at `then` has known one since. If so, a proposal may
+    /// have reached that leader, even if the leader is gone again.
     pub(crate) fn has_had_leader_since(&self, then: Instant) -> bool {
         self.leadership.leader.is_some() || self.elected.is_some_and(|elected| elected >= then)
     }
 }
 
-/// What the member's own reads have shown.
+/// The result of the member's health probes, which are periodic linearizable reads.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ProbeState {
-    /// The answer for peers.
+    /// The result that is reported to peers.
     pub(crate) report: ProbeReport,
     /// Whether this member is a learner whose leader is gone.
     pub(crate) has_lost_leader: bool,
 }
 
-/// The newest leader and the newest published state. Any thread can read them, and wait for their
-/// changes.
+/// The current leader and the latest published state. Any thread can read them, or wait for them to
+/// change.
 pub(crate) struct LatestState {
     pub(crate) identity: Identity,
     pub(crate) policy: HostConsensusPolicy,
     leader_status: watch::Sender<LeaderStatus>,
     published: watch::Sender<Arc<Published>>,
-    /// Whether that state is out of service. Each call reads this.
+    /// Whether the published state is out of service. Cached here because every client call reads
+    /// it.
     is_out_of_service: AtomicBool,
-    /// How often a snapshot or a repair has replaced the state.
+    /// How many times a snapshot or a repair has replaced the state.
     pub(crate) replacements: AtomicU64,
-    /// Whether the member can save backups at present; `None` if only its flags tell.
+    /// Whether the member can currently save backups; `None` if this follows from its flags alone.
     pub(crate) saves_backups: Mutex<Option<bool>>,
     history: Mutex<ClusterHistory>,
     pub(crate) events: ClusterEventLog,
-    /// Changes with the members, the registry, the timeline and `auth enable` or `disable`.
+    /// Notified when the membership, the autopilot's registry or the timeline changes, and on `auth
+    /// enable` or `auth disable`.
     pub(crate) cluster_changed: watch::Sender<()>,
     pub(crate) probe: Mutex<ProbeState>,
-    /// Wakes the task that removes expired keys of the v2 API, when their store has changed.
+    /// Wakes the task that removes expired v2 keys when the v2 store has changed.
     pub(crate) v2_changed: Notify,
-    /// `None` if the member has no journal.
+    /// The health of the journal (the log in an external database); `None` if the member has none.
     pub(crate) journal: Option<Arc<JournalHealth>>,
 }
 
 impl LatestState {
-    /// The state at a start, before a leader is known.
+    /// Creates the state at startup, before a leader is known.
     pub(crate) fn new(
         identity: Identity,
         term: Term,
@@ -110,17 +112,17 @@ impl LatestState {
         }
     }
 
-    /// The fault of the journal because of which requests are refused.
+    /// Returns the kind of journal fault that currently makes the member reject requests, if any.
     pub(crate) fn journal_refusal(&self) -> Option<FaultKind> {
         self.journal.as_ref()?.rejecting_fault()
     }
 
-    /// The newest state that can be read.
+    /// Returns the latest state that can be read.
     pub(crate) fn published(&self) -> Arc<Published> {
         self.peek(Arc::clone)
     }
 
-    /// Reads a field of that state under a lock.
+    /// Reads a field of the published state, while holding a lock.
     pub(crate) fn peek<T>(&self, field: impl FnOnce(&Arc<Published>) -> T) -> T {
         field(&self.published.borrow())
     }
@@ -165,7 +167,7 @@ impl LatestState {
         }
     }
 
-    /// Adds the recent changes of leader and the ages of learners to the page.
+    /// Adds the metrics for recent leader changes and learner ages to `page`.
     pub(crate) fn add_history_metrics(&self, page: &mut Page) {
         self.history.lock().add_metrics(Instant::now(), page);
     }
@@ -174,12 +176,11 @@ impl LatestState {
         *self.leader_status.borrow()
     }
 
-    /// Whether this member knows no leader that works.
+    /// Whether this member knows no working leader.
     pub(crate) fn lacks_leader(&self) -> bool {
         self.leader_status().leadership.leader.is_none() || self.probe.lock().has_lost_leader
     }
 
-    /// Whether this member leads.
     pub(crate) fn is_leader(&self) -> bool {
         self.leader_status().leadership.leader == Some(self.identity.node)
     }
@@ -188,7 +189,7 @@ impl LatestState {
         self.leader_status.subscribe()
     }
 
-    /// Waits until the leadership fulfils a condition, and returns it.
+    /// Waits until the leader status satisfies `condition`, and returns it.
     pub(crate) async fn wait_for_leader_status(
         &self,
         condition: impl FnMut(&LeaderStatus) -> bool,
@@ -197,10 +198,11 @@ impl LatestState {
         *status.wait_for(condition).await.expect("this value holds the sender")
     }
 
-    /// Changes the leadership, and logs a new role or leader.
+    /// Updates the leadership, and logs a new role or leader.
     pub(crate) fn set_leadership(&self, leadership: Leadership) {
         let node = self.identity.node;
-        // A member leads only after a write of the journal, and its followers make no calls.
+        // A known leader shows that the journal works, because a member becomes leader only after a
+        // successful write. Followers make no journal calls that could clear their fault.
         if let Some(journal) = self.journal.as_ref().filter(|_| leadership.leader.is_some()) {
             journal.note_success(JournalAccess::Write);
         }
@@ -213,7 +215,7 @@ impl LatestState {
                 if let Some(elected) = leadership.leader {
                     self.events.record_leader(node, elected, &self.published().registry().drained);
                     let (now, is_new_leader) = (Instant::now(), leader != leadership.leader);
-                    // The first leader after a start is no change.
+                    // The first leader after startup does not count as a recent leader change.
                     if is_new_leader && status.changes > 0 {
                         self.history.lock().note_leader_change(now);
                     }
@@ -231,7 +233,7 @@ impl LatestState {
     }
 }
 
-/// Logs a change of this member's role or term in the words of etcd's raft.
+/// Logs a change of this member's role or term, with the wording of etcd's Raft library.
 fn log_role(node: NodeId, previous: Leadership, Leadership { term, role, .. }: Leadership) {
     if (previous.term, previous.role) == (term, role) {
         return;
@@ -248,7 +250,7 @@ fn log_role(node: NodeId, previous: Leadership, Leadership { term, role, .. }: L
     info!("logger" = "raft", "{node} became {role} at term {term}");
 }
 
-/// Logs a change of leaders in the words of etcd's raft, because operators search for them.
+/// Logs a leader change with the wording of etcd's Raft library, because operators search for it.
 fn log_leader_change(node: NodeId, previous: Option<NodeId>, leadership: Leadership) {
     let term = leadership.term;
     let change = match (previous, leadership.leader) {
@@ -266,7 +268,8 @@ mod tests {
 
     use super::{LeaderStatus, Leadership, Role, Term};
 
-    /// Clients repeat a write that has failed for lack of a leader.
+    /// Clients retry a write that failed for lack of a leader, so that error must not be returned
+    /// if a leader may have received the write.
     #[test]
     fn a_leader_that_was_elected_and_lost_again_still_counts() {
         let [before, began, after] = {

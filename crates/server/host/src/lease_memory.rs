@@ -1,17 +1,17 @@
-//! Counts leases in the memory budget. Unlike keys, all of them are in memory.
+//! Charges leases to the memory budget. Unlike keys, all leases are held in memory.
 
 use budget::{Grant, Memory, Purpose};
 use parking_lot::Mutex;
 
-/// The memory of a lease on a leader, in maps whose nodes are half full. Followers count the same,
-/// because each of them can become the leader.
+/// The memory that a lease takes on a leader, assuming half-full map nodes. Followers are charged
+/// the same, because each of them can become the leader.
 const LEASE_BYTES: usize = 256;
 
-/// The grant for the leases of the published state.
+/// The share of the memory budget that the current leases occupy.
 pub(crate) struct LeaseMemory {
     grant: Mutex<Grant>,
-    /// A restore or a member with a higher limit can add leases beyond their share. Those are not
-    /// counted, because they would leave no memory for requests.
+    /// The most that leases are charged. A restore, or a member with a higher limit, can add leases
+    /// beyond it. The excess is not charged, because it could leave no memory for requests.
     bytes_max: usize,
 }
 
@@ -23,6 +23,7 @@ impl LeaseMemory {
         this
     }
 
+    /// Updates the charge for the current number of leases.
     pub(crate) fn set(&self, leases: usize) {
         self.grant.lock().resize(self.bytes_max.min(leases * LEASE_BYTES));
     }

@@ -1,63 +1,66 @@
-//! Runs a member with threads, clocks, disks and sockets.
+//! Runs a member: supplies the threads, clock, disks and sockets that the I/O-free core needs.
 //!
 //! ```text
-//!   requests, watches (Tokio) ───┐            ┌─► order  owns Node ────┐
-//!   frames, snapshots (peers) ───┼─► queues ──┼─► keep   owns RaftLog ─┼─► answers, views,
-//!   time ────────────────────────┘            └─► apply  owns Machine ─┘   streams, transport
+//!   requests, watches (Tokio) ───┐            ┌─► "order" thread: Node ────┐
+//!   frames, snapshots (peers) ───┼─► queues ──┼─► "keep" thread:  RaftLog ─┼─► responses, views,
+//!   time ────────────────────────┘            └─► "apply" thread: Machine ─┘   streams, transport
 //! ```
 //!
-//! Requests of clients and messages of peers go in. Answers come out, and views of the keyspace
-//! that any thread may read. `pipeline` decides what happens in which order, and `sim` runs the
-//! same code. This crate gives it threads and carries out its effects. A further thread owns the
-//! machine for checks, repairs and versions, and `upkeep_tasks` carries out its tasks. The clock,
-//! the queues and the files of snapshots are those of `hosting`.
+//! The inputs are client requests and peer messages. The outputs are responses, and the *published
+//! state*: an immutable view of the applied keyspace that any thread may read. The `pipeline` crate
+//! decides what happens in which order, and the simulator runs the same code. This crate gives the
+//! pipeline its threads and executes its effects. Another thread owns `upkeep`, the state machine
+//! for background maintenance (corruption checks, repairs and version changes), and `upkeep_tasks`
+//! executes its tasks. The clock, the work queues and the snapshot files come from the `hosting`
+//! crate.
 //!
-//! A member [with a journal](start_journaled) has four more jobs. `threads::journal_calls` makes
-//! the calls of consensus, `disks::checkpoints` stores and fetches checkpoints,
-//! `requests::registration` keeps the list of members, and `requests::full_journal` asks the leader
-//! whether the database is full.
+//! A member can use a [journal](start_journaled), a log in an external database, instead of Raft.
+//! Such a member has four more subsystems: `threads::journal_calls` makes the database calls that
+//! consensus requests, `disks::checkpoints` stores and fetches checkpoints,
+//! `requests::registration` maintains the member list, and `requests::full_journal` polls the
+//! leader to detect a full database.
 //!
 //! # Modules
 //!
-//! Each job is a struct that holds the jobs that it uses. A module imports only modules in the rows
-//! below its own. Work for a higher row goes through a channel.
+//! Each subsystem is a struct that holds references to the subsystems that it uses. A module
+//! imports only modules in the rows below its own. Work for a higher row goes through a channel.
 //!
-//! | modules | job |
+//! | modules | responsibility |
 //! |---|---|
-//! | `start`, `handle`, `running` | create the jobs, offer them to the API, and stop them |
-//! | `inbox`, `metrics_collector` | take what the transport delivers; collect the metrics |
-//! | `upkeep_tasks`, `rescue` | the tasks of the crate `upkeep`, with and without an engine |
-//! | `requests` | proposals, reads, leases, watches, changes of members and of the leader |
+//! | `start`, `handle`, `running` | create the subsystems, expose them to the API, and stop them |
+//! | `inbox`, `metrics_collector` | receive messages from the transport; collect the metrics |
+//! | `upkeep_tasks`, `offline_repair` | execute `upkeep`'s tasks; repair an unusable engine |
+//! | `requests` | proposals, reads, leases, watches, membership changes, leadership transfers |
 //! | `threads` | the threads, and the pipeline's effects |
-//! | `config`, `log_lines`, `tokens` | settings, etcd's log lines, and the tokens of users |
+//! | `config`, `log_lines`, `tokens` | settings, etcd-compatible log lines, and auth tokens |
 //! | `disks` | syncs, long reads, hashes, snapshots, checkpoints and free space |
-//! | `shutdown` | stops the member at once |
-//! | `peers` | the transport, its connections, and questions to other members |
-//! | `queues` | the work that waits for the threads, and the callers that wait for answers |
-//! | `latest`, `monitoring` | the newest leader, state and journal fault; all metrics |
-//! | `error`, `compat` | why a request has failed, and why a member has stopped; released forms |
+//! | `shutdown` | stops the member immediately |
+//! | `peers` | the transport, its connections, and outgoing peer RPCs |
+//! | `queues` | the threads' work queues, and the callers that wait for responses |
+//! | `latest`, `monitoring` | the current leader, state and journal fault; all metrics |
+//! | `error`, `compat` | request errors and stop reasons; types kept for API compatibility |
 //!
 //! # Invariants
 //!
-//! - Each request is answered exactly once: with its outcome, with a refusal, or with an error that
+//! - Each request completes exactly once: with its outcome, with a refusal, or with an error that
 //!   says that the outcome is unknown.
-//! - A read after [`Handle::linearize`] sees every write that was completed before that call.
-//! - Watchers are sent a revision before it can be read.
-//! - A write is acknowledged only after it is durable. A disk that fails stops the member. A full
-//!   disk does not: the member refuses requests that take space before it writes anything for them.
-//! - While the cluster is open for etcd, the member proposes only what etcd applies alike, and
-//!   exchanges snapshots with etcd as database files.
+//! - A read after [`Handle::linearize`] sees every write that completed before that call.
+//! - A revision is sent to watchers before it can be read.
+//! - A write is acknowledged only after it is durable. A disk failure stops the member. A full disk
+//!   does not: the member rejects requests that need space before it writes anything for them.
+//! - In a mixed cluster, which etcd members can join, the member proposes only commands that etcd
+//!   applies identically, and exchanges snapshots with etcd as database files.
 //! - The engine holds a snapshot durably before the log drops the entries that the snapshot
 //!   replaces.
 //!
 //! # What it does not know
 //!
-//! gRPC, etcd's error texts, and which parts exist.
+//! gRPC, etcd's error texts, and which implementations of the pluggable components exist.
 //!
 //! # Where to start
 //!
 //! [`Handle`] is the interface of a running member. A put goes from there through `requests` and
-//! `queues` to `threads`. [`start()`] shows how the jobs are connected.
+//! `queues` to `threads`. [`start()`] shows how the subsystems are connected.
 
 mod compat;
 mod config;
@@ -107,7 +110,7 @@ pub use start::{MakeConsensus, MemberComponents, bootstrap, start, start_journal
 pub use upkeep::{Checks, RepairError};
 pub use upkeep::{Incident, Introduction, SteeringConfig, UpgradeAction};
 
-// The names under which these items were released.
+// Aliases under which these items were released, kept for compatibility.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{
     DiskSpace as Room, DurationsByKind as ByKind, KeyspaceHash as Hashed, LeaderStatus as Leading,

@@ -1,5 +1,5 @@
-//! Logs, in etcd's words, what happens to the replicated state. Every member logs these lines, and
-//! scripts wait for them.
+//! Logs changes to the replicated state with etcd's wording. Every member logs these lines, and
+//! scripts written for etcd wait for them.
 
 pub(crate) mod accounts;
 pub(crate) mod compactions;
@@ -54,7 +54,7 @@ pub(crate) fn log_startup(latest: &LatestState, quota_bytes: Option<u64>) {
     info!("logger" = "raft", "{node} became follower at term {term}");
 }
 
-/// Logs a state that this member has read from its engine, at a start or from a snapshot.
+/// Logs the state that this member has loaded from its engine, at startup or from a snapshot.
 fn log_restored_state(latest: &LatestState, published: &Published) {
     members::log_recovered(latest.identity, &published.members);
     if let Some(version) = published.cluster_version {
@@ -80,12 +80,13 @@ fn log_capabilities(version: Version) {
     info!("cluster-version" = short_version(version), "enabled capabilities for version");
 }
 
-/// Logs that members can run this version of etcd.
+/// Logs that this is a mixed cluster, whose members can run this version of etcd.
 fn log_mixed_cluster(version: Version) {
     info!("etcd-version" = short_version(version), "the cluster is open for etcd");
 }
 
-/// Logs that this member has decided an entry by a rule that a peer's release of etcd lacks.
+/// Logs that a peer may have applied an entry differently, because its etcd release lacks a rule
+/// that this member has used.
 pub(crate) fn log_possible_divergence(doubt: &DivergenceRisk, peer: NodeId, release: [u16; 3]) {
     warn!(
         "index" = doubt.index.0,
@@ -96,7 +97,7 @@ pub(crate) fn log_possible_divergence(doubt: &DivergenceRisk, peer: NodeId, rele
     );
 }
 
-/// Logs whether this member is out of service.
+/// Logs that this member is out of service, or back in service.
 pub(crate) fn log_service_status(node: NodeId, published: &Published) {
     match published.out_of_service_notice(node) {
         Some(notice) => error!("local-member-id" = %node, "{notice}"),
@@ -104,7 +105,7 @@ pub(crate) fn log_service_status(node: NodeId, published: &Published) {
     }
 }
 
-/// Logs that the leader's snapshot begins to replace this member's state.
+/// Logs that this member starts to install the leader's snapshot.
 pub(crate) fn log_applying_snapshot(latest: &LatestState, marker: &Marker) {
     log_snapshot(latest, marker, "applying snapshot");
 }
@@ -124,7 +125,7 @@ fn log_snapshot(latest: &LatestState, marker: &Marker, message: &str) {
     );
 }
 
-/// Logs that a group of entries has scheduled a compaction, or has exceeded the quota.
+/// Logs if a batch of entries has scheduled a compaction, or has exceeded the storage quota.
 pub(crate) fn log_compaction_and_quota(
     applied: &AppliedGroup,
     quota_bytes: impl Fn() -> Option<u64>,
@@ -142,8 +143,8 @@ pub(crate) fn log_compaction_and_quota(
     }
 }
 
-/// Logs the alarms that were raised or cleared. The lines are those of etcd 3.5, because 3.7 has
-/// none.
+/// Logs the alarms that were raised or cleared. The wording is that of etcd 3.5, because 3.7 has no
+/// such lines.
 fn log_alarm_changes(previous: &Alarms, current: &Alarms) {
     if previous == current {
         return;
@@ -161,7 +162,8 @@ fn log_alarm_changes(previous: &Alarms, current: &Alarms) {
     }
 }
 
-/// Logs, in etcd's words, that the cluster uses a new version or level, or has other alarms.
+/// Logs how `published` differs from the previous state: in cluster version, alarms, downgrade,
+/// mixed mode, service status and command level (the set of enabled replicated features).
 pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
     let previous = latest.published();
     let (cluster, node) = (latest.identity.cluster, latest.identity.node);
@@ -202,7 +204,7 @@ pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
         log_service_status(node, published);
     }
     let (Level(from), Level(to)) = (previous.level, published.level);
-    // The level falls only when the cluster is opened.
+    // The level falls only when the cluster becomes a mixed cluster, which is logged above.
     if from < to {
         info!(
             "cluster-id" = %cluster,
@@ -214,8 +216,8 @@ pub(crate) fn log_cluster_changes(latest: &LatestState, published: &Published) {
     }
 }
 
-/// Logs, in etcd's words, that entries took longer to apply than expected. They are applied as one
-/// group, so it names the largest command.
+/// Logs that entries took longer to apply than expected. They are applied as one batch, so the line
+/// names the largest command.
 pub(crate) fn log_slow_apply(entries: &[Entry], took: Duration, expected: Duration) {
     let commands = entries.iter().filter(|entry| entry.kind == EntryKind::Normal);
     let largest = commands.max_by_key(|entry| entry.data.len());

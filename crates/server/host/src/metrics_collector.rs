@@ -1,4 +1,5 @@
-//! Collects a member's metrics for a page: its counters, and the current state of its jobs.
+//! Collects a member's metrics for a Prometheus scrape: its counters, and the current state of its
+//! subsystems.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +22,11 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::requests::LocalRequests;
 
-/// How long the page waits for each thread of the member. If one of them is stuck, the page leaves
-/// out what only that thread knows, so that the other metrics still show the problem.
+/// How long a scrape waits for each of the member's threads. If one is stuck, the scrape omits what
+/// only that thread knows, so that the other metrics still show the problem.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The sources of the metrics.
+/// Holds the subsystems from which the metrics are read.
 pub(crate) struct MetricsCollector {
     pub(crate) config: Arc<Config>,
     pub(crate) free_space: Arc<FreeSpace>,
@@ -41,10 +42,10 @@ pub(crate) struct MetricsCollector {
 }
 
 impl MetricsCollector {
-    /// Adds this member's metrics to the page.
+    /// Adds this member's metrics to `page`, the body of the scrape response.
     pub(crate) async fn collect(&self, page: &mut Page) {
         let applied = {
-            // The state is dropped before this function waits, because its view keeps files open.
+            // Drop the state before the first `await`, because its view keeps engine files open.
             let published = self.latest.published();
             self.add_role(page, &published);
             self.add_storage(page, &published);
@@ -53,7 +54,8 @@ impl MetricsCollector {
         };
         self.add_proposals(page, applied).await;
         self.add_watchers(page).await;
-        // Both are started for each piece of work, and both cost little memory.
+        // Tokio tasks are the closest match for goroutines: both are lightweight, and spawned per
+        // unit of work.
         page.add("go_goroutines", &[], self.runtime.metrics().num_alive_tasks());
         self.add_key_count(page).await;
         self.add_memory(page);
@@ -66,7 +68,7 @@ impl MetricsCollector {
         }
     }
 
-    /// This member's identity, its role and its cluster.
+    /// Adds the member's identity, role and version, and the cluster's version and alarms.
     fn add_role(&self, page: &mut Page, published: &Published) {
         let (status, node) = (self.latest.leader_status(), self.latest.identity.node);
         page.add("etcd_server_has_leader", &[], status.leadership.leader.is_some());
@@ -94,7 +96,8 @@ impl MetricsCollector {
 
     async fn add_proposals(&self, page: &mut Page, applied: Index) {
         page.add("etcd_server_proposals_applied_total", &[], applied.0);
-        // The node may be too busy to answer in time. But everything that is applied is committed.
+        // The node may be too busy to respond in time. The applied index is then a lower bound,
+        // because every applied entry is committed.
         let committed = match timeout(WAIT_MAX, self.requests.status()).await {
             Ok(Ok(status)) => status.consensus.commit.max(applied),
             Ok(Err(_)) | Err(_) => applied,
@@ -136,7 +139,7 @@ impl MetricsCollector {
         }
     }
 
-    /// What the transport has counted for each peer.
+    /// Adds the transport's connection and traffic metrics for each peer.
     fn add_peers(&self, page: &mut Page, published: &Published) {
         let Some(transport) = self.peers.transport() else { return };
         let local = self.latest.identity.node.to_string();

@@ -1,6 +1,7 @@
-//! What a member counts and measures for monitoring.
+//! The counters, gauges and histograms of a member.
 //!
-//! Each metric is a field that its code updates in place. `families` shows them under etcd's names.
+//! Each metric is a field that the measured code updates in place. The `families` module exports
+//! them under etcd's names.
 
 mod families;
 mod journal_metrics;
@@ -19,21 +20,21 @@ use units::NodeId;
 use self::journal_metrics::JournalMetrics;
 use crate::error::Error;
 
-/// The lowest bound and the number of bounds of etcd's histograms for work of the disk.
+/// The first bucket bound and the number of buckets of etcd's disk latency histograms.
 const DISK_BUCKETS: (Duration, usize) = (Duration::from_millis(1), 14);
 
 /// The metrics of a member. All threads share them.
 #[derive(Debug)]
 pub struct Metrics {
-    /// How long clients' commands took, from the request to the answer.
+    /// The latency of client commands, from request to response.
     pub requests: DurationsByKind,
-    /// How long reads of ranges took, by whether they succeeded.
+    /// The latency of range reads: failed ones first, then successful ones.
     pub ranges: [Histogram; 2],
     /// Commands and reads that took longer than expected.
     pub slow_applies: Counter,
-    /// The ranges that clients have read.
+    /// The number of range reads served to clients.
     pub range_reads: Counter,
-    /// The transactions with several ranges that clients have read.
+    /// The number of read-only transactions with several ranges served to clients.
     pub txn_reads: Counter,
     pub(crate) applies: DurationsByKind,
     pub(crate) proposals_pending: PerThread<Gauge>,
@@ -42,40 +43,41 @@ pub struct Metrics {
     pub(crate) reads_failed: Counter,
     pub(crate) reads_timed_out: Counter,
     pub(crate) promotions: Counter,
-    /// Promotions that failed, by the reason.
+    /// The number of failed learner promotions, by error.
     promotions_failed: Mutex<Vec<(Error, u64)>>,
     pub(crate) log: LogMetrics,
     pub(crate) journal: JournalMetrics,
     pub(crate) engine: EngineMetrics,
     pub(crate) keyspace: KeyspaceMetrics,
     pub(crate) leases: LeaseMetrics,
-    /// The events that were taken from the queues of watch streams.
+    /// The number of events taken from the queues of watch streams.
     pub(crate) watch_events: Counter,
-    /// The events that are still in these queues.
+    /// The number of events still in the queues of watch streams.
     pub(crate) watch_events_pending: Gauge,
     pub(crate) compactions: CompactionMetrics,
-    /// Hashing everything that is stored.
+    /// The time to hash the entire store.
     pub hash: Histogram,
     pub(crate) hash_kv: Histogram,
-    /// The round trip to each peer.
+    /// The round-trip time to each peer.
     pub(crate) round_trips: Mutex<BTreeMap<NodeId, Histogram>>,
     pub(crate) snapshots_sent: SnapshotTransferMetrics,
     pub(crate) snapshots_received: SnapshotTransferMetrics,
-    /// Reading a snapshot from the engine and sending it.
+    /// The time to read a snapshot from the engine and send it.
     pub exports: Histogram,
-    /// Storing a received snapshot.
+    /// The time to write a received snapshot to disk.
     pub(crate) snapshot_saves: Histogram,
     pub(crate) snapshot_installs: Gauge,
 }
 
-// The released type has this trait. No code panics while it holds one of the locks.
+// The released API promises this trait. It is sound, because no code panics while it holds one of
+// the locks.
 impl RefUnwindSafe for Metrics {}
 
-/// Durations of commands, by their kind and by whether they succeeded.
+/// Command latency histograms, by command kind and by success.
 #[derive(Debug)]
 pub struct DurationsByKind(Vec<[Histogram; 2]>);
 
-/// The metrics of the raft log.
+/// Raft log metrics.
 #[derive(Debug)]
 pub(crate) struct LogMetrics {
     pub(crate) bytes: Counter,
@@ -83,7 +85,7 @@ pub(crate) struct LogMetrics {
     pub(crate) syncs: Histogram,
 }
 
-/// The metrics of the engine, apart from its sizes.
+/// Engine metrics, apart from its sizes.
 #[derive(Debug)]
 pub(crate) struct EngineMetrics {
     pub(crate) writes: Histogram,
@@ -92,7 +94,7 @@ pub(crate) struct EngineMetrics {
     pub(crate) defragmenting: Gauge,
 }
 
-/// What applied entries have done to keys.
+/// Counts of the key operations in applied entries.
 #[derive(Debug, Default)]
 pub(crate) struct KeyspaceMetrics {
     pub(crate) puts: Counter,
@@ -102,21 +104,21 @@ pub(crate) struct KeyspaceMetrics {
     pub(crate) transactions: Counter,
 }
 
-/// The metrics of compactions.
+/// Compaction metrics.
 #[derive(Debug)]
 pub(crate) struct CompactionMetrics {
-    /// Old versions that were removed.
+    /// The number of old key versions removed.
     pub(crate) dropped: Counter,
-    /// When the last one has finished, in seconds since 1970; 0 if there was none.
+    /// The Unix time at which the last compaction finished; 0 if there was none.
     pub(crate) last_finished_s: Gauge,
-    /// The steps, for which other work of the state machine waits.
+    /// The durations of compaction steps, each of which pauses the state machine's other work.
     pub(crate) pauses: Histogram,
     pub(crate) total_durations: Histogram,
-    /// When the running one has begun, and how many versions it has dropped.
+    /// When the running compaction started, and how many versions it has dropped.
     running: Mutex<Option<(Instant, u64)>>,
 }
 
-/// The metrics of leases.
+/// Lease metrics.
 #[derive(Debug)]
 pub(crate) struct LeaseMetrics {
     pub(crate) ttls: Histogram,
@@ -126,17 +128,18 @@ pub(crate) struct LeaseMetrics {
     pub(crate) expired: Counter,
 }
 
-/// A histogram of durations, whose lowest bound is this many tenths of a millisecond.
+/// Returns a duration histogram, exported in seconds, whose first bucket bound is `tenths_ms`
+/// tenths of a millisecond.
 fn seconds_histogram(tenths_ms: u64, count: usize) -> Histogram {
     Histogram::new(Buckets::seconds(Duration::from_micros(100 * tenths_ms), count))
 }
 
-/// A histogram of durations that are shown in milliseconds.
+/// Returns a duration histogram that is exported in milliseconds.
 fn milliseconds_histogram(first: u64, count: usize) -> Histogram {
     Histogram::new(Buckets::milliseconds(Duration::from_millis(first), count))
 }
 
-/// A histogram with the buckets that etcd uses for work of the disk.
+/// Returns a histogram with the buckets that etcd uses for disk latencies.
 pub(crate) fn disk_histogram() -> Histogram {
     let (first, count) = DISK_BUCKETS;
     Histogram::new(Buckets::seconds(first, count))
@@ -204,15 +207,15 @@ impl DurationsByKind {
         Self(CommandKind::ALL.iter().map(|_| [histogram(), histogram()]).collect())
     }
 
-    /// Counts a command that took this long.
+    /// Records the duration of a command.
     pub fn took(&self, kind: CommandKind, is_ok: bool, duration: Duration) {
         self.0[kind as usize][usize::from(is_ok)].took(duration);
     }
 }
 
 impl Metrics {
-    /// Counts a group of entries that was applied. Its commands become readable together, so each
-    /// of them took as long as the group.
+    /// Records a batch of applied entries. Its commands become readable together, so each of them
+    /// counts as taking as long as the batch.
     pub(crate) fn note_applied(&self, tally: &ApplyStats, took: Duration) {
         for (histograms, counts) in self.applies.0.iter().zip(&tally.commands) {
             for (histogram, count) in histograms.iter().zip(counts) {
@@ -232,7 +235,7 @@ impl Metrics {
             (&leases.granted, tally.granted_ttls_s.len() as u64),
             (&leases.revoked, tally.revoked_leases),
         ] {
-            // Most groups consist of puts alone. Reading a number costs less than adding to it.
+            // Most batches contain only puts. Skipping the zeros is cheaper than an atomic add.
             if count > 0 {
                 counter.add(count);
             }
@@ -242,9 +245,8 @@ impl Metrics {
         }
     }
 
-    /// Counts a step of a compaction.
-    /// After the last step, returns how long the compaction has taken and how many versions it has
-    /// dropped.
+    /// Records a compaction step. After the last step, returns the compaction's total duration and
+    /// the number of versions that it dropped.
     pub(crate) fn note_compaction_step(
         &self,
         step: &CompactionProgress,
@@ -265,7 +267,7 @@ impl Metrics {
         Some((total, dropped))
     }
 
-    /// Counts a write of the log.
+    /// Records a write to the Raft log.
     pub(crate) fn note_log_write(&self, cost: WriteCost) {
         self.log.bytes.add(cost.bytes);
         self.log.syncs.took(cost.syncing);
@@ -274,7 +276,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a round trip to a peer.
+    /// Records a round-trip time to a peer.
     pub(crate) fn note_round_trip(&self, peer: NodeId, took: Duration) {
         let mut peers = self.round_trips.lock();
         peers.entry(peer).or_insert_with(|| seconds_histogram(1, 16)).took(took);
@@ -290,20 +292,20 @@ impl Metrics {
         }
     }
 
-    /// How many promotions of learners have failed, by the reason.
+    /// Returns the number of failed learner promotions, by error.
     #[must_use]
     pub fn promotions_failed(&self) -> Vec<(Error, u64)> {
         self.promotions_failed.lock().clone()
     }
 }
 
-/// The snapshots in one direction, by peer.
+/// Metrics of the snapshot transfers in one direction, by peer.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransferMetrics(Mutex<BTreeMap<NodeId, PeerTransferMetrics>>);
 
 #[derive(Debug)]
 struct PeerTransferMetrics {
-    /// When the transfer has begun that is in progress. There is one at a time.
+    /// When the running transfer started. A peer has at most one at a time.
     started_at: Option<Instant>,
     succeeded: u64,
     failed: u64,
@@ -311,7 +313,7 @@ struct PeerTransferMetrics {
 }
 
 impl SnapshotTransferMetrics {
-    /// A transfer begins.
+    /// Records the start of a transfer.
     pub(crate) fn begin(&self, peer: NodeId) {
         let new = || PeerTransferMetrics {
             started_at: None,
@@ -322,7 +324,7 @@ impl SnapshotTransferMetrics {
         self.0.lock().entry(peer).or_insert_with(new).started_at = Some(Instant::now());
     }
 
-    /// The peer's transfer has ended. Returns how long it took.
+    /// Records the end of the peer's transfer, and returns its duration.
     pub(crate) fn end(&self, peer: NodeId, is_ok: bool) -> Option<Duration> {
         let mut peers = self.0.lock();
         let known = peers.get_mut(&peer)?;
@@ -333,8 +335,8 @@ impl SnapshotTransferMetrics {
         Some(took)
     }
 
-    /// Adds the metrics of all peers. `direction` is the word in the families' names, and `label`
-    /// the name of the label for the peer.
+    /// Adds the metrics of all peers. `direction` is `send` or `receive` in the metric names, and
+    /// `label` is the name of the peer label.
     fn add_metrics(&self, page: &mut Page, direction: &str, label: &str) {
         for (peer, known) in &*self.0.lock() {
             let family = |what| format!("etcd_network_snapshot_{direction}_{what}");

@@ -1,4 +1,6 @@
-//! Runs [`OfflineRepair`] for a member that has no usable engine.
+//! Repairs a member that has no usable engine, before it starts, by fetching a verified copy of the
+//! data from its peers. [`OfflineRepair`] makes the decisions, and this module executes its
+//! effects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,9 +24,10 @@ use crate::error::Error;
 
 type RepairTasks = JoinSet<(TaskId, Result<TaskOutput, TaskError>)>;
 
-/// Receives what a transport delivers to a member without an engine.
+/// Runs an offline repair. It takes the place of the member's inbox, and receives what the
+/// transport delivers.
 pub struct OfflineRepairDriver {
-    /// The peer that has last sent a frame or a request.
+    /// The peer that most recently sent a frame or a request.
     last_contact: watch::Sender<Option<NodeId>>,
     calls: Waiters<Result<Bytes, CallError>>,
     second_engine: Arc<SecondEngine>,
@@ -43,18 +46,20 @@ impl Default for OfflineRepairDriver {
 }
 
 impl OfflineRepairDriver {
-    /// A rescue that takes no copy from another timeline.
+    /// Creates a driver that ignores peers on another timeline (a history that has diverged through
+    /// a restore or a forced start).
     #[must_use]
     pub fn for_timeline(timeline: &Timeline) -> Self {
         Self { gate: TimelineGate::new(timeline), ..Self::default() }
     }
 
-    /// Leaves a closed engine with a verified copy in the scratch directory, for the member
-    /// `config.node`. Returns the copy's position. The transport must deliver to this value.
+    /// Fetches and verifies a copy of the data for the member `config.node`, and leaves it as a
+    /// closed engine in the scratch directory. Returns the copy's log position. The transport must
+    /// deliver to `self`.
     ///
     /// # Errors
     ///
-    /// The error of the last attempt, if all attempts within a minute have failed.
+    /// Returns the error of the last attempt, if all attempts within a minute have failed.
     pub async fn fetch_copy(
         &self,
         transport: &dyn Transport,
@@ -108,8 +113,8 @@ impl OfflineRepairDriver {
                 });
             }
             Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
-                // No client is served and no log is written meanwhile, so the engine may use all
-                // time and all room.
+                // No client is served and no log is written meanwhile, so the copy is not throttled
+                // and may use all disk space.
                 let pace = Arc::new(Pace::new(0));
                 let copy =
                     engine.receive((from, header), scratch.clone(), config, pace, || u64::MAX);

@@ -1,4 +1,5 @@
-//! The transport, the peers that it connects to, and questions to them.
+//! Owns the transport: tracks which peers exist and are connected, and sends peer RPCs and
+//! snapshots to them.
 
 pub(crate) mod first_election;
 pub(crate) mod probing;
@@ -26,41 +27,44 @@ use upkeep::peer_rpc::PeerFeatures;
 use crate::latest::LatestState;
 use crate::policy::ClusterPolicy;
 
-/// How often the connections of a transport are compared that does not report their changes.
+/// How often connections are polled, for a transport that does not report connection changes.
 const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The peers of a member, and how they are reached.
+/// A member's peers, and the transport that reaches them.
 pub(crate) struct PeerNetwork {
-    /// This member, which is no peer of itself.
+    /// The ID of the local member, which is not its own peer.
     pub(crate) node: NodeId,
     latest: Arc<LatestState>,
     ids: Arc<RequestIdGenerator>,
     routes: Mutex<TransportState>,
-    /// Has a receiver until the transport is dropped.
+    /// Has a receiver for as long as any thread holds the transport.
     in_use: watch::Sender<()>,
-    /// Changes whenever a peer may have connected or disconnected.
+    /// Notified whenever a peer may have connected or disconnected.
     connections: watch::Sender<()>,
-    /// Calls to other members that wait for an answer.
+    /// The outgoing peer RPCs that are waiting for a response.
     pub(crate) calls: Waiters<Result<Bytes, CallError>>,
-    /// The snapshots that are being sent.
+    /// The snapshots that are being sent, by receiver.
     snapshots: Mutex<BTreeMap<NodeId, (SnapshotPurpose, Arc<SnapshotTransfer>)>>,
     transfer_started: Notify,
-    /// The last response of each member about its features.
+    /// The features that each member last reported.
     features: Mutex<BTreeMap<NodeId, Option<PeerFeatures>>>,
-    /// How many frames of peers were rejected before they reached the node.
+    /// The number of peer frames that were rejected before they reached the node.
     frames_rejected: AtomicU64,
-    /// Whether the cluster is open for etcd, for threads that must not wait for a lock.
+    /// Whether this is a mixed cluster with etcd. Cached here for threads that must not wait for a
+    /// lock.
     is_mixed_cluster: AtomicBool,
 }
 
-/// What a snapshot is sent for.
+/// Why a snapshot is being sent.
 pub(crate) enum SnapshotPurpose {
+    /// Raft sends it to a peer that is too far behind.
     CatchUp,
-    /// With the channel for whether the copy has arrived.
+    /// It is the copy that a peer needs for its repair. The channel reports whether it has arrived.
     Repair(oneshot::Sender<bool>),
 }
 
-/// The transport, with a guard that is dropped after it.
+/// The transport, with a guard that is dropped after it, so that shutdown can wait until it is
+/// gone.
 pub(crate) struct SharedTransport {
     transport: Arc<dyn Transport>,
     _in_use: watch::Receiver<()>,
@@ -78,26 +82,27 @@ impl Deref for SharedTransport {
 struct TransportState {
     /// `None` before the member has started, and once it has stopped.
     transport: Option<Arc<SharedTransport>>,
-    /// Every peer that was named and not removed. One that is missing in the applied list of
-    /// members stays: it may be in a later list that this member has not applied yet.
+    /// Every peer that is known and has not been removed. A peer that is missing from the applied
+    /// member list stays, because it may be in a later list that this member has not applied yet.
     peers: BTreeMap<NodeId, Peer>,
     members: Option<Arc<Members>>,
-    /// The standing that the transport knows.
+    /// The local status (cluster mode and command level) that was last given to the transport.
     local_status: Standing,
 }
 
 /// A snapshot that is being sent.
 pub(crate) struct SnapshotTransfer {
-    /// The error is the reason for which it was aborted.
+    /// The snapshot's data, or the reason for which the transfer was aborted.
     content: Mutex<Result<Box<dyn Source>, &'static str>>,
     /// See [`Source::is_urgent`].
     pub(crate) is_urgent: AtomicBool,
-    /// The fewest obsolete bytes that the engine has had during the transfer.
+    /// The lowest number of obsolete bytes in the engine during the transfer. Growth above it is
+    /// attributed to the files that the transfer keeps open.
     pub(crate) obsolete_bytes_min: AtomicU64,
 }
 
 impl SnapshotTransfer {
-    /// Drops the content and its view at once. The transport fails with its next read.
+    /// Drops the snapshot's data and its engine view immediately. The transport's next read fails.
     pub(crate) fn abort(&self, reason: &'static str) {
         *self.content.lock() = Err(reason);
     }
@@ -121,12 +126,13 @@ impl PeerNetwork {
         }
     }
 
-    /// The transport, while the member runs. A stop waits for it, so no `await` may hold it.
+    /// Returns the transport while the member runs. Shutdown waits for it to be dropped, so it must
+    /// not be held across an `await`.
     pub(crate) fn transport(&self) -> Option<Arc<SharedTransport>> {
         self.routes.lock().transport.clone()
     }
 
-    /// Starts to use the transport, with these peers.
+    /// Starts using the transport, with these initial peers.
     pub(crate) fn connect(&self, transport: Arc<dyn Transport>, peers: Vec<Peer>) {
         let local_status = local_status(&self.latest.published());
         let mut routes = self.routes.lock();
@@ -152,19 +158,20 @@ impl PeerNetwork {
         self.in_use.closed().await;
     }
 
-    /// Whether the cluster is open for etcd.
+    /// Whether this is a mixed cluster, in which the proposals of peers need further checks.
     pub(crate) fn is_mixed_cluster(&self) -> bool {
         self.is_mixed_cluster.load(Ordering::Relaxed)
     }
 
-    /// Tells the transport if the standing has changed, or if members were added, moved or removed.
+    /// Passes changes in `published` on to the transport: the local status, and members that were
+    /// added, removed or given new URLs.
     pub(crate) fn update(&self, published: &Published) {
         let (members, local_status) = (&published.members, local_status(published));
         let mut routes = self.routes.lock();
         if routes.local_status != local_status {
             self.set_local_status(&mut routes, local_status);
         }
-        // This function runs after each group of entries, but members seldom change.
+        // This function runs after each batch of entries, but the membership rarely changes.
         if routes.members.as_ref().is_some_and(|known| Arc::ptr_eq(known, members)) {
             return;
         }
@@ -187,7 +194,7 @@ impl PeerNetwork {
         self.note_connection_change();
     }
 
-    /// A channel that changes whenever a peer may have connected or disconnected.
+    /// Subscribes to notifications that a peer may have connected or disconnected.
     pub(crate) fn watch_connections(&self) -> watch::Receiver<()> {
         self.connections.subscribe()
     }
@@ -196,15 +203,14 @@ impl PeerNetwork {
         self.connections.send_replace(());
     }
 
-    /// Waits until the condition holds. It is checked after each change of the connections or of
-    /// the members.
+    /// Waits until `condition` holds. It is checked after each connection or membership change.
     pub(crate) async fn wait_for_connections(&self, condition: impl Fn() -> bool) {
         let mut connections = self.watch_connections();
         while !condition() && connections.changed().await.is_ok() {}
     }
 
-    /// Finds the changes of connections for a transport that does not
-    /// [report](Transport::reports_connections) them. Returns at once for all others.
+    /// Polls for connection changes if the transport does not
+    /// [report](Transport::reports_connections) them. Otherwise returns immediately.
     pub(crate) async fn poll_connections(&self) {
         let mut previous = Vec::new();
         while self.transport().is_some_and(|transport| !transport.reports_connections()) {
@@ -218,18 +224,18 @@ impl PeerNetwork {
         }
     }
 
-    /// For how long the peer has been connected; `None` if it is not connected.
+    /// Returns how long the peer has been connected; `None` if it is not connected.
     pub(crate) fn connected_for(&self, peer: NodeId) -> Option<Duration> {
         self.transport()?.connected(peer)
     }
 
-    /// Whether the member is connected. This member counts as connected.
+    /// Whether `member` is connected. The local member counts as connected.
     pub(crate) fn is_connected(&self, member: NodeId) -> bool {
         self.count_connected(&[member], Duration::ZERO) > 0
     }
 
-    /// How many of the members have been connected for at least this long. This member counts as
-    /// connected.
+    /// Counts the `members` that have been connected for at least `duration_min`. The local member
+    /// counts as connected.
     pub(crate) fn count_connected(&self, members: &[NodeId], duration_min: Duration) -> usize {
         let transport = self.transport();
         let is_connected = |id: &&NodeId| {
@@ -239,12 +245,11 @@ impl PeerNetwork {
         members.iter().filter(is_connected).count()
     }
 
-    /// Counts a frame that was rejected; returns how many there are.
+    /// Counts a rejected frame, and returns the new total.
     pub(crate) fn count_rejected_frame(&self) -> u64 {
         self.frames_rejected.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// How many frames were rejected.
     pub(crate) fn frames_rejected(&self) -> u64 {
         self.frames_rejected.load(Ordering::Relaxed)
     }
@@ -257,7 +262,7 @@ impl PeerNetwork {
         }
     }
 
-    /// Logs, in etcd's words, that a peer is new or has other URLs.
+    /// Logs, with etcd's wording, that a peer was added or its URLs have changed.
     fn log_peer_change(&self, previous: Option<&Peer>, peer: &Peer) {
         match previous {
             None => info!(
@@ -287,7 +292,8 @@ impl TransportState {
     }
 }
 
-/// What a state says about the programs that peers may run.
+/// Derives the status from which the transport decides whether peers may run etcd, and which
+/// entries they may be sent.
 fn local_status(published: &Published) -> Standing {
     let mut local_status = Standing::default();
     local_status.open_at = ClusterPolicy::of(published)

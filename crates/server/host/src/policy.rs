@@ -1,20 +1,21 @@
-//! How a running member behaves with a journal, and in an open cluster.
+//! Policies that capture how a member's behavior differs with a journal (a log in an external
+//! database, instead of Raft), and in a mixed cluster with etcd.
 
 use state::{Published, Version};
 
-/// The choices that follow from the consensus. They are made once, at the start.
+/// The behavior that depends on whether consensus uses a journal. It is fixed at startup.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HostConsensusPolicy {
-    /// Whether each start adds a member with a new ID. Some IDs then have the same low bits, and
-    /// metrics of former members would grow for ever.
+    /// Whether each start registers a member with a new ID. Some IDs then share their low bits, and
+    /// the metrics of former members would accumulate without limit.
     pub(crate) members_self_register: bool,
     /// Whether the leader needs other members to commit an entry.
     pub(crate) needs_quorum: bool,
-    /// Whether the next start uses the engine of a member that was removed.
+    /// Whether the next start reuses the engine, even if this member was removed from the cluster.
     pub(crate) reuses_engine: bool,
-    /// Whether the next start finds the entries that the engine lacks in its own log.
+    /// Whether a restart can replay the entries that the engine has not synced from a local log.
     pub(crate) restarts_from_log: bool,
-    /// Whether the cluster can be opened for etcd.
+    /// Whether the cluster can become a mixed cluster.
     pub(crate) can_admit_etcd: bool,
 }
 
@@ -31,14 +32,18 @@ impl HostConsensusPolicy {
     }
 }
 
-/// The choices that follow from the applied state. An operator can open or close the cluster.
+/// The behavior that depends on whether this is a mixed cluster. An operator can change that at any
+/// time, so it is derived from the applied state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterPolicy {
-    /// The version of etcd that can be a member. The transport must speak its protocol.
+    /// The etcd version that may join the cluster; `None` in an etcdd-only cluster. The transport
+    /// must support etcd's peer protocol.
     pub(crate) admitted_etcd: Option<Version>,
-    /// Whether proposals must be checked, because members may apply them differently.
+    /// Whether commands must be checked before they are proposed, because etcd may apply them
+    /// differently.
     pub(crate) checks_proposals: bool,
-    /// Whether a key of the v2 API can get a TTL without a change of its store's summary.
+    /// Whether v2 keys must be polled for expiry. In a mixed cluster, a key can get a TTL without a
+    /// change to the v2 store's summary, and only such a change wakes the expiry task.
     pub(crate) polls_v2_expiry: bool,
 }
 

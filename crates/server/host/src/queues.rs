@@ -1,4 +1,4 @@
-//! The queues between a member's threads and its clients: work goes in, and answers come out.
+//! The queues between a member's threads and its clients: work goes in, and responses come out.
 
 pub(crate) mod streams;
 
@@ -12,27 +12,28 @@ use upkeep::{Upkeep, peer_rpc};
 use self::streams::WatchChannels;
 use crate::error::{Error, StopReason};
 
-/// The answer to a proposal or a read: the outcome of a command, or `None` when the published state
-/// can be read.
+/// The result of a proposal or a linearizable read: `Some` with the outcome of a command, or `None`
+/// once the published state is recent enough for the read.
 pub(crate) type ProposalOrReadResult = Result<Option<Verdict>, Error>;
 
 /// The state machine of a member.
 pub(crate) type HostedMachine = EtcdMachine<StopReason>;
 
-/// The work that waits for the four owners, and the callers that wait for its results.
+/// The work queues of the four threads that own the node, the log, the state machine and `upkeep`,
+/// and the callers that wait for their results.
 pub(crate) struct WorkQueues {
     pub(crate) orderer: BlockingQueue<Orderer<HostedMachine>>,
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) applier: BlockingQueue<Applier<HostedMachine>>,
     pub(crate) upkeep: BlockingQueue<Upkeep>,
-    /// Proposals and reads that wait for a reply.
+    /// The proposals and linearizable reads in flight.
     pub(crate) waiters: Waiters<ProposalOrReadResult>,
-    /// Questions to this member's state machine. They are counted apart from requests, so that
-    /// leases can be renewed however many writes wait.
+    /// The queries to this member's state machine, such as lease renewals. They have their own
+    /// limit, so that leases can be renewed however many writes are in flight.
     pub(crate) machine_requests: Waiters<Result<MachineResponse, Error>>,
-    /// Requests for the node's status.
+    /// The pending requests for the node's status.
     pub(crate) status_requests: Waiters<Result<Box<node::Status>, Error>>,
-    /// Questions of peers that upkeep answers.
+    /// The pending requests that `upkeep` serves, such as peer RPCs.
     pub(crate) upkeep_requests: Waiters<Option<peer_rpc::PeerResponse>>,
     pub(crate) streams: WatchChannels,
 }
@@ -58,17 +59,17 @@ impl WorkQueues {
         }
     }
 
-    /// Queues an event for the node, however much work waits already.
+    /// Queues an event for the node, regardless of the queue's length.
     pub(crate) fn post(&self, event: Event) {
         self.orderer.post(OrderWork::Event(event));
     }
 
-    /// Queues a request for the state machine, however much work waits already.
+    /// Queues a request for the state machine, regardless of the queue's length.
     pub(crate) fn post_request(&self, request: MachineRequest) {
         self.applier.post(StateWork::Request(request));
     }
 
-    /// Queues a request for the state machine, unless so much work waits already.
+    /// Queues a request for the state machine. Fails if `waiting_max` items are already queued.
     pub(crate) fn offer_request(
         &self,
         request: MachineRequest,
@@ -77,7 +78,7 @@ impl WorkQueues {
         Ok(self.applier.offer(StateWork::Request(request), waiting_max)?)
     }
 
-    /// Drops the work that waits, and answers the callers that wait with an error.
+    /// Drops all queued work, and fails all pending requests.
     pub(crate) fn abort(&self) {
         self.orderer.abort();
         self.log_writer.abort();

@@ -1,4 +1,5 @@
-//! The peers that have refused this member as a removed one.
+//! Collects the peers that have rejected this member's connections, claiming that it was removed
+//! from the cluster.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -7,7 +8,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use units::NodeId;
 
-/// Collects claims that the member was removed, so that its owner can check their timelines.
+/// The peers that claim that this member was removed. The code that started the member checks each
+/// claim, because it may come from a peer on another timeline (a history that has diverged through
+/// a restore or a forced start).
 #[derive(Debug, Default)]
 pub struct RemovalClaims {
     peers: Mutex<BTreeSet<NodeId>>,

@@ -1,4 +1,5 @@
-//! Sends requests to the node, and waits for their answers.
+//! Submits proposals, linearizable reads and queries to this member's node and state machine, and
+//! waits for their results.
 
 pub(crate) mod checkpointing;
 pub(crate) mod full_journal;
@@ -53,20 +54,22 @@ use crate::queues::{ProposalOrReadResult, WorkQueues};
 use crate::shutdown::Shutdown;
 use crate::threads::EffectExecutor;
 
-/// With more requests in flight, the node's thread is woken once for those that arrive together.
+/// With more requests than this in flight, the node's thread is woken only once for all requests
+/// that arrive together.
 const BATCHING_THRESHOLD: usize = 32;
 
-/// How long a command waits until all members know such commands. The leader of a new cluster finds
-/// that out in less time. During an upgrade, the command is refused after it.
+/// How long a command waits for the cluster to reach the command level (the set of enabled
+/// replicated features) that it needs. The leader of a new cluster raises the level sooner. During
+/// a rolling upgrade, the command is rejected after this time.
 const LEVEL_WAIT: Duration = Duration::from_secs(1);
 
-/// Whether any leader may propose this, or only this member in its current term.
+/// Which leader may append a proposal to the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Proposer {
-    /// Any leader may propose it.
+    /// Any leader, so the proposal may be forwarded.
     AnyLeader,
-    /// Only this member may propose it, as the leader of this term, because the command follows
-    /// from what the member knew as leader.
+    /// Only this member, as the leader of this term, because the command is based on what it knew
+    /// as the leader.
     LeaderOf(Term),
 }
 
@@ -79,7 +82,7 @@ impl Proposer {
     }
 }
 
-/// Sends proposals, reads and questions to this member's node and state machine.
+/// Sends proposals, reads and queries to this member's node and state machine.
 pub(crate) struct LocalRequests {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<RequestIdGenerator>,
@@ -141,7 +144,7 @@ impl LocalRequests {
             let proposal = match proposal {
                 Ok(proposal) => proposal,
                 Err(mut command) => {
-                    // Boxed, because it happens seldom and would enlarge this future.
+                    // Boxed, because this path is rare and would enlarge the future.
                     Box::pin(self.admit_at_low_level(&command, quota)).await?;
                     let published = self.latest.published();
                     let encode = |command: &Command| published.encode(command);
@@ -153,7 +156,8 @@ impl LocalRequests {
             let outcome = self.send_proposal(ticket, event, began).await;
             let took = began.elapsed();
             self.metrics.requests.took(kind, outcome.is_ok(), took);
-            // A failure may have waited for a leader, which says nothing about background work.
+            // A failed proposal may have waited for a leader, so its latency says nothing about the
+            // cost of background work.
             match outcome {
                 Ok(_) => {
                     self.effects.stores.pace.report_latency(LatencySignal::Proposal, began, took)
@@ -195,8 +199,8 @@ impl LocalRequests {
         Ok(())
     }
 
-    /// Waits until the cluster has reached the level that a command needs. In a new cluster, that
-    /// takes a moment after the members have started.
+    /// Waits until the cluster has reached the command level that `command` needs. In a new
+    /// cluster, that happens shortly after the members have started.
     async fn wait_for_level(&self, command: &Command) -> Result<(), Error> {
         let level = self
             .latest
@@ -220,8 +224,8 @@ impl LocalRequests {
         encode: impl FnOnce(&Command) -> Bytes,
     ) -> Result<(Ticket, Event), Error> {
         let ticket = Ticket(self.ids.next_id());
-        // The applied command returns this id, and `Effect::Completed` finds the waiting request by
-        // it.
+        // The applied command reports this ID, and `Effect::Completed` uses it to find the waiting
+        // request.
         command.header.get_or_insert_default().id = ticket.0;
         if command.encoded_len() > self.config.request_bytes_max {
             return Err(Error::TooLarge);
@@ -233,7 +237,7 @@ impl LocalRequests {
         ))
     }
 
-    /// Proposes a change of members, and waits until it is applied and consensus knows that.
+    /// Proposes a membership change, and waits until it is applied and consensus has been told so.
     pub(crate) async fn propose_change(
         &self,
         change: &MemberChange,
@@ -281,7 +285,8 @@ impl LocalRequests {
         }
     }
 
-    /// Like [`linearize`](Self::linearize), with one request for the reads that arrive together.
+    /// Like [`linearize`](Self::linearize), but reads that arrive together share one read index
+    /// request.
     pub(crate) async fn linearize_in_group(self: &Arc<Self>) -> Result<(), Error> {
         let request = || {
             let requests = Arc::clone(self);
@@ -290,7 +295,7 @@ impl LocalRequests {
         self.read_groups.share(request).await
     }
 
-    /// The status of the node.
+    /// Returns the node's status.
     pub(crate) async fn status(&self) -> Result<node::Status, Error> {
         let ticket = Ticket(self.ids.next_id());
         let receiver = self.queues.status_requests.register(ticket)?;
@@ -300,12 +305,13 @@ impl LocalRequests {
             return Err(error);
         }
         let mut status = receiver.await.map_err(|_| Error::Stopped)??;
-        // The node cannot count these frames, because they never reach it.
+        // The node cannot count the frames that the inbox has rejected, because they never reach
+        // it.
         status.frames_refused += self.peers.frames_rejected();
         Ok(*status)
     }
 
-    /// The numbers of watch streams and watchers.
+    /// Returns the numbers of watch streams and watchers.
     pub(crate) async fn watcher_counts(&self) -> Result<watch::WatcherCounts, Error> {
         match self.query_machine(|ticket| MachineRequest::Watchers { ticket }).await? {
             MachineResponse::Watchers(counts) => Ok(counts),
@@ -313,7 +319,7 @@ impl LocalRequests {
         }
     }
 
-    /// Gives work to the state machine's owner, and waits for the answer.
+    /// Sends a query to the state machine's thread, and waits for the response.
     async fn query_machine(
         &self,
         work: impl FnOnce(Ticket) -> MachineRequest,
@@ -330,8 +336,8 @@ impl LocalRequests {
         response
     }
 
-    /// Proposes something at once, so that the future of its outcome need not contain the event.
-    /// `began` is the current time.
+    /// Submits a proposal immediately, so that the returned future need not contain the event. The
+    /// future resolves to the outcome. `began` is the current time.
     fn send_proposal(
         &self,
         ticket: Ticket,
@@ -349,8 +355,8 @@ impl LocalRequests {
                 Some(Err(error)) => error,
                 None => self.timeout_error(began, leaderless),
             };
-            // As in etcd, a proposal has not failed if the state machine has refused it, or if this
-            // member has not proposed it at all.
+            // As in etcd, a proposal does not count as failed if the state machine has refused it,
+            // or if this member has not proposed it at all.
             if !matches!(error, Error::Refused(_) | Error::Stopped | Error::TooManyRequests) {
                 self.metrics.proposals_failed.add(1);
             }
@@ -365,15 +371,17 @@ impl LocalRequests {
         }
         let receiver = self.queues.waiters.register(ticket)?;
         if let Err(error) = self.submit(OrderWork::Event(event)) {
-            // There is nothing to withdraw, and the queue may be full.
+            // The node has not received the request, so only unregister it. A withdrawal would go
+            // into a queue that may be full.
             self.queues.waiters.take(ticket);
             return Err(error);
         }
         Ok((receiver, WithdrawOnDrop { queues: &self.queues, ticket }))
     }
 
-    /// Gives a request to the node. Under load, the node's thread is woken by a task, which runs
-    /// after this thread has submitted the other requests that it has read.
+    /// Queues a request for the node. Under load, a spawned task wakes the node's thread. That task
+    /// runs only after this thread has submitted the other requests that it has read, so one
+    /// wake-up covers them all.
     fn submit(&self, work: OrderWork) -> Result<(), Error> {
         if self.queues.waiters.len() <= BATCHING_THRESHOLD {
             return self.effects.run_or_queue(work, CLIENT_WORK_MAX);
@@ -386,9 +394,9 @@ impl LocalRequests {
         Ok(())
     }
 
-    /// The error of a proposal that was not answered in time. `leaderless` is whether no leader was
-    /// known when the proposal began. The causes are checked in etcd's order: no leader at any
-    /// time, a leader that failed meanwhile, and a connection that was lost.
+    /// Returns the error for a proposal that has timed out. `leaderless` is whether no leader was
+    /// known when the proposal started. The causes are checked in etcd's order: no leader at any
+    /// time, a leader failure meanwhile, and a lost connection.
     fn timeout_error(&self, began: Instant, leaderless: bool) -> Error {
         let status = self.latest.leader_status();
         let leader = status.leadership.leader;
@@ -396,12 +404,12 @@ impl LocalRequests {
             return Error::NoLeader;
         }
         let two_timeouts = 2 * self.config.consensus.election_timeout;
-        // As in etcd, the former leader is taken to have failed two election timeouts before the
-        // new one was elected.
+        // As in etcd, the previous leader is assumed to have failed two election timeouts before
+        // the new one was elected.
         let leader_failed = status.elected.is_some_and(|elected| {
             began < elected && elected.checked_sub(two_timeouts).is_some_and(|lost| began > lost)
         });
-        // As in etcd, a connection that is younger than the request counts as lost.
+        // As in etcd, a connection that was established after the request started counts as lost.
         let connected = match leader {
             None => true,
             Some(_) if self.latest.is_leader() && !self.latest.policy.needs_quorum => true,
@@ -419,10 +427,11 @@ impl LocalRequests {
     }
 }
 
-/// A request that the node has been given.
+/// A request that was submitted to the node: the receiver of its result, and its cancellation
+/// guard.
 type SentRequest<'a> = (oneshot::Receiver<ProposalOrReadResult>, WithdrawOnDrop<'a>);
 
-/// Waits for the reply to a request; `None` if none arrives in time.
+/// Waits for the result of a request. Returns `None` on timeout.
 async fn wait_for_result(
     sent: Result<SentRequest<'_>, Error>,
     time_limit: Duration,
@@ -434,14 +443,14 @@ async fn wait_for_result(
     };
     let receiver = timeout(time_limit, receiver).await.ok();
     if receiver.is_some() {
-        // The ticket was taken out with the answer.
+        // Sending the result has already unregistered the ticket, so there is nothing to withdraw.
         std::mem::forget(guard);
     }
     receiver.map(|result| result.unwrap_or(Err(Error::Stopped)))
 }
 
-/// A request that waits for its answer. Dropping it withdraws the request from the node, as far as
-/// that is still possible.
+/// A guard for a request in flight. Dropping it withdraws the request from the node, as far as that
+/// is still possible.
 struct WithdrawOnDrop<'a> {
     queues: &'a WorkQueues,
     ticket: Ticket,
@@ -456,7 +465,7 @@ impl Drop for WithdrawOnDrop<'_> {
     }
 }
 
-/// Wakes the node's thread when it is dropped. That also happens if its task never runs.
+/// Wakes the node's thread when dropped, which also happens if the task that holds it never runs.
 struct WakeOnDrop(Arc<WorkQueues>);
 
 impl Drop for WakeOnDrop {
@@ -465,7 +474,7 @@ impl Drop for WakeOnDrop {
     }
 }
 
-/// A proposal that waits for its outcome, for metrics.
+/// Counts a proposal in the pending proposals gauge until it is dropped.
 struct PendingProposal<'a>(&'a metrics::Gauge);
 
 impl<'a> PendingProposal<'a> {
@@ -482,8 +491,7 @@ impl Drop for PendingProposal<'_> {
     }
 }
 
-/// A question that the state machine's owner has not answered yet. Dropping it withdraws the
-/// question.
+/// A guard for a pending query to the state machine. Dropping it withdraws the query.
 struct WithdrawQueryOnDrop<'a> {
     queues: &'a WorkQueues,
     ticket: Ticket,

@@ -1,4 +1,4 @@
-//! A running member: its jobs, and the order in which it stops.
+//! A running member: its subsystems, and the order in which they shut down.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ use crate::threads::{MemberThreads, SnapshotSender};
 use crate::tokens::SimpleTokens;
 use crate::upkeep_tasks::UpkeepTasks;
 
-/// Owns the jobs of a member. Dropping it without [`stop`](Self::stop) has the effect of killing
-/// the process.
+/// Owns the subsystems of a member. Dropping it without [`stop`](Self::stop) has the same effect on
+/// the member as killing the process.
 pub(crate) struct MemberSubsystems {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<RequestIdGenerator>,
@@ -48,9 +48,10 @@ pub(crate) struct MemberSubsystems {
     pub(crate) upkeep: Arc<UpkeepTasks>,
     pub(crate) defragmenter: Defragmenter,
     pub(crate) collector: MetricsCollector,
-    /// The inbox delivers to them as long as they exist.
+    /// The inbox has only a weak reference, so it delivers messages for as long as this field
+    /// exists.
     pub(crate) _recipients: Arc<InboxRecipients>,
-    /// Is taken by the first call of `stop`.
+    /// Taken by the first call of `stop`.
     pub(crate) teardown: Mutex<Option<Teardown>>,
 }
 
@@ -72,9 +73,9 @@ pub(crate) struct Teardown {
 
 impl MemberSubsystems {
     /// Stops the member, in this order: a leader transfers leadership; a member with a journal
-    /// unregisters; the node accepts no more work; the log writes the entries that it was given;
-    /// the state machine applies the entries that it was given; the engine is synced. After the
-    /// last read has ended, the engine and the log are closed.
+    /// unregisters; the node stops accepting work; the log writes its queued entries; the state
+    /// machine applies its queued entries; the engine is synced. After the last read has finished,
+    /// the engine and the log are closed.
     pub(crate) async fn stop(&self) {
         // If several callers stop the member, all of them return after it has stopped.
         let mut teardown = self.teardown.lock().await;
@@ -86,8 +87,8 @@ impl MemberSubsystems {
             registration.leave().await;
         }
         let Some(teardown) = teardown.take() else { return };
-        // This is a task of its own, so that the member stops completely even if the caller drops
-        // this future.
+        // Run in a separate task, so that the member stops completely even if the caller drops this
+        // future.
         drop(teardown.runtime.clone().spawn(teardown.run()).await);
     }
 }
@@ -102,9 +103,10 @@ impl Teardown {
     async fn run(self) {
         let shutdown = Arc::clone(&self.shutdown);
         drop(self.runtime.spawn_blocking(move || self.threads.join(&self.queues, &shutdown)).await);
-        // An earlier call would drop the work that the threads still had to do.
+        // Only now: an earlier call would have dropped the work that the threads still had to do.
         self.shutdown.stop(StopReason::Requested);
-        // Closing the engine waits for a running defragmentation, so this call ends it early.
+        // Closing the engine waits for a running defragmentation, so tell the engine to cut it
+        // short.
         self.stores.with(|open| open.backend.close_soon());
         drop(self.upkeep_task.await);
         if let Some(task) = self.checkpoints_task {
@@ -114,7 +116,7 @@ impl Teardown {
         self.peers.wait_for_transport_drop().await;
         self.reads.close().await;
         self.hashes.close().await;
-        // On a thread for blocking calls, because closing may write files.
+        // Use a blocking thread, because closing may write files.
         let closed = self.runtime.spawn_blocking(move || {
             // Handles can outlive the member. The view in their published state would keep the
             // engine's files open.

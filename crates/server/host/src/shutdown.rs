@@ -1,4 +1,4 @@
-//! Stops a member at once, from any thread.
+//! Stops a member immediately, from any thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,22 +14,23 @@ use crate::error::{Error, StopReason};
 use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
 
-/// How long a removed member continues to run, so that its last messages are sent. etcd's value.
+/// How long a removed member keeps running, so that its last messages are sent. Same as in etcd.
 const REMOVED_GRACE: Duration = Duration::from_secs(1);
 
-/// Whether and why the member has stopped, and everything that waits until then.
+/// Records whether and why the member has stopped, and cancels its work when it does.
 pub(crate) struct Shutdown {
     reason: watch::Sender<Option<StopReason>>,
     queues: Arc<WorkQueues>,
     peers: Arc<PeerNetwork>,
     runtime: Runtime,
-    /// The wait between two syncs of the engine.
+    /// The interruptible sleep of the thread that syncs the engine.
     pub(crate) sync_pause: Sleeper,
-    /// The wait between two checks of the disks.
+    /// The interruptible sleep of the thread that checks disk space.
     pub(crate) space_pause: Sleeper,
-    /// Whether the member removes itself from the cluster, because it was asked to stop.
+    /// Whether the member is removing itself from the cluster, as a member with a journal does in a
+    /// graceful stop.
     is_leaving: AtomicBool,
-    /// Is notified when such a member learns that it was removed.
+    /// Notified when a leaving member learns that its removal is complete.
     pub(crate) removal_confirmed: Notify,
 }
 
@@ -48,16 +49,16 @@ impl Shutdown {
         }
     }
 
-    /// From now on, the removal of this member is no reason to stop at once.
+    /// Marks the member as leaving, so that its own removal does not abort the graceful stop.
     pub(crate) fn begin_leaving(&self) {
         self.is_leaving.store(true, Ordering::Relaxed);
     }
 
-    /// Stops the member, unless it has stopped before. Work that waits is dropped, and requests
-    /// that wait are answered with an error.
+    /// Stops the member, unless it has already stopped. Queued work is dropped, and pending
+    /// requests fail.
     pub(crate) fn stop(&self, reason: StopReason) {
-        // The reason is set first, because the thread that syncs the engine reads it when it ends.
-        // It must not sync an engine that has failed.
+        // Set the reason first, because the engine sync thread reads it as it exits. It must not
+        // sync an engine that has failed.
         self.reason.send_if_modified(|current| {
             let is_first = current.is_none();
             current.get_or_insert(reason);
@@ -69,21 +70,21 @@ impl Shutdown {
         self.peers.disconnect();
     }
 
-    /// Stops the member because of a fault. Returns the error for the request that has met it.
+    /// Stops the member because of a fault. Returns the error for the request that hit the fault.
     pub(crate) fn fail(&self, fault: impl Into<StopReason>) -> Error {
         self.stop(fault.into());
         Error::Stopped
     }
 
-    /// Stops the member if a call on a thread for blocking calls has panicked. Otherwise the
-    /// runtime has ended, and the member ends with it.
+    /// Handles a task that did not complete, and returns the error for its request. A panic stops
+    /// the member. Otherwise the runtime is shutting down, and takes the member with it.
     pub(crate) fn on_join_error(&self, error: JoinError) -> Error {
         error
             .try_into_panic()
             .map_or(Error::Stopped, |panic| self.fail(StopReason::Bug(panic_message(&*panic))))
     }
 
-    /// Stops the member after a short while, because it was removed from the cluster.
+    /// Stops the member after a grace period, because it was removed from the cluster.
     pub(crate) fn stop_removed(self: &Arc<Self>) {
         if self.is_leaving.load(Ordering::Relaxed) {
             return self.removal_confirmed.notify_one();
@@ -99,7 +100,8 @@ impl Shutdown {
         self.reason.borrow().is_some()
     }
 
-    /// The reason, once the member has stopped. Unlike this struct, it keeps no job alive.
+    /// Subscribes to the stop reason. Unlike `Shutdown` itself, the receiver keeps no subsystem
+    /// alive.
     pub(crate) fn watch_reason(&self) -> watch::Receiver<Option<StopReason>> {
         self.reason.subscribe()
     }
@@ -113,7 +115,7 @@ impl Shutdown {
         }
     }
 
-    /// Runs the work; `None` if the member stops before its end.
+    /// Runs `work`. Returns `None` if the member stops first.
     pub(crate) async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             done = work => Some(done),
@@ -121,7 +123,7 @@ impl Shutdown {
         }
     }
 
-    /// Starts a task that is dropped when the member stops.
+    /// Spawns a task that is cancelled when the member stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let stopped = self.stopped();
         self.runtime.spawn(async move {
@@ -133,8 +135,8 @@ impl Shutdown {
     }
 }
 
-/// Does some of the member's work. A panic becomes a reason to stop, so the state that the panic
-/// leaves behind is not used again.
+/// Runs `work`, and turns a panic into a stop reason. The member then stops, so the state that the
+/// panic leaves behind is never used.
 pub(crate) fn catch_panic<T>(
     work: impl FnOnce() -> Result<T, StopReason>,
 ) -> Result<T, StopReason> {

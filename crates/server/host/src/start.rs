@@ -1,4 +1,5 @@
-//! Starts a member from its log and its engine, once they match.
+//! Starts a member: checks that its Raft log, engine and configuration are consistent, and creates
+//! its state machines.
 
 mod recovery;
 mod wiring;
@@ -35,49 +36,51 @@ use crate::latest::LatestState;
 use crate::monitoring::{Metrics, disk_histogram};
 use crate::queues::{HostedMachine, WorkQueues};
 
-/// The limits of the smallest step of a compaction. Such a step takes about as long as a sync of
-/// the log, so requests hardly notice it.
+/// The limits of the smallest compaction step. Such a step takes about as long as a log sync, so
+/// requests hardly notice it.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 64, bytes_max: 128 << 10 };
 
-/// The most bytes of a step whose number of versions is configured. A step is one batch in memory.
+/// The byte limit of a compaction step whose number of versions is configured. A step is one batch
+/// in memory.
 const CONFIGURED_STEP_BYTES_MAX: usize = 16 << 20;
 
-/// The versions of a step if only the rest after it is configured, as in etcd.
+/// The number of versions in a compaction step if only the pause between steps is configured. Same
+/// as in etcd.
 const ETCD_STEP_VERSIONS: usize = 1000;
 
-/// A follower applies in larger groups once entries have flowed for this time. A script that writes
-/// some keys and then reads them is done before.
+/// A follower applies entries in larger batches once they have been arriving for this long. A
+/// script that writes a few keys and then reads them finishes sooner.
 const APPLY_BATCHING_AFTER: Duration = Duration::from_millis(500);
 
-/// The parts that a member uses, and the resources that it runs on.
+/// The pluggable components of a member, and the resources that it runs on.
 pub struct MemberComponents {
-    /// The log, opened or just created.
+    /// The Raft log, opened or newly created.
     pub log: Opened,
-    /// The engine.
+    /// The storage engine.
     pub backend: Arc<dyn Backend>,
-    /// Makes the consensus machine.
+    /// Creates the consensus state machine.
     pub consensus: MakeConsensus,
     /// The transport. It must deliver to `inbox`.
     pub transport: Arc<dyn Transport>,
     /// Receives what the transport delivers.
     pub inbox: Arc<Inbox>,
-    /// The disks that hold the log, the engine and received snapshots.
+    /// Monitors the disks that hold the log, the engine and received snapshots.
     pub space: SpaceMonitor,
     /// The runtime for tasks and for blocking calls. Its timers must be enabled.
     pub runtime: Runtime,
 }
 
-/// Creates the consensus machine from the state that the member starts with.
+/// Creates the consensus state machine from the state that the member starts with.
 pub type MakeConsensus =
     Box<dyn FnOnce(Time, consensus::Config, consensus::Start) -> Box<dyn Consensus>>;
 
-/// Starts a member. `peers` are those that it must know at the start. The member learns of all
-/// others from its own state.
+/// Starts a member. `peers` are the peers that it must know from the start. It learns of all others
+/// from its own state.
 ///
 /// # Errors
 ///
-/// When the log and the engine do not match or cannot be trusted, when the member was removed from
-/// the cluster, or when the program or its parts cannot serve the cluster.
+/// Returns an error if the log and the engine do not match or cannot be trusted, if the member was
+/// removed from the cluster, or if this release or the chosen components cannot serve the cluster.
 pub fn start(
     components: MemberComponents,
     config: Config,
@@ -86,11 +89,12 @@ pub fn start(
     start_with(components, config, peers, MemberResources::default())
 }
 
-/// Like [`start()`], with a memory budget and a balance between requests and background work.
+/// Like [`start()`], but with a memory budget and a limit on how much background work may slow
+/// requests.
 ///
 /// # Errors
 ///
-/// Those of [`start()`].
+/// Fails in the same cases as [`start()`].
 pub fn start_with(
     components: MemberComponents,
     config: Config,
@@ -100,15 +104,17 @@ pub fn start_with(
     launch(components, config, peers, resources, None)
 }
 
-/// Starts a member whose consensus has a journal. Its log must have an ID that no member has had.
-/// The member registers itself, and is [ready](Handle::ready) then.
+/// Starts a member whose consensus uses a journal, a log in an external database. Its local log
+/// must have a member ID that was never used before. The member adds itself to the member list, and
+/// is then [ready](Handle::ready).
 ///
-/// No quorum exists, so the settings about it have no effect. The member is not repaired, because
-/// it can start again with an empty engine.
+/// Such a cluster has no quorum, so the quorum settings have no effect. The member is never
+/// repaired, because it can restart with an empty engine instead.
 ///
 /// # Errors
 ///
-/// Those of [`start()`], and when the state is open for etcd or a new cluster is forced.
+/// Fails in the same cases as [`start()`], and also if the state is that of a mixed cluster, or if
+/// `force_new_cluster` is set.
 pub fn start_journaled(
     components: MemberComponents,
     config: Config,
@@ -159,17 +165,19 @@ fn launch(
     let (machine, consensus_start) =
         open_state(&mut opened, &backend, &*transport, &config, installing)?;
     let published = Arc::clone(machine.published());
-    // The file is removed only after `reconcile`. If the start fails before, the next one needs the
-    // file to explain why the engine is ahead of the log.
+    // Remove the file of an interrupted snapshot installation only after `reconcile`. If startup
+    // fails before that, the next one needs the file to explain why the engine is ahead of the log.
     spool.finish_install().map_err(|error| io_failure("removing an installed snapshot", &error))?;
     if let Some(mark) = &resources.high_water_mark {
         check_high_water_mark(mark, &opened, &config)?;
     }
-    // Until the first check, every disk counts as ample, so this comes before all requests.
+    // Every disk counts as having ample space until the first check, so check before any request is
+    // served.
     space.check(backend.stats());
 
     let clock = Clock::start();
-    // With a journal, many members come and go, and some have the same low bits in their IDs.
+    // With a journal, many members come and go, and some have the same low bits in their member
+    // IDs. Their request IDs are therefore random.
     let has_journal = journaling.is_some();
     let ids = if has_journal {
         RequestIdGenerator::random(identity.node)
@@ -180,8 +188,8 @@ fn launch(
     let consensus_machine = consensus(clock.now(), config.consensus.clone(), consensus_start);
     check_journal(journaling.as_ref(), &*consensus_machine, &published)?;
     let term = consensus_machine.status().term;
-    // The node counts the tickets of its reads up from this one. No member may use a ticket of
-    // another start or another member again, so it is drawn like the ids of requests.
+    // The node numbers its reads from this ticket upward. A ticket must never be reused across
+    // restarts or members, so the first one is generated like a request ID.
     let first_read = ReadTicket(ids.next_id());
     let node = node::Config { id: identity.node, first_read, trim: config.trim };
     let node = Node::new(node, start, consensus_machine).with_log_bytes(resources.log_bytes);
@@ -226,7 +234,7 @@ fn launch(
     Ok(Handle(Arc::new(context.start(space, &inbox, transport, peers))))
 }
 
-/// Opens the state machine, and finds the state from which consensus starts.
+/// Opens the state machine, and determines the state from which consensus starts.
 fn open_state(
     opened: &mut Opened,
     backend: &Arc<dyn Backend>,
@@ -253,7 +261,7 @@ fn open_state(
     if config.force_new_cluster {
         reconcile(opened, &marker(machine.published()), installing)?;
         force_new_cluster(opened, &mut machine, config)?;
-        // The node takes the applied index with which it starts as durable.
+        // Sync, because the node assumes that its initial applied index is durable.
         backend.sync()?;
     }
     check_members(config.members_max, machine.published())?;
@@ -261,8 +269,9 @@ fn open_state(
     Ok((machine, consensus_start))
 }
 
-/// Rejects a log that ends before the mark. Otherwise writes the mark, so that it exists before the
-/// member acknowledges anything.
+/// Rejects a log that ends before the high-water mark, which means that it has lost entries that it
+/// had synced. Otherwise writes the mark, so that it exists before the member acknowledges
+/// anything.
 fn check_high_water_mark(
     mark: &HighWaterMark,
     log: &Opened,
@@ -278,8 +287,8 @@ fn check_high_water_mark(
     raise_high_water_mark(mark, log.hard_state.commit.min(last))
 }
 
-/// Rejects a consensus part that supports fewer members than the cluster has. It would commit
-/// entries without the other members, and they would commit entries without this one.
+/// Rejects a consensus implementation that supports fewer members than the cluster has. It would
+/// commit entries without the other members, and they would commit entries without this one.
 fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopReason> {
     let members = published.members.current.len();
     match max {
@@ -290,7 +299,8 @@ fn check_members(max: Option<usize>, published: &Published) -> Result<(), StopRe
     }
 }
 
-/// Rejects a journal that the consensus or the state does not fit, and the lack of one.
+/// Rejects a consensus implementation that needs a journal and has none, or the reverse, and a
+/// journal in a mixed cluster.
 fn check_journal(
     journaling: Option<&JournalingConfig>,
     consensus: &dyn Consensus,
@@ -307,7 +317,8 @@ fn check_journal(
     Err(StopReason::Unfit(reason.into()))
 }
 
-/// Makes the log match the engine, or explains why they do not belong together.
+/// Brings the log in line with the engine, or returns an error that explains why they do not belong
+/// together.
 fn reconcile(
     opened: &mut Opened,
     engine: &Marker,
@@ -330,17 +341,17 @@ fn reconcile(
     })
 }
 
-/// Writes the first entries of a new cluster into a new log. They add the founding members and are
-/// committed from the start, as in etcd. Every founding member writes the same entries from the
+/// Writes the first entries of a new cluster into a new log. They add the bootstrap members and are
+/// committed from the start, as in etcd. Every bootstrap member writes the same entries from the
 /// same list. A member that joins a running cluster starts with an empty log instead.
 ///
 /// # Errors
 ///
-/// A fault of the log.
+/// Returns an error if the log cannot be written.
 ///
 /// # Panics
 ///
-/// If the log has committed entries.
+/// Panics if the log has committed entries.
 pub fn bootstrap(opened: &mut Opened, members: &[Member]) -> Result<(), raftlog::Fault> {
     assert_eq!(opened.hard_state.commit.0, 0, "a cluster is founded in an unused log");
     pipeline::bootstrap(opened, &state::bootstrap(members))

@@ -1,4 +1,4 @@
-//! Shared code of tests that run members in one process.
+//! Shared code for tests that run members in one process.
 
 mod mock_transport;
 
@@ -14,16 +14,16 @@ use crate::{Config, Inline};
 
 pub use mock_transport::MockTransportState;
 
-/// Short, so that a lost leader is soon replaced.
+/// The heartbeat interval. It is short, so that a lost leader is replaced quickly.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// The election timeout, chosen like [`HEARTBEAT`].
+/// The election timeout. It is short for the same reason as [`HEARTBEAT`].
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Short, so that logs are trimmed while a test runs.
+/// The interval between engine syncs. It is short, so that logs are trimmed while a test runs.
 pub const SYNC_EVERY: Duration = Duration::from_millis(20);
 
-/// A configuration with limits that a test can reach.
+/// Returns a configuration with limits that are small enough for a test to reach.
 #[must_use]
 pub fn config(id: NodeId, spool: PathBuf) -> Config {
     Config {

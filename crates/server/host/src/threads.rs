@@ -1,5 +1,6 @@
-//! A member's six threads: one for each owner of the pipeline, and two for the disks. A member
-//! with a journal has a seventh.
+//! Starts and joins a member's six threads. Four of them own the node, the Raft log, the state
+//! machine and `upkeep` (background maintenance). The other two sync the engine and check disk
+//! space. A member with a journal has a seventh for its database calls.
 
 mod effects;
 pub(crate) mod journal_calls;
@@ -19,7 +20,7 @@ use crate::error::StopReason;
 use crate::queues::WorkQueues;
 use crate::shutdown::{Shutdown, catch_panic};
 
-/// The running threads.
+/// The join handles of the running threads.
 pub(crate) struct MemberThreads {
     orderer: JoinHandle<()>,
     log_writer: JoinHandle<()>,
@@ -63,8 +64,8 @@ impl MemberThreads {
         }
     }
 
-    /// Lets the threads finish their work, and waits for their ends. They end in this order,
-    /// because each thread leaves work to the next one.
+    /// Lets the threads finish their work, and joins them. The order matters, because each thread
+    /// leaves work to the next one.
     pub(crate) fn join(self, queues: &WorkQueues, shutdown: &Shutdown) {
         queues.upkeep.close();
         drop(self.upkeep.join());
@@ -73,7 +74,7 @@ impl MemberThreads {
         if let Some(journal) = self.journal {
             journal.close();
         }
-        // The log syncs only writes that the node waits for. `Finish` syncs the others.
+        // The log syncs only the writes that the node waits for. `Finish` syncs the rest.
         queues.log_writer.post(LogWork::Finish);
         queues.log_writer.close();
         drop(self.log_writer.join());
@@ -86,7 +87,7 @@ impl MemberThreads {
     }
 }
 
-/// Starts a thread. If it fails or panics, the member stops.
+/// Spawns a thread. If it fails or panics, the member stops.
 fn spawn(
     effects: &Arc<EffectExecutor>,
     name: &str,

@@ -1,7 +1,7 @@
-//! The tokens with which users prove who they are, if the cluster uses etcd's simple tokens.
+//! Stores the auth tokens of logged-in users, if the cluster uses etcd's simple tokens.
 //!
-//! A login goes through the log, so every member learns the token. Tokens are kept in memory only:
-//! a member that restarts does not know the earlier ones, and the client logs in again.
+//! A login goes through the Raft log, so every member learns the token. Tokens are held only in
+//! memory: a restarted member does not know earlier ones, and the client logs in again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 use parking_lot::RwLock;
 use state::TokenChange;
 
-/// The most tokens that are kept. Each costs a check of a password, so it takes an hour of logins
-/// to reach this number with etcd's defaults, and tokens expire earlier. If it is reached, the
-/// token that expires next is dropped.
+/// The maximum number of tokens. Each login costs a password check, so with etcd's defaults it
+/// takes an hour of logins to reach this number, and tokens expire sooner. At the limit, the token
+/// that expires next is evicted.
 const TOKENS_MAX: usize = 1 << 18;
 
-/// How often expired tokens are removed. etcd's value.
+/// How often expired tokens are removed. Same as in etcd.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The valid tokens.
 pub(crate) struct SimpleTokens {
     /// How long a token is valid after its last use on this member.
     ttl: Duration,
-    /// Times are measured from here, so that they fit into an atomic number.
+    /// Times are measured from this instant, so that they fit into an atomic integer.
     origin: Instant,
     table: RwLock<TokenTable>,
 }
@@ -36,7 +36,7 @@ struct TokenTable {
 
 struct TokenEntry {
     user: Arc<str>,
-    /// When the token expires, in milliseconds from the origin. Each use moves it.
+    /// When the token expires, in milliseconds since `origin`. Each use extends it.
     expires_ms: AtomicU64,
 }
 
@@ -45,12 +45,12 @@ impl SimpleTokens {
         Self { ttl, origin: Instant::now(), table: RwLock::default() }
     }
 
-    /// Applies changes from the log.
+    /// Applies the token changes that committed entries have caused.
     pub(crate) fn apply(&self, changes: Vec<TokenChange>) {
         self.apply_at(Instant::now(), changes);
     }
 
-    /// The user that has this token. Extends the token's life.
+    /// Returns the user of a valid token, and extends the token's lifetime.
     pub(crate) fn user(&self, token: &str) -> Option<Arc<str>> {
         self.user_at(Instant::now(), token)
     }
@@ -90,7 +90,7 @@ impl SimpleTokens {
 }
 
 impl TokenTable {
-    /// Removes expired tokens from time to time, and one more if there are too many.
+    /// Removes expired tokens periodically, and evicts one more if the table is full.
     fn evict(&mut self, now_ms: u64) {
         let expiry = |token: &TokenEntry| token.expires_ms.load(Ordering::Relaxed);
         if now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL.as_millis() as u64 {

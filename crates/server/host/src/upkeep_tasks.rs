@@ -1,4 +1,5 @@
-//! Carries out the tasks of [`upkeep`] with requests, reads and the transport.
+//! Executes the tasks of [`upkeep`], the I/O-free state machine for background maintenance such as
+//! corruption checks, repairs and learner promotions.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ use crate::shutdown::Shutdown;
 
 type RepairOutcome = Result<(), RepairError>;
 
-/// Runs each task of upkeep as a task of Tokio, and reports its result.
+/// Runs each of `upkeep`'s tasks as a Tokio task, and reports the result back.
 pub(crate) struct UpkeepTasks {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Clock,
@@ -44,12 +45,12 @@ pub(crate) struct UpkeepTasks {
     pub(crate) requests: Arc<LocalRequests>,
     pub(crate) handover: Arc<LeadershipHandover>,
     pub(crate) members: Arc<MembershipChanges>,
-    /// The operators that wait for the repair of a member.
+    /// The callers that are waiting for a member's repair.
     pub(crate) repairs: Mutex<Vec<(NodeId, oneshot::Sender<RepairOutcome>)>>,
 }
 
 impl UpkeepTasks {
-    /// Has a member repair itself, and waits for the outcome.
+    /// Tells a member to repair itself, and waits for the outcome.
     pub(crate) async fn repair(&self, member: NodeId) -> RepairOutcome {
         let (sender, outcome) = oneshot::channel();
         self.repairs.lock().push((member, sender));
@@ -57,7 +58,7 @@ impl UpkeepTasks {
         self.shutdown.unless_stopped(outcome).await.and_then(Result::ok).ok_or(Error::Stopped)?
     }
 
-    /// Carries out effects until the member stops. No task has a view of the engine afterwards.
+    /// Executes effects until the member stops. No task holds an engine view after this returns.
     pub(crate) async fn run(self: Arc<Self>, mut effects: mpsc::UnboundedReceiver<Effect>) {
         let mut tasks = JoinSet::new();
         let serve = async {
@@ -84,7 +85,8 @@ impl UpkeepTasks {
     fn spawn_effect(self: &Arc<Self>, effect: Effect, tasks: &mut JoinSet<()>) {
         let this = Arc::clone(self);
         match effect {
-            // The engine must await the copy before the next task asks for it.
+            // Set up the receiver before spawning, because it must be ready before the next task
+            // requests the copy from the peer.
             Effect::Run { id, task: Task::ReceiveCopy { from, header } } => {
                 let received = self.receive_copy(from, header);
                 tasks.spawn(async move {
@@ -103,7 +105,7 @@ impl UpkeepTasks {
             }
             Effect::RepairEnded { member, outcome } => {
                 for (_, operator) in self.repairs.lock().extract_if(.., |(id, _)| *id == member) {
-                    // The operator may have stopped waiting.
+                    // The caller may have stopped waiting.
                     drop(operator.send(outcome.clone()));
                 }
             }
@@ -111,7 +113,8 @@ impl UpkeepTasks {
         }
     }
 
-    /// Stops waiting for a change when this member stops leading. The next leader makes its own.
+    /// Waits for a membership change, but gives up when this member loses leadership. The next
+    /// leader decides for itself.
     async fn while_leading<T>(
         &self,
         change: impl Future<Output = Result<T, Error>>,
@@ -190,17 +193,19 @@ impl UpkeepTasks {
 
     async fn hash(&self, revision: Revision, hash: HashKvFn) -> Result<Hashed, Error> {
         let (pace, shutdown) = (Arc::clone(&self.stores.pace), Arc::clone(&self.shutdown));
-        // The leader that compares the hashes waits for them only as long as for a request.
+        // Run at the priority of awaited work, because the leader that compares the hashes waits
+        // only for the request timeout.
         let priority = move || (!shutdown.has_stopped()).then_some(Priority::Awaited);
         let hashed = self.reads.read(move |state| {
             hash(&pace.paced_state(state, priority), revision.min(state.snapshot.revision()))
         });
         let hashed = hashed.await??;
-        // If the member has stopped, the scan may have ended early, and the hash is wrong.
+        // If the member has stopped, the scan may have been cut short, and the hash is wrong.
         if self.shutdown.has_stopped() { Err(Error::Stopped) } else { Ok(hashed.into()) }
     }
 
-    /// Reports the connection to each member, whenever one may have changed. Does not return.
+    /// Reports each member's connection state to `upkeep`, whenever a connection may have changed.
+    /// Never returns.
     async fn report_connections(&self) {
         let report = || {
             for &peer in self.latest.peek(|state| Arc::clone(&state.members)).current.keys() {
@@ -214,8 +219,9 @@ impl UpkeepTasks {
     }
 }
 
-/// The hash for the periodic check. If the heads differ from the history, it is inverted, so that
-/// this member differs from the others and gets the alarm CORRUPT.
+/// Computes the hash for the periodic corruption check. If the index of current keys disagrees with
+/// the history, the hash is inverted, so that this member differs from the others and gets the
+/// CORRUPT alarm.
 fn audited_hash(state: &Published, at: Revision) -> Result<Result<HashKvResponse, Refusal>, Fault> {
     let mut hashed = legacy_hash_kv(state, at)?;
     if let Ok(hashed) = &mut hashed

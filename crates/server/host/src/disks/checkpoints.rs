@@ -1,6 +1,9 @@
-//! Stores the leader's state in the journal, and fetches it for a member that is behind.
+//! Stores and fetches checkpoints, for clusters that keep their log in an external database (the
+//! journal).
 //!
-//! Each checkpoint has a connection of its own, so that appends do not wait for its pieces.
+//! A checkpoint is a copy of the leader's state in that database. It allows the journal to be
+//! trimmed, and a member that is too far behind starts from it. Each checkpoint uses its own
+//! connection, so that appends do not wait behind its chunks.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,7 +33,7 @@ use crate::shutdown::Shutdown;
 /// Stores and fetches checkpoints.
 pub(crate) struct CheckpointTransfers {
     pub(crate) open: OpenJournal,
-    /// The size of the journal's entries up to which no checkpoint is stored.
+    /// No checkpoint is stored until the journal's entries exceed this size.
     pub(crate) bytes_min: u64,
     pub(crate) election_timeout: Duration,
     pub(crate) health: Arc<JournalHealth>,
@@ -42,11 +45,13 @@ pub(crate) struct CheckpointTransfers {
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) runtime: Runtime,
+    /// Set when a checkpoint is due, to the fence that proves this leader's right to write.
     pub(crate) to_store: LatestRequest<Fence>,
+    /// Set when consensus needs a checkpoint to catch up.
     pub(crate) to_fetch: LatestRequest<Checkpoint>,
 }
 
-/// The newest request for some work.
+/// A single-slot mailbox: a new request replaces one that has not been taken yet.
 pub(crate) struct LatestRequest<T> {
     request: Mutex<Option<T>>,
     arrived: Notify,
@@ -83,7 +88,8 @@ enum CheckpointFetchError {
 }
 
 impl CheckpointTransfers {
-    /// Requests a checkpoint if the head after an append of this member shows that one is due.
+    /// Requests a checkpoint if one is due, given the journal `head` that this leader's append
+    /// returned.
     pub(crate) fn note_append(&self, fence: Fence, head: &Head) {
         let is_due =
             || self.latest.peek(|state| StateSummary::of(state)).is_due(head, self.bytes_min);
@@ -92,7 +98,8 @@ impl CheckpointTransfers {
         }
     }
 
-    /// Fetches checkpoints until the member stops. No file is in use afterwards.
+    /// Fetches the requested checkpoints until the member stops. No file is in use after this
+    /// returns.
     pub(crate) async fn run_fetcher(self: Arc<Self>) {
         let mut last_error = None;
         while let Some(checkpoint) = self.shutdown.unless_stopped(self.to_fetch.next()).await {
@@ -110,7 +117,7 @@ impl CheckpointTransfers {
         }
     }
 
-    /// Makes a call as the leader; `None` if the member has stopped meanwhile.
+    /// Writes to the journal as the leader. Returns `None` if the member has stopped meanwhile.
     pub(crate) async fn write(
         self: &Arc<Self>,
         fence: Fence,
@@ -120,19 +127,20 @@ impl CheckpointTransfers {
         Some(written.inspect(|head| self.health.note_head(*head)))
     }
 
-    /// Stores the published state as pieces; `None` if the member has stopped meanwhile.
+    /// Stores the published state in the journal, in chunks. Returns `None` if the member has
+    /// stopped meanwhile.
     pub(crate) async fn store(self: &Arc<Self>, fence: Fence) -> Option<Result<Checkpoint, Error>> {
         self.run_blocking(move |this| this.as_leader(fence, |journal| this.store_chunks(journal)))
             .await
     }
 
-    /// Counts and logs a checkpoint that has replaced the entries.
+    /// Counts and logs a checkpoint after the journal was trimmed up to it.
     pub(crate) fn record_stored(&self, checkpoint: &Checkpoint, took: Duration) {
         self.metrics.journal.checkpoints.add(1);
         log_checkpoint(checkpoint, took, "stored a checkpoint, and trimmed the journal");
     }
 
-    /// Runs work on a thread for blocking calls; `None` if the member has stopped meanwhile.
+    /// Runs `work` on a blocking thread. Returns `None` if the member has stopped meanwhile.
     async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
@@ -143,7 +151,8 @@ impl CheckpointTransfers {
         done.filter(|_| !self.shutdown.has_stopped())
     }
 
-    /// Makes calls. They end early, as fenced, if this member does not lead.
+    /// Runs `calls` on a new connection. They fail early with `Error::Fenced` if this member is not
+    /// the leader of the fence's term.
     fn as_leader<T>(
         &self,
         fence: Fence,
@@ -170,7 +179,8 @@ impl CheckpointTransfers {
         })
     }
 
-    /// Reads a checkpoint into the spool, and offers it to the node.
+    /// Downloads a checkpoint into the snapshot directory, and passes it to the node as a received
+    /// snapshot.
     fn fetch(&self, checkpoint: Checkpoint) -> Result<(), CheckpointFetchError> {
         let (began, always) = (Instant::now(), || true);
         let mut journal = self.connect(&always);
@@ -194,7 +204,8 @@ impl CheckpointTransfers {
         Ok(())
     }
 
-    /// Reports a fault, unless pieces are missing because the leader has stored a newer checkpoint.
+    /// Reports a fault in reading a checkpoint, unless its chunks are missing only because the
+    /// leader has stored a newer one.
     fn report_read_fault(
         &self,
         journal: &mut dyn Journal,

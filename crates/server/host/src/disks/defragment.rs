@@ -1,4 +1,4 @@
-//! Returning the space of dropped history to the file system, when an operator asks for it.
+//! Implements the Defragment RPC, which returns the space of compacted history to the file system.
 
 use std::sync::Arc;
 
@@ -11,12 +11,12 @@ use crate::error::Error;
 use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
-/// How a defragmentation ended.
+/// The outcome of a defragmentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defragmented {
-    /// The engine's files hold little more than what is stored.
+    /// The engine's files hold little more than the live data.
     Done,
-    /// The disk has no room for new copies of the files. Nothing has changed.
+    /// The disk has no space for new copies of the files. Nothing has changed.
     DiskFull,
 }
 
@@ -32,8 +32,8 @@ pub(crate) struct Defragmenter {
 }
 
 impl Defragmenter {
-    /// Waits until the running compaction has dropped its versions, then has the engine return
-    /// their space. Calls run one after the other, so that they never occupy more than one thread.
+    /// Waits for the running compaction to finish, then has the engine release the freed space.
+    /// Concurrent calls are serialized, so that they never occupy more than one thread.
     pub(crate) async fn defragment(&self) -> Result<Defragmented, Error> {
         let mut published = self.latest.watch_published();
         let guard = Arc::clone(&self.lock).lock_owned().await;
@@ -44,12 +44,13 @@ impl Defragmenter {
             return Err(Error::Stopped);
         }
         drop(awaited);
-        // The hash of the compaction reads the former files, so the engine could not remove them.
+        // The scan that computes the compaction's hash keeps the old files open, so the engine
+        // could not remove them yet.
         self.hashes.wait_until_idle().await;
         let stores = Arc::clone(&self.stores);
         let defragmenting = self.runtime.spawn_blocking(move || {
-            // The defragmentation continues if the caller gives up. The next call waits for its
-            // end.
+            // The defragmentation continues if the caller is cancelled. This thread holds the lock,
+            // so that the next call waits for it.
             let _guard = guard;
             stores.with(|open| open.backend.defragment())
         });

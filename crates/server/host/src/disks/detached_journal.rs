@@ -1,4 +1,5 @@
-//! A connection to the journal whose calls end when the member stops.
+//! A connection to the journal (the log in an external database) whose blocking calls are abandoned
+//! when the member stops.
 
 use std::sync::{Arc, mpsc};
 use std::thread::Builder;
@@ -14,26 +15,27 @@ use units::{ClusterId, Index, NodeId, Term};
 use crate::monitoring::Metrics;
 use crate::shutdown::Shutdown;
 
-/// Makes a connection to the journal.
+/// A function that opens a connection to the journal.
 pub type OpenJournal = Arc<dyn Fn() -> Box<dyn Journal> + Send + Sync>;
 
 type JournalOperation = Box<dyn FnOnce(&mut dyn Journal) + Send>;
 
-/// Makes each call on a thread of its own, which has nothing but the connection. A member that
-/// stops waits for the caller, because that has a view of the engine or a file in the spool. It
-/// does not wait for a call that the database does not answer.
+/// Forwards each call to a detached thread that owns only the connection.
+///
+/// Shutdown has to wait for the caller, which holds an engine view or a snapshot file. The detached
+/// thread lets the caller return without waiting for an unresponsive database.
 pub(super) struct DetachedJournal<'a> {
-    /// The thread closes the connection when this is dropped.
+    /// The thread closes the connection when this sender is dropped.
     calls: mpsc::Sender<JournalOperation>,
     metrics: &'a Metrics,
     shutdown: &'a Shutdown,
     runtime: &'a Runtime,
-    /// Calls fail once this returns false.
+    /// New calls fail once this function returns `false`.
     is_needed: &'a (dyn Fn() -> bool + Sync),
 }
 
 impl<'a> DetachedJournal<'a> {
-    /// Starts the thread. The result must be used on a thread for blocking calls.
+    /// Starts the thread. The returned journal blocks, so it must be used on a blocking thread.
     pub(super) fn new(
         open: OpenJournal,
         metrics: &'a Metrics,
@@ -46,7 +48,7 @@ impl<'a> DetachedJournal<'a> {
             let mut journal = open();
             queued.into_iter().for_each(|call| call(&mut *journal));
         };
-        // Without the thread, the channel is closed, and each call fails.
+        // If the thread cannot be spawned, the channel is closed and every call fails.
         drop(Builder::new().name("checkpoint".into()).spawn(run));
         Self { calls, metrics, shutdown, runtime, is_needed }
     }

@@ -1,13 +1,15 @@
-//! Syncs the engine in the background.
+//! Syncs the storage engine in the background.
 //!
-//! A crash loses what the engine had not synced, and the member applies it again from the log. The
-//! time between two syncs therefore decides only how much of the log is kept, and how much a start
-//! applies again.
+//! A crash loses what the engine had not synced, and the member reapplies it from the log. The time
+//! between two syncs therefore decides only how much of the log is retained, and how much is
+//! replayed at startup.
 //!
 //! A sync writes several files, however little has changed. A member with a durable log therefore
-//! puts it off while it has applied only a few writes of keys and leases. It raises the high-water
-//! mark instead, so that a start still notices a stale log. The only voter's engine is the only
-//! second copy of its writes, so it makes an incremental sync in each interval meanwhile.
+//! defers it while it has applied only a few *routine writes*, which change only keys and leases.
+//! Meanwhile it raises the *high-water mark*, a log index stored next to the engine, so that
+//! startup can still detect a log that was rolled back. In a cluster with one voter, the engine is
+//! the only other copy of the log's writes, so that voter does an incremental sync in every
+//! interval.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,25 +28,27 @@ use crate::latest::LatestState;
 use crate::queues::WorkQueues;
 use crate::shutdown::Shutdown;
 
-/// The longest time for which a quiet member puts off a sync of its engine. etcd's alert rule for
-/// slow commits needs one in five minutes.
+/// The longest time for which a member with few writes defers an engine sync. etcd's alert rule for
+/// slow commits needs at least one sample every five minutes.
 pub const SYNC_GAP_MAX: Duration = Duration::from_secs(240);
 
-/// The least time between two syncs that are due because much was applied. More frequent syncs
-/// would make many small files on a busy member, which the engine would merge again and again.
+/// The minimum time between two syncs that the write volume triggers. More frequent syncs would
+/// create many small files on a busy member, which the engine would have to merge repeatedly.
 const EARLY_SYNC_GAP_MIN: Duration = Duration::from_secs(1);
 
-/// How soon entries other than routine writes are synced, however long the interval is. Routine
-/// writes reach the high-water mark as soon.
+/// Entries other than routine writes are synced within this time, however long the sync interval
+/// is. The high-water mark covers routine writes within the same time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A sync is put off for at most so many intervals, which are [`SYNC_GAP_MAX`] with the usual one.
+/// A sync is deferred for at most this many intervals. With the default interval, that equals
+/// [`SYNC_GAP_MAX`].
 const DEFERRED_INTERVALS_MAX: u32 = 48;
 
-/// A sync is put off only below these bytes of entries. A start applies them in milliseconds.
+/// A sync is deferred only while the unsynced entries are smaller than this. Startup replays that
+/// much in milliseconds.
 const DEFERRED_BYTES_MAX: u64 = 256 << 10;
 
-/// Syncs the engine regularly, and early if the log could be trimmed by a step afterwards.
+/// Syncs the engine periodically, and early when enough was applied to trim the log by one step.
 pub(crate) struct EngineSync {
     pub(crate) catch_up_bytes_max: u64,
     pub(crate) high_water_mark: Option<HighWaterMark>,
@@ -55,19 +59,20 @@ pub(crate) struct EngineSync {
     pub(crate) trim: TrimPolicy,
     /// The applied index that was last reported as durable.
     pub(crate) durable_index: AtomicU64,
-    /// The applied index of the last sync that `--snapshot-count` has caused.
+    /// The applied index at the last sync that `--snapshot-count` triggered.
     pub(crate) snapshot_index: AtomicU64,
-    /// The bytes of the entries that were applied since the last sync began.
+    /// The bytes of entries applied since the last sync started.
     pub(crate) unsynced_bytes: AtomicU64,
-    /// The index of the newest applied entry that is no [`RoutineWrite`]. Such an entry can change
-    /// what a member reads before it applies its log.
+    /// The index of the last applied entry that is not a [`RoutineWrite`]. Such an entry can change
+    /// state that a member reads at startup, before it replays its log.
     pub(crate) non_routine_index: AtomicU64,
 }
 
 impl EngineSync {
-    /// The thread that syncs the engine until the member stops, and once more then.
+    /// Syncs the engine until the member stops, and a last time after a clean stop. Runs on its own
+    /// thread.
     pub(crate) fn run(&self, every: Duration) -> Result<(), StopReason> {
-        // A former process may have written data without syncing it, so nothing is known to be
+        // A previous process may have written data without syncing it, so nothing is known to be
         // durable yet.
         let mut durable = None;
         let mut has_space = self.sync(&mut durable)?;
@@ -75,9 +80,9 @@ impl EngineSync {
         let is_due = || self.is_due(self.latest.peek(|state| state.applied.index));
         let (step, mut waited) = (every.min(CHECK_INTERVAL), Duration::ZERO);
         let deferred = every.saturating_mul(DEFERRED_INTERVALS_MAX).min(SYNC_GAP_MAX).max(every);
-        // The applied index of the last incremental sync, and `waited` at that time.
+        // The applied index at the last incremental sync, and the value of `waited` at that time.
         let (mut incremental_index, mut incremental_at) = (Index(0), Duration::ZERO);
-        // If the disk was full, only the time counts.
+        // After a sync has found the disk full, retry once per step, and ignore early triggers.
         while pause.wait(if has_space { gap } else { step })
             && (!has_space || pause.wait_until(step - gap, is_due))
         {
@@ -90,7 +95,8 @@ impl EngineSync {
                 (has_space, incremental_at) =
                     (self.sync_if_only_voter(&mut incremental_index)?, waited);
             }
-            // Applied entries are committed, and synced in this member's log.
+            // The mark may be raised to the applied index, because applied entries are committed,
+            // and synced in this member's log.
             let applied = self.latest.peek(|state| state.applied.index);
             let is_covered = has_space && waited.is_zero() || Some(applied) <= durable;
             if let Some(mark) = self.high_water_mark.as_ref().filter(|_| !is_covered) {
@@ -103,8 +109,10 @@ impl EngineSync {
         Ok(())
     }
 
-    /// If the member has failed, its engine is not used any more. An expiry and a loss are no
-    /// faults of the engine, and after a loss it may have the only copy of acknowledged writes.
+    /// Whether to sync a last time as the member stops. After a failure, the engine is not touched
+    /// again. The exceptions, if the next start reuses the engine, are a removal and a journal that
+    /// has lost entries: neither is an engine fault, and after such a loss the engine may hold the
+    /// only copy of acknowledged writes.
     fn should_sync_on_stop(&self) -> bool {
         let reason = self.shutdown.watch_reason().borrow().clone();
         reason.is_none_or(|reason| {
@@ -114,7 +122,8 @@ impl EngineSync {
         })
     }
 
-    /// Counts entries that were applied, because many bytes make a sync due.
+    /// Records the size of applied entries, and the last one that is not a routine write. Both can
+    /// trigger a sync.
     pub(crate) fn note_applied(&self, entries: &[Entry]) {
         let bytes = entries.iter().map(|entry| entry.data.len() as u64).sum();
         self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -135,7 +144,7 @@ impl EngineSync {
             && self.unsynced_bytes.load(Ordering::Relaxed) < DEFERRED_BYTES_MAX
     }
 
-    /// Whether a start would find an entry that is no routine write only in the log.
+    /// Whether an applied entry other than a routine write is durable only in the log.
     fn has_unsynced_non_routine(&self) -> bool {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         self.latest.policy.restarts_from_log
@@ -152,7 +161,8 @@ impl EngineSync {
         entries >= self.trim.step_entries
     }
 
-    /// Syncs the only voter's engine incrementally. Returns whether the disk had room.
+    /// Syncs the engine incrementally if this cluster has a single voter. Returns `false` if the
+    /// disk is full.
     fn sync_if_only_voter(&self, incremental_index: &mut Index) -> Result<bool, StopReason> {
         let (index, voters) =
             self.latest.peek(|state| (state.applied.index, state.conf_state.voters.len()));
@@ -168,18 +178,19 @@ impl EngineSync {
         Ok(true)
     }
 
-    /// The approximate size of a snapshot. A peer that lacks more log is better off with one.
+    /// Returns the approximate size of a snapshot. A peer that is more bytes of log behind catches
+    /// up faster with a snapshot.
     fn snapshot_bytes(&self) -> u64 {
         let records = self.latest.peek(|state| state.size());
         let sends_files = self.stores.with(|open| open.backend.image_format()).flatten().is_some();
         if sends_files { records.min(self.stores.stats().live_bytes) } else { records }
     }
 
-    /// Syncs the engine, unless everything that is applied is known to be durable. Returns whether
-    /// the disk had room. If not, the log keeps the entries.
+    /// Syncs the engine, unless all applied entries are known to be durable. Returns `false` if the
+    /// disk is full, in which case the log retains the entries.
     fn sync(&self, durable: &mut Option<Index>) -> Result<bool, StopReason> {
         self.unsynced_bytes.store(0, Ordering::Relaxed);
-        // The engine has written everything that is published.
+        // Everything that is published has been written to the engine, so the sync covers it.
         let index = self.latest.published().applied.index;
         if Some(index) > *durable {
             match self.stores.sync() {
@@ -191,7 +202,8 @@ impl EngineSync {
                     self.queues.post(Event::Durable { index });
                     if self.is_snapshot_due(index) {
                         self.snapshot_index.store(index.0, Ordering::Relaxed);
-                        // The synced engine is the snapshot. Tools wait for etcd's line.
+                        // The synced engine serves as the snapshot. Tools wait for this etcd log
+                        // line.
                         info!("snapshot-index" = index.0, "saved snapshot to disk");
                     }
                 }
@@ -203,7 +215,8 @@ impl EngineSync {
     }
 }
 
-/// Raises the mark if the disk has room. A mark that is too low never refuses a start.
+/// Raises the high-water mark, unless the disk is full. Skipping it is safe, because a mark that is
+/// too low never prevents a start.
 pub(crate) fn raise_high_water_mark(mark: &HighWaterMark, index: Index) -> Result<(), StopReason> {
     match mark.raise(index.0).map_err(Fault::from) {
         Ok(()) | Err(Fault::Full { .. }) => Ok(()),

@@ -1,12 +1,14 @@
-//! Converts a snapshot of etcd into one that the node can install.
+//! Converts a snapshot sent by an etcd member of a mixed cluster into one that the node can
+//! install.
 //!
 //! ```text
-//!   header ──► position, raft configuration, v2 store ──┐
-//!   content ──► database file in the spool ─────────────┴──► records in the spool
+//!   header ──► position, Raft configuration, v2 store ──┐
+//!   content ──► temporary bbolt file ───────────────────┴──► sorted records, ready to install
 //! ```
 //!
-//! A second engine sorts the records. The member's own engine changes only when the node installs
-//! them, so a snapshot that is rejected changes nothing.
+//! The files are in the spool, the directory for received snapshots. A temporary engine sorts the
+//! records. The member's own engine changes only when the node installs them, so a rejected
+//! snapshot changes nothing.
 
 use std::fs;
 use std::io;
@@ -39,14 +41,14 @@ use crate::shutdown::Shutdown;
 /// The first byte of a frame that contains a `raftpb.Message`.
 const FRAME_VERSION: u8 = 1;
 
-/// From this cluster version on, etcd takes the members and the version from its database. Before,
-/// it takes them from the v2 store, and those in the database can be outdated.
+/// From this cluster version on, etcd reads the members and the cluster version from its database.
+/// Earlier versions read them from the v2 store, and the copies in the database can be outdated.
 const MEMBERS_IN_DATABASE: Version = Version { major: 3, minor: 6, patch: 0 };
 
-/// The name of the file in errors.
+/// How error messages refer to the database file.
 const FILE_NAME: &str = "the snapshot of etcd";
 
-/// Why a snapshot of etcd is not installed.
+/// Why a snapshot from etcd was rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EtcdSnapshotError {
     #[error("its database has applied entry {file}, but its message names the earlier {message}")]
@@ -84,18 +86,20 @@ pub(crate) struct EtcdSnapshotReceiver {
     pub(crate) version: Version,
 }
 
-/// What the message of a snapshot says.
+/// The parsed Raft message that accompanies a snapshot from etcd.
 struct EtcdSnapshotHeader {
-    /// The message without the v2 store, for the node.
+    /// The message re-encoded for the node, without the v2 store.
     frame: Bytes,
     marker: Marker,
     store: V2StoreSnapshot,
-    /// Whether `store` lacks the data of the v2 API, because that cannot be parsed.
+    /// Whether the v2 keys could not be parsed, so that `store` has only the members and the
+    /// version.
     is_v2_data_missing: bool,
 }
 
 impl EtcdSnapshotReceiver {
-    /// Stores a snapshot as records, on a thread that may block. Returns its header for the node.
+    /// Converts a snapshot and stores its records in the spool. Returns the header for the node,
+    /// and the ticket of the stored snapshot. This function blocks.
     pub(crate) fn receive(
         &self,
         from: NodeId,
@@ -110,7 +114,7 @@ impl EtcdSnapshotReceiver {
         let spare = || self.free_space.spare_bytes();
         let mut conversion = self.spool.begin_conversion()?;
         let path = conversion.store_original(source, &spare)?;
-        // The file and the engine are closed before their directory is removed.
+        // The block closes the file and the engine before their directory is removed.
         {
             let reader = open_database(&path)?;
             let file = self.buckets(&reader);
@@ -123,7 +127,8 @@ impl EtcdSnapshotReceiver {
                 fs::create_dir(&directory)?;
                 Ok((scratch.open)(&directory)?)
             };
-            // A fault of the file arrives as a text in the error of the spool.
+            // The spool reduces a fault in the database file to a string, so the original fault is
+            // saved here.
             let mut failure = None;
             let loaded = (!is_v2_data_missing).then(|| create_engine("engine")).transpose()?.map(
                 |create_engine| {
@@ -139,7 +144,9 @@ impl EtcdSnapshotReceiver {
                 Some(Err(fault)) if file.is_permanent_fault(&fault) => Some(fault.to_string()),
                 Some(loaded) => loaded.map(|()| None)?,
             };
-            // Without a snapshot, this member could never acknowledge an entry again.
+            // If the data is unusable, install only the membership, and mark the member as out of
+            // service. Rejecting the snapshot would leave it unable to ever acknowledge an entry
+            // again.
             if let Some(reason) = reason {
                 let reason = format!("whose snapshot it cannot use: {reason}");
                 stream_out_of_service(
@@ -155,7 +162,7 @@ impl EtcdSnapshotReceiver {
         Ok((frame, conversion.finish()?))
     }
 
-    /// The buckets of a file. Reading them fails once the member has stopped.
+    /// Returns the buckets of a database file. Reading them fails once the member has stopped.
     fn buckets<'a>(&'a self, reader: &'a BoltReader) -> DatabaseFile<'a> {
         let bucket = move |name: &str| -> Result<BucketRecords<'a>, Fault> {
             let records = reader.records(name.as_bytes()).map_err(conversion_fault)?;
@@ -170,7 +177,7 @@ impl EtcdSnapshotReceiver {
     }
 }
 
-/// Records whose fault is kept.
+/// Wraps a record source, and saves the fault that it returns.
 struct FaultRecordingSource<'a> {
     records: &'a mut dyn Records,
     failure: &'a mut Option<Fault>,
@@ -190,7 +197,7 @@ fn read_header(
 ) -> Result<EtcdSnapshotHeader, EtcdSnapshotError> {
     let wire = header.strip_prefix(ETCD_SNAPSHOT).ok_or(FrameError::Malformed)?;
     let whole = Bytes::from([&[FRAME_VERSION][..], wire].concat());
-    // This comes first, because it limits the memory that decoding takes.
+    // Decode the frame first, because `frame::decode` limits the memory that decoding may use.
     let (message, _) = frame::decode(from, to, &whole)?;
     let Body::Snapshot { marker } = &message.body else {
         return Err(FrameError::Invalid { what: "a snapshot with another message" }.into());
@@ -212,7 +219,8 @@ fn read_header(
     Ok(EtcdSnapshotHeader { frame, marker: marker.clone(), store, is_v2_data_missing })
 }
 
-/// Opens a file. Without the check of its buckets, any bbolt file would pass as an empty keyspace.
+/// Opens a bbolt file, and checks that it has etcd's buckets. Otherwise any bbolt file would pass
+/// as an empty keyspace.
 fn open_database(path: &Path) -> Result<BoltReader, EtcdSnapshotError> {
     let reader = BoltReader::open(path)?;
     let buckets = reader.buckets()?;
@@ -222,15 +230,17 @@ fn open_database(path: &Path) -> Result<BoltReader, EtcdSnapshotError> {
     }
 }
 
-/// Finds the members and the versions of the state, and checks that they fit the message.
+/// Reads the members and versions of the mixed cluster's state, and checks that they match the Raft
+/// message.
 fn read_open_state(
     file: &DatabaseFile<'_>,
     marker: &Marker,
     store: V2StoreSnapshot,
     open_version: Version,
 ) -> Result<MixedClusterState, EtcdSnapshotError> {
-    // A leader that has just restarted replays entries that its database contains. etcd would skip
-    // them, but this member would apply them twice. The leader's next snapshot is consistent.
+    // A leader that has just restarted replays entries that its database already contains, so its
+    // database can be ahead of its message. etcd would skip those entries, but this member would
+    // apply them twice. Reject the snapshot: the leader's next one is consistent.
     let parse = |bytes: &[u8]| Some(Index(u64::from_be_bytes(bytes.try_into().ok()?)));
     let message = marker.position.index;
     if let Some(file) =
@@ -255,7 +265,7 @@ fn read_open_state(
     Ok(MixedClusterState { members, applied: marker.position, version, open_version, v2: store.v2 })
 }
 
-/// The raft configuration of these members, sorted like that of a decoded frame.
+/// Returns the Raft configuration of these members, sorted like that of a decoded frame.
 fn conf_state(members: &Members) -> ConfState {
     let ids = members.current.keys().copied().filter(|id| !members.removed.contains(id));
     let (learners, voters) = ids.partition(|id| members.current[id].is_learner);

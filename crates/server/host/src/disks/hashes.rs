@@ -1,12 +1,13 @@
-//! Hashes of the keyspace at revisions to which it was compacted.
+//! Computes and caches the keyspace hash at each compaction, for HashKV and corruption checks.
 //!
-//! A compaction drops versions that a hash of its revision covers. The same question would get
-//! another answer afterwards, and members that compact at different times would seem to differ. As
-//! in etcd, a compaction therefore leaves the hash of the keyspace as it was before.
-//! The member answers with it until the process ends.
+//! A compaction drops versions that the hash at its revision covers. The same HashKV request would
+//! get a different result afterwards, and members that compact at different times would seem to
+//! diverge. As in etcd, each compaction therefore saves the hash of the keyspace as it was before.
+//! The member serves that hash until the process exits.
 //!
-//! That hash reads the whole store. A large store gets one only if some voter may compare it.
-//! Otherwise the member responds like an etcd that has restarted since the compaction.
+//! Computing the hash reads the whole store, so a large store is hashed only if some voter may
+//! compare the result. Otherwise the member responds like an etcd that has restarted since the
+//! compaction.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +28,11 @@ use crate::peers::PeerNetwork;
 use crate::policy::ClusterPolicy;
 use crate::shutdown::{Shutdown, catch_panic};
 
-/// A store up to this size is hashed in any case. That costs little, and clients
-/// that ask for the hash of a compacted revision get etcd's response.
+/// A store up to this size is always hashed. That is cheap, and clients that request the hash of a
+/// compacted revision get the same response as from etcd.
 const ALWAYS_HASHED_BYTES: u64 = 16 << 20;
 
-/// A hash of a member's keyspace. Equal members have equal hashes for the same revisions.
+/// A hash of a member's keyspace. Consistent members have equal hashes for the same revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyspaceHash {
     /// The hash.
@@ -51,15 +52,16 @@ impl KeyspaceHash {
     }
 }
 
-/// Hashes by revision. A hash that is still being computed has an entry without a value.
+/// The hashes of recent compactions. A hash that is still being computed has an entry without a
+/// value.
 pub(crate) struct CompactionHashes {
     by_revision: Mutex<BTreeMap<Revision, PendingHash>>,
-    /// Held while a hash is computed. A stop waits for it.
+    /// Held while a hash is being computed. Shutdown waits for it.
     hashing: Arc<Semaphore>,
-    /// Whether a call waits for that computation.
+    /// Whether a caller is waiting for the running computation, which raises its priority.
     is_awaited: Arc<AtomicBool>,
     pub(crate) pace: Arc<Pace>,
-    /// Is notified when a compaction needs no hash.
+    /// Notified when a compaction is not hashed. This starts a scrub.
     pub(super) skipped: Arc<Notify>,
     checks: Checks,
     peers: Arc<PeerNetwork>,
@@ -82,7 +84,7 @@ impl CompactionHashes {
         Self { by_revision, hashing, is_awaited, pace, skipped, checks, peers, shutdown, runtime }
     }
 
-    /// Lets the running computation come before work that nothing waits for.
+    /// Gives the running computation priority over other background work.
     pub(crate) fn raise_priority(&self) {
         self.is_awaited.store(true, Ordering::Relaxed);
     }
@@ -100,7 +102,8 @@ impl CompactionHashes {
         self.by_revision.lock().clear();
     }
 
-    /// The hash that the compaction to this revision has left. Waits if it is being computed.
+    /// Returns the hash saved by the compaction to revision `at`. If it is still being computed,
+    /// raises its priority and waits.
     pub(crate) async fn find(&self, at: Revision) -> Option<Hashed> {
         if self.pending(at)?.borrow().is_none() {
             self.raise_priority();
@@ -108,8 +111,8 @@ impl CompactionHashes {
         self.wait_for_hash(at).await
     }
 
-    /// The same hash, for a caller that is not in a hurry. The future does not keep the member
-    /// alive.
+    /// Like [`find`](Self::find), but does not raise the priority. The future does not keep the
+    /// member alive.
     pub(crate) fn wait_for_hash(
         &self,
         at: Revision,
@@ -117,7 +120,7 @@ impl CompactionHashes {
         let pending = self.pending(at);
         async move {
             let mut pending = pending?;
-            // An error means that the computation was given up.
+            // An error means that the computation was abandoned.
             let hash = pending.wait_for(Option::is_some).await.ok()?;
             *hash
         }
@@ -127,34 +130,34 @@ impl CompactionHashes {
         self.by_revision.lock().get(&at).cloned()
     }
 
-    /// Waits for the running computation, if there is one. It keeps files open that a
-    /// defragmentation has replaced.
+    /// Waits for the running computation, if there is one. Its view keeps open the files that a
+    /// defragmentation replaces.
     pub(crate) async fn wait_until_idle(&self) {
         self.raise_priority();
         drop(self.hashing.acquire().await);
     }
 
-    /// Waits for the running computation. The member must have ended before, so that no other one
-    /// begins.
+    /// Waits for the running computation. The member must have stopped, so that no new one starts.
     pub(crate) async fn close(&self) {
         debug_assert!(self.shutdown.has_stopped(), "hashing is closed while the member runs");
         self.wait_until_idle().await;
         self.hashing.close();
     }
 
-    /// Begins to hash the keyspace as it was before the compaction that `published` has scheduled.
-    /// The compaction before it went to `previous`, and is finished. Returns whether it has begun.
+    /// Starts hashing the keyspace as it was before the compaction that `published` has scheduled.
+    /// `previous` is the revision of the preceding compaction, which has finished. Returns whether
+    /// hashing has started.
     pub(crate) fn hash_compaction(&self, published: &Published, previous: Revision) -> bool {
         let Ok(permit) = Arc::clone(&self.hashing).try_acquire_owned() else {
-            // The hash of the previous compaction takes longer than the time between two
-            // compactions. Members then compare other revisions.
+            // The previous compaction's hash is still being computed, so skip this one. Members
+            // then compare other revisions.
             return false;
         };
         let is_awaited = Arc::clone(&self.is_awaited);
         is_awaited.store(false, Ordering::Relaxed);
         let (hash, pending) = watch::channel(None);
-        // This entry exists before the compaction drops versions. A question for its revision then
-        // waits for the hash, and does not read the changed keyspace.
+        // Insert the entry before the compaction drops any version. A request for this revision
+        // then waits for the hash, instead of reading the changed keyspace.
         self.insert(published.snapshot.compacted(), pending);
         let shutdown = Arc::clone(&self.shutdown);
         let stopping = Arc::clone(&shutdown);
@@ -173,19 +176,20 @@ impl CompactionHashes {
             let hashed = catch_panic(|| {
                 read::hash_compaction(&published, previous).map_err(StopReason::Engine)
             });
-            // The view is dropped before the permit, because `idle` waits for the permit until no
-            // old files are open.
+            // Drop the view before the permit: `wait_until_idle` takes a free permit to mean that
+            // no old files are open.
             drop(published);
-            // If the member has ended, the scan may have stopped early, and the hash is wrong.
+            // If the member has stopped, the scan may have been cut short, and the hash is wrong.
             if !shutdown.has_stopped() {
                 match hashed {
                     Ok(Ok(hashed)) => {
-                        // A client that receives this hash may compact again at once, and that
-                        // compaction needs the permit.
+                        // Release the permit first. A client that receives this hash may compact
+                        // again immediately, and that compaction needs the permit.
                         drop(permit);
                         hash.send_replace(Some(Hashed::from(hashed)));
                     }
-                    // The revision was compacted just now, so it can be read.
+                    // Not expected: the compaction has only just been scheduled, so its revision is
+                    // readable.
                     Ok(Err(refusal)) => {
                         tracing::warn!("error" = %refusal, "failed to hash a compaction")
                     }
@@ -196,8 +200,9 @@ impl CompactionHashes {
         true
     }
 
-    /// Whether a compaction of this state needs a hash. The leader's flags enable the check, and
-    /// any voter can become the leader. A voter whose flags are unknown counts as checking.
+    /// Whether a compaction of this state must be hashed. The leader's flags enable the hash check,
+    /// and any voter can become the leader. A voter whose flags are unknown is assumed to enable
+    /// it.
     fn is_needed(&self, state: &Published) -> impl Future<Output = bool> + use<> {
         let is_always_needed = self.checks.compactions.is_some()
             || state.size() <= ALWAYS_HASHED_BYTES

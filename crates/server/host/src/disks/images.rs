@@ -1,9 +1,10 @@
-//! Snapshots that consist of an engine's image. Members with equal engines use them instead of
-//! records, so that the receiver writes the data once, while it arrives.
+//! Sends and receives snapshots as *images*, which are copies of the engine's files. Members with
+//! the same engine use images instead of key-value records, so that the receiver writes the data
+//! only once, as it arrives.
 //!
 //! ```text
 //!   header    "\0image" · format · 0 · size u64 LE · the node's header
-//!   content   as for records, with one record for each chunk of the image
+//!   content   the encoding of a record snapshot, with one record for each chunk of the image
 //! ```
 
 use std::sync::Arc;
@@ -22,12 +23,13 @@ use transport::{Source, UnreadableSnapshot};
 use super::SharedStores;
 use super::space::FreeSpace;
 
-/// No frame begins with these bytes.
+/// Marks the header of an image. No Raft frame begins with these bytes.
 const MAGIC: &[u8] = b"\0image";
 
+/// The pseudo-table of the records that carry the image's chunks.
 const CHUNKS: Table = Table { id: 0, name: "image" };
 
-/// How long new transfers use records after an image has failed. This covers many retries.
+/// How long new transfers fall back to records after an image has failed. This covers many retries.
 const FALLBACK_TIME: Duration = Duration::from_secs(600);
 
 /// Sends and receives images.
@@ -35,8 +37,8 @@ pub(crate) struct ImageSnapshots {
     pub(crate) free_space: Arc<FreeSpace>,
     pub(crate) spool: Arc<Spool>,
     pub(crate) stores: Arc<SharedStores>,
-    /// When an image last failed. Records leave out the unused parts of files, so they may still
-    /// succeed.
+    /// When an image transfer last failed. A record snapshot may still succeed, because it skips
+    /// the unused regions of the files.
     pub(crate) failed_at: Mutex<Option<Instant>>,
 }
 
@@ -45,13 +47,15 @@ impl ImageSnapshots {
         header.starts_with(MAGIC)
     }
 
-    /// The format of the images that this member sends and accepts.
+    /// Returns the image format that this member sends and accepts; `None` if the engine has none,
+    /// or if an image has failed recently.
     pub(crate) fn format(&self) -> Option<&'static str> {
         let format = self.stores.with(|open| open.backend.image_format())?;
         format.filter(|_| self.failed_at.lock().is_none_or(|at| at.elapsed() >= FALLBACK_TIME))
     }
 
-    /// The header and the content of a state's image, if it has the format that a peer accepts.
+    /// Returns the header and content of an image of `state`; `None` if this member cannot produce
+    /// the format that the peer accepts.
     pub(crate) fn export(
         self: &Arc<Self>,
         state: &Published,
@@ -64,7 +68,8 @@ impl ImageSnapshots {
         Some((header.into(), Box::new(ImageChunks { reader, images: Arc::clone(self) })))
     }
 
-    /// Verifies an image, and stores it next to the engine's content. Returns the node's header.
+    /// Verifies an incoming image, and stores it next to the engine's current files. Returns the
+    /// header for the node, and the ticket of the stored snapshot.
     pub(crate) fn receive(
         &self,
         header: &Bytes,
@@ -91,7 +96,8 @@ impl ImageSnapshots {
         let mut chunks =
             SnapshotDecoder::new("the snapshot".into(), ChunkReader::new(source), &[CHUNKS]);
         let unreadable = |fault: Fault| match fault {
-            // A lost connection is no sign of damage.
+            // A lost connection also arrives as `Corrupt`. Report only its text, since no data is
+            // damaged.
             Fault::Corrupt { what, .. } => UnreadableSnapshot(what),
             fault => rejected(fault),
         };

@@ -1,5 +1,7 @@
-//! Measures the engine and the raft log. The engine's sizes are cached, because an engine may have
-//! to check all its files to compute them, and any client may ask for a member's status.
+//! Wrappers that record metrics for the engine and the Raft log.
+//!
+//! The engine's sizes are cached, because an engine may have to check all its files to compute
+//! them, and any client may request a member's status.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,7 +19,7 @@ use crate::monitoring::Metrics;
 /// How long cached sizes are used.
 const STATS_TTL: Duration = Duration::from_millis(100);
 
-/// An engine that is measured.
+/// An engine that records metrics and caches its sizes.
 pub(crate) struct MeteredEngine {
     engine: Arc<dyn Backend>,
     metrics: Arc<Metrics>,
@@ -41,7 +43,7 @@ impl MeteredEngine {
         Self { engine, metrics, cached: Mutex::default() }
     }
 
-    /// Makes the next call of `stats` read the sizes again.
+    /// Makes the next call of `stats` refresh the sizes.
     fn expire_stats(&self) {
         if let Some(cached) = &mut *self.cached.lock() {
             // The old sizes stay, so that other calls can return them while one call reads the new
@@ -99,7 +101,7 @@ impl Backend for MeteredEngine {
         let defragmented = self.engine.defragment();
         metrics.defragmenting.set(0);
         metrics.defragmentations.took(began.elapsed());
-        // The sizes are read here, because no call after this one may return the older ones.
+        // Refresh the cache now, because no call after a defragmentation may return the old sizes.
         *self.cached.lock() = Some(CachedStats::new(self.engine.stats()));
         defragmented
     }
@@ -127,7 +129,7 @@ impl Backend for MeteredEngine {
         if now < previous.valid_until {
             return previous.stats;
         }
-        // This call reads the sizes. Other calls return the older ones meanwhile.
+        // This call refreshes the sizes. Concurrent calls return the old ones meanwhile.
         let reading_until = now + STATS_TTL;
         previous.valid_until = reading_until;
         drop(cached);
@@ -142,7 +144,7 @@ impl Backend for MeteredEngine {
     }
 }
 
-/// A raft log whose writes are counted, and whose syncs the scheduler protects.
+/// A Raft log that records write metrics, and reports its sync latency to the background scheduler.
 pub(crate) struct MeteredLog {
     log: Box<dyn RaftLog>,
     metrics: Arc<Metrics>,
@@ -160,7 +162,8 @@ impl MeteredLog {
         Self { log, metrics, pace, free_space }
     }
 
-    /// Counts the write that an operation has caused, if it has caused one.
+    /// Records the cost of the disk write that the last operation caused, if any, and passes its
+    /// result through.
     fn record_write(&mut self, result: Result<(), raftlog::Fault>) -> Result<(), raftlog::Fault> {
         if let Some(cost) = self.log.last_write() {
             self.metrics.note_log_write(cost);

@@ -1,4 +1,7 @@
-//! The scheduler for background work, as the threads of a member share it.
+//! A thread-safe wrapper around the scheduler that throttles background work.
+//!
+//! Requests report their latency here. Background work, such as a snapshot or a hash, runs in time
+//! slices, and pauses between them for as long as the scheduler decides.
 
 use std::cell::Cell;
 use std::ops::DerefMut;
@@ -15,32 +18,34 @@ use scheduler::{LatencySignal, Pacer, Priority, Scheduler, TimeSlicer, Turn};
 use state::Published;
 use units::Time;
 
-/// The least time between two delays of one kind that the scheduler receives, in microseconds.
-/// Under a heavy load, most requests then take no lock.
+/// The minimum time between two latency samples of one kind, in microseconds. Under heavy load,
+/// most requests then take no lock.
 const SAMPLE_GAP_US: u64 = 500;
 
-/// A thread times one in so many short reads. The clock costs a notable part of such a read.
+/// A thread times one in this many short reads, because reading the clock is a significant share of
+/// their cost.
 const SHORT_READS_PER_SAMPLE: u32 = 32;
 
 thread_local! {
-    /// The short reads of this thread since it has timed one.
+    /// The number of short reads on this thread since the last timed one.
     static SHORT_READS_SINCE_SAMPLE: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Decides when the background work of a member runs, so that requests are not slowed much.
+/// Throttles a member's background work, so that it does not slow requests much.
 #[derive(Debug)]
 pub struct Pace {
     scheduler: Mutex<Scheduler>,
     origin: Instant,
-    /// For each signal, the microsecond from which the scheduler receives a delay again.
+    /// For each signal, the earliest time of the next latency sample, in microseconds since
+    /// `origin`.
     sample_at_us: [AtomicU64; LatencySignal::COUNT],
-    /// Whether a request without a measured delay was served since the last turn.
+    /// Whether a request with unmeasured latency was served since the last time slice was granted.
     has_requests: AtomicBool,
-    /// How many callers wait for the end of a compaction.
+    /// The number of callers that are waiting for a compaction to finish.
     compaction_waiters: AtomicUsize,
 }
 
-/// While this value exists, compactions come before work that nothing waits for.
+/// A guard that gives compactions priority over other background work while it exists.
 #[derive(Debug)]
 #[must_use]
 pub struct AwaitedCompaction<'a>(&'a AtomicUsize);
@@ -62,18 +67,19 @@ impl Pace {
         }
     }
 
-    /// Records that a caller waits for the end of a compaction.
+    /// Raises the priority of compactions until the guard is dropped, because the caller is waiting
+    /// for one.
     pub fn await_compaction(&self) -> AwaitedCompaction<'_> {
         self.compaction_waiters.fetch_add(1, Ordering::Relaxed);
         AwaitedCompaction(&self.compaction_waiters)
     }
 
-    /// Records the delay of a request.
+    /// Records the latency of a request.
     pub(crate) fn report_latency(&self, signal: LatencySignal, began: Instant, delay: Duration) {
         let now = Time(began.saturating_duration_since(self.origin)) + delay;
         let now_us = now.0.as_secs() * 1_000_000 + u64::from(now.0.subsec_micros());
         let sample_at_us = &self.sample_at_us[signal as usize];
-        // A request does not wait for the lock, because its holder may have a low priority.
+        // Skip the sample rather than wait for the lock, whose holder may be a low-priority thread.
         if now_us >= sample_at_us.load(Ordering::Relaxed)
             && let Some(mut scheduler) = self.scheduler.try_lock()
         {
@@ -82,15 +88,16 @@ impl Pace {
         }
     }
 
-    /// Records a request whose delay is not measured.
+    /// Records a request whose latency is not measured.
     pub(crate) fn note_request(&self) {
-        // Most calls only load, so the processors share the cache line.
+        // Load first, so that most calls do not write and the cache line stays shared between
+        // cores.
         if !self.has_requests.load(Ordering::Relaxed) {
             self.has_requests.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Runs a short read of a client. Only a sample of them looks at the clock.
+    /// Runs a client's short read. Only a sample of these reads is timed.
     pub(crate) fn run_short_read<T>(&self, read: impl FnOnce() -> T) -> T {
         self.note_request();
         let count = (SHORT_READS_SINCE_SAMPLE.get() + 1) % SHORT_READS_PER_SAMPLE;
@@ -103,8 +110,9 @@ impl Pace {
         result
     }
 
-    /// The same state, for a thread that reads all of it. Its scans rest between stretches.
-    /// `priority` is called after each stretch. If it returns `None`, the scan ends early.
+    /// Returns a throttled copy of the state, for a thread that scans all of it. Its scans pause
+    /// between time slices. `priority` is called after each slice; if it returns `None`, the scan
+    /// ends early.
     pub(crate) fn paced_state(
         self: &Arc<Self>,
         published: &Published,
@@ -119,14 +127,14 @@ impl Pace {
         }))
     }
 
-    /// The same state, for a long read that a client or a peer waits for. Its scans rest between
-    /// stretches, so they belong on a thread for blocking calls.
+    /// Returns a throttled copy of the state, for a long read that a client or peer is waiting for.
+    /// Its scans sleep between time slices, so they must run on a blocking thread.
     #[must_use]
     pub fn awaited_state(self: &Arc<Self>, published: &Published) -> Published {
         self.paced_state(published, || Some(Priority::Awaited))
     }
 
-    /// The same records, for a thread that sends them to a peer.
+    /// Returns a throttled source of `records`, for a thread that sends them to a peer.
     pub(crate) fn awaited_records(self: &Arc<Self>, records: Snapshot) -> Snapshot {
         Box::new(PacedRecords::new(records, Arc::clone(self)))
     }
@@ -158,11 +166,13 @@ impl Pacer for Pace {
     }
 }
 
+/// A view whose scans pause between time slices. `P` returns their current priority.
 struct PacedView<P> {
     view: Arc<dyn View>,
     pace: Arc<Pace>,
     priority: P,
-    /// A stretch continues in the next scan, because a read may consist of many short ones.
+    /// The current time slice. It carries over to the next scan, because one read may consist of
+    /// many short scans.
     time_slice: Mutex<TimeSlicer>,
 }
 
@@ -195,7 +205,8 @@ impl<P: Fn() -> Option<Priority> + Send + Sync> View for PacedView<P> {
     }
 }
 
-/// Records that a caller waits for. Their reader rests between stretches.
+/// A record source that pauses between time slices, at the priority of work that a caller is
+/// waiting for.
 pub(super) struct PacedRecords<R> {
     records: R,
     pace: Arc<Pace>,

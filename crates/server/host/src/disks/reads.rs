@@ -1,4 +1,5 @@
-//! Long reads, which run on threads for blocking calls.
+//! Runs long reads, such as ranges and hashes, on Tokio's blocking threads, and limits their
+//! concurrency.
 
 use std::sync::Arc;
 use std::thread;
@@ -14,28 +15,30 @@ use crate::error::Error;
 use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
-/// Long reads of clients that may run or wait for a thread. This many take some seconds.
+/// The maximum number of client reads that are running or queued. This many take a few seconds to
+/// serve.
 const WAITING_MAX: usize = 4_096;
 
-/// Runs long reads, and limits their number.
+/// Runs long reads on blocking threads, and limits their number.
 pub(crate) struct BlockingReads {
     latest: Arc<LatestState>,
     shutdown: Arc<Shutdown>,
     runtime: Runtime,
-    /// Permits for reads that run.
+    /// Permits for running reads.
     running_permits: Arc<Semaphore>,
-    /// The permit for the read of old changes for watchers. It is separate, so that watchers and
+    /// The permit for reading history for lagging watchers. It is separate, so that watchers and
     /// ranges do not wait for each other.
     watch_permit: Arc<Semaphore>,
-    /// Permits for reads of clients that run or wait.
+    /// Permits for client reads that are running or queued.
     client_permits: Semaphore,
-    /// Shared by the tasks that keep a view between their reads.
+    /// Read-locked by each task that holds an engine view between reads, so that `close` can wait
+    /// for them.
     views: RwLock<()>,
     running_max: usize,
 }
 
 impl BlockingReads {
-    /// Allows this many reads to run at once.
+    /// Creates a pool in which at most `running_max` reads run concurrently.
     pub(crate) fn new(
         running_max: usize,
         latest: Arc<LatestState>,
@@ -54,13 +57,14 @@ impl BlockingReads {
         }
     }
 
-    /// How many reads run.
+    /// Returns the number of running reads.
     pub(crate) fn running_permits(&self) -> usize {
         self.running_max.saturating_sub(self.running_permits.available_permits())
     }
 
-    /// Like [`read`](Self::read), for a client. It is refused if too many reads wait already.
-    /// `pace` learns how long it has waited for a processor, which does not depend on its size.
+    /// Like [`read`](Self::read), but fails with `TooManyRequests` if too many client reads are
+    /// queued. Reports to `pace` how long the read waited for a thread, which unlike its duration
+    /// does not depend on its size.
     pub(crate) async fn read_for_client<T: Send + 'static>(
         &self,
         pace: &Arc<Pace>,
@@ -70,13 +74,14 @@ impl BlockingReads {
         self.read_with(&self.running_permits, Some(Arc::clone(pace)), read).await
     }
 
-    /// Runs work that keeps a view between its reads; `None` if the member stops before its end.
+    /// Runs `work`, which holds an engine view between reads. Returns `None` if the member stops
+    /// first.
     pub(crate) async fn with_view<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let _guard = self.views.read().await;
         self.shutdown.unless_stopped(work).await
     }
 
-    /// Waits for a permit, then runs a read of the published state on a thread for blocking calls.
+    /// Waits for a permit, then runs `read` on the latest applied state, on a blocking thread.
     pub(crate) async fn read<T, F>(&self, read: F) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -85,7 +90,7 @@ impl BlockingReads {
         self.read_with(&self.running_permits, None, read).await
     }
 
-    /// Like [`read`](Self::read), for the changes that watchers need.
+    /// Like [`read`](Self::read), but uses the permit that is reserved for watchers.
     pub(crate) async fn read_for_watchers<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
@@ -100,12 +105,12 @@ impl BlockingReads {
         read: impl FnOnce(&Published) -> Result<T, Fault> + Send + 'static,
     ) -> Result<T, Error> {
         let permit = Arc::clone(permits).acquire_owned().await.map_err(|_| Error::Stopped)?;
-        // The member may have ended while this read waited. To run it would only delay the stop.
+        // The member may have stopped while this read was queued. Running it would only delay
+        // shutdown.
         if self.shutdown.has_stopped() {
             return Err(Error::Stopped);
         }
-        // The state is taken after the wait, because its view may keep old files of the engine
-        // open.
+        // Take the state only after the wait, because its view may keep obsolete engine files open.
         let published = self.latest.published();
         let timed = pace.map(|pace| (pace, Instant::now()));
         let read = self.runtime.spawn_blocking(move || {
@@ -113,8 +118,8 @@ impl BlockingReads {
                 pace.report_latency(LatencySignal::Range, began, began.elapsed());
             }
             let read = read(&published);
-            // A member that stops waits for all permits, and closes the engine then. The state
-            // keeps the engine open, so it is dropped before the permit.
+            // Shutdown waits for all permits and then closes the engine. The state keeps the engine
+            // open, so drop it before the permit.
             drop(published);
             drop(permit);
             read
@@ -126,12 +131,11 @@ impl BlockingReads {
         }
     }
 
-    /// Waits for the reads that run. The member must have ended before, so that no other read
-    /// begins.
+    /// Waits for the running reads. The member must have stopped, so that no new read starts.
     pub(crate) async fn close(&self) {
         debug_assert!(self.shutdown.has_stopped(), "reads are closed while the member runs");
         let all = u32::try_from(self.running_max).unwrap_or(u32::MAX);
-        // This fails if the member was stopped before, because the semaphore is closed then.
+        // An error means that an earlier call has already closed the semaphore.
         drop(self.running_permits.acquire_many(all).await);
         self.running_permits.close();
         drop(self.watch_permit.acquire().await);
@@ -140,7 +144,8 @@ impl BlockingReads {
     }
 }
 
-/// Runs `one` on a new thread while `other` runs, or afterwards if no thread can be started.
+/// Runs `one` on a new thread in parallel with `other`, and waits for both. If no thread can be
+/// spawned, `one` runs after `other`.
 pub fn join_parallel(one: &mut (dyn FnMut() + Send), other: &mut dyn FnMut()) {
     let has_run = thread::scope(|scope| {
         let started = thread::Builder::new().name("range".into()).spawn_scoped(scope, &mut *one);

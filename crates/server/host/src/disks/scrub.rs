@@ -13,13 +13,15 @@ use tracing::info;
 use super::{BlockingReads, CompactionHashes};
 use crate::error::Error;
 
-/// A scrub reads at most this much, so its cost does not grow with the store.
+/// The rate limit of a scrub, so that its load does not grow with the store.
 const BYTES_PER_SECOND: f64 = (2 << 20) as f64;
 
-/// Each step uses a new view, so that a scrub keeps no obsolete files.
+/// The bytes read in one step. Each step takes a new view, so that a scrub does not keep obsolete
+/// files open.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Scrubs after compactions that did not hash the store. Damage stops the member, as in any read.
+/// Scrubs the store after each compaction that did not hash it, since a hash reads all data anyway.
+/// Damage stops the member, as in any read.
 pub(crate) async fn run(hashes: Arc<CompactionHashes>, reads: Arc<BlockingReads>) {
     loop {
         hashes.skipped.notified().await;
@@ -43,8 +45,8 @@ async fn scrub_table(reads: &BlockingReads, table: Table) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the bytes that were read, and the last key if more may follow. The scan goes backward,
-/// because new revisions can arrive faster than it reads.
+/// Reads one step. Returns the number of bytes read, and the last key if more may follow. The scan
+/// goes backward, because new revisions can arrive faster than it reads.
 fn read_step(
     view: &dyn View,
     table: Table,

@@ -1,4 +1,8 @@
-//! The second engine, in which the copy of a repair is stored and verified.
+//! A temporary second engine for repairs.
+//!
+//! A repair replaces a member's damaged data with a copy from a peer. The copy is first stored and
+//! verified in this engine, so that the member's own engine changes only after the copy is known to
+//! be good.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,18 +25,19 @@ use super::SharedStores;
 use super::pace::{Pace, PacedRecords};
 use crate::error::{Error, StopReason};
 
-/// Chunks that may wait for the engine. With two, the network and the disk work at the same time.
+/// The maximum number of chunks queued for the engine. With two, network and disk I/O overlap.
 const CHUNKS_MAX: usize = 2;
 
-/// Opens the engine in a directory, or creates it there.
+/// A function that opens the engine in a directory, or creates it there.
 pub type OpenEngine = Arc<dyn Fn(&Path) -> Result<Arc<dyn Backend>, Fault> + Send + Sync>;
 
-/// Where and how a repair stores its copy.
+/// The location and kind of the temporary engine in which a repair stores the data that it copies
+/// from a peer.
 #[derive(Clone)]
 pub struct Scratch {
-    /// The directory of the copy. Each repair removes what it contains.
+    /// The directory of the temporary engine. Each repair deletes its contents.
     pub directory: PathBuf,
-    /// Creates an engine of the member's kind.
+    /// Creates an engine of the same kind as the member's.
     pub open: OpenEngine,
 }
 
@@ -64,26 +69,26 @@ impl fmt::Debug for Scratch {
     }
 }
 
-/// Holds at most one copy, from its first chunk until it is discarded.
+/// Holds at most one copy of a peer's data, from its first chunk until it is discarded.
 #[derive(Default)]
 pub(crate) struct SecondEngine {
     expected: Mutex<Option<ExpectedCopy>>,
-    /// Locked while a thread writes the copy.
+    /// The state machine over the received copy. Locked while a thread writes to it.
     copy: Arc<tokio::sync::Mutex<Option<Machine>>>,
 }
 
-/// The copy that this member has asked for.
+/// The copy that this member has requested.
 struct ExpectedCopy {
-    /// The sender and the header of its snapshot.
+    /// The peer that sends the copy, and the snapshot header that identifies it.
     origin: (NodeId, Bytes),
     scratch: Scratch,
-    /// An empty chunk ends the content.
+    /// The channel to the thread that stores the copy. An empty chunk marks the end.
     chunks: mpsc::WeakSender<Bytes>,
 }
 
 impl SecondEngine {
-    /// Begins [`upkeep::Task::ReceiveCopy`]. `spare` returns how many bytes can be written before
-    /// space is low.
+    /// Starts [`upkeep::Task::ReceiveCopy`]. `spare` returns how many bytes can be written before
+    /// disk space is low.
     pub(crate) fn receive<S: Fn() -> u64 + Send + 'static>(
         &self,
         origin: (NodeId, Bytes),
@@ -114,13 +119,14 @@ impl SecondEngine {
             Ok(TaskOutput::Copy(ReceivedCopy::of(machine.published())?))
         });
         async move {
-            // If this future is dropped, the channel closes, and the thread stops waiting for it.
+            // If this future is dropped, the channel closes, and the thread stops waiting for
+            // chunks.
             let _open = sender;
             stored.await
         }
     }
 
-    /// Stores a snapshot that the transport delivers, if it is the copy that this member awaits.
+    /// Stores a snapshot from the transport, if it is the copy that this member has requested.
     pub(crate) fn accept(
         &self,
         origin: &(NodeId, Bytes),
@@ -137,7 +143,7 @@ impl SecondEngine {
         Ok(())
     }
 
-    /// Carries out [`upkeep::Task::StoreChunk`].
+    /// Executes [`upkeep::Task::StoreChunk`].
     pub(crate) async fn store_chunk(&self, chunk: Bytes) -> Result<(), TaskError> {
         let chunks = self.chunk_sender(|_| true).ok_or(TaskError::NotArrived)?;
         chunks.send(chunk).await.map_err(|_| TaskError::NotArrived)
@@ -154,16 +160,16 @@ impl SecondEngine {
         run_blocking(move || replay(clock.now(), &mut copy, &stores, &to).map(drop)).await
     }
 
-    /// Replaces the content of the member's engine with the copy. Only the owner of the state
-    /// machine calls this, so `current` stays the applied position meanwhile. After an inner error,
-    /// nothing has changed.
+    /// Replaces the contents of the member's engine with the copy. Only the thread that owns the
+    /// state machine calls this, so `current` remains the applied position throughout. After an
+    /// inner error nothing has changed; an outer error is fatal.
     pub(crate) fn replace(
         &self,
         now: Time,
         stores: &SharedStores,
         current: &Marker,
     ) -> Result<Result<(), TaskError>, StopReason> {
-        // Only a member that stops holds the lock now.
+        // At this point, the lock is held only if the member is stopping.
         let Ok(mut copy) = self.copy.try_lock() else { return Ok(Err(Error::Stopped.into())) };
         let copy = match replay(now, &mut copy, stores, current) {
             Ok(copy) => copy,
@@ -176,9 +182,10 @@ impl SecondEngine {
         }
     }
 
-    /// Ends the arrival of the copy, and closes its engine. Returns where it is stored.
+    /// Stops receiving the copy, and closes its engine. Returns the engine's location, or `None` if
+    /// no copy was requested.
     pub(crate) async fn close(&self) -> Result<Option<Scratch>, TaskError> {
-        // This fails if the content has ended before.
+        // Send the end marker. An error means that the transfer has already ended.
         drop(self.store_chunk(Bytes::new()).await);
         let mut copy = Arc::clone(&self.copy).lock_owned().await;
         let Some(ExpectedCopy { scratch, .. }) = self.expected.lock().take() else {
@@ -192,7 +199,7 @@ impl SecondEngine {
         .await
     }
 
-    /// Carries out [`upkeep::Task::DiscardCopy`].
+    /// Executes [`upkeep::Task::DiscardCopy`].
     pub(crate) async fn discard(&self) -> Result<(), TaskError> {
         let Some(scratch) = self.close().await? else { return Ok(()) };
         run_blocking(move || Ok(scratch.remove()?)).await
@@ -219,7 +226,7 @@ fn replay<'a>(
     Ok(copy)
 }
 
-/// Starts work on a thread for blocking calls. A panic there fails only the repair.
+/// Starts `work` on a blocking thread. A panic there fails only the repair, not the member.
 fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, TaskError> + Send + 'static,
 ) -> impl Future<Output = Result<T, TaskError>> {
@@ -227,12 +234,12 @@ fn run_blocking<T: Send + 'static>(
     async move { work.await.map_err(thread_failure)? }
 }
 
-/// The error of a task that has panicked while it used the copy.
+/// Returns the error for a task that panicked while it used the copy.
 pub(crate) fn thread_failure(error: JoinError) -> TaskError {
     Fault::Io { doing: "using a copy".into(), error: error.to_string() }.into()
 }
 
-/// The chunks of a copy, for as long as the disk has room.
+/// Yields the received chunks of a copy, and ends early if disk space runs short.
 struct CopySource<S> {
     chunks: mpsc::Receiver<Bytes>,
     bytes: u64,
@@ -244,7 +251,7 @@ impl<S: Fn() -> u64 + Send> Source for CopySource<S> {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
         let chunk = self.chunks.blocking_recv().unwrap_or_default();
         self.bytes += chunk.len() as u64;
-        // The room that is left must be enough for the engine, which stores the records once more.
+        // The remaining space must hold the data once more, in the member's own engine.
         self.is_too_large = self.bytes > (self.spare)();
         Ok(Some(chunk).filter(|chunk| !chunk.is_empty() && !self.is_too_large))
     }
@@ -257,7 +264,8 @@ mod tests {
     use super::*;
     use crate::testing::config;
 
-    /// Offers the content of an empty engine to a member that awaits a copy from member 2.
+    /// Sends the contents of an empty engine from member `from` to a member that expects a copy
+    /// from member 2.
     async fn receive(from: u64, spare: u64) -> Result<TaskOutput, TaskError> {
         let open: OpenEngine = Arc::new(|_| Ok(Arc::new(MemBackend::open(&MemDisk::new())?)));
         let directory = tempfile::tempdir().expect("a temporary directory");

@@ -1,8 +1,8 @@
-//! Writes a state as a database file of etcd, followed by its SHA-256.
+//! Streams a state as an etcd database (bbolt) file followed by its SHA-256, for the Snapshot RPC.
 //!
-//! The file begins with the position of its root and with its size, which are known only at its
-//! end. The state is therefore read twice. Nothing is written to the disk, so a download needs no
-//! space and leaves nothing behind.
+//! The file begins with its root page's position and its size, which are known only once all of it
+//! is written. The state is therefore read twice. Nothing is written to disk, so a download needs
+//! no space and leaves nothing behind.
 
 use std::io::{self, Write};
 use std::mem;
@@ -18,27 +18,27 @@ use tracing::info;
 
 use super::pace::Pace;
 
-/// Bytes of the file in one chunk. Each chunk may cost the wake-up of two threads.
+/// The size of a chunk. Each chunk may cost two thread wake-ups.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The next bytes of a snapshot file. The last chunk is the file's SHA-256.
+/// A chunk of a snapshot file. The last chunk is the file's SHA-256.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct SnapshotChunk {
-    /// The bytes.
+    /// The chunk's data.
     pub bytes: Vec<u8>,
-    /// How many bytes of the file follow, without the SHA-256.
+    /// How many bytes of the file follow, not counting the SHA-256.
     pub remaining_bytes: u64,
     /// The cluster's version; empty if it has none yet.
     pub version: String,
 }
 
-/// Sends the file of a state in chunks, on a thread that may block. The inner error says why the
-/// file is incomplete, for example because the receiver was dropped.
+/// Sends `published` as a database file, in chunks. This function blocks. The inner error says why
+/// the file is incomplete, for example because the receiver was dropped.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Returns an error if the engine cannot be read.
 pub fn send_snapshot_file(
     published: &Published,
     sender: &mpsc::Sender<SnapshotChunk>,
@@ -87,13 +87,13 @@ pub fn send_snapshot_file(
     }))
 }
 
-/// Cuts the bytes of the file into chunks.
+/// A writer that splits the file into chunks, hashes them, and sends them.
 struct Chunker<'a> {
     sender: &'a mpsc::Sender<SnapshotChunk>,
     version: &'a str,
     /// The bytes of the next chunk.
     buffer: Vec<u8>,
-    /// The bytes of the file that are not sent yet.
+    /// The number of file bytes that have not been sent yet.
     remaining: u64,
     hasher: Hasher,
 }

@@ -1,20 +1,20 @@
-//! Watches the free space of the disks, so that the member refuses requests before its writes fail.
+//! Monitors free disk space, so that the member rejects requests before its writes start to fail.
 //!
-//! | free  | requests that take space | all other requests | the reserve |
+//! | level | requests that need space | all other requests | reserve file |
 //! |---|---|---|---|
-//! | ample | accepted | accepted | kept |
-//! | low   | refused  | accepted | kept; removed when the disk is nearly full |
-//! | full  | refused  | refused  | removed |
+//! | ample | accepted | accepted | present |
+//! | low   | rejected | accepted | present; removed when the disk is nearly full |
+//! | full  | rejected | rejected | removed |
 //!
-//! A thread checks the disks regularly. Each disk holds a reserve, a file that only takes up space.
-//! The member removes it when the disk is nearly full, so that committed entries can still be
-//! written, and creates it again when there is room. Votes, reads and changes of members are
-//! accepted at all times, and a leader with a full disk transfers leadership to another member.
+//! A thread checks the disks periodically. Each disk holds a *reserve*, a file that only takes up
+//! space. The member removes it when the disk is nearly full, so that committed entries can still
+//! be written, and recreates it when there is enough space. Votes, reads and membership changes are
+//! always accepted, and a leader with a full disk transfers leadership to another member.
 //!
-//! The limits follow the size of the engine and the recent writes ([`home::SpaceLimits`]).
+//! The thresholds scale with the engine's size and the recent write volume ([`home::SpaceLimits`]).
 //!
-//! Between two checks, the node counts the bytes that enter the log, and acts as on a full disk
-//! when they may have used up the room of the last check.
+//! Between two checks, the node counts the bytes that it appends to the log. It treats the disk as
+//! full once they may have used up the space that the last check found.
 
 mod disk;
 mod gauge;
@@ -39,24 +39,26 @@ use gauge::{ReserveAction, SpaceLevel};
 
 pub use disk::{DataDisk, DiskSpace, MeasureSpace};
 
-/// How often the disks are checked. A check costs some microseconds.
+/// How often the disks are checked. A check takes a few microseconds.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Each check forgets this fraction of the recent writes, so that they cover about a second.
+/// Each check reduces the count of recently written bytes by one over this number, so that the
+/// count covers about a second.
 const DECAY_DIVISOR: u64 = 4;
 
-/// The same while requests are refused. Otherwise the margin would shrink at once, and they would
-/// be accepted and refused in turns.
+/// The slower decay that applies while requests are rejected. Otherwise the threshold would drop at
+/// once, and the member would flap between accepting and rejecting them.
 const LOW_SPACE_DECAY_DIVISOR: u64 = 32;
 
-/// How long to wait before the reserve is created again after a failure. The free space may not be
-/// usable, for example because of a quota.
+/// How long to wait before retrying to create the reserve. The free space may not be usable, for
+/// example because of a quota.
 const RESERVE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// A disk that cannot report its room counts as free. Otherwise the member would refuse all writes.
+/// Stands in for a disk that cannot report its free space. It counts as empty, because the member
+/// would otherwise reject all writes.
 const UNKNOWN_SPACE: DiskSpace = DiskSpace { free: u64::MAX, total: u64::MAX };
 
-/// The disks that a member writes to.
+/// Checks the free space on the disks that a member writes to.
 pub struct SpaceMonitor {
     /// The result of the last check.
     level: SpaceLevel,
@@ -64,11 +66,11 @@ pub struct SpaceMonitor {
     free_space: Arc<FreeSpace>,
 }
 
-/// The disks and the result of their last check, for all threads.
+/// The disks and the result of their last check, shared by all threads.
 pub(crate) struct FreeSpace {
     disks: Mutex<Vec<WatchedDisk>>,
     level: AtomicU8,
-    /// The bytes that have entered the log since the last check.
+    /// The bytes appended to the log since the last check.
     logged_bytes: AtomicU64,
     is_full: watch::Sender<bool>,
     fullest: Mutex<Option<DiskSpace>>,
@@ -79,25 +81,25 @@ struct WatchedDisk {
     disk: DataDisk,
     level: SpaceLevel,
     limits: SpaceLimits,
-    /// The size of the reserve. One that cannot be created for another reason than missing space
-    /// counts as complete.
+    /// The size of the reserve. If creating it failed for a reason other than lack of space, it
+    /// counts as present.
     reserved: u64,
-    /// When the reserve could not be created.
+    /// When creating the reserve last failed.
     reserve_failed_at: Option<Instant>,
-    /// The free space at the last check that succeeded.
+    /// The result of the last successful measurement.
     space: DiskSpace,
 }
 
 impl SpaceMonitor {
-    /// The disks that hold these directories, which need not exist yet. Each disk's reserve is in
-    /// the first directory on it. If a disk is nearly full, its reserve is removed at once, so that
-    /// the log and the engine can be opened.
+    /// Creates a monitor for the disks that hold these directories, which need not exist yet. Each
+    /// disk's reserve is in the first directory on that disk. If a disk is nearly full, its reserve
+    /// is removed immediately, so that the log and the engine can be opened.
     #[must_use]
     pub fn for_directories(directories: &[PathBuf]) -> Self {
         Self::for_disks(disk::for_directories(directories))
     }
 
-    /// These disks.
+    /// Creates a monitor for these disks.
     #[must_use]
     pub fn for_disks(disks: Vec<DataDisk>) -> Self {
         let mut disks = Vec::from_iter(disks.into_iter().map(WatchedDisk::new));
@@ -119,7 +121,7 @@ impl SpaceMonitor {
         Arc::clone(&self.free_space)
     }
 
-    /// Checks all disks of an engine with these sizes, and removes or creates their reserves.
+    /// Checks all disks, given the engine's current sizes, and removes or creates their reserves.
     /// Returns whether the level has changed.
     pub(crate) fn check(&mut self, engine: Stats) -> bool {
         let is_ample = self.level == SpaceLevel::Ample;
@@ -127,7 +129,7 @@ impl SpaceMonitor {
         let decayed = self.demand.recent_bytes - self.demand.recent_bytes.div_ceil(divisor);
         let recent_bytes = decayed + self.free_space.logged_bytes.swap(0, Ordering::Relaxed);
         self.demand = SpaceDemand { data_bytes: engine.disk_bytes, recent_bytes };
-        // The engine may lack space for its own work although the disks do not count as low.
+        // The engine may lack space for its own work even if no disk counts as low.
         let level_min = if engine.cramped { SpaceLevel::Low } else { SpaceLevel::Ample };
         let mut disks = self.free_space.disks.lock();
         let level = disks.iter_mut().map(|disk| disk.check(self.demand)).fold(level_min, Ord::max);
@@ -143,8 +145,8 @@ impl SpaceMonitor {
         changed
     }
 
-    /// Bytes that entries may take, by the last check. The limit is below that of a full disk, so
-    /// that a disk which they fill counts as full.
+    /// Returns how many bytes new log entries may use, as of the last check. This goes below the
+    /// threshold for a full disk, so that a disk that they fill is classified as full.
     fn usable_bytes(&self) -> u64 {
         let usable = |disk: &WatchedDisk| disk.space.free.saturating_sub(disk.limits.full / 2);
         self.free_space.disks.lock().iter().map(usable).min().unwrap_or(u64::MAX)
@@ -170,13 +172,13 @@ impl SpaceMonitor {
 }
 
 impl FreeSpace {
-    /// Whether requests that take space may be proposed.
+    /// Whether requests that need space may be proposed.
     pub(crate) fn is_ample(&self) -> bool {
         self.level.load(Ordering::Relaxed) == SpaceLevel::Ample as u8
     }
 
-    /// Bytes that can be written before space is low. This blocks to measure the disks, because
-    /// a snapshot can write more than the margin between two checks.
+    /// Returns how many bytes can be written before space is low. This blocks to measure the disks
+    /// again, because a snapshot can write more than the safety margin between two checks.
     pub(crate) fn spare_bytes(&self) -> u64 {
         let spare = |disk: &mut WatchedDisk| {
             disk.measure();
@@ -185,22 +187,22 @@ impl FreeSpace {
         self.disks.lock().iter_mut().map(spare).min().unwrap_or(u64::MAX)
     }
 
-    /// Counts bytes that enter the log.
+    /// Counts bytes appended to the log.
     pub(crate) fn count_logged(&self, bytes: u64) {
         self.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// The disk with the least free space, if any disk reports its space.
+    /// Returns the space on the disk with the fewest free bytes, if any disk reports its space.
     pub(crate) fn fullest(&self) -> Option<DiskSpace> {
         *self.fullest.lock()
     }
 
-    /// Whether a disk is full, and all later changes.
+    /// Subscribes to whether any disk is full.
     pub(crate) fn watch_full(&self) -> watch::Receiver<bool> {
         self.is_full.subscribe()
     }
 
-    /// Whether commands may enter the log.
+    /// Returns whether commands may be appended to the log.
     pub(crate) fn intake(&self) -> Intake {
         let full = self.level.load(Ordering::Relaxed) == SpaceLevel::Full as u8;
         if full { Intake::Closed } else { Intake::Open }
@@ -212,7 +214,8 @@ impl WatchedDisk {
         let space = (disk.measure)().unwrap_or(UNKNOWN_SPACE);
         let limits = SpaceLimits::new(space.total, SpaceDemand::default());
         let reserved = disk.reserve_bytes(limits.reserve);
-        // A restart must not raise the margin, so the member begins as one that accepts requests.
+        // Start at `Ample`: the other levels have higher thresholds, which a restart must not
+        // impose.
         Self { disk, level: SpaceLevel::Ample, limits, reserved, reserve_failed_at: None, space }
     }
 
@@ -225,7 +228,7 @@ impl WatchedDisk {
         self.level
     }
 
-    /// The free bytes from which a member that refuses requests accepts them again.
+    /// Returns the free bytes at which a member that rejects requests accepts them again.
     fn needed_bytes(&self) -> u64 {
         self.limits.resume + if self.reserved == 0 { self.limits.reserve } else { 0 }
     }
@@ -250,7 +253,7 @@ impl WatchedDisk {
         }
     }
 
-    /// Creates or resizes the reserve if there is room.
+    /// Creates or resizes the reserve if there is enough space.
     fn restore_reserve(&mut self) {
         let may_retry = self.reserve_failed_at.is_none_or(|at| at.elapsed() >= RESERVE_RETRY_DELAY);
         if self.reserve_action() != ReserveAction::Create || !may_retry {
@@ -260,7 +263,7 @@ impl WatchedDisk {
             let full = matches!(error.kind(), StorageFull | QuotaExceeded);
             let path = self.disk.reserve.display();
             warn!("path" = %path, "error" = %error, "failed to reserve disk space");
-            // If there is another reason than missing space, the member works without a reserve.
+            // If the cause is not lack of space, the member runs without a reserve.
             self.reserved = if full { 0 } else { self.limits.reserve };
             self.reserve_failed_at = Some(Instant::now());
         } else {
@@ -269,15 +272,15 @@ impl WatchedDisk {
         self.measure();
     }
 
-    /// Reads the free space. If that fails, the former value stays: a write reports a disk that
-    /// fails.
+    /// Measures the free space. On failure the previous value stays, because a failing disk is
+    /// reported by the next write.
     fn measure(&mut self) {
         self.space = (self.disk.measure)().unwrap_or(self.space);
     }
 }
 
-/// The thread that checks the disks until the pause is closed. The operating system has no event
-/// for a change of the free space.
+/// Checks the disks until `pause` is closed. Runs on its own thread, and polls because the
+/// operating system has no notification for changes in free space.
 pub(crate) fn run(
     mut space: SpaceMonitor,
     stores: &SharedStores,
@@ -300,13 +303,13 @@ pub(crate) fn run(
 
 #[cfg(test)]
 mod tests {
-    //! Several disks, and reserves that cannot be made.
+    //! Tests with several disks, and with reserves that cannot be created.
 
     use tempfile::TempDir;
 
     use super::*;
 
-    /// A small disk with this much free space, and a reserve at this path.
+    /// Returns a small disk with `free` bytes available and its reserve at the given path.
     fn disk(free: u64, reserve: PathBuf) -> DataDisk {
         DataDisk { reserve, measure: Box::new(move || Ok(DiskSpace { free, total: 1 << 20 })) }
     }

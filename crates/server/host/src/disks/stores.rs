@@ -1,4 +1,5 @@
-//! The engine and the log's reader, which all threads of a member share.
+//! Shares the storage engine and the Raft log reader between a member's threads, and closes both
+//! when the member stops.
 
 use std::sync::Arc;
 
@@ -9,21 +10,21 @@ use state::{Halt, Machine, TABLES};
 
 use super::pace::Pace;
 
-/// The engine and the log's reader, while they are open.
+/// The engine and the log reader, while they are open.
 pub(crate) struct OpenStores {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) reader: Arc<dyn LogReader>,
 }
 
-/// The engine and the log's reader until the member stops. Then they can be opened again, even if
-/// handles of the member are left.
+/// Holds the engine and the log reader until the member stops. After that they can be reopened,
+/// even if handles to the member still exist.
 pub(crate) struct SharedStores {
-    /// Decides when background work on them runs.
+    /// Throttles background work on the engine and the log.
     pub(crate) pace: Arc<Pace>,
     open: RwLock<Option<OpenStores>>,
-    /// Held while the engine is made durable or replaced, which exclude each other.
+    /// Held while the engine is synced or its contents are replaced, since these must not overlap.
     sync_lock: Mutex<()>,
-    /// The content of the snapshot in the spool, if that is an image.
+    /// The received snapshot that awaits installation, if it is an image (a copy of engine files).
     image: Mutex<Option<Box<dyn ImageWriter>>>,
 }
 
@@ -42,42 +43,45 @@ impl SharedStores {
         }
     }
 
-    /// Uses engine or log unless the member has stopped. Stopping waits until this returns.
+    /// Runs `operation` on the engine and the log reader. Returns `None` if they are closed.
+    /// [`close`](Self::close) waits until this returns.
     pub(crate) fn with<T>(&self, operation: impl FnOnce(&OpenStores) -> T) -> Option<T> {
         let open = self.open.read();
         open.as_ref().map(operation)
     }
 
-    /// Closes the engine and the log's reader, once nothing uses them any more.
+    /// Closes the engine and the log reader, after the running operations have finished.
     pub(crate) fn close(&self) {
         let open = self.open.write().take();
         self.discard_image();
-        // The lock is released before this, because closing an engine may take long.
+        // Drop them outside the lock, because closing an engine may take long.
         drop(open);
     }
 
-    /// The engine's sizes; none once the member has stopped.
+    /// Returns the engine's sizes, or zeros once the member has stopped.
     pub(crate) fn stats(&self) -> Stats {
         self.with(|open| open.backend.stats()).unwrap_or_default()
     }
 
-    /// A state machine over what the engine holds.
+    /// Opens a state machine on the engine's contents.
     pub(crate) fn open_machine(&self, config: state::Config) -> Result<Machine, Halt> {
         self.with_engine(|backend| Machine::open(Arc::clone(backend), config))
     }
 
-    /// Replaces everything in the engine by these records, durably.
+    /// Durably replaces the engine's contents with `records`.
     pub(crate) fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let _exclusive = self.sync_lock.lock();
         self.with_engine(|backend| backend.replace(records))
     }
 
-    /// Begins to store an image, unless the member has stopped. The caller must hold the spool.
+    /// Starts storing an image. Returns `None` if the member has stopped. The caller must have
+    /// reserved the spool, which admits one received snapshot at a time.
     pub(crate) fn begin_image(&self) -> Option<Result<(), Fault>> {
         self.with(|open| open.backend.write_image(&TABLES).map(|it| *self.image.lock() = Some(it)))
     }
 
-    /// Uses that image, unless the member has stopped.
+    /// Runs `operation` on the image that is being stored. Returns `None` if the member has
+    /// stopped.
     pub(crate) fn with_image<T>(
         &self,
         operation: impl FnOnce(&mut dyn ImageWriter) -> T,
@@ -89,20 +93,20 @@ impl SharedStores {
         *self.image.lock() = None;
     }
 
-    /// Replaces everything in the engine with the snapshot in the spool: its image if it has one,
-    /// or else these records.
+    /// Replaces the engine's contents with the received snapshot: the stored image if there is one,
+    /// otherwise `records`.
     pub(crate) fn install(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let Some(image) = self.image.lock().take() else { return self.replace(records) };
         let _exclusive = self.sync_lock.lock();
         image.install()
     }
 
-    /// Has the engine merge its files in the background, because much was deleted.
+    /// Tells the engine to merge its files in the background soon, because much data was deleted.
     pub(crate) fn merge_soon(&self) {
         self.with_engine(|backend| backend.merge_soon());
     }
 
-    /// Makes everything durable that was written to the engine before.
+    /// Makes all earlier writes to the engine durable.
     pub(crate) fn sync(&self) -> Result<(), Fault> {
         let _exclusive = self.sync_lock.lock();
         self.with_engine(|backend| backend.sync())
@@ -114,7 +118,8 @@ impl SharedStores {
         self.with_engine(|backend| backend.sync_incrementally())
     }
 
-    /// For the member's own threads, which end before the engine is closed.
+    /// Runs `operation` on the engine, and panics if it is closed. Only for the member's own
+    /// threads, which exit before the engine is closed.
     fn with_engine<T>(&self, operation: impl FnOnce(&Arc<dyn Backend>) -> T) -> T {
         self.with(|open| operation(&open.backend))
             .expect("a member's threads end before its engine")

@@ -1,7 +1,8 @@
-//! Sends a snapshot to a member that runs etcd: a database file without a checksum.
+//! Encodes a snapshot for an etcd member of a mixed cluster: a bbolt database file without a
+//! checksum.
 //!
 //! The file begins with its size, so the state is read twice, as for a snapshot that a client
-//! saves. The first chunk follows the first pass. Nothing is written to the disk.
+//! saves. The first chunk is sent only after the first pass. Nothing is written to disk.
 
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
@@ -27,14 +28,14 @@ use units::NodeId;
 use crate::error::StopReason;
 use crate::shutdown::Shutdown;
 
-/// The most bytes in a chunk. Messages of this size cost little for each record.
+/// The maximum size of a chunk. At this size, the message overhead per record is small.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Chunks that may wait for the transport. With two, the disk and the network work at once.
+/// The maximum number of chunks queued for the transport. With two, disk and network I/O overlap.
 const CHUNKS_MAX: usize = 2;
 
-/// Converts the header that the node has made for a snapshot of this state, and returns it with the
-/// content. Only the v2 store is read before the content is.
+/// Converts the node's snapshot header into etcd's format, and returns it with a source for the
+/// database file. Only the v2 store is read now; the rest is read when the source is polled.
 pub(crate) fn snapshot_for_etcd(
     (from, to): (NodeId, NodeId),
     header: &Bytes,
@@ -45,7 +46,7 @@ pub(crate) fn snapshot_for_etcd(
     if !matches!(&message.body, Body::Snapshot { marker: named } if *named == marker(&state)) {
         return Err(unreadable("its header belongs to another state"));
     }
-    // A frame is one byte with its version, and etcd's message.
+    // A frame is a version byte followed by etcd's `raftpb.Message`.
     let mut message = raftpb::Message::decode(header.slice(1..)).map_err(unreadable)?;
     let v2 = state.v2_content().map_err(unreadable)?;
     let store = write_store(&state.members, state.cluster_version, &v2);
@@ -56,11 +57,12 @@ pub(crate) fn snapshot_for_etcd(
     Ok((header.into(), Box::new(DatabaseFileSource { unstarted: Some(dump), running: None })))
 }
 
-/// The chunks of the file. A thread writes them, because a dump cannot be interrupted and resumed.
+/// Yields the chunks of the database file. A thread produces them, because a dump cannot be
+/// suspended and resumed.
 struct DatabaseFileSource {
-    /// `None` once the first chunk was requested.
+    /// The dump, until the first chunk is requested.
     unstarted: Option<DatabaseDump>,
-    /// `None` before that, and after the thread has ended.
+    /// The dump's thread, from the first requested chunk until the thread is joined.
     running: Option<DumpThread>,
 }
 
@@ -70,7 +72,7 @@ struct DumpThread {
     is_abandoned: Arc<AtomicBool>,
 }
 
-/// Writes the file of a state.
+/// Writes a state as a database file.
 struct DatabaseDump {
     state: Arc<Published>,
     stopped: watch::Receiver<Option<StopReason>>,
@@ -92,14 +94,14 @@ impl Source for DatabaseFileSource {
 
 impl Drop for DatabaseFileSource {
     fn drop(&mut self) {
-        // This waits for the thread, because its view keeps the engine open. The transfer has
-        // ended, so the result is not needed.
+        // Wait for the thread, because its view keeps the engine open. The transfer is over, so the
+        // result is not needed.
         drop(self.running.take().map(DumpThread::join));
     }
 }
 
 impl DumpThread {
-    /// Ends the thread at its next record, unless it has ended before.
+    /// Cancels the dump at its next record if it is still running, and waits for the thread.
     fn join(self) -> Result<(), UnreadableSnapshot> {
         self.is_abandoned.store(true, Ordering::Relaxed);
         drop(self.chunks);
@@ -125,7 +127,7 @@ impl DatabaseDump {
         Ok(())
     }
 
-    /// Writes all pages after the head, and flushes them.
+    /// Writes and flushes all pages that follow the file header, and returns that header.
     fn write_pages(&self, out: &mut dyn Write) -> io::Result<FileHead> {
         let mut writer = BoltWriter::new(out);
         let is_cancelled =

@@ -1,4 +1,7 @@
-//! What the autopilot needs from a running member. This is not a part of the released API.
+//! The methods of [`Handle`] that the autopilot needs. They are not in the stable API.
+//!
+//! The autopilot joins machines to the cluster, issues certificates and schedules backups. Its
+//! replicated state is called the *registry*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,14 +23,15 @@ use super::Handle;
 use crate::data_extent::data_extent;
 use crate::error::Error;
 
-/// How often a change of the registry is tried. Each failure means that another change has
-/// succeeded, so this many machines can join at the same moment.
+/// The maximum number of attempts to change the registry. Each failure means that another change
+/// has succeeded, so this many machines can join at the same moment.
 const ATTEMPTS_MAX: usize = 32;
 
 #[doc(hidden)]
 impl Handle {
-    /// Lets `change` edit the newest registry, and stores the result unless `change` fails or
-    /// changes nothing. If another change comes first, `change` is called again.
+    /// Updates the registry with a compare-and-swap. `change` edits the latest registry, and the
+    /// result is stored unless `change` fails or changes nothing. If a concurrent update wins,
+    /// `change` is called again.
     pub async fn change_registry<T, E>(
         &self,
         mut change: impl FnMut(&mut Registry, &Arc<Members>) -> Result<T, E>,
@@ -53,16 +57,17 @@ impl Handle {
         Err(Error::TooManyRequests)
     }
 
-    /// Whether certificates that the registry does not list can be revoked. A restore loses
-    /// records, and a drill issues certificates with the same CA.
+    /// Whether the cluster can revoke certificates that the registry does not list. These exist
+    /// because a restore loses records, and because a restore drill issues certificates with the
+    /// same CA.
     #[must_use]
     pub fn can_revoke_unlisted(&self) -> bool {
         self.peek(|it| !it.registry().machines.is_empty() && it.level >= Level::SHARED_SETTINGS)
     }
 
-    /// Revokes those certificates of a user.
+    /// Revokes the certificates of `user` that the registry does not list.
     pub async fn revoke_unlisted(&self, user: &str) -> Result<(), Error> {
-        // No common name is longer.
+        // A certificate's common name has 1 to 64 bytes, so other users cannot have one.
         if !self.can_revoke_unlisted() || !(1..=64).contains(&user.len()) {
             return Ok(());
         }
@@ -78,13 +83,14 @@ impl Handle {
         changed.await?
     }
 
-    /// Tells peers whether this member can save backups, so that another one steps in if not.
+    /// Sets whether this member can save backups. Peers are told, so that another member takes over
+    /// if it cannot.
     pub fn set_saves_backups(&self, can_save: bool) {
         *self.0.latest.saves_backups.lock() = Some(can_save);
     }
 
-    /// Records that this member was repaired at its start, as a running member does at the end of
-    /// its repair. The next backup then starts a chain.
+    /// Records that this member was repaired at startup, as a running member does at the end of a
+    /// repair: by clearing its CORRUPT alarm. The next backup then starts a new backup chain.
     pub async fn record_repair(&self) {
         if self.peek(|state| state.level < Level::BACKUPS) {
             return;
@@ -98,18 +104,19 @@ impl Handle {
         }
     }
 
-    /// How often a snapshot or a repair has replaced this member's data since its start.
+    /// Returns how many times a snapshot or a repair has replaced this member's data since startup.
     #[must_use]
     pub fn data_replacements(&self) -> u64 {
         self.0.latest.replacements.load(Ordering::Acquire)
     }
 
-    /// Stops the member after a short while, because a peer has proven its removal.
+    /// Stops the member after a grace period, because a peer has proven that it was removed.
     pub fn accept_removal(&self) {
         self.0.shutdown.stop_removed();
     }
 
-    /// How far the member's data reaches; `None` once its log is closed. This blocks on the disk.
+    /// Measures how recent the member's data is; see [`data_extent()`]. Returns `None` once the log
+    /// is closed. This blocks on disk I/O.
     pub fn data_extent(&self, index: Index) -> Option<Result<DataExtent, ReadError>> {
         self.0.stores.with(|open| data_extent(&self.published(), &*open.reader, index))
     }
@@ -119,14 +126,15 @@ impl Handle {
         self.0.members.add_spare_learner(learner).await
     }
 
-    /// Reports each change of the members, the registry and the timeline, and when authentication
-    /// is enabled or disabled.
+    /// Subscribes to changes of the membership, the registry and the timeline, and to
+    /// authentication being enabled or disabled.
     #[must_use]
     pub fn watch_cluster(&self) -> watch::Receiver<()> {
         self.0.latest.cluster_changed.subscribe()
     }
 
-    /// The answer of a member, which may be this one; `None` if it gives none.
+    /// Sends a peer request to `member`, which may be this member. Returns `None` if there is no
+    /// response.
     pub async fn query_member(&self, member: NodeId, request: PeerRequest) -> Option<PeerResponse> {
         if member == self.identity().node {
             return self.0.peer_rpc.serve(request).await;
@@ -134,18 +142,19 @@ impl Handle {
         self.0.peers.request(member, request).await.ok()
     }
 
-    /// Records an incident that this member has caused.
+    /// Adds an incident that this member has caused to its log of cluster events.
     pub fn record_incident(&self, incident: &Incident, reason: &str) {
         self.0.latest.events.record_caused(incident, reason);
     }
 
-    /// The names of the last members whose removal this one has seen.
+    /// Returns the names of the members whose removal this member has seen most recently.
     #[must_use]
     pub fn removed_member_names(&self) -> Vec<(NodeId, String)> {
         self.0.latest.events.removed_member_names()
     }
 
-    /// Records the changes of members and alarms from here on. The member must have caught up.
+    /// Starts recording membership and alarm changes as cluster events. The member must have caught
+    /// up, or it would record old changes as it replays them.
     pub fn start_recording_changes(&self) {
         self.0.latest.events.start_recording_changes();
     }

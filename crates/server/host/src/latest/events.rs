@@ -1,4 +1,5 @@
-//! The elections, changes of members, repairs, alarms and backups that a member has seen.
+//! A log of recent cluster events that a member has seen: elections, membership changes, repairs,
+//! alarms and backups.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,16 +12,18 @@ use state::{Alarms, Members};
 use units::NodeId;
 use upkeep::Incident;
 
-/// The events of each kind that are kept. So frequent backups displace no election.
+/// The number of events retained for each kind. The limit is per kind, so that frequent backups do
+/// not evict elections.
 const RETAINED_MAX: usize = 100;
 
-/// The recent events. They are only in memory.
+/// The recent cluster events. They are held only in memory.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterEventLog(Mutex<RecordedEvents>);
 
 #[derive(Debug, Default)]
 struct RecordedEvents {
-    /// Before a member has caught up, it applies changes that have happened long ago.
+    /// Whether membership and alarm changes are recorded. Until a member has caught up, it replays
+    /// changes that happened long ago.
     is_caught_up: bool,
     leader: Option<NodeId>,
     removed_member_names: VecDeque<(NodeId, String)>,
@@ -28,7 +31,7 @@ struct RecordedEvents {
 }
 
 impl ClusterEventLog {
-    /// Records the changes of the state from here on.
+    /// Starts recording membership and alarm changes.
     pub(crate) fn start_recording_changes(&self) {
         self.0.lock().is_caught_up = true;
     }
@@ -38,7 +41,8 @@ impl ClusterEventLog {
         self.0.lock().add(incident, reason).is_firsthand = true;
     }
 
-    /// Records a new leader. Only the leader itself knows that the first one is new.
+    /// Records a leader change. The first leader after startup is recorded only if it is this
+    /// member, because any other leader may have been in office for a long time.
     pub(crate) fn record_leader(&self, local_id: NodeId, leader: NodeId, drained: &[u64]) {
         let mut recorded = self.0.lock();
         let reason = match recorded.leader.replace(leader) {

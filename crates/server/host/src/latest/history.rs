@@ -1,5 +1,6 @@
-//! When the leader has changed, and since when members are learners. `etcdctl doctor` reads both
-//! from one page of metrics, without a monitoring system that remembers earlier pages.
+//! Tracks recent leader changes, and how long each learner has been a learner. Both are exported as
+//! metrics, so that `etcdctl doctor` can read them from a single scrape, without a monitoring
+//! system that stores time series.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -7,18 +8,18 @@ use std::time::{Duration, Instant};
 use metrics::Page;
 use units::NodeId;
 
-/// How long a change of leader counts as recent. The help text of the metric names this period.
+/// How long a leader change counts as recent. The metric's help text states this period.
 const RECENT_WINDOW: Duration = Duration::from_secs(60 * 60);
 
-/// The most changes of leader that are kept. A few in an hour are a problem already.
+/// The maximum number of leader changes that are retained. Even a few per hour indicate a problem.
 const CHANGES_MAX: usize = 1_000;
 
-/// What this process has seen since its start.
+/// The leader changes and learners that this process has seen since startup.
 #[derive(Debug, Default)]
 pub(super) struct ClusterHistory {
-    /// The times of the last changes of leader, the oldest first.
+    /// The times of the most recent leader changes, oldest first.
     leader_changes: VecDeque<Instant>,
-    /// When each learner became known.
+    /// When this member first saw each learner.
     learners: BTreeMap<NodeId, Instant>,
 }
 
@@ -30,7 +31,7 @@ impl ClusterHistory {
         self.leader_changes.push_back(now);
     }
 
-    /// Replaces the learners. A member that remains a learner keeps its time.
+    /// Replaces the set of learners. A member that remains a learner keeps its start time.
     pub(super) fn set_learners(&mut self, now: Instant, learners: &[NodeId]) {
         self.learners.retain(|id, _| learners.contains(id));
         for id in learners {

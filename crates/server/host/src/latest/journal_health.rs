@@ -1,4 +1,5 @@
-//! What the last calls have shown about the journal.
+//! Tracks the health of the journal (the log in an external database) from the results of recent
+//! calls.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -6,22 +7,26 @@ use journal::{Fault, FaultKind, Head};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-/// What a call needs from the journal. If one kind works, so do those before it. A full or
-/// read-only database still answers reads, so a read does not end the fault of a write.
+/// The kind of access that a journal call needs, in increasing order: if one kind works, so do the
+/// lesser ones. A full or read-only database still serves reads, so a successful read does not
+/// clear a write fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum JournalAccess {
+    /// Reading the journal's head, which holds its current term and indexes.
     Head,
-    /// Entries or a checkpoint are read.
+    /// Reading entries or a checkpoint.
     Data,
+    /// Any write.
     Write,
 }
 
-/// The journal's present fault, and its head.
+/// The journal's current fault, and its last known head.
 #[derive(Default)]
 pub(crate) struct JournalHealth {
-    /// The fault, and the access that must work to end it.
+    /// The fault, and the kind of access that must succeed to clear it.
     fault: Mutex<Option<(Fault, JournalAccess)>>,
-    /// Whether that fault [refuses](Self::rejecting_fault) requests. Each request reads this.
+    /// Whether the fault [rejects requests](Self::rejecting_fault). Cached here because every
+    /// request reads it.
     rejects_requests: AtomicBool,
     head: Mutex<Option<Head>>,
 }
@@ -31,8 +36,8 @@ impl JournalHealth {
         self.fault.lock().as_ref().map(|(fault, _)| fault.clone())
     }
 
-    /// The kind of the fault, if requests do not wait for its end. They do wait for a database that
-    /// cannot be reached, like for an election.
+    /// Returns the kind of the current fault if requests must fail immediately. An unreachable
+    /// database is not such a fault: requests wait for it, as they wait for an election.
     pub(crate) fn rejecting_fault(&self) -> Option<FaultKind> {
         if !self.rejects_requests.load(Ordering::Relaxed) {
             return None;
@@ -44,7 +49,7 @@ impl JournalHealth {
             .filter(|kind| rejects_requests(*kind))
     }
 
-    /// The head that the last successful call has returned.
+    /// Returns the head from the last successful call.
     pub(crate) fn head(&self) -> Option<Head> {
         *self.head.lock()
     }
@@ -53,7 +58,7 @@ impl JournalHealth {
         *self.head.lock() = Some(head);
     }
 
-    /// Records a call that has failed. Only a new kind of fault is logged.
+    /// Records a failed call. The fault is logged only if its kind has changed.
     pub(crate) fn note_failure(&self, fault: &Fault, mut access: JournalAccess) {
         let mut current = self.fault.lock();
         match &*current {
@@ -64,7 +69,8 @@ impl JournalHealth {
         self.rejects_requests.store(rejects_requests(fault.kind), Ordering::Relaxed);
     }
 
-    /// Records that an access works, for this member or for the leader that it follows.
+    /// Records that `access` works, for this member or for its leader, and clears a fault that
+    /// needs no more than that.
     pub(crate) fn note_success(&self, access: JournalAccess) {
         let mut current = self.fault.lock();
         if let Some((fault, _)) = current.take_if(|(_, needed)| access >= *needed) {

@@ -1,5 +1,5 @@
-//! Logs, in etcd's words, what commands have done to users and roles. Every member logs this when
-//! it applies the command.
+//! Logs changes to users and roles with etcd's wording. Every member logs a change when it applies
+//! the command.
 
 use std::borrow::Cow;
 
@@ -8,8 +8,8 @@ use state::auth::AuthRefusal;
 use state::{AuthCommandReport, CommandOp, UserChange};
 use tracing::{error, info, warn};
 
-/// Logs the result of a command about users or roles. Most refusals are only reported to the
-/// client, as in etcd.
+/// Logs the result of a user or role command. As in etcd, most refusals are only reported to the
+/// client.
 pub(crate) fn log(report: &AuthCommandReport) {
     let CommandOp::ChangeUsers(change) = CommandOp::of(&report.command) else { return };
     match (report.changed, change) {
@@ -59,7 +59,7 @@ fn log_change(change: UserChange<'_>, previous_roles: &[String], roles: &[String
             let permission = request.perm.clone().unwrap_or_default();
             let access =
                 Type::try_from(permission.perm_type).map_or("", |target| target.as_str_name());
-            // etcd calls the role a user here.
+            // etcd's log line says "user" here, although the name is that of a role.
             info!(
                 "user-name" = request.name,
                 "permission-name" = access,
@@ -82,7 +82,7 @@ fn lossy_utf8(key: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(key)
 }
 
-/// Logs that the administrator would have lost the control over the cluster.
+/// Logs a command that was refused because it would have deleted or demoted the root user or role.
 fn log_root_protection(change: UserChange<'_>) {
     match change {
         UserChange::DeleteUser(target) => {

@@ -1,4 +1,4 @@
-//! The log lines of compactions, in etcd's words.
+//! Logs compactions with etcd's wording.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,9 @@ use units::Revision;
 
 use crate::error::Error;
 
-/// Logs the end of a compaction. `hashed` is the hash of the compacted history with the revision
-/// of the compaction before. The sizes are those of the engine's files, and of the data in them.
+/// Logs the end of a compaction. `hashed` is the hash of the compacted history, with the revision
+/// of the previous compaction. `size` is the size of the engine's files, and `in_use` that of the
+/// data in them.
 pub(crate) fn log_finished(
     revision: Revision,
     (took, dropped): (Duration, u64),
@@ -38,17 +39,17 @@ pub(crate) fn log_finished(
     }
 }
 
-/// An automatic compaction that is in progress.
+/// Logs the start and the end of one automatic compaction.
 pub(crate) struct AutoCompactionLog {
     revision: i64,
     retention: Retention,
-    /// The least time after which a lost compaction is proposed again.
+    /// The minimum time after which a lost compaction proposal is retried.
     retry_interval: Duration,
     began: Instant,
 }
 
 impl AutoCompactionLog {
-    /// Logs the beginning of a compaction. Returns `None` if the command is not one.
+    /// Logs the start of a compaction. Returns `None` if the command is not a compaction.
     pub(crate) fn begin(command: &Command, config: &state::Config) -> Option<Self> {
         let CommandOp::Compact(request) = CommandOp::of(command) else { return None };
         let (revision, retention) = (request.revision, config.retention?);
@@ -87,7 +88,8 @@ impl AutoCompactionLog {
         }
     }
 
-    /// The mode, and the retention. A field of the log is left out if its value is `None`.
+    /// Returns the compaction mode, the retention period and the number of retained revisions. A
+    /// field that is `None` is omitted from the log line.
     fn log_fields(&self) -> (&'static str, Option<String>, Option<i64>) {
         match self.retention {
             Retention::Period(period) => ("periodic", Some(format_duration(period)), None),

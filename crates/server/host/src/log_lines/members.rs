@@ -1,4 +1,4 @@
-//! The log lines of changes of members.
+//! Logs membership changes with etcd's wording.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use units::{Entry, EntryKind, NodeId};
 use super::refusals;
 use crate::error::Error;
 
-/// Logs each change of members in a group of entries. `previous` is the state before the group.
+/// Logs each membership change in a batch of entries. `previous` is the state before the batch.
 ///
-/// The changes are repeated on a copy of the members, because a group can add a member and remove
-/// it again. The states before and after the group would not show that.
+/// The changes are replayed on a copy of the member list, because a batch can add a member and
+/// remove it again. Comparing the states before and after the batch would miss that.
 pub(crate) fn log_applied_changes(
     identity: Identity,
     previous: &Published,
@@ -42,7 +42,7 @@ pub(crate) fn log_applied_changes(
     }
 }
 
-/// Logs the members of a state that was read from the engine.
+/// Logs the members of a state that was loaded from the engine.
 pub(super) fn log_recovered(identity: Identity, members: &Members) {
     for (id, member) in &members.current {
         info!(
@@ -57,7 +57,8 @@ pub(super) fn log_recovered(identity: Identity, members: &Members) {
     log_configuration(identity.node, members);
 }
 
-/// Logs, on the member that has proposed a change, that the change is decided.
+/// Logs, on the member that proposed a change, that the change was committed and applied or
+/// refused.
 pub(crate) fn log_committed_change(node: NodeId, change: &MemberChange) {
     let kind = match change {
         MemberChange::Add(member) if member.is_learner => "ConfChangeAddLearnerNode",
@@ -73,7 +74,8 @@ pub(crate) fn log_committed_change(node: NodeId, change: &MemberChange) {
     );
 }
 
-/// Logs that a change is not proposed, because the cluster could lose its quorum.
+/// Logs that a change was rejected without being proposed, because the cluster could lose its
+/// quorum.
 pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Error) {
     let (request, added, needed) = match change {
         MemberChange::Add(member) => ("add", Some(member), "majority"),
@@ -81,7 +83,7 @@ pub(crate) fn log_unsafe_change(node: NodeId, change: &MemberChange, error: Erro
         MemberChange::Remove { .. } => ("remove", None, "all"),
         MemberChange::Update { .. } => return,
     };
-    // etcd has two names for the field with the id.
+    // etcd names the member ID field differently for the two errors.
     let id = |of: Error| (added.is_none() && error == of).then(|| change.id().to_string());
     let (reason, error_text) = match error {
         Error::NotEnoughStarted => (
@@ -143,7 +145,7 @@ fn log_accepted_change(identity: Identity, change: &MemberChange, member: &Membe
     }
 }
 
-/// Logs the voters and learners in the words of etcd's raft.
+/// Logs the voters and learners with the wording of etcd's Raft library.
 fn log_configuration(node: NodeId, members: &Members) {
     let (mut voters, mut learners) = (Vec::new(), Vec::new());
     for (id, member) in &members.current {

@@ -1,4 +1,4 @@
-//! The log lines of commands that the state machine has refused.
+//! Logs the commands that the state machine has refused, with etcd's wording.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use state::{AppliedGroup, CommandOp, Refusal, auth, describe};
 use tracing::warn;
 use units::{Entry, EntryKind};
 
-/// Logs each refused command of a group. `took` is the time for the whole group. As in etcd, a
-/// revision that is compacted already is not worth a line.
+/// Logs each refused command in a batch of entries. `took` is the time for the whole batch. As in
+/// etcd, "revision already compacted" is not logged.
 pub(crate) fn log(entries: &[Entry], applied: &AppliedGroup, took: Duration) {
     for completion in &applied.completions {
         let Err(refusal) = completion.result else { continue };
@@ -17,7 +17,8 @@ pub(crate) fn log(entries: &[Entry], applied: &AppliedGroup, took: Duration) {
             && refusal != Refusal::Compacted
         {
             let command = state::decode(entry.data.clone()).ok();
-            // Only the member of etcd that has proposed a read answers it.
+            // etcd sends reads of users and roles through the log, and only the member that
+            // proposed one serves it.
             if let Some(CommandOp::ReadUsers(_)) = command.as_ref().map(CommandOp::of) {
                 continue;
             }
@@ -32,7 +33,7 @@ pub(crate) fn log(entries: &[Entry], applied: &AppliedGroup, took: Duration) {
     }
 }
 
-/// A refusal as etcd's log has it. Clients get other texts.
+/// Returns the text that etcd logs for a refusal. Clients receive different texts.
 pub(super) fn etcd_log_text(refusal: Refusal) -> String {
     let text = match refusal {
         Refusal::Auth(refusal) => return format!("auth: {}", etcd_auth_log_text(refusal)),

@@ -1,4 +1,4 @@
-//! The log lines of transfers of leadership.
+//! Logs leadership transfers, mostly with etcd's wording.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use units::NodeId;
 
 use crate::latest::LatestState;
 
-/// Logs that this member begins to transfer its leadership. Returns the time.
+/// Logs the start of a leadership transfer. Returns the start time.
 pub(crate) fn log_starting(node: NodeId, to: NodeId) -> Instant {
     info!(
         "local-member-id" = %node,
@@ -18,7 +18,7 @@ pub(crate) fn log_starting(node: NodeId, to: NodeId) -> Instant {
     Instant::now()
 }
 
-/// Logs that the other member leads.
+/// Logs that the transferee has become the leader.
 pub(crate) fn log_finished(node: NodeId, to: NodeId, began: Instant) {
     info!(
         "local-member-id" = %node,
@@ -29,7 +29,7 @@ pub(crate) fn log_finished(node: NodeId, to: NodeId, began: Instant) {
     );
 }
 
-/// Logs that this member transfers its leadership, because its log has not been synced for `lag`.
+/// Logs that this member transfers leadership because a log sync has stalled for `lag`.
 pub(crate) fn log_stalled(node: NodeId, to: NodeId, lag: Duration) {
     warn!(
         "local-member-id" = %node,
@@ -39,12 +39,12 @@ pub(crate) fn log_stalled(node: NodeId, to: NodeId, lag: Duration) {
     );
 }
 
-/// Logs that a leader stops without a successor.
+/// Logs that a stopping leader could not transfer leadership.
 pub(crate) fn log_failed(node: NodeId, error: &str) {
     warn!("local-member-id" = %node, "error" = error, "leadership transfer failed");
 }
 
-/// Logs why a member that stops has no voter to which it could transfer leadership.
+/// Logs why a stopping member does not attempt a leadership transfer.
 pub(crate) fn log_skipped(latest: &LatestState) {
     let (node, leader) = (latest.identity.node, latest.leader_status().leadership.leader);
     let reason = if leader != Some(node) {

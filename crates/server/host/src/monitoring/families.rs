@@ -1,4 +1,4 @@
-//! Shows the counters and histograms under etcd's names.
+//! Exports a member's counters and histograms under the names of etcd's Prometheus metric families.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use state::CommandKind;
 
 use super::{DurationsByKind, Metrics, disk_histogram};
 
-/// Families of etcd's v2 store and of its gRPC proxy, which are always 0 here. A member of etcd
-/// shows them, too. The figures of the v2 API are at `/v2/stats/store`.
+/// Metrics of etcd's v2 store and gRPC proxy. They are always 0 here, and are exported because an
+/// etcd member exports them too. The v2 API's statistics are at `/v2/stats/store`.
 const ALWAYS_ZERO: [&str; 8] = [
     "etcd_debugging_store_expires_total",
     "etcd_debugging_store_watch_requests_total",
@@ -20,7 +20,7 @@ const ALWAYS_ZERO: [&str; 8] = [
     "etcd_grpc_proxy_watchers_coalescing_total",
 ];
 
-/// The same for families with the label `action`, each with its most common value.
+/// Always-zero metrics that have an `action` label, each with the label's most common value.
 const ALWAYS_ZERO_BY_ACTION: [(&str, &str); 4] = [
     ("etcd_debugging_store_reads_failed_total", "get"),
     ("etcd_debugging_store_reads_total", "get"),
@@ -28,8 +28,8 @@ const ALWAYS_ZERO_BY_ACTION: [(&str, &str); 4] = [
     ("etcd_debugging_store_writes_total", "set"),
 ];
 
-/// Families that measure steps that only etcd's storage has: those of its B-tree, and those of its
-/// `.snap` files. They never count anything here.
+/// Histograms of steps that only etcd's storage has: B-tree maintenance and `.snap` files. They are
+/// always empty here.
 const EMPTY_HISTOGRAMS: [&str; 5] = [
     "etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
     "etcd_debugging_disk_backend_commit_spill_duration_seconds",
@@ -144,11 +144,11 @@ impl Metrics {
     }
 }
 
-/// The values of the label `success`, in the order of the histograms.
+/// The values of the `success` label, in the order of the histograms.
 const SUCCESS: [&str; 2] = ["false", "true"];
 
 impl DurationsByKind {
-    /// Adds the histograms of the kinds that have occurred.
+    /// Adds the histograms that have at least one sample.
     fn add_metrics(
         &self,
         page: &mut Page,

@@ -1,4 +1,4 @@
-//! The metrics of a member that has a journal.
+//! The metrics of a member that uses a journal, a log in an external database, instead of Raft.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,14 +7,14 @@ use journal::{Error, Fault, FaultKind, Head};
 use metrics::{Counter, Histogram, Page};
 use parking_lot::Mutex;
 
-/// The calls of the journal, and the checkpoints.
+/// Metrics of journal calls and checkpoints.
 #[derive(Debug)]
 pub(crate) struct JournalMetrics {
-    /// The number of calls, by their name and outcome.
+    /// The number of calls, by method name and outcome.
     calls: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
-    /// How long appends took that were done.
+    /// The latency of successful appends.
     pub(crate) appends: Histogram,
-    /// The checkpoints that this member has stored.
+    /// The number of checkpoints that this member has stored.
     pub(crate) checkpoints: Counter,
     /// The last result of [`Journal::held_transactions`](journal::Journal::held_transactions).
     pub(crate) held_transactions: AtomicU64,
@@ -30,7 +30,6 @@ impl JournalMetrics {
         }
     }
 
-    /// Counts a call.
     pub(crate) fn count_call<T, E>(&self, call: &'static str, result: &Result<T, E>)
     where
         E: Clone + Into<Error>,
@@ -44,7 +43,8 @@ impl JournalMetrics {
         *self.calls.lock().entry((call, outcome)).or_default() += 1;
     }
 
-    /// Adds the metrics, with the present fault and the last head that this member has seen.
+    /// Adds the metrics to `page`, given the journal's current fault and the last head that this
+    /// member has seen.
     pub(crate) fn add_metrics(&self, page: &mut Page, fault: Option<&Fault>, head: Option<&Head>) {
         page.add("etcdd_journal_healthy", &[], fault.is_none());
         if let Some(fault) = fault {

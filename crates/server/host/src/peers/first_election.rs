@@ -1,8 +1,9 @@
-//! Shortens the first election timeout after a start.
+//! Shortens the first election timeout after startup.
 //!
-//! A member that starts has not lost a leader, so it need not wait for a whole timeout. Once it is
+//! A starting member has not lost a leader, so it need not wait for a whole timeout. Once it is
 //! connected to a majority, it waits just long enough for the heartbeat of an existing leader.
-//! (etcd's members wait for connections to two others. In a cluster of three, these are all.)
+//! (etcd waits for connections to two other members, which in a cluster of three means all of
+//! them.)
 
 use std::time::Duration;
 
@@ -13,14 +14,15 @@ use tracing::info;
 use super::PeerNetwork;
 use crate::queues::WorkQueues;
 
-/// How long a member that starts waits until it is connected to a majority. etcd's value.
+/// How long a starting member waits for connections to a majority. Same as in etcd.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The heartbeat intervals that remain until the first election. If there is a leader, its
-/// heartbeat arrives in this time.
+/// The number of heartbeat intervals that remain until the first election. If there is a leader,
+/// its heartbeat arrives in this time.
 const HEARTBEATS_LEFT: u32 = 2;
 
-/// Waits for the connections, and then shortens the timeout unless a leader is known.
+/// Waits for connections to a majority, and then shortens the election timeout unless a leader is
+/// known.
 pub(crate) async fn fast_forward(
     peers: &PeerNetwork,
     queues: &WorkQueues,
@@ -29,7 +31,7 @@ pub(crate) async fn fast_forward(
     let voters = || peers.latest.published().conf_state.voters.clone();
     let has_majority = || {
         let voters = voters();
-        // A single voter campaigns at once, so its election need not be hastened.
+        // A single voter campaigns immediately, so there is no timeout to shorten.
         voters.len() > 1 && peers.count_connected(&voters, Duration::ZERO) > voters.len() / 2
     };
     let connected = timeout(WAIT_MAX, peers.wait_for_connections(has_majority)).await;

@@ -1,4 +1,4 @@
-//! Measures the round trip to each peer.
+//! Measures the round-trip time to each peer.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,15 +9,15 @@ use tokio::time::sleep;
 use super::PeerNetwork;
 use crate::monitoring::Metrics;
 
-/// How often each peer is asked. etcd's value.
+/// How often each peer is probed. Same as in etcd.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// Asks all connected peers for their version regularly, and measures how long the answers take.
-/// Peers answer this question at once. Does not return.
+/// Periodically times a version request to each connected peer. Peers respond to that request
+/// immediately, so its latency is the round-trip time. Never returns.
 pub(crate) async fn run(peers: &Arc<PeerNetwork>, metrics: &Arc<Metrics>) {
     loop {
-        // Only this is cloned, because the whole published state would keep an old view of the
-        // engine open during the sleep.
+        // Clone only the member list. The whole published state would keep an old engine view open
+        // during the sleep.
         let members = Arc::clone(&peers.latest.published().members);
         if peers.latest.policy.members_self_register {
             metrics.round_trips.lock().retain(|id, _| members.current.contains_key(id));

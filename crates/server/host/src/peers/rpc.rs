@@ -1,4 +1,4 @@
-//! Sends questions to other members.
+//! Sends peer RPCs, either to a given member or, with retries, to the current leader.
 
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ use super::PeerNetwork;
 use crate::error::{Error, TimeoutCause};
 use crate::latest::LeaderStatus;
 
-/// The backoff before a connected leader is asked again that could not answer. etcd's value.
+/// The backoff before a request is retried on a connected leader that could not serve it. Same as
+/// in etcd.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// How long a promotion waits for a former leader's answer after another leader became known. A
-/// former leader that runs needs a few round trips to finish it.
+/// How long a promotion still waits for the previous leader's response once a new leader is known.
+/// If the previous leader is alive, it needs a few round trips to finish the promotion.
 const DEPOSED_LEADER_WAIT: Duration = Duration::from_millis(300);
 
-/// A question that waits for its answer. Dropping it removes its ticket, and a late answer is
+/// A guard for a peer RPC in flight. Dropping it unregisters the ticket, so that a late response is
 /// ignored.
 struct PeerRpcGuard<'a> {
     peers: &'a PeerNetwork,
@@ -35,8 +36,8 @@ impl Drop for PeerRpcGuard<'_> {
 }
 
 impl PeerNetwork {
-    /// Sends a question to a member, and waits for the answer. If there is none, the member may
-    /// still have done what the question asks for.
+    /// Sends a request to a member, and waits for the response. Even if no response arrives, the
+    /// member may have executed the request.
     pub(crate) async fn request(
         &self,
         to: NodeId,
@@ -45,7 +46,7 @@ impl PeerNetwork {
         decode(self.call(to, peer_request).await?)
     }
 
-    /// Sends a question. The inner result is the transport's.
+    /// Sends a request, and returns the undecoded response. The inner error is the transport's.
     pub(crate) async fn call(
         &self,
         to: NodeId,
@@ -77,10 +78,11 @@ impl PeerNetwork {
         response
     }
 
-    /// Sends a question to the leader. Repeats it, if necessary to a new leader, until there is an
-    /// answer. A promotion is repeated only if it had no effect. The caller limits the time. Fails
-    /// with [`Error::LeaderChanged`] if this member leads. `token` is that of the client for which
-    /// this member asks, if etcd would check it.
+    /// Sends a request to the leader, and retries until there is a response, following leader
+    /// changes. A promotion is not idempotent, so it is retried only if it is known to have had no
+    /// effect. The caller must apply a timeout. Fails with [`Error::LeaderChanged`] if this member
+    /// is the leader. `token` is the auth token of the client on whose behalf the request is sent,
+    /// if etcd would check it.
     pub(crate) async fn request_from_leader(
         &self,
         peer_request: PeerRequest,
@@ -95,7 +97,8 @@ impl PeerNetwork {
             let leadership = leadership.leadership;
             let leader =
                 leadership.leader.filter(|id| *id != self.node).ok_or(Error::LeaderChanged)?;
-            // A leader that is frozen or cut off neither answers nor closes the connection.
+            // A frozen or partitioned leader neither responds nor closes the connection, so give up
+            // on it once it has a successor.
             let abandoned = async {
                 self.wait_for_new_leader(leadership).await;
                 if !is_idempotent {
@@ -120,7 +123,8 @@ impl PeerNetwork {
                 Err(Error::NoLeader | Error::TimedOut(_)) if is_idempotent || is_unsent => {}
                 response => return response,
             }
-            // No event tells this member when a leader that has refused can answer again.
+            // No event signals when a leader that has rejected the request can serve it again, so
+            // back off and retry.
             let may_retry = async {
                 sleep(BACKOFF).await;
                 self.wait_for_connections(|| {
@@ -143,7 +147,8 @@ impl PeerNetwork {
         self.latest.wait_for_leader_status(is_replaced).await;
     }
 
-    /// A member's features; `None` if it does not report any.
+    /// Queries a member for its features, and caches them. Returns `None` if it does not report
+    /// any.
     pub(crate) async fn features_of(&self, id: NodeId) -> Result<Option<PeerFeatures>, CallError> {
         let call = async || {
             self.call(id, PeerRequest::Features(())).await.unwrap_or(Err(CallError::Unreachable))
@@ -164,12 +169,12 @@ impl PeerNetwork {
         Ok(features)
     }
 
-    /// The last result of [`features_of`](Self::features_of) that was no error.
+    /// Returns the last successful result of [`features_of`](Self::features_of).
     pub(crate) fn last_features_of(&self, id: NodeId) -> Option<PeerFeatures> {
         self.features.lock().get(&id).cloned()?
     }
 
-    /// The version of etcd that a member implements; `None` if it does not answer.
+    /// Returns the etcd version that a member implements; `None` if it does not respond.
     pub(crate) async fn version_of(&self, id: NodeId) -> Option<Version> {
         match self.request(id, PeerRequest::Version(())).await {
             Ok(PeerResponse::Version(text)) => text.parse().ok(),
@@ -178,7 +183,7 @@ impl PeerNetwork {
     }
 }
 
-/// The answer or the error in the transport's result.
+/// Decodes the transport's result into a response, or into the error that it carries.
 fn decode(result: Result<Bytes, CallError>) -> Result<PeerResponse, Error> {
     let bytes = result.map_err(|_| Error::TimedOut(TimeoutCause::ConnectionLost))?;
     PeerResponse::from_wire(&bytes).ok_or(Error::TimedOut(TimeoutCause::Unknown))?.into_result()

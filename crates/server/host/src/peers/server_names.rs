@@ -1,4 +1,4 @@
-//! Finds out which program each member runs.
+//! Detects whether each member runs etcdd or etcd, and which release of etcd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ const ETCDD: &str = "etcdd";
 const UNREACHABLE: &str = "unreachable";
 
 impl PeerNetwork {
-    /// The release of etcd that a peer ran when it last answered; `None` if it ran another program,
-    /// or if that is not known.
+    /// Returns the etcd release that a peer ran when it last responded; `None` if it did not run
+    /// etcd, or if that is unknown.
     pub(crate) fn etcd_release(&self, peer: NodeId) -> Option<[u16; 3]> {
         match self.transport()?.program(peer)? {
             PeerProgram::Etcd(release) => Some(release),
@@ -24,7 +24,8 @@ impl PeerNetwork {
         }
     }
 
-    /// A current member whose last known program is a release of etcd without the rule.
+    /// Returns a member that was last seen running an etcd release which does not implement `rule`,
+    /// and that release.
     pub(crate) fn find_etcd_without(&self, rule: ApplyRule) -> Option<(NodeId, [u16; 3])> {
         let members = self.latest.peek(|state| Arc::clone(&state.members));
         let others = members.current.keys().filter(|id| **id != self.node);
@@ -33,7 +34,8 @@ impl PeerNetwork {
             .find(|(_, release)| !rule.is_in(*release))
     }
 
-    /// Asks all members at once, and names their programs in the order of their ids.
+    /// Queries all members concurrently, and returns the name of the server that each runs, sorted
+    /// by member ID.
     pub(crate) async fn server_names(self: &Arc<Self>) -> Vec<(NodeId, String)> {
         let members = self.latest.peek(|state| Arc::clone(&state.members));
         let (mut names, mut requests) = (BTreeMap::new(), JoinSet::new());
@@ -50,7 +52,7 @@ impl PeerNetwork {
         names.into_iter().collect()
     }
 
-    /// The name of a member's program; `None` if the member does not answer.
+    /// Returns `etcdd`, or `etcd` with its release; `None` if the member does not respond.
     async fn server_name_of(&self, id: NodeId) -> Option<String> {
         if id == self.node {
             return Some(ETCDD.to_owned());
@@ -65,10 +67,12 @@ impl PeerNetwork {
                 return Some(ETCDD.to_owned());
             }
             Err(CallError::TimedOut) => return None,
-            // Neither etcd nor older versions of etcdd know that question.
+            // Neither etcd nor older releases of etcdd support that request, so fall back to a
+            // version request.
             _ => {}
         }
-        // The transport keeps the last program of a peer that is down, so the peer must answer.
+        // The transport remembers what a peer ran even when the peer is down, so require a response
+        // first.
         self.request(id, PeerRequest::Version(())).await.ok()?;
         let etcd = self.etcd_release(id).map(PeerProgram::Etcd);
         Some(etcd.map_or_else(|| ETCDD.to_owned(), |etcd| etcd.to_string()))

@@ -1,5 +1,7 @@
-//! Sends snapshots for the node, and copies for repairs. A transport sends one at a time to each
-//! peer, and its report does not say which one has ended.
+//! Tracks outgoing snapshot transfers: Raft snapshots, and the copies that peers need for a repair.
+//!
+//! The transport sends one snapshot at a time to each peer, and its completion report names only
+//! the peer. This module therefore remembers the purpose of each transfer.
 
 use std::collections::btree_map::Entry;
 use std::mem;
@@ -18,8 +20,8 @@ use upkeep::TaskError;
 use super::{PeerNetwork, SnapshotPurpose, SnapshotTransfer};
 
 impl PeerNetwork {
-    /// Begins to send a snapshot, unless another one is sent to this peer or the member has
-    /// stopped. Returns whether it has begun.
+    /// Starts sending a snapshot. Returns `false` if another one is being sent to this peer, or if
+    /// the member has stopped.
     pub(crate) fn send_snapshot(
         &self,
         to: NodeId,
@@ -41,7 +43,8 @@ impl PeerNetwork {
         true
     }
 
-    /// Waits until there are transfers, and returns them with their receivers.
+    /// Waits until at least one transfer is running, and returns all running transfers with their
+    /// receivers.
     pub(crate) async fn wait_for_transfers(&self) -> Vec<(NodeId, Arc<SnapshotTransfer>)> {
         while self.snapshots.lock().is_empty() {
             self.transfer_started.notified().await;
@@ -53,7 +56,7 @@ impl PeerNetwork {
             .collect()
     }
 
-    /// Sends the copy of a repair, and waits until it has arrived.
+    /// Sends a copy of `state` to a peer that is being repaired, and waits until it has arrived.
     pub(crate) async fn send_copy(
         &self,
         to: NodeId,
@@ -73,14 +76,15 @@ impl PeerNetwork {
         self.snapshots.lock().contains_key(&to)
     }
 
-    /// Records the end of a transfer, and returns what it was for.
+    /// Removes a finished transfer, and returns its purpose.
     pub(crate) fn finish_snapshot(&self, to: NodeId) -> Option<SnapshotPurpose> {
-        // The content is dropped without the lock, because that may wait for its thread.
+        // The snapshot's data is dropped outside the lock, because dropping it may wait for its
+        // thread.
         let (purpose, _content) = self.snapshots.lock().remove(&to)?;
         Some(purpose)
     }
 
-    /// Takes their content from the transfers that run, because its view keeps the engine open.
+    /// Aborts all running transfers, because their views keep the engine open.
     pub(crate) fn abort_snapshots(&self) {
         let snapshots = mem::take(&mut *self.snapshots.lock());
         snapshots.into_values().for_each(|(_, transfer)| transfer.abort("the member has stopped"));

@@ -1,4 +1,6 @@
-//! The responses that wait for watch streams, and the memory that they take.
+//! Buffers the responses of watch streams until their clients take them, and charges them to the
+//! memory budget. The responses come from the *hub* ([`watch::Hub`]), the state machine that holds
+//! all watchers.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,18 +14,18 @@ use watch::{Body, StreamId, StreamItem};
 
 use crate::monitoring::Metrics;
 
-/// The queues of all streams may fill the memory for work divided by this. Watchers can read their
-/// events again later, so most of the memory is left to requests.
+/// All streams together may buffer the working memory divided by this number. Watchers can reread
+/// their events later, so most of the memory is left to requests.
 const BUDGET_DIVISOR: usize = 4;
 
-/// The channel for the responses of each stream. The channels are unbounded, because the hub limits
-/// the responses in flight of each stream.
+/// The response channel of each watch stream. The channels are unbounded, because the hub limits
+/// each stream's responses in flight.
 #[derive(Default)]
 pub(crate) struct WatchChannels {
     channels: Mutex<WatchSenders>,
-    /// The member's budget, from the first stream on.
+    /// The member's memory budget. Set when the first stream is opened.
     memory: OnceLock<Memory>,
-    /// The limit that the hub was given last. It is 0 before the first one.
+    /// The buffer limit that was last sent to the hub; 0 before the first one.
     limit: AtomicUsize,
     /// Held while the limit changes, so that the hub receives the changes in order.
     limit_lock: Mutex<()>,
@@ -32,15 +34,15 @@ pub(crate) struct WatchChannels {
 /// A response in the channel of a stream.
 pub(crate) struct QueuedResponse {
     pub(crate) item: StreamItem,
-    /// The memory of its events, if it has some.
+    /// The memory charged for the response's events, if it has any.
     pub(crate) grant: Option<Arc<Grant>>,
 }
 
 #[derive(Default)]
 struct WatchSenders {
     senders: HashMap<StreamId, mpsc::UnboundedSender<QueuedResponse>>,
-    /// The revision that was charged last, and its grant. Live watchers receive a revision one
-    /// after the other and share its events, so they share the grant too.
+    /// The revision that was charged last, and its grant. Synced watchers receive a revision one
+    /// after another and share its events, so they share the grant too.
     last_charged: (Weak<Changes>, Weak<Grant>),
 }
 
@@ -61,7 +63,7 @@ impl WatchChannels {
         self.channels.lock().senders.remove(&stream);
     }
 
-    /// Ends all streams.
+    /// Closes all streams.
     pub(crate) fn clear(&self) {
         self.channels.lock().senders.clear();
     }
@@ -71,7 +73,7 @@ impl WatchChannels {
         let mut channels = self.channels.lock();
         let WatchSenders { senders, last_charged } = &mut *channels;
         let Some(responses) = senders.get(&stream) else { return };
-        // They are counted first, because the client may take the response at once.
+        // Count the events before sending, because the client may take the response immediately.
         let events = gauge_value(item.events());
         metrics.watch_events_pending.add(events);
         let grant = self.charge_events(&item, last_charged);
@@ -84,12 +86,14 @@ impl WatchChannels {
         self.channels.lock().senders.is_empty()
     }
 
-    /// Counts memory that watchers use. It never waits, because a compaction could overtake them.
+    /// Charges memory that watchers use. This never waits for the budget, because a compaction
+    /// could overtake a waiting watcher.
     pub(crate) fn charge(&self, bytes: usize) -> Grant {
         self.memory.get().map_or_else(Grant::default, |memory| memory.charge(Purpose::Watch, bytes))
     }
 
-    /// Calls `notify` with the bytes that may wait for all streams, if that number has changed.
+    /// Recomputes how many bytes all streams together may buffer, and calls `notify` with that
+    /// limit if it has changed.
     pub(crate) fn update_limit(&self, notify: impl FnOnce(usize)) {
         let Some(memory) = self.memory.get() else { return };
         let limit = if memory.is_tight() { 1 } else { memory.shares().work / BUDGET_DIVISOR };
@@ -121,7 +125,7 @@ impl WatchChannels {
     }
 }
 
-/// The number of events, for a gauge.
+/// Converts a number of events to the signed type of a gauge.
 pub(crate) fn gauge_value(events: usize) -> i64 {
     i64::try_from(events).unwrap_or(i64::MAX)
 }

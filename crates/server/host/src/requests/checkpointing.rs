@@ -1,4 +1,6 @@
-//! Carries out the effects of [`lifecycle::checkpoints`].
+//! Drives [`lifecycle::checkpoints`], the state machine that decides when a leader stores a
+//! checkpoint of its state in the journal (the log in an external database), and when it trims the
+//! journal.
 
 use std::sync::Arc;
 
@@ -9,7 +11,7 @@ use upkeep::peer_rpc::PeerResponse;
 use super::{LocalRequests, PeerRpcService};
 use crate::disks::CheckpointTransfers;
 
-/// Works until the member stops. No view of the engine is in use afterwards.
+/// Runs the state machine until the member stops. No engine view is in use after this returns.
 pub(crate) async fn run(
     store: Arc<CheckpointTransfers>,
     requests: Arc<LocalRequests>,
@@ -22,7 +24,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns `None` if the member has stopped.
+/// Executes an effect, and returns the event that reports its result. Returns `None` if the member
+/// has stopped.
 async fn execute(
     effect: Effect,
     store: &Arc<CheckpointTransfers>,

@@ -1,7 +1,8 @@
-//! Lets a follower refuse requests while its leader finds the journal's database full.
+//! Makes a follower reject requests while the journal (the log in an external database) is full.
 //!
-//! A full database usually has room for the small row that begins a term. So only the leader's
-//! batches fail, and no call of a follower shows the fault.
+//! A full database usually still has space for the small row that starts a term. So only the
+//! leader's appends fail, and a follower's own calls never show the fault. The follower therefore
+//! polls the leader.
 
 use std::sync::Arc;
 
@@ -13,13 +14,14 @@ use super::LocalRequests;
 use crate::latest::{JournalAccess, JournalHealth};
 use crate::threads::journal_calls::fail_pending_requests;
 
-/// A leader whose batch fails keeps its term for at least an election timeout. It is asked this
-/// often in that time, so a late answer does not hide the fault.
+/// How many times per election timeout the leader is polled. A leader whose append fails keeps its
+/// term for at least one election timeout, so one late response does not hide the fault.
 const POLLS_PER_TIMEOUT: u32 = 4;
 
-/// Takes over the leader's fault, and ends it when the leader has none. Does not return.
+/// Mirrors the leader's "database full" fault on this member, and clears it when the leader no
+/// longer has it. Never returns.
 pub(crate) async fn run(requests: Arc<LocalRequests>, health: Arc<JournalHealth>) {
-    // The leader's answer must not end a fault that this member has met itself.
+    // The leader's response must not clear a fault that this member has encountered itself.
     let mut was_full = false;
     loop {
         sleep(requests.config.consensus.election_timeout / POLLS_PER_TIMEOUT).await;
@@ -35,7 +37,8 @@ pub(crate) async fn run(requests: Arc<LocalRequests>, health: Arc<JournalHealth>
     }
 }
 
-/// Whether the leader finds the database full; `None` if no other member answers as the leader.
+/// Returns whether the leader finds the database full; `None` if no other member is the leader, or
+/// if the leader does not respond.
 async fn poll_leader(requests: &LocalRequests) -> Option<bool> {
     let LocalRequests { config, latest, peers, .. } = requests;
     let leader = latest.leader_status().leadership.leader;

@@ -1,5 +1,5 @@
-//! Transfers of leadership: when a client asks, when the leader stops, when its disk is full, and
-//! when it cannot read its data for a snapshot.
+//! Transfers leadership: on a client's request, when the leader stops, when its disk is full, and
+//! when it cannot read its own data to send a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,15 +18,17 @@ use crate::latest::LatestState;
 use crate::log_lines::transfers;
 use crate::peers::PeerNetwork;
 
-/// How often a leader with a full disk tries to transfer leadership. Members with full disks refuse
-/// it, so it may take some attempts to find a member that accepts.
+/// How often a leader with a full disk tries to transfer leadership. Members with full disks reject
+/// the transfer, so it may take several attempts to find one that accepts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Limits the changes of the leader if no voter can read its data.
+/// The pause after a transfer that was caused by unreadable data. It limits leader changes if no
+/// voter can read its data.
 const DAMAGED_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Each step of choosing a successor takes at most the election timeout divided by this. A healthy
-/// member answers much sooner, and the others elect a leader by themselves after a whole timeout.
+/// Each step of choosing a successor times out after the election timeout divided by this. A
+/// healthy member responds much sooner, and after a whole timeout the others elect a leader by
+/// themselves.
 const SELECTION_TIMEOUT_DIVISOR: u32 = 4;
 
 /// Transfers leadership to other voters.
@@ -38,15 +40,14 @@ pub(crate) struct LeadershipHandover {
 }
 
 impl LeadershipHandover {
-    /// Transfers leadership, and waits until this member knows the new leader.
+    /// Transfers leadership, and waits until this member sees `to` as the leader.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         let mut status = self.latest.watch_leader_status();
         let began = transfers::log_starting(self.latest.identity.node, to);
         let ticket = Ticket(self.requests.ids.next_id());
         let sent = self.requests.send(ticket, Event::Transfer { ticket, to });
         let rejection = wait_for_result(sent, self.config.request_timeout);
-        // The node answers this request only if it refuses it. A new leader shows that it has
-        // succeeded.
+        // The node responds to this request only to reject it. Success shows as a leader change.
         let done = status.wait_for(|status| status.leadership.leader == Some(to));
         tokio::select! {
             done = done => {
@@ -61,8 +62,8 @@ impl LeadershipHandover {
         }
     }
 
-    /// The other voters that are connected, the longest connection first. Empty if this member does
-    /// not lead.
+    /// Returns the other connected voters, longest connected first. Empty if this member is not the
+    /// leader.
     pub(crate) fn successors(&self) -> Vec<NodeId> {
         let Some(transport) = self.peers.transport() else { return Vec::new() };
         if !self.latest.is_leader() {
@@ -77,9 +78,9 @@ impl LeadershipHandover {
         connected.into_iter().map(|(_, id)| id).collect()
     }
 
-    /// If this member leads, transfers leadership to another voter. Gives up after an election
-    /// timeout, or when that voter is disconnected, because it may be stopping as well. The other
-    /// members then elect a leader by themselves.
+    /// If this member is the leader, transfers leadership to another voter. Gives up after an
+    /// election timeout, or when that voter disconnects, because it may be stopping as well. The
+    /// other members then elect a leader by themselves.
     pub(crate) async fn transfer_before_stop(&self) {
         let Some(to) = self.best_successor().await else {
             return transfers::log_skipped(&self.latest);
@@ -98,8 +99,8 @@ impl LeadershipHandover {
         transfers::log_failed(self.latest.identity.node, &error.to_string());
     }
 
-    /// The connected voter with the longest log. Among equal ones, the first that answers, because
-    /// the log of an idle cluster does not show that a member is frozen.
+    /// Returns the connected voter with the longest log. A tie goes to the first that responds to a
+    /// request, because in an idle cluster the log of a frozen member looks up to date.
     async fn best_successor(&self) -> Option<NodeId> {
         let step_timeout = self.config.consensus.election_timeout / SELECTION_TIMEOUT_DIVISOR;
         let mut successors = self.successors();
@@ -119,7 +120,7 @@ impl LeadershipHandover {
         successors.first().copied()
     }
 
-    /// The member that first answers a question; `None` if none of them does.
+    /// Sends a request to all `members`, and returns the first that responds; `None` if none does.
     async fn first_to_respond(&self, members: &[NodeId]) -> Option<NodeId> {
         let mut requests = JoinSet::new();
         for &id in members {
@@ -134,7 +135,8 @@ impl LeadershipHandover {
         None
     }
 
-    /// Transfers leadership whenever this member cannot read the snapshot for a peer. It keeps
+    /// Transfers leadership whenever this member cannot read its data to send a snapshot.
+    /// `failed_receiver` names the peer that needs the snapshot. The member keeps running and
     /// voting, because the others may have no quorum until that peer has caught up.
     pub(crate) async fn transfer_when_damaged(
         &self,
@@ -142,7 +144,7 @@ impl LeadershipHandover {
     ) {
         while failed_receiver.changed().await.is_ok() {
             let receiver = *failed_receiver.borrow();
-            // If this fails, the snapshot's next attempt causes another one.
+            // If the transfer fails, the next failed snapshot triggers another attempt.
             if let Some(to) = self.best_successor().await.filter(|to| Some(*to) != receiver)
                 && self.transfer(to).await.is_ok()
             {
@@ -155,8 +157,8 @@ impl LeadershipHandover {
         }
     }
 
-    /// Transfers leadership whenever this member leads with a full disk, to a different voter in
-    /// each attempt.
+    /// Transfers leadership whenever this member is the leader and its disk is full. Each attempt
+    /// tries a different voter.
     pub(crate) async fn transfer_when_disk_full(&self, mut is_full: watch::Receiver<bool>) {
         let (mut status, node) =
             (self.latest.watch_leader_status(), Some(self.latest.identity.node));
@@ -169,7 +171,7 @@ impl LeadershipHandover {
             }
             let (next_attempt, successors) = (sleep(RETRY_INTERVAL), self.successors());
             if !successors.is_empty() {
-                // If this fails, the next attempt follows.
+                // A failure is ignored, because the next iteration retries.
                 let to = successors[attempts % successors.len()];
                 if self.transfer(to).await.is_ok() {
                     self.latest

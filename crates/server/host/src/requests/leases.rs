@@ -1,4 +1,5 @@
-//! Requests about leases. Only the leader knows the deadlines of leases, so other members ask it.
+//! Serves lease keep-alives and TTL queries. Only the leader knows the lease deadlines, so the
+//! other members forward these requests to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,11 +21,11 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::shutdown::catch_panic;
 
-/// How long the leader waits until it has applied what is committed, before it answers a question
-/// about a lease. etcd's value.
+/// How long the leader waits for committed entries to be applied before it serves a lease request.
+/// Same as in etcd.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Whether the answer to a question about a lease includes its keys.
+/// Whether the response to a lease TTL query includes the attached keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseKeys {
     /// The keys are included.
@@ -33,7 +34,7 @@ pub enum LeaseKeys {
     Omitted,
 }
 
-/// Answers requests about leases.
+/// Serves lease requests.
 pub(crate) struct LeaseRequests {
     pub(crate) config: Arc<Config>,
     pub(crate) latest: Arc<LatestState>,
@@ -50,7 +51,7 @@ impl LeaseRequests {
         if let Some(ttl_s) = self.renew_inline(id) {
             return Ok(Some(ttl_s));
         }
-        // Boxed, so that the usual renewal has a small future.
+        // Boxed, so that the common case above has a small future.
         Box::pin(self.retry_across_elections(|| async move {
             if self.latest.is_leader() {
                 return self.keep_alive_as_leader(id).await;
@@ -63,8 +64,8 @@ impl LeaseRequests {
         .await
     }
 
-    /// The remaining time of a lease, if necessary from the leader; `None` if there is no such
-    /// lease.
+    /// Returns the remaining TTL of a lease, if necessary from the leader; `None` if there is no
+    /// such lease.
     pub(crate) async fn time_to_live(
         &self,
         id: LeaseId,
@@ -77,7 +78,7 @@ impl LeaseRequests {
             let request = PeerRequest::TimeToLive(LeaseTtlQuery { id: id.0, keys: false });
             let response = self.peers.request_from_leader(request, None).await?;
             let Some(mut ttl) = parse_time_to_live(response)? else { return Ok(None) };
-            // The leader names no keys to callers of its peer port.
+            // Read the keys locally, because the leader does not reveal key names on its peer port.
             if keys == LeaseKeys::Named {
                 self.requests.linearize(self.config.request_timeout).await?;
                 ttl.keys = self.reads.read(move |published| lease_keys(published, id)).await?;
@@ -87,8 +88,8 @@ impl LeaseRequests {
         .await
     }
 
-    /// Repeats an attempt that fails because this member has just lost or won the leadership: the
-    /// new leader can answer.
+    /// Retries `attempt` while it fails because this member has just lost or won leadership, since
+    /// the new leader can serve it. Gives up after the request timeout.
     async fn retry_across_elections<T, F>(&self, attempt: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -102,9 +103,9 @@ impl LeaseRequests {
             }
             let mut status = self.latest.watch_leader_status();
             loop {
-                // The node publishes a change of leadership before it passes the change to the
-                // state machine. Its next answer follows both.
-                // If its queue is full, the attempt may come too early, and is repeated.
+                // The node publishes a leadership change before it passes the change to the state
+                // machine. A status request completes after both, so it serves as a barrier. If the
+                // node's queue is full, the attempt may come too early, and is retried.
                 _ = self.requests.status().await;
                 let response = attempt().await;
                 if !is_retried(&response) {
@@ -119,7 +120,7 @@ impl LeaseRequests {
             .unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
-    /// All leases that this member knows of.
+    /// Lists all leases that this member knows of.
     pub(crate) async fn list(&self) -> Result<Vec<LeaseId>, Error> {
         match self.requests.query_machine(|ticket| MachineRequest::Leases { ticket }).await? {
             Reading::Leases(leases) => Ok(leases),
@@ -128,8 +129,8 @@ impl LeaseRequests {
     }
 
     /// Renews a lease on the leader. A lease that is past its deadline is never renewed: the state
-    /// machine answers after the lease is revoked. If the lease has a checkpoint, it answers after
-    /// the checkpoint is removed.
+    /// machine responds after the lease is revoked. If the lease has a checkpoint, it responds
+    /// after the checkpoint is cleared.
     pub(crate) async fn keep_alive_as_leader(&self, id: LeaseId) -> Result<Option<i64>, Error> {
         match self.renew_inline(id) {
             Some(ttl_s) => Ok(Some(ttl_s)),
@@ -152,13 +153,14 @@ impl LeaseRequests {
         let result = catch_panic(|| Ok(applier.machine_mut().try_renew(effects.clock.now(), id)));
         let ttl_s = result.map_err(|reason| shutdown.stop(reason)).ok()?;
         queues.applier.put_back(applier);
-        // This follows the renewal, because the process can be stopped at any moment.
+        // Check leadership after the renewal, not before, because the process can be suspended at
+        // any moment.
         let is_still_leader = effects.stalls.unconfirmed_stalls(effects.clock.now()).is_none()
             && self.latest.leader_status().leadership == initial.leadership;
         ttl_s.filter(|_| is_still_leader).inspect(|_| self.metrics.leases.renewed.add(1))
     }
 
-    /// The remaining time of a lease, on the leader.
+    /// Returns the remaining TTL of a lease, on the leader.
     pub(crate) async fn time_to_live_as_leader(
         &self,
         id: LeaseId,
@@ -167,9 +169,10 @@ impl LeaseRequests {
         self.as_leader(self.read_time_to_live(id, keys)).await
     }
 
-    /// Does work that only the leader can do, once this member has applied the entries of earlier
-    /// terms. Fails with [`Error::LeaderChanged`] as soon as it does not lead its current term,
-    /// because the work may wait for a quorum or a disk that the next leader does not need.
+    /// Runs `work`, which only the leader can do, once this member has applied the entries of
+    /// earlier terms. Fails with [`Error::LeaderChanged`] as soon as this member is not the leader
+    /// of its current term, because the work may be waiting for a quorum or a disk that the next
+    /// leader does not need.
     async fn as_leader<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let (initial, node) = (self.latest.leader_status(), self.latest.identity.node);
         let is_deposed = |current: &LeaderStatus| {
@@ -180,7 +183,8 @@ impl LeaseRequests {
             if !initial.ready {
                 let ready = self.latest.wait_for_leader_status(|current| current.ready);
                 self.requests.shutdown.unless_stopped(ready).await.ok_or(Error::Stopped)?;
-                // The node's answer follows its report to the state machine.
+                // A barrier: the node responds only after it has told the state machine that it is
+                // the leader.
                 self.requests.status().await?;
             }
             work.await
@@ -190,7 +194,8 @@ impl LeaseRequests {
             _ = self.latest.wait_for_leader_status(is_deposed) => return Err(Error::LeaderChanged),
             response = timeout(self.config.request_timeout, result) => response,
         };
-        // Any leader can confirm a read, so a read does not prove that this member still leads.
+        // Any leader can confirm a read, so a successful read does not prove that this member is
+        // still the leader.
         if is_deposed(&self.latest.leader_status()) {
             return Err(Error::LeaderChanged);
         }
@@ -213,7 +218,8 @@ impl LeaseRequests {
             };
             match renewal {
                 RenewalOutcome::Renewed { ttl_s } => {
-                    // This follows the renewal, because the process can be stopped at any moment.
+                    // Check leadership after the renewal, not before, because the process can be
+                    // suspended at any moment.
                     self.ensure_leadership().await?;
                     self.metrics.leases.renewed.add(1);
                     return Ok(Some(ttl_s));
@@ -248,7 +254,7 @@ impl LeaseRequests {
             LeaseKeys::Named => self.reads.read(move |published| lease_keys(published, id)).await?,
             LeaseKeys::Omitted => Vec::new(),
         };
-        // A new leader gives leases more time, but as in etcd none shows more than its TTL.
+        // A new leader extends all leases, but as in etcd none reports more than its TTL.
         Ok(Some(TimeToLive {
             remaining_s: ttl.remaining_s.min(ttl.ttl_s),
             ttl_s: ttl.ttl_s,
@@ -256,8 +262,9 @@ impl LeaseRequests {
         }))
     }
 
-    /// Makes sure that this member still leads. If it has stalled since a quorum confirmed that,
-    /// another leader may have been elected, so this asks a quorum again.
+    /// Checks that this member is still the leader. If its node has stalled since a quorum last
+    /// confirmed that, another leader may have been elected, so this confirms it again with a
+    /// linearizable read.
     async fn ensure_leadership(&self) -> Result<(), Error> {
         let effects = &self.requests.effects;
         let Some(stalls) = effects.stalls.unconfirmed_stalls(effects.clock.now()) else {
@@ -277,9 +284,9 @@ impl LeaseRequests {
         applied.map(|_| ()).map_err(|_| Error::Stopped)
     }
 
-    /// Waits until this member has applied every write that was completed before this call. Fails
-    /// if the state machine is late. Goes on waiting if the quorum is, because an election follows
-    /// then. The caller limits the time.
+    /// Waits until this member has applied every write that completed before this call. Fails if
+    /// the state machine is slow. If the quorum is slow instead, keeps waiting, because an election
+    /// will follow. The caller must apply a timeout.
     async fn catch_up(&self) -> Result<(), Error> {
         loop {
             match self.requests.linearize(APPLY_WAIT_MAX).await {
@@ -293,7 +300,7 @@ impl LeaseRequests {
         }
     }
 
-    /// The error of a question that no leader answered in time.
+    /// Returns the error for a request that no leader has served in time.
     fn timeout_error(&self) -> Error {
         if self.latest.leader_status().leadership.leader.is_none() {
             Error::NoLeader
@@ -303,7 +310,7 @@ impl LeaseRequests {
     }
 }
 
-/// The TTL in a leader's answer to a keep-alive.
+/// Extracts the TTL from the leader's response to a keep-alive.
 fn parse_keep_alive(response: PeerResponse) -> Result<Option<i64>, Error> {
     match response {
         PeerResponse::Renewed(ttl_s) => Ok((ttl_s > 0).then_some(ttl_s)),
@@ -311,7 +318,7 @@ fn parse_keep_alive(response: PeerResponse) -> Result<Option<i64>, Error> {
     }
 }
 
-/// The remaining time in a leader's answer.
+/// Extracts the remaining TTL from the leader's response to a TTL query.
 fn parse_time_to_live(response: PeerResponse) -> Result<Option<TimeToLive>, Error> {
     match response {
         PeerResponse::TimeToLive(ttl) => Ok(ttl.exists.then_some(TimeToLive {

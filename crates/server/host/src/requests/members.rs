@@ -1,4 +1,4 @@
-//! Changes of members, and whether they are safe.
+//! Checks that membership changes are safe, and proposes them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::log_lines;
 use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 
-/// A learner can become a voter when it has this percentage of the leader's log, as in etcd.
+/// A learner can be promoted once it has this percentage of the leader's log, as in etcd.
 const READY_PERCENT: u64 = 90;
 
-/// Checks and proposes changes of members.
+/// Checks and proposes membership changes.
 pub(crate) struct MembershipChanges {
     pub(crate) config: Arc<Config>,
     pub(crate) latest: Arc<LatestState>,
@@ -31,12 +31,12 @@ pub(crate) struct MembershipChanges {
     pub(crate) peers: Arc<PeerNetwork>,
     pub(crate) requests: Arc<LocalRequests>,
     pub(crate) rules: ReconfigRules,
-    /// Is held while a learner is added.
+    /// Held while a learner is being added.
     pub(crate) add_learner_lock: Mutex<()>,
 }
 
 impl MembershipChanges {
-    /// Proposes a change of members if it is safe, and waits until it is applied.
+    /// Proposes a membership change if it is safe, and waits until it is applied.
     pub(crate) async fn change(&self, change: MemberChange) -> Result<Arc<Members>, Error> {
         let write = ProposedWrite::MemberChange(&change);
         if let Err(rejection) = self.latest.peek(|state| admit(state, write)) {
@@ -55,16 +55,16 @@ impl MembershipChanges {
         }
     }
 
-    /// Adds a learner even while a voter is down, which etcd refuses. It does not raise the quorum,
-    /// and may be the replacement for that voter.
+    /// Adds a learner even while a voter is down, which etcd refuses to do. A learner does not
+    /// increase the quorum, and may be the replacement for that voter.
     pub(crate) async fn add_spare_learner(&self, learner: Member) -> Result<Arc<Members>, Error> {
         let change = MemberChange::Add(Member { is_learner: true, ..learner });
         let _guard = self.check_learner_limit(&change).await?;
         self.requests.propose_change(&change, Proposer::AnyLeader).await
     }
 
-    /// Applies this member's limit of learners, where the state machine applies none. The guard
-    /// keeps the next request waiting until this one has ended.
+    /// Enforces this member's learner limit, at the command levels at which the state machine does
+    /// not enforce one. The returned guard blocks the next addition until this one has finished.
     async fn check_learner_limit(
         &self,
         change: &MemberChange,
@@ -100,17 +100,18 @@ impl MembershipChanges {
         outcome
     }
 
-    /// Makes a learner a voter. Only the leader knows whether the learner is ready, so other
-    /// members ask it. A leader that runs etcd checks the client's token.
+    /// Promotes a learner to a voter. Only the leader knows whether the learner has caught up, so
+    /// other members forward the request. A leader that runs etcd checks the client's auth token.
     pub(crate) async fn promote(
         &self,
         id: NodeId,
         token: Option<&str>,
     ) -> Result<Arc<Members>, Error> {
-        // Members that register themselves are no learners, so the leader need not be asked.
+        // With a journal, members register themselves and none is a learner, so the request fails
+        // without being forwarded.
         if self.latest.is_leader() || self.rules.members_self_register {
             match self.promote_as_leader(id).await {
-                // This member has just lost the leadership, so the new leader is asked.
+                // This member has just lost leadership, so forward the request to the new leader.
                 Err(Error::NotLeader) => {}
                 promoted => return promoted,
             }
@@ -118,18 +119,18 @@ impl MembershipChanges {
         let response = self.peers.request_from_leader(PeerRequest::Promote(id.0), token);
         match timeout(self.config.request_timeout, response).await {
             Ok(Ok(PeerResponse::Done(_))) => {
-                // The list of members that this returns must show the change.
+                // The returned member list must include the change.
                 self.requests.linearize(self.config.request_timeout).await?;
                 Ok(Arc::clone(&self.latest.published().members))
             }
             Ok(Ok(_)) | Err(_) => Err(Error::TimedOut(TimeoutCause::Unknown)),
-            // This member has just won the leadership.
+            // This member has just become the leader.
             Ok(Err(Error::LeaderChanged)) => self.promote_as_leader(id).await,
             Ok(Err(error)) => Err(error),
         }
     }
 
-    /// Makes a learner a voter, on the leader.
+    /// Promotes a learner to a voter, on the leader.
     pub(crate) async fn promote_as_leader(&self, id: NodeId) -> Result<Arc<Members>, Error> {
         self.promote_as(id, Proposer::AnyLeader).await
     }
@@ -155,7 +156,7 @@ impl MembershipChanges {
         proposer: Proposer,
     ) -> Result<Arc<Members>, Error> {
         let status = self.requests.status().await?;
-        // Another member may have sent the question when this one still led.
+        // A peer may have forwarded the request while this member was still the leader.
         if status.consensus.leader != Some(self.latest.identity.node) {
             return Err(Error::NotLeader);
         }

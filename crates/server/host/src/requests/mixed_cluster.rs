@@ -1,7 +1,7 @@
-//! Checks commands before they are proposed in a cluster that is open for etcd.
+//! Checks commands before they are proposed in a mixed cluster, in which some members may run etcd.
 //!
-//! Releases of etcd apply some entries that etcdd refuses. Such an entry must not enter the log, so
-//! the proposer refuses the command first.
+//! Older etcd releases apply some entries that etcdd refuses, so the members would diverge. Such an
+//! entry must not enter the log, so the proposing member refuses the command first.
 
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
@@ -11,8 +11,8 @@ use crate::error::Error;
 use crate::latest::LatestState;
 use crate::shutdown::Shutdown;
 
-/// Decides whether all members would apply the command alike. `linearize` is awaited only if the
-/// decision needs the newest state.
+/// Returns an error unless all members would apply the command identically. `linearize` is awaited
+/// only if the decision needs the latest state.
 pub(super) async fn precheck(
     command: &Command,
     latest: &LatestState,
@@ -23,8 +23,8 @@ pub(super) async fn precheck(
         return Ok(());
     }
     let precheck = || latest.published().precheck(command).map_err(|fault| shutdown.fail(fault));
-    // This member may be behind. Its refusal may then be outdated, and a revision that it can read
-    // may be compacted.
+    // This member may be behind, so a refusal may be outdated, and a revision that it can still
+    // read may be compacted already. In both cases, check again on the latest state.
     let reads_history =
         matches!(CommandOp::of(command), CommandOp::Txn(txn) if reads_at_revision(txn));
     if !reads_history && precheck()?.is_ok() {
@@ -34,7 +34,8 @@ pub(super) async fn precheck(
     precheck()?.map_err(Error::Refused)
 }
 
-/// Whether a range of the transaction names a revision. The decoder of requests limits the depth.
+/// Whether any range in the transaction reads at a specific revision. The request decoder limits
+/// the recursion depth.
 fn reads_at_revision(txn: &TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).any(|operation| match &operation.request {
         Some(Request::RequestRange(range)) => range.revision > 0,

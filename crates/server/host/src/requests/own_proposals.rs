@@ -1,5 +1,5 @@
-//! Proposals that no client has requested: revocations of expired leases, checkpoints, alarms and
-//! automatic compactions.
+//! Proposes the commands that the state machine originates, rather than a client: revocations of
+//! expired leases, lease checkpoints, alarms and automatic compactions.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -13,18 +13,18 @@ use super::{LocalRequests, Proposer};
 use crate::log_lines::compactions::AutoCompactionLog;
 use crate::threads::OwnProposal;
 
-/// How many of one queue may be in progress at once. They must not crowd out clients, for example
-/// when many leases expire. etcd's value.
+/// The maximum number of proposals in flight from each queue. They must not crowd out clients, for
+/// example when many leases expire. Same as in etcd.
 const IN_FLIGHT_MAX: usize = 16;
 
-/// Proposes the commands of the state machine. Outcomes are only logged: the state machine notices
-/// when a command is applied, and proposes a lost one again.
+/// Proposes the state machine's commands. Their outcomes are only logged, because the state machine
+/// sees when a command is applied, and proposes a lost one again.
 pub(crate) async fn run(
     requests: Arc<LocalRequests>,
     mut commands: mpsc::UnboundedReceiver<OwnProposal>,
 ) {
-    // Checkpoints have their own queue. Keep-alives wait for their removals, so these must not wait
-    // for revocations. The state machine limits the rate of both.
+    // Lease checkpoints have their own queue. Keep-alives wait for checkpoints to be cleared, so
+    // those commands must not queue behind revocations. The state machine limits the rate of both.
     let (checkpoints, queued_checkpoints) = mpsc::unbounded_channel();
     let (others, queued_others) = mpsc::unbounded_channel();
     let dispatch = async move {
@@ -40,14 +40,15 @@ pub(crate) async fn run(
     );
 }
 
-/// Proposes the commands of one queue. Checkpoints reach the node in their order, because the
-/// removal of a checkpoint must follow it in the log.
+/// Proposes the commands of one queue. Lease checkpoints are submitted in order, because the
+/// command that clears a checkpoint must follow it in the log.
 async fn propose_all(
     requests: &Arc<LocalRequests>,
     mut queue: mpsc::UnboundedReceiver<OwnProposal>,
 ) {
     let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-    // The first poll of a proposal gives it to the node, except below this level.
+    // A proposal is submitted to the node on its first poll, so polling once preserves the order.
+    // Below this command level it may wait first, and must be awaited instead.
     let may_wait = || requests.latest.peek(|state| state.level) < Level::IMPORTED;
     while let Some(proposal) = queue.recv().await {
         let is_ordered = proposal.0.lease_checkpoint.is_some();

@@ -1,4 +1,5 @@
-//! Answers the questions of other members.
+//! Serves the peer RPCs of other members. Local requests for hashes, migrations and upgrades use
+//! the same code.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -28,11 +29,12 @@ use crate::monitoring::Metrics;
 use crate::peers::PeerNetwork;
 use crate::queues::WorkQueues;
 
-/// The highest level of versions that ask the leader for the keys of a lease. Above it, no member
-/// asks for them.
+/// The highest command level of the releases that request a lease's keys from the leader. Above
+/// this level no member sends that request, so it is rejected.
 const LEASE_KEYS_LEVEL_MAX: Level = Level(4);
 
-/// Answers the questions about requests of clients and the journal. Upkeep gets the others.
+/// Serves the peer RPCs for forwarded client requests and for this member's status. All others go
+/// to `upkeep`, the state machine for background maintenance.
 pub(crate) struct PeerRpcService {
     pub(crate) config: Arc<Config>,
     pub(crate) ids: Arc<RequestIdGenerator>,
@@ -49,7 +51,7 @@ pub(crate) struct PeerRpcService {
 }
 
 impl PeerRpcService {
-    /// Answers a question of another member; `None` if it gets no answer.
+    /// Serves a peer RPC. Returns `None` if no response is to be sent.
     pub(crate) async fn serve(&self, request: PeerRequest) -> Option<PeerResponse> {
         let response = match request {
             PeerRequest::KeepAlive(id) => self.renew_lease(LeaseId(id)).await,
@@ -85,7 +87,8 @@ impl PeerRpcService {
         Some(response.unwrap_or_else(PeerResponse::from))
     }
 
-    /// Has upkeep close or open the cluster. The inner error lists the reasons that prevent it.
+    /// Has `upkeep` turn a mixed cluster into an etcdd-only cluster, or back. The inner error lists
+    /// the obstacles that prevent the transition.
     pub(crate) async fn migrate(
         &self,
         transition: ClusterTransition,
@@ -102,7 +105,8 @@ impl PeerRpcService {
         }
     }
 
-    /// Has upkeep ask for the releases of the members, and perhaps raise the level.
+    /// Has `upkeep` query the members for their releases, and raise the command level if `action`
+    /// says so.
     pub(crate) async fn upgrade(&self, action: UpgradeAction) -> Result<StatusResponse, Error> {
         let response = self.query_upkeep(|id| Event::Upgrade { id, action }).await?;
         match response.ok_or(Error::Stopped)?.into_result()? {
@@ -111,7 +115,7 @@ impl PeerRpcService {
         }
     }
 
-    /// Gives upkeep an event with a new id, and waits for its answer.
+    /// Sends `upkeep` an event with a new request ID, and waits for its response.
     pub(crate) async fn query_upkeep(
         &self,
         event: impl FnOnce(PeerRequestId) -> Event,
@@ -123,7 +127,7 @@ impl PeerRpcService {
     }
 
     async fn renew_lease(&self, id: LeaseId) -> Result<PeerResponse, Error> {
-        // 0 means that there is no such lease.
+        // A TTL of 0 means that there is no such lease.
         Ok(PeerResponse::Renewed(self.leases.keep_alive_as_leader(id).await?.unwrap_or(0)))
     }
 
@@ -144,14 +148,16 @@ impl PeerRpcService {
         })))
     }
 
-    /// A hash of this member's keyspace at the revision; 0 is the newest.
+    /// Returns the hash of this member's keyspace at a revision; 0 means the latest.
     async fn local_hash(&self, revision: Revision) -> Result<Hashed, Error> {
         self.compute_hash(revision, None).await
     }
 
-    /// The same hash, from the previous one of this function and the changes since then.
+    /// Like [`local_hash`](Self::local_hash), but incremental: it reads only the changes since the
+    /// previous call.
     pub(crate) async fn cached_hash(&self, revision: Revision) -> Result<KeyspaceHash, Error> {
-        // The state is taken after the lock, so the cache never sees an older one than before.
+        // The state is read after the lock is taken, so the cache never sees an older state than
+        // before.
         let cache = Arc::clone(&self.hash_cache).lock_owned().await;
         self.compute_hash(revision, Some(cache)).await.map(KeyspaceHash::from_response)
     }
@@ -161,12 +167,13 @@ impl PeerRpcService {
         revision: Revision,
         cache: Option<OwnedMutexGuard<HashCache>>,
     ) -> Result<Hashed, Error> {
-        // A leader that runs etcd would raise the alarm CORRUPT.
+        // Return no hash of data that is known to differ, because a leader that runs etcd would
+        // raise the CORRUPT alarm.
         if self.latest.is_out_of_service() {
             return Err(Error::Unhealthy);
         }
         if let Some(saved) = self.hashes.find(revision).await {
-            // The kept answer has the newest revision from the time of the compaction.
+            // The saved hash has the latest revision as of the compaction, so update that field.
             return Ok(Hashed { newest: self.latest.published().snapshot.revision().0, ..saved });
         }
         let began = Instant::now();
@@ -180,7 +187,7 @@ impl PeerRpcService {
         Ok(hash.into())
     }
 
-    /// A hash of a member's keyspace at a revision; 0 is the newest.
+    /// Returns the hash of any member's keyspace at a revision; 0 means the latest.
     pub(crate) async fn hash(
         &self,
         member: NodeId,

@@ -1,4 +1,9 @@
-//! Makes the probes and asks the questions from which [`ServingHealth`] follows.
+//! Probes this member's health, to tell whether its clients would be better served by another
+//! member.
+//!
+//! A *probe* is a linearizable read that the member makes at short intervals. If a probe is late,
+//! or disk space is low, the member also queries its peers, to distinguish its own problem from one
+//! that all members share. The result is a [`ServingHealth`].
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,17 +19,17 @@ use upkeep::peer_rpc::{PeerRequest, PeerResponse, ProbeReport};
 use super::{LocalRequests, wait_for_result};
 use crate::latest::ProbeState;
 
-/// The probes of one member.
+/// Runs the health probes of one member.
 pub(crate) struct HealthProber<'a, R> {
     pub(crate) requests: &'a LocalRequests,
-    /// Takes each verdict.
+    /// Called with each health assessment.
     pub(crate) report: R,
 }
 
 impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
-    /// Probes until the future is dropped. With the election timeout E, a probe begins at most E/2
-    /// after a fault, and counts as late after E/4. So when one member has waited for E, all others
-    /// with the same cause know that they are late.
+    /// Probes until the future is dropped. A probe starts at most half an election timeout after a
+    /// failure, and counts as late after a quarter. So by the time one member has waited for a
+    /// whole timeout, all others that are affected by the same failure know that they are late too.
     pub(crate) async fn run(&self) {
         let (election_timeout, mut low_since) = (self.election_timeout(), None);
         let (mut patience, mut health) = (ProbeGracePeriod::default(), ServingHealth::Healthy);
@@ -34,7 +39,8 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
             let is_late = timeout(election_timeout / 4, &mut probe).await.is_err();
             if is_late {
                 self.requests.latest.probe.lock().report = ProbeReport::Late;
-                // A member with a full disk has refused writes since its space became low.
+                // A member with a full disk has rejected writes since its space became low, so
+                // count from then.
                 let is_full = self.requests.free_space.intake() == Intake::Closed;
                 let since = low_since.filter(|_| is_full).unwrap_or(began);
                 tokio::select! {
@@ -44,7 +50,8 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
                 }
             }
             patience.record(began.elapsed(), self.requests.config.request_timeout);
-            // The member serves again, but only a timely probe shows that it has caught up.
+            // The member is serving again, but only a probe that is not late shows that it has
+            // caught up.
             if matches!(
                 verdict,
                 ServingHealth::Behind | ServingHealth::Slow | ServingHealth::BehindAndFull
@@ -63,7 +70,7 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
             low_since = low_since.or(Some(began)).filter(|_| is_low);
             health = match low_since {
                 Some(since) if since.elapsed() >= election_timeout => {
-                    // Over slow links, an answer takes about as long as the probe.
+                    // Over slow links, a peer's response takes about as long as the probe.
                     let wait = (2 * began.elapsed()).clamp(election_timeout / 4, election_timeout);
                     self.collect_peer_reports(wait).await.assess_low_on_space().unwrap_or(health)
                 }
@@ -81,7 +88,8 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
         self.requests.config.consensus.election_timeout
     }
 
-    /// Judges this member again and again, once its probe has waited for an election timeout.
+    /// Once the probe has waited for an election timeout, repeatedly assesses this member's health
+    /// from its peers' reports. Never returns.
     async fn assess_while_late(
         &self,
         began: Instant,
@@ -95,7 +103,7 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
             let (reports, waited) =
                 (self.collect_peer_reports(election_timeout / 4).await, began.elapsed());
             let members = latest.peek(|state| Arc::clone(&state.members));
-            // A learner has no election timer, so consensus keeps its leader for ever.
+            // A learner has no election timer, so consensus never notices that its leader is gone.
             let is_learner = members.current.get(&local_id).is_some_and(|member| member.is_learner);
             let has_working_leader = latest
                 .leader_status()
@@ -116,8 +124,9 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
         }
     }
 
-    /// Collects the answers that arrive in a time. This always takes that long, so that the probe
-    /// can end after an election whose end a peer has seen first.
+    /// Queries all peers, and returns the reports that arrive within `wait`. This always waits for
+    /// the whole time, so that the local probe can complete after an election whose result a peer
+    /// has seen first.
     async fn collect_peer_reports(&self, wait: Duration) -> PeerReports {
         let LocalRequests { latest, peers, .. } = self.requests;
         let members = latest.peek(|state| Arc::clone(&state.members));
@@ -139,7 +148,8 @@ impl<R: Fn(ServingHealth)> HealthProber<'_, R> {
 }
 
 impl LocalRequests {
-    /// Reads until that succeeds. These reads count neither in metrics nor as load.
+    /// Retries a linearizable read until it succeeds, or until this is the only member. These reads
+    /// are not counted in metrics or as client load.
     pub(crate) async fn probe(&self) {
         let LocalRequests { config, ids, latest, .. } = self;
         while latest.peek(|state| state.members.current.len()) > 1 {

@@ -1,9 +1,10 @@
-//! Lets the linearizable reads that arrive together share one request to the node.
+//! Batches linearizable reads that arrive together into one read index request.
 //!
-//! The first read opens a group and spawns its task. A thread for connections runs that task after
-//! the connections that are ready, so their reads join the group. The task closes the group before
-//! it sends the request, because a read index is valid only for reads that began before that.
-//! A group counts as one request in flight, and once in the metrics of read indexes.
+//! The first read opens a group and spawns a task for it. The connection thread's runtime runs that
+//! task after the connections that are already ready, so their reads join the group. The task
+//! closes the group before it sends the request, because a read index is valid only for reads that
+//! started before it was requested. A group counts as one request in flight, and once in the read
+//! index metrics.
 
 use std::sync::Arc;
 
@@ -21,9 +22,9 @@ type GroupResult = watch::Receiver<Option<Result<(), Error>>>;
 pub(crate) struct ReadGroups(Arc<Mutex<Vec<(runtime::Id, GroupResult)>>>);
 
 impl ReadGroups {
-    /// Waits for the result of a request that begins after this call. Only the first read of a
-    /// group calls `request`. Its future must do nothing until it is polled, and is dropped when
-    /// all reads of the group are cancelled.
+    /// Waits for the result of a request that starts after this call. Only the first read of a
+    /// group calls `request`. The future that it returns must do nothing until it is polled, and is
+    /// dropped when all reads of the group are cancelled.
     pub(crate) async fn share<F>(&self, request: impl FnOnce() -> F) -> Result<(), Error>
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
@@ -44,7 +45,8 @@ impl ReadGroups {
         }
         let (readers, group) = watch::channel(None);
         open.push((runtime, group.clone()));
-        // A runtime that shuts down drops a new task at once, and that takes the lock.
+        // Unlock before spawning: a runtime that is shutting down drops a new task immediately, and
+        // `CloseGroupOnDrop` takes the lock.
         drop(open);
         let (closing, request) = (CloseGroupOnDrop { groups: self.clone(), runtime }, request());
         tokio::spawn(async move {
@@ -58,7 +60,7 @@ impl ReadGroups {
     }
 }
 
-/// Closes a runtime's group when it is dropped. That also happens if its task never runs.
+/// Closes a runtime's group when dropped, which also happens if the task that holds it never runs.
 struct CloseGroupOnDrop {
     groups: ReadGroups,
     runtime: runtime::Id,

@@ -1,4 +1,7 @@
-//! Carries out the effects of [`lifecycle::registration`], and unregisters a member that stops.
+//! Maintains the member list of a cluster that uses a journal (a log in an external database)
+//! instead of Raft. In such a cluster, a member adds itself when it starts and removes itself when
+//! it stops, and the leader removes members that are gone. This module executes the effects of
+//! [`lifecycle::registration`], which makes those decisions.
 
 use std::sync::Arc;
 
@@ -15,7 +18,7 @@ use crate::latest::{JournalHealth, LatestState};
 use crate::peers::PeerNetwork;
 use crate::shutdown::Shutdown;
 
-/// Keeps the list of members of a cluster with a journal current.
+/// Keeps the member list of a journal-based cluster up to date.
 pub(crate) struct RegistrationDriver {
     pub(crate) peer_urls: Vec<String>,
     pub(crate) config: Arc<Config>,
@@ -28,7 +31,8 @@ pub(crate) struct RegistrationDriver {
 }
 
 impl RegistrationDriver {
-    /// Runs until the machine stops the member. Must be ended when the member stops otherwise.
+    /// Runs until the registration state machine stops the member. The caller must cancel it if the
+    /// member stops for another reason.
     pub(crate) async fn run(self: Arc<Self>) {
         let consensus::Config { heartbeat, election_timeout, .. } = self.config.consensus;
         let (own, expiry_rounds) = (self.local_member(), EXPIRY_ROUNDS);
@@ -52,7 +56,7 @@ impl RegistrationDriver {
     }
 
     /// Removes this member from the list, unless it is the last one. This takes at most an election
-    /// timeout. If it fails, the member expires.
+    /// timeout. If it fails, the leader removes the member when its registration expires.
     pub(crate) async fn leave(&self) {
         let id = self.latest.identity.node;
         let members = self.latest.peek(|state| Arc::clone(&state.members));
@@ -74,7 +78,7 @@ impl RegistrationDriver {
         }
     }
 
-    /// Returns the event of an effect that has succeeded.
+    /// Executes an effect, and returns the event that reports its success, if there is one.
     async fn execute(&self, effect: Effect) -> Option<Event> {
         let done = match effect {
             Effect::Ping(id) => {

@@ -1,7 +1,8 @@
-//! Keeps snapshot transfers, including those of repairs, from stopping the cluster's writes.
+//! Keeps snapshot transfers, including those for repairs, from blocking the cluster's writes.
 //!
 //! - While writes are stalled, for any reason, a transfer to a voter has no rate limit.
-//! - Any other one is aborted before the obsolete files that it keeps fill the disk.
+//! - Any other transfer is aborted before the obsolete engine files that it keeps open fill the
+//!   disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,13 +19,14 @@ use crate::peers::SnapshotTransfer;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Fewer obsolete bytes are not worth a new transfer. An ordinary merge leaves them for a moment.
+/// A transfer that pins fewer obsolete bytes than this is not worth restarting. An ordinary merge
+/// of engine files briefly leaves that many.
 const PINNED_BYTES_MIN: u64 = 32 << 20;
 
 const LOW_SPACE_MESSAGE: &str = "the transfer keeps obsolete files, and disk space is low; enlarge the \
     sender's disk, or use a faster link or a higher --snapshot-rate-limit";
 
-/// Runs until the member stops.
+/// Monitors the running transfers until the member stops.
 pub(crate) async fn run(requests: &Arc<LocalRequests>) {
     let mut progress = CommitProgress { awaited_index: Index(0), since: Instant::now() };
     loop {
@@ -50,17 +52,18 @@ pub(crate) async fn run(requests: &Arc<LocalRequests>) {
     }
 }
 
-/// Follows one log entry at a time until it is committed.
+/// Detects stalled writes by tracking one log entry at a time until it is committed.
 struct CommitProgress {
     awaited_index: Index,
     since: Instant,
 }
 
 impl CommitProgress {
-    /// Whether the entry has waited for an election timeout, or a leader is missing for as long.
+    /// Whether the tracked entry has been uncommitted for an election timeout, or there has been no
+    /// leader for that long.
     async fn is_stalled(&mut self, requests: &LocalRequests) -> bool {
         let limit = requests.config.consensus.election_timeout;
-        // A node that does not respond commits nothing either.
+        // A node that does not respond counts as stalled, because it commits nothing either.
         if let Ok(Ok(node::Status { consensus, .. })) = timeout(limit, requests.status()).await
             && consensus.leader.is_some()
             && consensus.commit >= self.awaited_index.min(consensus.last.index)
@@ -71,7 +74,8 @@ impl CommitProgress {
     }
 }
 
-/// Only growth during the transfer counts, so a member with a full disk can still be copied.
+/// Whether the transfer pins many obsolete bytes while disk space is low. Only growth during the
+/// transfer counts, so that a member with a full disk can still send a snapshot.
 fn is_filling_disk(requests: &LocalRequests, transfer: &SnapshotTransfer) -> bool {
     let Stats { disk_bytes, live_bytes, .. } = requests.effects.stores.stats();
     let obsolete = disk_bytes.saturating_sub(live_bytes);

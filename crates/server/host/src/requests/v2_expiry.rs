@@ -1,6 +1,6 @@
-//! Removes the expired keys of the v2 API. The state machine has no calendar time, so the leader
-//! proposes its own. It does so even if it does not serve that API, because other members may, and
-//! because converted and restored data can have TTLs.
+//! Removes the expired keys of the v2 API. The state machine has no wall clock, so the leader
+//! proposes its current time. It does so even if it does not serve the v2 API, because other
+//! members may, and because converted or restored data can have TTLs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use tracing::warn;
 use super::{LocalRequests, Proposer};
 use crate::disks::BlockingReads;
 
-/// The pause between two checks. etcd's value.
+/// The pause between two checks. Same as in etcd.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Proposes the time whenever a key has expired. Sleeps while no key has a TTL. Must be ended when
-/// the member stops.
+/// Proposes the current time whenever a key has expired, and sleeps while no key has a TTL. The
+/// caller must cancel it when the member stops.
 pub(crate) async fn run(requests: Arc<LocalRequests>, reads: Arc<BlockingReads>) {
     let (latest, mut last_error) = (&requests.latest, None);
     loop {
@@ -47,7 +47,7 @@ pub(crate) async fn run(requests: Arc<LocalRequests>, reads: Arc<BlockingReads>)
         let sync = command(&Request::sync(now_ns));
         let result_error =
             requests.propose(sync, ProposalPriority::Urgent, Proposer::AnyLeader).await.err();
-        // An alarm can refuse each attempt for a long time.
+        // Log only a new error, because an alarm can make every attempt fail for a long time.
         if let Some(error) = result_error.filter(|_| result_error != last_error) {
             warn!("error" = %error, "failed to remove expired keys of the v2 API; retrying");
         }

@@ -1,4 +1,5 @@
-//! Clients' streams of watchers.
+//! A client's watch stream. It sends requests to the *hub* ([`watch::Hub`]), the state machine that
+//! holds all watchers, and receives the hub's responses.
 
 use std::sync::Arc;
 
@@ -15,29 +16,30 @@ use crate::monitoring::Metrics;
 use crate::queues::WorkQueues;
 use crate::queues::streams::{QueuedResponse, gauge_value};
 
-/// Work that may wait for the state machine when a client's request about watchers arrives. Beyond
-/// it, the request is refused.
+/// A watch request is rejected if the state machine's queue already holds this many items.
 const QUEUE_LEN_MAX: usize = 16_384;
 
-/// The hub learns of taken responses when there are so many, or when they have so many bytes,
-/// because each report wakes its thread. Both are below a stream's least room, so the hub never
-/// waits for a report that is held back.
+/// Responses that the client has taken are reported to the hub in batches, at this count or at
+/// `UNREPORTED_BYTES_MAX`, because each report wakes the hub's thread. Both limits are below a
+/// stream's smallest flow control window, so the hub never waits for a report that is being held
+/// back.
 const UNREPORTED_MAX: usize = 8;
 const UNREPORTED_BYTES_MAX: usize = 24 << 10;
 
-/// A client's stream of watchers. If the client does not take its responses, only its own watchers
-/// fall behind.
+/// A client's watch stream, which can carry many watchers. If the client does not take its
+/// responses, only its own watchers fall behind.
 pub struct WatchStream {
     queues: Arc<WorkQueues>,
     metrics: Arc<Metrics>,
     reads: Arc<BlockingReads>,
     id: StreamId,
     responses: mpsc::UnboundedReceiver<QueuedResponse>,
-    /// The memory of the response that the caller is sending.
+    /// The memory charged for the response that the caller is sending.
     sending: Option<Arc<Grant>>,
-    /// The response whose events `next` reads. It stays here in case the caller drops the future.
+    /// The response whose events `next` is loading. It is stored here so that `next` is
+    /// cancel-safe.
     loading: Option<LazyResponse>,
-    /// The costs of taken responses that the hub still counts as unread.
+    /// The sizes of the responses that were taken, but that the hub still counts as unread.
     unreported: Vec<usize>,
 }
 
@@ -71,64 +73,66 @@ impl WatchStream {
         Ok(stream)
     }
 
-    /// Creates a watcher. The answer is a response.
+    /// Creates a watcher. The result arrives as a response on the stream.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`], or [`Error::TooManyRequests`].
+    /// Fails with [`Error::Stopped`] or [`Error::TooManyRequests`].
     pub fn create(&self, create: Create) -> Result<(), Error> {
         self.send_event(Event::Create { stream: self.id, create })
     }
 
-    /// Cancels a watcher. The answer is a response, unless there is no such watcher.
+    /// Cancels a watcher. The result arrives as a response on the stream, unless there is no such
+    /// watcher.
     ///
     /// # Errors
     ///
-    /// As [`create`](Self::create).
+    /// Fails in the same cases as [`create`](Self::create).
     pub fn cancel(&self, id: WatchId) -> Result<(), Error> {
         self.send_event(Event::Cancel { stream: self.id, id })
     }
 
-    /// Asks up to which revision the stream has sent all changes. The answer is a response, or
-    /// there is none.
+    /// Requests a progress notification: the revision up to which the stream has sent all changes.
+    /// It arrives as a response on the stream, or not at all.
     ///
     /// # Errors
     ///
-    /// As [`create`](Self::create).
+    /// Fails in the same cases as [`create`](Self::create).
     pub fn progress(&self) -> Result<(), Error> {
         self.send_event(Event::Progress { stream: self.id })
     }
 
-    /// Asks for a [receipt](LazyResponse::is_receipt) of all earlier requests. A caller that waits
-    /// for receipts cannot fill the queue that all streams share with the committed entries.
+    /// Requests a [receipt](LazyResponse::is_receipt), a response that confirms that all earlier
+    /// requests were handled. Waiting for receipts gives the caller backpressure, so that it cannot
+    /// fill the queue that all streams share with the committed entries.
     ///
     /// # Errors
     ///
-    /// As [`create`](Self::create).
+    /// Fails in the same cases as [`create`](Self::create).
     pub fn request_receipt(&self) -> Result<(), Error> {
         self.send_event(Event::Receipt { stream: self.id })
     }
 
-    /// Asks for a [resume point](LazyResponse::is_resume_point).
+    /// Requests a [resume point](LazyResponse::is_resume_point).
     ///
     /// # Errors
     ///
-    /// As [`create`](Self::create).
+    /// Fails in the same cases as [`create`](Self::create).
     pub fn request_resume_point(&self) -> Result<(), Error> {
         self.send_event(Event::ResumePoint { stream: self.id })
     }
 
-    /// Asks for a resume point after each compaction.
+    /// Requests a resume point after each compaction.
     ///
     /// # Errors
     ///
-    /// As [`create`](Self::create).
+    /// Fails in the same cases as [`create`](Self::create).
     pub fn subscribe_to_resume_points(&self) -> Result<(), Error> {
         self.send_event(Event::ResumePointsAfterCompactions { stream: self.id })
     }
 
-    /// The next response, with all its events in memory. Returns `None` when the member has
-    /// stopped, or when the events of a large revision were compacted before this call.
+    /// Returns the next response, with all its events in memory. Returns `None` if the member has
+    /// stopped, or if the events of a large revision were compacted before this call.
     pub async fn next(&mut self) -> Option<Response> {
         let lazy = self.next_lazy().await?;
         if lazy.stored.is_none() {
@@ -136,7 +140,7 @@ impl WatchStream {
         }
         self.loading = Some(lazy.clone());
         let load = self.reads.read_for_watchers(move |published| lazy.load(&published.snapshot));
-        // An error has stopped the member.
+        // An error means that the member has stopped.
         let response = load.await.ok()??;
         self.loading = None;
         Some(response)
@@ -171,12 +175,12 @@ impl WatchStream {
         }
         let taken = |cost| MachineRequest::Watch(Event::Dequeued { stream: self.id, cost });
         let mut work = self.unreported.drain(..).map(taken).map(StateWork::Request).collect();
-        // This has no limit, unlike `offer`. If these events were refused, the hub would count the
-        // responses as unread for ever.
+        // Bypass the queue limit. If these reports were rejected, the hub would count the responses
+        // as unread forever.
         self.queues.applier.push_all(&mut work);
     }
 
-    /// Tells the hub when memory becomes short, and when that ends.
+    /// Sends the hub a new buffer limit when memory becomes tight, and when it recovers.
     fn update_limit(&self) {
         let notify =
             |bytes| self.queues.post_request(MachineRequest::Watch(Event::Limit { bytes }));
@@ -199,7 +203,7 @@ impl WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         self.queues.streams.remove(self.id);
-        // Nothing is sent to this stream any more, so these are all events that wait.
+        // Nothing more is sent to this stream, so draining it accounts for all its pending events.
         while let Ok(queued) = self.responses.try_recv() {
             self.metrics.watch_events_pending.add(-gauge_value(queued.item.events()));
         }

@@ -1,11 +1,15 @@
-//! Makes a member the only one of its cluster, after the cluster has lost its quorum for good.
+//! Implements `--force-new-cluster`: makes a member the only one in its cluster, after the cluster
+//! has permanently lost its quorum.
 //!
 //! The other members are removed by ordinary entries that are committed without a quorum. Members
-//! that join later therefore get the same state from the log as from a snapshot. The entries follow
-//! from the log and the engine alone, so an interrupted recovery can be repeated.
+//! that join later therefore get the same state from the log as from a snapshot. The entries depend
+//! only on the log and the engine, so an interrupted recovery can be rerun.
 //!
 //! etcd discards the entries above the commit index. Here they are kept, because the persisted
 //! commit index lags: the cluster may have acknowledged them.
+//!
+//! The recovery also forks a new *timeline*, which identifies one history of a cluster. Members on
+//! different timelines exchange no data.
 
 use std::sync::Arc;
 
@@ -23,11 +27,11 @@ use crate::config::Config;
 use crate::error::StopReason;
 use crate::log_lines;
 
-/// How many bytes of entries are read and applied at once. This limits the memory of a recovery.
+/// How many bytes of entries are read and applied at once. This limits the recovery's memory use.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// Removes all other members, applies the whole log, and starts a timeline. The log must match the
-/// engine.
+/// Removes all other members, applies the whole log, and forks a new timeline. The log must match
+/// the engine.
 pub(crate) fn force_new_cluster(
     opened: &mut Opened,
     machine: &mut Machine,
@@ -42,11 +46,12 @@ pub(crate) fn force_new_cluster(
              use the data directory of another member"
         )));
     };
-    // Only forcing a voter ends a working cluster. The text form of a timeline has no room for a
-    // third cause, so a learner forks like a restore. It does so before its promotion, because the
-    // repetition of an interrupted force would take it for a voter.
+    // Only forcing a voter ends a working cluster, so a learner must not fork with the cause
+    // `Forced`. The text form of a timeline cannot express a third cause, so it forks as if it had
+    // been restored. It does so before its promotion, because a rerun after an interruption would
+    // otherwise mistake it for a voter.
     if member.is_learner {
-        // The empty entry replaces those that are not kept.
+        // This empty entry overwrites the entries after `last_kept`.
         append_and_commit(opened, last_kept, [(EntryKind::Normal, Bytes::new())])?;
         apply_all(opened, machine, config)?;
         fork_timeline(opened, machine, config, ForkCause::Restored(0))?;
@@ -58,9 +63,9 @@ pub(crate) fn force_new_cluster(
     let changes = promotion.into_iter().chain(others.map(|id| MemberChange::Remove { id: *id }));
     let changes = changes.map(|it| (EntryKind::ConfChange, encode_change(&it.to_conf_change(0))));
     append_and_commit(opened, last_kept, changes)?;
-    // This happens before the node starts, so that it never follows a leader of the old cluster.
+    // Apply before the node starts, so that it never follows a leader of the old cluster.
     apply_all(opened, machine, config)?;
-    // The fork point is known only after the last entry.
+    // A voter forks last, because the fork's revision is known only after the last entry.
     if member.is_learner {
         Ok(())
     } else {
@@ -68,7 +73,7 @@ pub(crate) fn force_new_cluster(
     }
 }
 
-/// Starts a timeline, unless the cluster has none.
+/// Forks a new timeline, unless the cluster does not have a timeline yet.
 fn fork_timeline(
     opened: &mut Opened,
     machine: &mut Machine,
@@ -101,8 +106,8 @@ fn apply_all(opened: &Opened, machine: &mut Machine, config: &Config) -> Result<
     Ok(())
 }
 
-/// The members after the last entry that is kept, and its index. The log is kept up to its end, or
-/// up to an uncommitted removal of this member.
+/// Returns the member list after the last entry that is kept, and that entry's index. The log is
+/// kept up to its end, or up to an uncommitted removal of this member.
 fn final_members(
     opened: &Opened,
     published: &Published,
@@ -126,7 +131,7 @@ fn final_members(
     Ok((members, last_kept))
 }
 
-/// Appends entries after the index `last_kept`, in a new term, and commits the whole log.
+/// Appends entries after `last_kept`, in a new term, and commits the whole log.
 fn append_and_commit(
     opened: &mut Opened,
     last_kept: Index,
@@ -137,7 +142,7 @@ fn append_and_commit(
     let entries =
         entries.map(|(index, (kind, data))| Entry { kind, term, index: Index(index), data });
     let entries: Vec<Entry> = entries.collect();
-    // The member starts from these fields and does not open the log again.
+    // Update these fields, because the member starts from them without reopening the log.
     if let Some(last) = entries.last() {
         opened.last = Position { term, index: last.index };
         opened.runs.retain(|run| run.first <= last_kept);
@@ -148,7 +153,7 @@ fn append_and_commit(
     opened.log.sync()
 }
 
-/// Reads some of the entries that follow an index; at least one.
+/// Reads a batch of at least one entry after `index`.
 fn read_after(opened: &Opened, index: Index) -> Result<Vec<Entry>, StopReason> {
     let read = opened.log.reader().read(index.next(), opened.last.index, READ_BYTES_MAX);
     read.map_err(|error| match error {

@@ -1,4 +1,4 @@
-//! Creates the jobs of a member from the bottom up, and starts their threads and tasks.
+//! Creates the subsystems of a member in dependency order, and starts their threads and tasks.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -40,7 +40,10 @@ use crate::threads::{
 use crate::tokens::SimpleTokens;
 use crate::upkeep_tasks::UpkeepTasks;
 
-/// A struct with a clone of each listed field of each source, and with the further fields.
+/// Builds a struct literal whose fields are mostly cloned from other structs.
+///
+/// `wire!(Target { source: [a, b]; c: value })` expands to `Target { a: source.a.clone(), b:
+/// source.b.clone(), c: value }`.
 macro_rules! wire {
     ($job:ident {
         $($source:tt: [$($shared:ident),*]),*
@@ -50,7 +53,8 @@ macro_rules! wire {
     };
 }
 
-/// What a member has once its log and its engine are open.
+/// The shared state that exists once the log and the engine are open. All subsystems are built from
+/// it.
 pub(super) struct StartupContext {
     pub(super) config: Arc<Config>,
     pub(super) catch_up_bytes_max: u64,
@@ -70,7 +74,7 @@ pub(super) struct StartupContext {
 }
 
 impl StartupContext {
-    /// Starts the member. `peers` are those that it must know before it has applied its log.
+    /// Starts the member. `peers` are the peers that it must know before it has applied its log.
     pub(super) fn start(
         self,
         space: SpaceMonitor,
@@ -96,12 +100,12 @@ impl StartupContext {
             node: self.latest.identity.node,
             peer_request_permits: Arc::new(Semaphore::new(PEER_REQUESTS_MAX))
         }));
-        // The thread that checks the disks reports only changes, so the node learns the first
-        // result here.
+        // The disk space thread reports only changes, so send the node the result of the first
+        // check here.
         self.queues.post(Event::Intake(self.free_space.intake()));
         inbox.open(Arc::downgrade(&recipients));
         effects.peers.connect(transport, peers);
-        // This comes after `connect`, because `connect` replaces all peers.
+        // This must follow `connect`, which replaces all peers.
         effects.peers.update(&self.latest.published());
         let effective = self.config.state.or_shared(self.latest.published().registry());
         log_lines::log_startup(&self.latest, effective.quota_bytes);
@@ -146,7 +150,8 @@ impl StartupContext {
         })
     }
 
-    /// Creates the jobs of `peers`, `disks` and `threads`. Starts the thread of a journal.
+    /// Creates the subsystems in `peers`, `disks` and `threads`. Starts the journal thread, if the
+    /// member has a journal.
     fn build_effects(
         &self,
         own_proposals: mpsc::UnboundedSender<OwnProposal>,
@@ -209,7 +214,7 @@ impl StartupContext {
         effects
     }
 
-    /// Creates the job for checkpoints, if the member has a journal.
+    /// Creates the checkpoint subsystem, if the member has a journal.
     fn build_checkpoints(&self, shutdown: &Arc<Shutdown>) -> Option<Arc<CheckpointTransfers>> {
         let (journaling, health) = (self.journaling.as_ref()?, self.latest.journal.clone()?);
         Some(Arc::new(wire!(CheckpointTransfers {
@@ -225,7 +230,8 @@ impl StartupContext {
         })))
     }
 
-    /// Starts the tasks that propose without a client. Returns the one that a journal adds.
+    /// Spawns the tasks that make proposals without a client. Returns the registration driver, if
+    /// the member has a journal.
     fn spawn_proposers(
         &self,
         effects: &EffectExecutor,
@@ -250,7 +256,7 @@ impl StartupContext {
         Some(registration)
     }
 
-    /// Creates the jobs of `requests` and `upkeep_tasks`.
+    /// Creates the subsystems in `requests` and `upkeep_tasks`.
     fn build_requests(
         &self,
         effects: &Arc<EffectExecutor>,
@@ -293,7 +299,7 @@ impl StartupContext {
         (Arc::new(peer_rpc), Arc::new(upkeep))
     }
 
-    /// Starts the tasks that watch the connections and the disks.
+    /// Spawns the tasks that monitor connections, snapshot transfers and disks.
     fn spawn_tasks(&self, effects: &EffectExecutor, handover: Arc<LeadershipHandover>) {
         let (peers, metrics) = (Arc::clone(&effects.peers), Arc::clone(&self.metrics));
         let (config, queues) = (Arc::clone(&self.config), Arc::clone(&self.queues));

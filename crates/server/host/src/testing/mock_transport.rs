@@ -1,4 +1,5 @@
-//! A transport in memory that claims to speak etcd's protocol, and names the programs of peers.
+//! A mock transport for tests of mixed clusters. It wraps the in-memory transport, claims to
+//! support etcd's peer protocol, and reports chosen peers as running etcd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,27 +17,28 @@ use upkeep::peer_rpc::PeerRequest;
 
 use crate::Inbox;
 
-/// What the transports of a cluster claim, and what they were given.
+/// The state that the mock transports of a cluster share: what they report, and what they have
+/// recorded.
 #[derive(Default)]
 pub struct MockTransportState {
-    /// The members that count as etcd, with their releases.
+    /// The members that are reported as running etcd, with their releases.
     pub etcd_releases: Mutex<BTreeMap<NodeId, [u16; 3]>>,
-    /// The program of each peer that `etcd` does not list.
+    /// The server that is reported for all other peers.
     pub unlisted_peers: Option<PeerProgram>,
-    /// Whether the transports deny that they speak etcd's protocol.
+    /// Whether the transports report that they do not support etcd's peer protocol.
     pub lacks_etcd_protocol: AtomicBool,
-    /// The standing that each member has set last.
+    /// The status that each member last gave to its transport.
     pub statuses: Mutex<BTreeMap<NodeId, Standing>>,
     /// The inbox of each member.
     pub inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
-    /// The header and the content of the last snapshot that was sent to its end.
+    /// The header and content of the last snapshot that was sent completely.
     pub last_snapshot: Mutex<Option<(Bytes, Vec<u8>)>>,
-    /// The last token that was sent with a call.
+    /// The last auth token that was sent with a call.
     pub last_token: Mutex<Option<String>>,
 }
 
 impl MockTransportState {
-    /// The transport of a member.
+    /// Creates the mock transport of a member.
     pub fn transport(
         self: &Arc<Self>,
         id: NodeId,
@@ -61,7 +63,8 @@ impl Transport for MockTransport {
     }
 
     fn call(&self, to: NodeId, ticket: CallTicket, request: Bytes) {
-        // etcd does not answer this question, and no member answers an empty one.
+        // etcd does not respond to this request. Simulate that with an empty request, to which no
+        // member responds.
         let is_unsupported = self.state.etcd_releases.lock().contains_key(&to)
             && matches!(PeerRequest::from_wire(&request), Some(PeerRequest::Status(())));
         let request = if is_unsupported { Bytes::new() } else { request };
@@ -115,7 +118,7 @@ impl Transport for MockTransport {
     }
 }
 
-/// Keeps a copy of a snapshot.
+/// A snapshot source that records the data that passes through it.
 struct RecordingSource {
     source: Box<dyn Source>,
     header: Bytes,

@@ -1,4 +1,5 @@
-//! Carries out the pipeline's effects with threads, disks and the transport.
+//! Executes the effects of the pipeline and the state machine, which do no I/O themselves, with
+//! real threads, disks and the transport.
 
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -42,34 +43,36 @@ use crate::queues::{HostedMachine, WorkQueues};
 use crate::shutdown::{Shutdown, catch_panic};
 use crate::tokens::SimpleTokens;
 
-/// A command that the state machine wants proposed. With a term, only this member may propose it,
-/// as the leader of that term.
+/// A command that the state machine wants to propose. If there is a term, only this member may
+/// propose it, as the leader of that term.
 pub(crate) type OwnProposal = (Box<Command>, Option<Term>);
 
-/// A call that consensus has requested.
+/// A journal call that consensus has requested.
 pub(crate) type JournalCall = (RequestTicket, journal::Request);
 
-/// The jobs that carry out the effects for a journal.
+/// Executes the effects of a consensus that uses a journal, a log in an external database.
 pub(crate) struct JournalSubsystem {
-    /// Takes the calls for the journal's thread, one at a time. `None` ends the thread.
+    /// The queue of the journal thread, which makes one call at a time. `None` stops the thread.
     pub(crate) calls: Sender<Option<JournalCall>>,
-    /// That thread holds this lock while it may run the node and the state machine.
+    /// Held by the journal thread while it reports a result, which may run the node and the state
+    /// machine inline.
     pub(crate) report_lock: Mutex<()>,
     pub(crate) checkpoints: Arc<CheckpointTransfers>,
     pub(crate) health: Arc<JournalHealth>,
 }
 
 impl JournalSubsystem {
-    /// Ends the journal's thread, without waiting for its call. The node's queue must be closed.
+    /// Stops the journal thread. Waits for a report in progress, but not for a database call. The
+    /// node's queue must be closed.
     pub(crate) fn close(&self) {
-        // The thread may have ended already.
+        // The thread may have exited already.
         drop(self.calls.send(None));
         drop(self.report_lock.lock());
     }
 }
 
-/// The pipeline's environment and the state machine's context. It passes each effect to the job
-/// that carries it out.
+/// Implements the pipeline's [`Environment`] and the state machine's [`MachineContext`], by passing each
+/// effect to the subsystem that executes it.
 pub(crate) struct EffectExecutor {
     pub(crate) config: Arc<Config>,
     pub(crate) clock: Clock,
@@ -88,9 +91,9 @@ pub(crate) struct EffectExecutor {
     pub(crate) lease_memory: LeaseMemory,
     pub(crate) runtime: Runtime,
     pub(crate) journal: Option<Arc<JournalSubsystem>>,
-    /// Takes the commands that the state machine wants proposed.
+    /// The channel for the commands that the state machine wants to propose.
     pub(crate) own_proposals: mpsc::UnboundedSender<OwnProposal>,
-    /// Takes the effects of upkeep that need Tokio.
+    /// The channel for those effects of `upkeep` that need Tokio.
     pub(crate) upkeep_effects: mpsc::UnboundedSender<upkeep::Effect>,
     pub(crate) snapshot_sender: Arc<SnapshotSender>,
     pub(crate) images: Arc<ImageSnapshots>,
@@ -161,7 +164,8 @@ impl Environment for EffectExecutor {
                 self.queues.status_requests.complete(ticket, Ok(status));
             }
             Effect::DiscardSnapshot { spool } => {
-                // The spool admits the next image as soon as it is free.
+                // Discard the image first, because the next snapshot may arrive as soon as the
+                // spool is free.
                 self.stores.discard_image();
                 self.spool.discard(spool);
             }
@@ -198,7 +202,7 @@ impl Environment for EffectExecutor {
                     crate::error::io_failure("removing an installed snapshot", &error)
                 })?;
             }
-            // Only upkeep asks for this.
+            // Only `upkeep` requests this effect, and it was notified above.
             Effect::StatusReported { .. } => {}
             Effect::TimersHandled(now) => self.note_timers_handled(now),
         }
@@ -213,7 +217,7 @@ impl Environment for EffectExecutor {
     fn open_snapshot(&self, spool: SpoolTicket, marker: &Marker) -> Result<Snapshot, StopReason> {
         log_lines::log_applying_snapshot(&self.latest, marker);
         self.metrics.snapshot_installs.set(1);
-        // The spool records the installation durably before the engine changes. After a crash, this
+        // The spool durably records the installation before the engine changes. After a crash, that
         // record explains why the engine is ahead of the log.
         let records = self.spool.install(spool, marker.position.index, &TABLES);
         let records = records
@@ -304,9 +308,12 @@ impl MachineContext<StopReason> for EffectExecutor {
 }
 
 impl EffectExecutor {
-    /// A founder that was emptied may be repaired, unless it has acknowledged a write since.
+    /// Returns the stop reason for a member that believes itself the only voter, but has found
+    /// another leader. If it has no client data, it is a bootstrap member whose data directory was
+    /// wiped, and may be repaired. If it has acknowledged a write since, the histories have forked.
     fn stop_for_rival_leader(&self, leader: NodeId) -> StopReason {
-        // A write is published before it is acknowledged, so the check misses none after this.
+        // Stop acknowledging writes first. A write is published before it is acknowledged, so the
+        // check below then sees every acknowledged write.
         self.queues.waiters.close(|| Err(Error::Stopped));
         if self.latest.published().has_client_data() {
             StopReason::RivalLeader { leader }
@@ -315,12 +322,13 @@ impl EffectExecutor {
         }
     }
 
-    /// Gives work to the node from a thread that serves sockets. If the node's owner is idle, this
-    /// thread does the work.
+    /// Submits work to the node from a thread that serves sockets. If the node's thread is idle,
+    /// the calling thread does the work inline.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`], or [`Error::TooManyRequests`] if so much work waits already.
+    /// Fails with [`Error::Stopped`], or with [`Error::TooManyRequests`] if `waiting_max` items are
+    /// already queued.
     pub(crate) fn run_or_queue(&self, work: OrderWork, waiting_max: usize) -> Result<(), Error> {
         match catch_panic(|| pipeline::submit(self, work)) {
             Ok(None) => {}
@@ -330,7 +338,8 @@ impl EffectExecutor {
         Ok(())
     }
 
-    /// Counts if a leader has handled its timers so late that its followers missed a heartbeat.
+    /// Counts a late heartbeat if a leader has handled its timers so late that its followers missed
+    /// one.
     fn note_timers_handled(&self, now: Time) {
         let is_late = self.stalls.record_tick(now) > 2 * self.config.consensus.heartbeat;
         if is_late && self.latest.is_leader() && self.latest.published().members.current.len() > 1 {
@@ -359,7 +368,8 @@ impl EffectExecutor {
         Ok(())
     }
 
-    /// Makes a state visible, unless the transport cannot serve its cluster.
+    /// Makes a newly applied state visible to readers. Fails if it is the state of a mixed cluster
+    /// and the transport does not support etcd's peer protocol.
     fn publish(&self, published: &Arc<Published>) -> Result<(), StopReason> {
         if ClusterPolicy::of(published).admitted_etcd.is_some()
             && self.peers.transport().is_some_and(|transport| !transport.speaks_etcd())
@@ -380,14 +390,16 @@ impl EffectExecutor {
         Ok(())
     }
 
-    /// Logs a doubt if a member lacks its rule. Upkeep compares the members in any case.
+    /// Logs a warning if a member runs an etcd release that lacks the rule by which an entry was
+    /// applied. `upkeep` compares the members' data in any case.
     fn log_possible_divergence(&self, doubt: &DivergenceRisk) {
         if let Some((peer, release)) = self.peers.find_etcd_without(doubt.rule) {
             log_lines::log_possible_divergence(doubt, peer, release);
         }
     }
 
-    /// Counts and logs what a group of entries has done. Its state is not published yet.
+    /// Updates the metrics and writes the log lines for a batch of applied entries. The resulting
+    /// state is not published yet.
     fn note_applied(&self, entries: &[Entry], applied: &AppliedGroup, took: Duration) {
         self.engine_sync.note_applied(entries);
         let config = &self.config.state;
@@ -413,8 +425,8 @@ impl EffectExecutor {
         }
     }
 
-    /// Counts a step of a compaction, and logs the compaction's end. That line contains the hash of
-    /// the compacted history, so it is written when the hash is computed, too.
+    /// Records a compaction step, and logs the end of the compaction after the last one. That line
+    /// contains the hash of the compacted history, so a task waits for the hash before writing it.
     fn note_compaction_step(&self, step: &CompactionProgress, took: Duration) {
         let totals = self.metrics.note_compaction_step(step, took);
         let Some((revision, totals)) = step.finished.zip(totals) else { return };
@@ -428,7 +440,7 @@ impl EffectExecutor {
         });
     }
 
-    /// Reads old changes for watchers that are behind, on another thread.
+    /// Reads history for lagging watchers, on another thread.
     fn read_for_watchers(&self, request: ReadRequest) {
         let (reads, queues) = (Arc::clone(&self.reads), Arc::clone(&self.queues));
         self.runtime.spawn(async move {
@@ -442,7 +454,7 @@ impl EffectExecutor {
         });
     }
 
-    /// Reads old entries on another thread, because the disk may be slow.
+    /// Reads old log entries on another thread, because the disk may be slow.
     fn read_log(&self, first: Index, last: Index, bytes_max: usize) {
         let (stores, queues) = (Arc::clone(&self.stores), Arc::clone(&self.queues));
         let shutdown = Arc::clone(&self.shutdown);
@@ -453,7 +465,7 @@ impl EffectExecutor {
             });
             match read {
                 Ok(Some(entries)) => queues.post(Event::EntriesRead { first, entries }),
-                // The log is closed, because the member stops.
+                // The log is closed, because the member is stopping.
                 Ok(None) => {}
                 Err(reason) => shutdown.stop(reason),
             }
@@ -461,7 +473,8 @@ impl EffectExecutor {
     }
 }
 
-/// Whether the entry writes one key. Other short commands can read or delete millions.
+/// Whether the entry writes a single key. Other commands can be just as small, and read or delete
+/// millions of keys.
 fn is_plain_put(entry: &Entry) -> bool {
     RoutineWrite::of(entry) == Some(RoutineWrite::Put)
 }

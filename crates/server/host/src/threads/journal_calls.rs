@@ -1,8 +1,9 @@
-//! The thread that makes the calls of consensus to the journal.
+//! The thread that makes the blocking calls to the journal (the log in an external database) for
+//! consensus.
 //!
-//! It gives each answer to the node itself if that is idle. At low load, a put therefore changes
-//! threads only twice. A member that stops does not wait for this thread, because a call blocks
-//! until the database answers.
+//! If the node's thread is idle, this thread runs the node inline to handle each response. At low
+//! load, a put therefore changes threads only twice. Shutdown does not wait for this thread,
+//! because a call blocks until the database responds.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -21,14 +22,15 @@ use crate::error::{self, TimeoutCause};
 use crate::latest::JournalAccess;
 use crate::shutdown::catch_panic;
 
-/// The connection is closed after this time without a call. A leader and a member that looks for
-/// one make calls more often, so only followers close theirs.
+/// The connection is closed after this time without a call. A leader, and a member that is looking
+/// for one, make calls more often, so only followers close theirs.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a leader asks whether another client slows the journal down.
+/// How often a leader checks whether another client of the database slows the journal down, by
+/// keeping old rows from being freed.
 const INSPECT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Starts the thread. It ends after a `None` in the channel, or when the member is dropped.
+/// Starts the thread. It exits when it receives `None`, or when the member is dropped.
 pub(crate) fn start(
     effects: &Arc<EffectExecutor>,
     open: OpenJournal,
@@ -46,7 +48,8 @@ pub(crate) fn start(
     Builder::new().name(name).spawn(run).expect("a process can have one more thread");
 }
 
-/// Makes calls until the member has stopped, and returns `None` then.
+/// Executes calls until the member has stopped. Always returns `None`; the `Option` allows `?` to
+/// exit.
 fn serve(
     effects: &Weak<EffectExecutor>,
     open: &OpenJournal,
@@ -81,7 +84,8 @@ fn serve(
             return None;
         }
         drop(report_guard);
-        // A further slow call would cost the leader its term.
+        // Skip the check after a slow write, because a second slow call would cost the leader its
+        // term.
         let has_time = took < effects.config.consensus.election_timeout / 4;
         if is_written && has_time && inspected_at.elapsed() >= INSPECT_INTERVAL {
             let (health, metrics) = (Arc::clone(&subsystem.health), Arc::clone(&effects.metrics));
@@ -95,7 +99,8 @@ fn serve(
     }
 }
 
-/// A follower that needs no further call has no fault, although its last call may have failed.
+/// Clears the fault of an idle follower. Its last call may have failed, but it has a leader and
+/// needs no further call.
 fn note_idle(effects: &EffectExecutor) {
     let has_leader = effects.latest.leader_status().leadership.leader.is_some();
     if let Some(subsystem) = effects.journal.as_ref().filter(|_| has_leader) {
@@ -103,7 +108,7 @@ fn note_idle(effects: &EffectExecutor) {
     }
 }
 
-/// Counts a call, and records what it shows about the journal.
+/// Counts a call in the metrics, and updates the journal's health from its response.
 fn record_call(
     effects: &EffectExecutor,
     subsystem: &JournalSubsystem,
@@ -150,7 +155,7 @@ fn record_call(
     }
 }
 
-/// Answers the proposals and reads that wait, because they would only time out.
+/// Fails all pending proposals and reads, because they would only time out.
 pub(crate) fn fail_pending_requests(effects: &EffectExecutor) {
     let queues = &effects.queues;
     for ticket in queues.waiters.tickets() {

@@ -1,4 +1,5 @@
-//! Sends a snapshot in the cheapest format that its receiver accepts.
+//! Sends a Raft snapshot in the cheapest format that the receiver accepts: an image (a copy of the
+//! engine's files), key-value records, or a database file for etcd.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -24,12 +25,15 @@ use crate::policy::ClusterPolicy;
 use crate::queues::WorkQueues;
 use crate::shutdown::Shutdown;
 
-/// The pause after a failed snapshot. A peer without disk space rejects each one at once.
+/// The delay before a failed snapshot is retried. A peer without disk space rejects each one
+/// immediately.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A peer that needs another snapshot within this time has not caught up after the last one.
+/// A peer that needs another snapshot within this time has failed to catch up after the last one.
 const REPEATED_WITHIN: Duration = Duration::from_secs(60);
 
+/// Chooses the format of each outgoing snapshot, starts its transfer, and reports the result to the
+/// node.
 pub(crate) struct SnapshotSender {
     pub(crate) images: Arc<ImageSnapshots>,
     pub(crate) latest: Arc<LatestState>,
@@ -39,13 +43,16 @@ pub(crate) struct SnapshotSender {
     pub(crate) shutdown: Arc<Shutdown>,
     pub(crate) stores: Arc<SharedStores>,
     pub(crate) runtime: Runtime,
-    /// The state of each peer's newest snapshot. The snapshot's records keep it alive.
+    /// The state from which each peer's latest snapshot was taken. The snapshot's record source
+    /// keeps it alive.
     pub(crate) states: Mutex<BTreeMap<NodeId, Weak<Published>>>,
     /// When each peer's last snapshot arrived.
     pub(crate) arrived_at: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The receiver of the last snapshot that failed because this member could not read it.
+    /// The peer whose snapshot last failed because this member could not read its own data. A
+    /// change triggers a leadership transfer.
     pub(crate) failed_receiver: watch::Sender<Option<NodeId>>,
-    /// Shared by the tasks that wait for a peer's features. Their views keep the engine open.
+    /// Read-locked by each task that is querying a peer's features. Such a task holds a view that
+    /// keeps the engine open, so `close` waits for it.
     pub(crate) negotiations: Arc<RwLock<()>>,
 }
 
@@ -56,7 +63,8 @@ impl SnapshotSender {
         states.insert(to, Arc::downgrade(published));
     }
 
-    /// Begins the transfer. The node receives [`Event::SnapshotSent`] at its end.
+    /// Starts the transfer. The node receives [`Event::SnapshotSent`] when it has finished or
+    /// failed.
     pub(crate) fn send(self: &Arc<Self>, to: NodeId, header: Bytes, records: Snapshot) {
         let term = self.latest.leader_status().leadership.term;
         if self.images.format().is_none() || self.peers.etcd_release(to).is_some() {
@@ -68,7 +76,8 @@ impl SnapshotSender {
         self.runtime.spawn(async move {
             let snapshot: (Bytes, Snapshot) = (header, records);
             match this.peers.features_of(to).await {
-                // The peer may be starting, and records would take many times longer than files.
+                // The peer may be starting. Fail and retry rather than fall back to records, which
+                // take many times longer than an image.
                 Err(error @ CallError::Unreachable) => {
                     drop(snapshot);
                     this.metrics.snapshots_sent.begin(to);
@@ -84,7 +93,8 @@ impl SnapshotSender {
         });
     }
 
-    /// Waits until only `Peers` holds snapshots. The member must have stopped.
+    /// Waits for the tasks that are querying peers, after which only `PeerNetwork` holds snapshots.
+    /// The member must have stopped.
     pub(crate) async fn close(&self) {
         debug_assert!(
             self.shutdown.has_stopped(),
@@ -98,7 +108,7 @@ impl SnapshotSender {
         self.queues.post(Event::SnapshotSent { to, arrived: true });
     }
 
-    /// Lets the node try again after a pause.
+    /// Reports a failure to the node after a delay, which spaces out its retries.
     pub(crate) fn report_failure(&self, to: NodeId) {
         let queues = Arc::clone(&self.queues);
         self.shutdown.spawn(async move {
@@ -119,7 +129,7 @@ impl SnapshotSender {
         snapshot: (Bytes, Snapshot),
         image_format: &str,
     ) {
-        // The peer receives the copy of a repair. The node tries again later.
+        // The peer is already receiving a copy for its repair. The node retries later.
         if self.peers.is_sending_snapshot(to) {
             return self.report_failure(to);
         }
@@ -173,7 +183,8 @@ impl SnapshotSender {
     }
 }
 
-/// The content of a leader's snapshot, in any format.
+/// Wraps the data of a leader's snapshot, in any format. It aborts the transfer when the term
+/// changes, and reports if the data cannot be read.
 struct LeaderSnapshotSource {
     content: Box<dyn Source>,
     to: NodeId,
@@ -184,7 +195,8 @@ struct LeaderSnapshotSource {
 
 impl Source for LeaderSnapshotSource {
     fn next(&mut self) -> Result<Option<Bytes>, UnreadableSnapshot> {
-        // The peer would discard the snapshot, and accepts none from the next leader meanwhile.
+        // The peer would discard this snapshot, and cannot accept one from the next leader while it
+        // is being sent.
         if self.latest.leader_status().leadership.term > self.term {
             return Err(UnreadableSnapshot("the leader has changed".into()));
         }

@@ -1,5 +1,5 @@
-//! Members in one process, with disks that lose unsynced data in a crash, and a network that can be
-//! cut.
+//! A test cluster whose members run in one process, with disks that lose unsynced data in a crash,
+//! and a network that can be partitioned.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,37 +33,37 @@ pub(crate) struct TestCluster {
     pub(crate) slots: BTreeMap<NodeId, MemberSlot>,
     pub(crate) transports: Arc<MockTransportState>,
     leaders: CurrentLeaders,
-    /// What is different from the usual configuration.
+    /// Modifies the default test configuration of each member that starts.
     adjust: fn(&mut Config),
 }
 
-/// The disks of a member, which remain when it does not run.
+/// The disks of a member, which outlive it, and its handle while it runs.
 pub(crate) struct MemberSlot {
     pub(crate) log: Disk,
     pub(crate) engine: MemDisk,
     pub(crate) disk: SmallDisk,
-    /// Holds up the engine's writes.
+    /// Blocks the engine's writes.
     pub(crate) stall: Stall,
-    /// Holds up the log's syncs.
+    /// Blocks the log's syncs.
     pub(crate) log_stall: Stall,
     directory: TempDir,
     pub(crate) running: Option<Handle>,
 }
 
 impl TestCluster {
-    /// A new cluster with this many members, all running.
+    /// Starts a new cluster with `count` members.
     pub(crate) fn new(count: u64) -> Self {
         Self::with_config(count, |_| {})
     }
 
-    /// As [`Self::new`], and waits for the first leader.
+    /// Like [`Self::new`], but also waits for the first leader.
     pub(crate) async fn with_leader(count: u64) -> (Self, NodeId) {
         let cluster = Self::new(count);
         let leader = cluster.leader().await;
         (cluster, leader)
     }
 
-    /// A new cluster whose members have a changed configuration.
+    /// Starts a new cluster whose members use a configuration modified by `adjust`.
     pub(crate) fn with_config(count: u64, adjust: fn(&mut Config)) -> Self {
         let (network, transports, leaders) = Default::default();
         let mut cluster = Self { network, transports, leaders, slots: BTreeMap::new(), adjust };
@@ -138,8 +138,7 @@ impl TestCluster {
         start(components, config, peers).map_err(Into::into)
     }
 
-    /// The member ends as if its process was killed and its machine lost power: what was not
-    /// durable is gone.
+    /// Kills a member as if its machine had lost power: all unsynced data is lost.
     pub(crate) fn kill(&mut self, id: NodeId) {
         let slot = self.slots.get_mut(&id).expect("it has a seat");
         drop(slot.running.take());
@@ -153,8 +152,8 @@ impl TestCluster {
         self.start(id);
     }
 
-    /// Writes the key `many` until these members have trimmed the first hundred entries of their
-    /// logs. Restarts them to read their logs. Returns the number of writes.
+    /// Writes the key `many` until these members have trimmed the first hundred entries from their
+    /// logs. The members are restarted to inspect their logs. Returns the number of writes.
     pub(crate) async fn write_until_trimmed(&mut self, members: &[NodeId]) -> i64 {
         let mut count = 0;
         within("a trim", async {
@@ -177,13 +176,13 @@ impl TestCluster {
         marker
     }
 
-    /// The position after which the log of a stopped member begins.
+    /// Returns the position after which the log of a stopped member begins.
     pub(crate) fn marker(&self, id: NodeId) -> Position {
         let opened = self.slots[&id].log.open().expect("no other member uses the disk");
         opened.marker.position
     }
 
-    /// Stops a member in an orderly way.
+    /// Stops a member gracefully.
     pub(crate) async fn stop(&mut self, id: NodeId) {
         let slot = self.slots.get_mut(&id).expect("it has a seat");
         let handle = slot.running.take().expect("it is running");
@@ -223,7 +222,7 @@ impl TestCluster {
         .await
     }
 
-    /// Waits until one of these members leads, even if other members know another leader.
+    /// Waits until one of `members` is the leader, even if other members know a different leader.
     async fn leader_of(&self, members: &[NodeId]) -> NodeId {
         let is_leader = |id: &NodeId| {
             let status = self.member(*id).leading();
@@ -236,7 +235,7 @@ impl TestCluster {
         self.running().all(|(_, handle)| handle.leading().leadership.leader == Some(leader))
     }
 
-    /// Another running member.
+    /// Returns a running member other than `id`.
     pub(crate) fn other_than(&self, id: NodeId) -> NodeId {
         self.running().map(|(other, _)| other).find(|other| *other != id).expect("there are others")
     }
@@ -255,7 +254,7 @@ impl TestCluster {
     }
 }
 
-/// A failed test shows the state of the members.
+/// Prints the state of the members if the test has failed.
 impl Drop for TestCluster {
     fn drop(&mut self) {
         for (id, handle) in self.running().filter(|_| std::thread::panicking()) {
@@ -265,13 +264,13 @@ impl Drop for TestCluster {
 }
 
 impl MemberSlot {
-    /// The directory for received snapshots.
+    /// Returns the directory for received snapshots.
     pub(crate) fn snapshots(&self) -> PathBuf {
         self.directory.path().join("snapshots")
     }
 }
 
-/// URLs that etcd could parse. The network in memory does not connect to them.
+/// Returns peer URLs that etcd could parse. The in-memory network does not connect to them.
 pub(crate) fn urls(id: NodeId) -> Vec<String> {
     vec![format!("http://member-{id}.invalid:2380")]
 }
@@ -286,13 +285,13 @@ pub(crate) fn member(id: NodeId) -> Member {
     }
 }
 
-/// Waits until the state that a member has applied fulfils a condition.
+/// Waits until the state that a member has applied satisfies `condition`.
 pub(crate) async fn until(handle: &Handle, what: &str, condition: impl Fn(&Published) -> bool) {
     let mut published = handle.watch_published();
     drop(within(what, published.wait_for(|published| condition(published))).await);
 }
 
-/// Calls `find` until it returns a value. This is for conditions that no event announces.
+/// Calls `find` until it returns a value. This is for conditions that have no notification.
 pub(crate) async fn poll<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
     within(what, async {
         loop {
@@ -305,15 +304,15 @@ pub(crate) async fn poll<T>(what: &str, find: impl Fn() -> Option<T>) -> T {
     .await
 }
 
-/// Waits until the member has made its own proposals, and consensus knows that all entries are
-/// applied. It learns this only after their clients have been answered.
+/// Waits until the member has made its startup proposals, and consensus knows that all entries are
+/// applied. Consensus learns that only after their requests have completed.
 pub(crate) async fn until_idle(member: &Handle) {
     within("its name", member.ready()).await.expect("the member runs");
     until(member, "the level", |state| state.level == Level::NEWEST).await;
     until_status(member, "all entries to be applied", |commit, applied| applied == commit).await;
 }
 
-/// Waits until the commit index and the applied index fulfil a condition.
+/// Waits until the commit index and the applied index satisfy `condition`.
 pub(crate) async fn until_status(
     member: &Handle,
     what: &str,
@@ -331,7 +330,7 @@ pub(crate) async fn until_status(
     .await;
 }
 
-/// The command that puts a value.
+/// Returns the command that puts a value.
 pub(crate) fn put(key: &str, value: &str) -> Command {
     put_with(key, value, LeaseId::NONE)
 }
@@ -345,8 +344,8 @@ pub(crate) fn put_with(key: &str, value: &str, lease: LeaseId) -> Command {
     command
 }
 
-/// Repeats a request while it times out. A member waits only a second for a peer's answer, and for
-/// its own state machine before it answers a question about a lease.
+/// Retries a request while it times out. A member waits only a second for a peer's response, and
+/// only a second for its own state machine before it serves a lease request.
 pub(crate) async fn retry_on_timeout<T, F>(request: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -376,7 +375,7 @@ pub(crate) async fn write(handle: &Handle, key: &str, value: &str) {
     .await;
 }
 
-/// The value of a key in the state that a member has applied.
+/// Returns the value of a key in the state that a member has applied, without a linearizable read.
 pub(crate) fn read_local(handle: &Handle, key: &str) -> Option<String> {
     value_in(&handle.published(), key)
 }
@@ -387,7 +386,7 @@ pub(crate) fn value_in(published: &Published, key: &str) -> Option<String> {
     record.map(|record| String::from_utf8_lossy(&record.value()).into_owned())
 }
 
-/// The current value of a key, read on a member.
+/// Returns the value of a key, with a linearizable read on a member.
 pub(crate) async fn read(handle: &Handle, key: &str) -> Option<String> {
     within("a read", async {
         loop {

@@ -1,4 +1,4 @@
-//! Automatic compaction, across a change of leaders.
+//! Tests automatic compaction across a leader change.
 
 use std::time::Duration;
 

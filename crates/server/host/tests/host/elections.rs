@@ -1,8 +1,9 @@
-//! A clock for Raft with which elections do not depend on the speed of the machine.
+//! Wraps Raft with a controlled clock, so that elections in tests do not depend on the speed of the
+//! machine.
 //!
 //! Raft gets an election timeout that no test reaches, and a clock that advances only with the
-//! member's heartbeat timer. The clock runs fast while a member has really lost its leader or its
-//! quorum. A member that is merely slow causes no election.
+//! member's heartbeat timer. The clock is fast-forwarded while a member has really lost its leader
+//! or its quorum. A member that is merely slow causes no election.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -19,14 +20,15 @@ use raft::Raft;
 use transport::Transport;
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Time};
 
-/// Raft's election timeout. The clock of a member that is configured with it never runs fast.
+/// A timeout that no test reaches, used as Raft's election timeout. If a member is configured with
+/// it too, its clock is never fast-forwarded.
 pub(crate) const NEVER: Duration = Duration::from_secs(36_000);
 
-/// A leader that is configured with this election timeout hands over if its log stalls. Others do
-/// not, because a slow machine would look like a slow disk.
+/// A leader that is configured with this election timeout transfers leadership if its log stalls.
+/// Other leaders do not, because a slow machine would look like a slow disk.
 pub(crate) const STALL_DETECTING_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The members of a cluster that lead at the moment.
+/// The members of a cluster that currently consider themselves the leader.
 #[derive(Clone, Default)]
 pub(crate) struct CurrentLeaders(Arc<Mutex<BTreeSet<NodeId>>>);
 
@@ -36,14 +38,14 @@ struct ClockedRaft {
     config: Config,
     /// The time that Raft sees.
     now: Time,
-    /// The member's time at which `now` advances.
+    /// The real time at which `now` next advances.
     next_tick: Time,
     leaders: CurrentLeaders,
     transport: Weak<dyn Transport>,
 }
 
 impl CurrentLeaders {
-    /// The consensus of a member with this transport.
+    /// Returns the consensus factory for a member with this transport.
     pub(crate) fn consensus(&self, transport: &Arc<dyn Transport>) -> MakeConsensus {
         let (leaders, transport) = (self.clone(), Arc::downgrade(transport));
         Box::new(move |now, config, start| {
@@ -58,7 +60,7 @@ impl CurrentLeaders {
 }
 
 impl ClockedRaft {
-    /// How far the next tick advances Raft's clock.
+    /// Returns how far the next tick advances Raft's clock.
     fn tick_size(&self) -> Duration {
         let status = self.raft.status();
         let transport = self.transport.upgrade();
@@ -77,7 +79,8 @@ impl ClockedRaft {
         if is_lost && self.config.election_timeout < NEVER {
             NEVER / 10
         } else if status.transferee.is_some() {
-            // A transferee can ignore the request, and the leader must then give up.
+            // A transferee can ignore the request, so the leader must reach its timeout and give
+            // up.
             NEVER / 100
         } else {
             self.config.heartbeat
@@ -85,7 +88,7 @@ impl ClockedRaft {
     }
 }
 
-/// Passes calls on to Raft, with the controlled time in place of the member's.
+/// Forwards methods to Raft, with the controlled time in place of the real time.
 macro_rules! with_controlled_time {
     ($(fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)+) => {$(
         fn $name(&mut self, _: Time, $($argument: $type),*) $(-> $result)? {
@@ -141,7 +144,7 @@ impl Consensus for ClockedRaft {
     }
 
     fn poll(&mut self) -> Option<Effect> {
-        // A new leader is listed before it sends its first message.
+        // Register a new leader before it sends its first message.
         let (id, is_leader) = (self.config.id, self.raft.status().role == Role::Leader);
         self.leaders.with(|all| if is_leader { all.insert(id) } else { all.remove(&id) });
         self.raft.poll()

@@ -1,4 +1,5 @@
-//! Requests while the leader is lost. Requests and calls have no timeout that a test reaches.
+//! Tests requests that are in flight during a leader failover. Request and peer RPC timeouts are so
+//! long that no test reaches them.
 
 use host::testing::ELECTION_TIMEOUT;
 use host::{Cause, Config, Error, Handle, Inline, Keys};
@@ -10,10 +11,11 @@ use crate::cluster::{TestCluster, put, until_idle, until_status, within, write};
 use crate::elections::{NEVER, STALL_DETECTING_TIMEOUT};
 use crate::leases::{LEASE, grant};
 
-/// A TTL that no test outlasts.
+/// A lease TTL that is longer than any test.
 const TTL_S: i64 = 3600;
 
-/// Three idle members with a lease, their leader, and the followers.
+/// Starts three members, grants a lease, and waits until they are idle. Returns the cluster, its
+/// leader and its followers.
 async fn cluster_with_lease(adjust: fn(&mut Config)) -> (TestCluster, NodeId, Vec<NodeId>) {
     let cluster = TestCluster::with_config(3, adjust);
     cluster.network.set_call_timeout(NEVER);
@@ -31,7 +33,7 @@ fn disable_timeout(config: &mut Config) {
     config.request_timeout = NEVER;
 }
 
-/// Puts a value, reads, and renews the lease, all at once.
+/// Puts a value, makes a linearizable read, and renews the lease, concurrently.
 async fn write_read_and_renew(member: &Handle, key: &str) {
     let (written, read, renewed) =
         tokio::join!(member.execute(put(key, "1")), member.linearize(), member.keep_alive(LEASE));
@@ -39,7 +41,7 @@ async fn write_read_and_renew(member: &Handle, key: &str) {
     assert_eq!((read, renewed), (Ok(()), Ok(Some(TTL_S))));
 }
 
-/// Waits until the member knows another leader.
+/// Waits until the member knows a leader other than `old_leader`.
 async fn until_replaced(member: &Handle, old_leader: NodeId) {
     let mut status = member.watch_leading();
     let replaced =
@@ -64,11 +66,11 @@ async fn requests_survive_a_partition_of_the_leader_and_are_applied_once() {
     let ((), ttl, ()) = within("all answers", all).await;
     assert_eq!(ttl.map(|ttl| ttl.map(|ttl| ttl.ttl_s)), Ok(Some(TTL_S)));
     for (_, member) in cluster.running() {
-        // A repeated proposal would precede this one.
+        // If a proposal had been duplicated, the duplicate would be applied before this write.
         within("a write", member.execute(put("last", "1"))).await.expect("there is a leader");
     }
     assert_eq!(within("a read", deposed.linearize()).await, Ok(()));
-    // The first revision, two puts during the cut, and three after it.
+    // The initial revision, two puts during the partition, and three after it.
     assert_eq!(deposed.published().snapshot.revision().0, 6);
     cluster.assert_equal().await;
 }
@@ -106,7 +108,7 @@ async fn a_leader_that_is_reported_as_down_is_replaced_without_an_election_timeo
     }
     cluster.kill(old_leader);
     let follower = cluster.member(followers[0]);
-    // A late frame of the leader cancels a report.
+    // Report repeatedly, because a late frame from the leader cancels a report.
     let report = async {
         loop {
             followers.iter().for_each(|id| cluster.network.report_down(old_leader, *id));
@@ -145,7 +147,7 @@ async fn a_leader_that_stops_does_not_choose_a_successor_that_lags() {
         .await;
         cluster.network.lose(old_leader, followers[lagging], usize::MAX);
         write(cluster.member(old_leader), "a", "1").await;
-        // The lagging member could never accept a transfer, so the stop would not end in time.
+        // The lagging member can never catch up, so the stop would time out if it were chosen.
         cluster.stop(old_leader).await;
         assert_eq!(cluster.leader().await, followers[current]);
     }

@@ -1,4 +1,4 @@
-//! Failing disks, members that must not continue, and a peer that must not stop the others.
+//! Tests disk faults, members that must stop, and a broken peer that must not stop the others.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -73,8 +73,8 @@ async fn a_member_whose_engine_is_behind_its_trimmed_log_does_not_start() {
     assert!(matches!(refused, Some(Ending::Apart(_))), "{refused:?}");
 }
 
-/// The engine and the log can be opened again at once, even if the member has failed, and while a
-/// handle of it remains.
+/// The engine and the log can be reopened immediately, even if the member has failed, and even
+/// while a handle to it still exists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_member_releases_its_engine_and_log() {
     let (mut cluster, one) = TestCluster::with_leader(1).await;
@@ -89,8 +89,8 @@ async fn a_stopped_member_releases_its_engine_and_log() {
             expected = Ending::Engine(fault.clone());
             cluster.slots[&one].engine.fail(fault.clone());
             assert!(within("an answer", old_handle.execute(put("a", "no"))).await.is_err());
-            // The log may contain this put, because only the engine fails. It may also lack the
-            // put, because the member may have failed before, at a command of its own.
+            // The log may contain this put, because only the engine fails. It may also lack it,
+            // because the member may have failed earlier, on a command that it proposed itself.
             possible.push("no".into());
         }
         assert_eq!(within("a stop", old_handle.stop()).await, expected);
@@ -100,7 +100,7 @@ async fn a_stopped_member_releases_its_engine_and_log() {
         assert_eq!(old_handle.glance(read_engine), Err(Error::Stopped), "the engine is closed");
         assert_eq!(old_handle.read(read_engine).await, Err(Error::Stopped), "the engine is closed");
         assert_eq!(old_handle.engine_stats(), backend::Stats::default());
-        // The fault is repaired, and no data is lost.
+        // Simulate a restart that clears the fault and loses no data.
         slot.engine.crash(usize::MAX);
         cluster.network.leave(one);
         cluster.start(one);
@@ -110,14 +110,13 @@ async fn a_stopped_member_releases_its_engine_and_log() {
     }
 }
 
-/// Reads from the engine.
 fn read_engine(published: &Published) -> Result<(), Fault> {
     const ANY: Table = Table { id: 1, name: "any" };
     published.snapshot.view().get(ANY, b"a").map(drop)
 }
 
-/// Commands that cannot be decoded are kept out of the log, with all others in the same frame. The
-/// others are accepted in a frame of their own.
+/// A frame with an undecodable command is rejected as a whole, including its valid commands. Valid
+/// commands in a separate frame are accepted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_malformed_proposal_of_a_peer_stops_no_member() {
     let (mut cluster, leader) = TestCluster::with_leader(3).await;
@@ -167,6 +166,7 @@ async fn a_pending_peer_rpc_does_not_keep_a_stopped_members_transport_alive() {
         request.set(member.query_member(NodeId(2), PeerRequest::Probe(())));
     }
     cluster.stop(one).await;
-    // The network refuses a member whose former transport exists.
+    // The network rejects a member whose previous transport still exists, so this start is the
+    // check.
     cluster.start(one);
 }

@@ -1,4 +1,4 @@
-//! Full disks: which requests are refused, and which are not.
+//! Tests which requests a member with a full disk refuses, and which it still serves.
 
 use host::{Cause, Error, Handle};
 use state::{Command, Refusal, Verdict};
@@ -16,7 +16,7 @@ fn delete(key: &str) -> Command {
     command
 }
 
-/// Proposes a command until it is refused because of missing space.
+/// Proposes a command repeatedly until it is refused for lack of space.
 async fn until_refused(handle: &Handle, command: impl Fn() -> Command) {
     within("a refusal", async {
         loop {
@@ -30,7 +30,7 @@ async fn until_refused(handle: &Handle, command: impl Fn() -> Command) {
     .await;
 }
 
-/// Writes as soon as there is room.
+/// Retries a put until the member has space for it.
 async fn write_when_space_is_free(handle: &Handle, key: &str, value: &str) {
     within("room", async {
         while handle.execute(put(key, value)).await == Err(NO_SPACE) {
@@ -89,7 +89,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     let new_leader =
         status.wait_for(|status| status.leadership.leader.is_some_and(|leader| leader != full));
     drop(within("another leader", new_leader).await.expect("the member runs"));
-    // The leader can change before the member has closed its log.
+    // Leadership can change before the member has stopped accepting log entries.
     until_refused(cluster.member(full), || delete("b")).await;
     for number in 2..22 {
         write(cluster.member(other), "a", &format!("{number}")).await;
@@ -105,7 +105,8 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     cluster.assert_equal().await;
 }
 
-/// Every check finds the same small room, as if all entries arrived between two checks.
+/// Every check of the simulated disk finds the same small amount of free space, as if all entries
+/// arrived between two checks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
     let cluster = TestCluster::with_config(3, |config| {
@@ -135,7 +136,8 @@ async fn a_follower_accepts_no_more_entries_than_fit_on_its_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_full_disks_still_elect_a_leader_and_serve_reads() {
-    // The member that notices first falls behind. It needs the log, because a snapshot needs room.
+    // The member that notices its full disk first falls behind. Retain the log for it, because it
+    // has no space for a snapshot.
     let mut cluster = TestCluster::with_config(3, |config| config.trim.kept_entries_max = 100_000);
     let old_leader = cluster.leader().await;
     write(cluster.member(old_leader), "a", "1").await;

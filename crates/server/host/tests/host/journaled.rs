@@ -1,4 +1,5 @@
-//! Members that take the order of their entries from a journal.
+//! Tests members that order their entries through a journal (a log in an external database, here in
+//! memory) instead of Raft.
 
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -66,7 +67,7 @@ impl JournalCluster {
         };
         let directory = TempDir::new().expect("there is room for a folder");
         let mut config = config(id, directory.path().join("snapshots"));
-        // Only the end of a member syncs its last writes.
+        // With this interval, only stopping a member syncs its last writes.
         config.sync_every = Duration::from_secs(600);
         let journal = self.journal.clone();
         let open = move || -> Box<dyn Journal> { Box::new(journal.clone()) };

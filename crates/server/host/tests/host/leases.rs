@@ -1,4 +1,4 @@
-//! Leases, across changes of leaders.
+//! Tests leases, including across leader changes.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::elections::NEVER;
 
 pub(crate) const LEASE: LeaseId = LeaseId(77);
 
-/// A TTL that no test outlasts.
+/// A lease TTL that is longer than any test.
 const TTL_S: i64 = 3600;
 
 pub(crate) fn grant(ttl_s: i64) -> Command {
@@ -27,7 +27,7 @@ pub(crate) fn grant(ttl_s: i64) -> Command {
     command
 }
 
-/// Grants the lease and attaches a key. Starts again if a short lease expires in between.
+/// Grants the lease and attaches a key. Retries if a short lease expires in between.
 async fn grant_with_key(cluster: &TestCluster, at: NodeId, ttl_s: i64) {
     within("a key with a lease", async {
         loop {
@@ -88,18 +88,19 @@ async fn a_new_leader_gives_leases_their_ttl_plus_two_election_timeouts() {
     grant_with_key(&cluster, leader, TTL_S).await;
     assert!(remaining_s(&cluster).await <= TTL_S);
     cluster.kill(leader);
-    // A lease shows at most its TTL. Without the extension, a part of a second would be missing.
+    // A lease reports at most its TTL. Without the extension, it would report less, because some
+    // time has passed.
     assert_eq!(remaining_s(&cluster).await, TTL_S);
 }
 
-/// The remaining time of the lease, from the leader.
+/// Returns the lease's remaining TTL, as the leader reports it.
 async fn remaining_s(cluster: &TestCluster) -> i64 {
     let leader = cluster.member(cluster.leader().await);
     let ttl = retry_on_timeout(|| leader.time_to_live(LEASE, Keys::Omitted)).await;
     ttl.expect("there is a leader").expect("there is the lease").remaining_s
 }
 
-/// The lease's record in the engine.
+/// Returns the lease's record in the engine.
 fn stored_lease(state: &Published) -> Option<Bytes> {
     let leases = TABLES.into_iter().find(|table| table.name == "leases");
     let leases = leases.expect("leases have a table");
@@ -148,7 +149,7 @@ async fn a_new_leader_checkpoints_an_inherited_lease_until_a_keep_alive_arrives(
     let is_checkpointed =
         |state: &Published| stored_lease(state).is_some() && stored_lease(state) != granted;
     until(member, "a checkpoint", is_checkpointed).await;
-    // A further election can bring a further checkpoint.
+    // Retry, because another election can write another checkpoint.
     within("a renewed lease without a checkpoint", async {
         loop {
             assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(Some(TTL_S)));
@@ -170,10 +171,10 @@ async fn a_keep_alive_does_not_revive_an_expired_lease() {
     assert_eq!(retry_on_timeout(|| member.keep_alive(LEASE)).await, Ok(None));
 }
 
-/// Each thread does only its own work, so that a stalled engine stops nothing else.
+/// Disables inline work, so that a stalled engine blocks only the state machine's thread.
 const NO_INLINE: Inline = Inline { apply: false, keep: false };
 
-/// Starts this many puts.
+/// Spawns `count` concurrent puts.
 fn spawn_puts(member: &Handle, count: u64) -> JoinSet<Result<Verdict, Error>> {
     let put = |_| {
         let member = member.clone();
@@ -182,13 +183,13 @@ fn spawn_puts(member: &Handle, count: u64) -> JoinSet<Result<Verdict, Error>> {
     (0..count).map(put).collect()
 }
 
-/// Waits until this many committed entries are not applied.
+/// Waits until at least `entries` committed entries are not applied yet.
 async fn until_behind(member: &Handle, entries: u64) {
     let is_behind = |commit, applied| commit >= applied + entries;
     until_status(member, "entries to be committed", is_behind).await;
 }
 
-/// Revokes the lease while so many entries wait to be applied that a put is refused.
+/// Revokes the lease while the apply backlog is so large that a put is rejected.
 async fn revoke_under_load(cluster: TestCluster) -> Result<Verdict, Error> {
     let one = cluster.leader().await;
     let (member, stall) = (cluster.member(one), &cluster.slots[&one].stall);
@@ -202,7 +203,7 @@ async fn revoke_under_load(cluster: TestCluster) -> Result<Verdict, Error> {
     revoke.lease_revoke.get_or_insert_default().id = LEASE.0;
     let revoking = member.clone();
     let mut revoked = tokio::spawn(async move { revoking.execute(revoke).await });
-    // An accepted revocation waits for the engine. A refused one is answered at once.
+    // An accepted revocation waits for the engine. A rejected one completes immediately.
     let accepted = until_behind(member, LAG_MAX + 2);
     let early = tokio::select! {
         refused = &mut revoked => Some(refused),

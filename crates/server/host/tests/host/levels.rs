@@ -1,4 +1,5 @@
-//! Members whose programs know different commands.
+//! Tests command levels, which enable new replicated features only once the releases of all members
+//! support them.
 
 use std::time::Duration;
 
@@ -10,18 +11,18 @@ use units::LeaseId;
 
 use crate::cluster::{TestCluster, until, within, write};
 
-/// Repeats the operator's command until this member has the newest level.
+/// Retries `upgrade finish` until this member has the newest command level.
 async fn finish_upgrade(member: &Handle) {
     let finished = async {
         while member.published().level < Level::NEWEST {
-            // It fails while members connect or elect a leader.
+            // The request fails while members are connecting or electing a leader.
             drop(member.upgrade(UpgradeAction::Finish).await);
         }
     };
     within("the end of the upgrade", finished).await;
 }
 
-/// A command that programs without levels do not know.
+/// Returns a command that the first command level does not support.
 fn newest_command() -> Command {
     let downgrade_version_test = Some(DowngradeVersionTestRequest { ver: "3.7.0".into() });
     Command { downgrade_version_test, ..Command::default() }
@@ -49,7 +50,7 @@ async fn new_commands_are_accepted_once_all_members_support_them() {
         until(member, "a level", |state: &Published| state.level == Level::NEWEST).await;
         assert_eq!(member.execute(newest_command()).await, Ok(Verdict::Done));
     }
-    // The level cannot be lowered, so the older program cannot start any more.
+    // The level cannot be lowered, so the older release can no longer start.
     write(cluster.member(older), "a", "1").await;
     cluster.stop(older).await;
     cluster.adjust(|config| config.state.level = Level::FIRST);
@@ -87,7 +88,7 @@ async fn the_id_of_a_missing_lease_is_granted_once_all_members_detach_its_keys()
     let id = cluster.leader().await;
     until(cluster.member(id), "a level", |state| state.level == LEVEL_BEFORE).await;
     cluster.stop(id).await;
-    // Loading a database of etcd leaves this record for a key that names a missing lease.
+    // Importing an etcd database leaves this record for a key that is attached to a missing lease.
     let table = TABLES.into_iter().find(|table| table.name == "lease-keys").expect("it exists");
     let mut batch = Batch::new();
     batch.put(table, [&LEASE.0.to_be_bytes()[..], b"key"].concat(), Vec::new());

@@ -1,4 +1,4 @@
-//! Tests of whole members in one process, with logs, engines and a network in memory.
+//! Tests of whole members in one process, with in-memory logs, engines and network.
 
 mod cluster;
 mod compaction;

@@ -1,4 +1,4 @@
-//! Adding, promoting and removing members.
+//! Tests adding, promoting and removing members.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ fn add_learner(id: NodeId) -> MemberChange {
     MemberChange::Add(Member { is_learner: true, ..member(id) })
 }
 
-/// Repeats a change until it is allowed, because members must have been connected for a while.
+/// Retries a membership change until it is allowed, because members must have been connected for a
+/// while.
 async fn change(cluster: &TestCluster, at: NodeId, change: MemberChange) {
     within("a change of members", async {
         loop {
@@ -37,7 +38,7 @@ async fn change(cluster: &TestCluster, at: NodeId, change: MemberChange) {
     .await;
 }
 
-/// Waits until every member knows that all members have started.
+/// Waits until every member has published its name, and sees the names of all others.
 async fn wait_until_all_published(cluster: &TestCluster) {
     let have_names = |state: &state::Published| {
         state.members.current.values().all(|member| !member.name.is_empty())
@@ -79,7 +80,7 @@ async fn a_learner_joins_and_is_promoted() {
     cluster.join(NEW);
     within("it to be known", cluster.member(NEW).ready()).await.expect("it runs");
     until(cluster.member(NEW), "the write", |state| value_in(state, "a").is_some()).await;
-    // Only the leader knows whether the learner is ready; other members ask it.
+    // Only the leader knows whether the learner is ready, so the follower forwards the request.
     let other = cluster.other_than(leader);
     change(&cluster, other, MemberChange::Promote { id: NEW }).await;
     let voters = |state: &state::Published| state.conf_state.voters.contains(&NEW);
@@ -108,8 +109,8 @@ async fn a_removed_member_stops() {
     assert_eq!(within("its end", cluster.member(removed_id).stopped()).await, StopReason::Removed);
     write(cluster.member(leader), "a", "1").await;
     let refused = cluster.member(leader).change(MemberChange::Add(member(removed_id))).await;
-    // The id of a removed member is never used again. The change may also be refused because
-    // members were not connected long enough.
+    // The ID of a removed member is never reused. The change may also be rejected because the
+    // members have not been connected long enough.
     let refusals = [Error::Refused(Refusal::MemberNotFound), Error::Unhealthy];
     assert!(refused.is_err_and(|error| refusals.contains(&error)));
 }
@@ -167,7 +168,7 @@ async fn a_learner_that_has_stopped_or_hangs_is_not_promoted_automatically() {
         config.state.learners_max = 3;
         config.checks.learners = Some(Duration::from_millis(100));
         config.request_timeout = Duration::from_secs(1);
-        // A learner whose engine hangs then still receives the log.
+        // Without inline applies, a learner whose engine hangs still receives the log.
         config.inline.apply = false;
     });
     for id in [stopped, hanging, healthy] {
@@ -175,7 +176,8 @@ async fn a_learner_that_has_stopped_or_hangs_is_not_promoted_automatically() {
         cluster.join(id);
         within("it to be known", cluster.member(id).ready()).await.expect("it runs");
     }
-    // The leader promotes only after this restart, and looks at the healthy learner last.
+    // The leader promotes automatically only after this restart, and considers the healthy learner
+    // last.
     cluster.stop(leader).await;
     cluster.stop(stopped).await;
     cluster.slots[&hanging].stall.begin();

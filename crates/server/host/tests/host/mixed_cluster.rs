@@ -1,4 +1,5 @@
-//! Clusters that are open for etcd. All members run etcdd, and the transport calls some etcd.
+//! Tests mixed clusters, which etcd members can join. All members really run etcdd, and a mock
+//! transport reports some of them as etcd.
 
 use std::fs;
 use std::sync::Arc;
@@ -31,13 +32,14 @@ fn with_scratch(config: &mut Config) {
     config.scratch = Some(Scratch { directory: config.spool.with_file_name("copy"), open });
 }
 
-/// Repeats a transition while a slow member prevents it.
+/// Retries a migration step while a slow member prevents it.
 async fn migrate(member: &Handle, transition: ClusterTransition) {
     within("the transition", async { while member.migrate(transition).await != Ok(Ok(())) {} })
         .await;
 }
 
-/// A cluster that was founded closed and is open, and its leader.
+/// Bootstraps an etcdd-only cluster and turns it into a mixed cluster. Returns the cluster and its
+/// leader.
 async fn mixed_cluster(count: u64) -> (TestCluster, NodeId) {
     let cluster = TestCluster::with_config(count, with_scratch);
     let leader = cluster.leader().await;
@@ -52,8 +54,8 @@ async fn mixed_cluster(count: u64) -> (TestCluster, NodeId) {
     (cluster, leader)
 }
 
-/// Adds member 2 to member 1 as a learner that counts as etcd. It gets a snapshot, because the
-/// entries that it lacks are below the floor.
+/// Adds member 2 as a learner that is reported as etcd. It gets a snapshot, because entries from
+/// before the cluster became mixed (up to the *floor*) must not be sent to etcd.
 async fn join_as_etcd(cluster: &mut TestCluster) {
     cluster.transports.etcd_releases.lock().insert(TWO, [3, 5, 33]);
     let added = MemberChange::Add(state::Member { is_learner: true, ..member(TWO) });
@@ -72,7 +74,7 @@ fn add_role() -> Command {
     command
 }
 
-/// Grants a range that ends before it begins.
+/// Returns a permission grant whose key range ends before it begins.
 fn invalid_grant() -> Command {
     let mut command = Command::default();
     let grant = command.auth_role_grant_permission.get_or_insert_default();
@@ -146,7 +148,7 @@ async fn a_follower_sends_the_token_of_a_promotion_to_the_leader() {
 async fn a_snapshot_for_etcd_is_a_database_file_that_a_member_can_install() {
     let (mut cluster, _) = mixed_cluster(1).await;
     write(cluster.member(ONE), "large", &"x".repeat(600_000)).await;
-    // The node learns the floor from the state that it starts with.
+    // Restart, to check that the node takes the floor from the state that it starts with.
     cluster.stop(ONE).await;
     cluster.start(ONE);
     cluster.leader().await;
@@ -170,7 +172,8 @@ async fn a_snapshot_for_etcd_is_a_database_file_that_a_member_can_install() {
     assert_eq!(fs::read_dir(cluster.slots[&TWO].snapshots()).expect("it exists").count(), 0);
 }
 
-/// Waits until a leader accepts a change of members.
+/// Waits until the leader has applied all committed entries, so that it accepts a membership
+/// change.
 async fn until_settled(leader: &Handle) {
     until_status(leader, "all entries", |commit, applied| applied == commit).await;
 }
@@ -180,7 +183,7 @@ fn message_of(header: &[u8]) -> raftpb::Message {
     raftpb::Message::decode(message).expect("it is a message")
 }
 
-/// Content in one chunk.
+/// A snapshot source with a single chunk.
 struct SingleChunk(Option<Bytes>);
 
 impl Source for SingleChunk {
@@ -189,7 +192,7 @@ impl Source for SingleChunk {
     }
 }
 
-/// Gives member 2 a snapshot from member 1.
+/// Delivers a snapshot in etcd's format from member 1 to member 2.
 async fn offer_snapshot(
     cluster: &TestCluster,
     message: &[u8],
@@ -233,7 +236,8 @@ async fn an_invalid_snapshot_from_etcd_is_rejected() {
             offer_snapshot(&cluster, message, content).await.unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
-    // The member is ahead of the sound snapshot, and has discarded it when it answers.
+    // The member is ahead of the valid snapshot, so it has discarded the snapshot by the time it
+    // responds.
     assert_eq!(offer_snapshot(&cluster, &valid, &file).await, Ok(()));
     assert_eq!(fs::read_dir(cluster.slots[&TWO].snapshots()).expect("it exists").count(), 0);
     assert_eq!(read_local(cluster.member(TWO), "open").as_deref(), Some("1"));

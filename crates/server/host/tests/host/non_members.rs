@@ -1,4 +1,4 @@
-//! What the questions of the peer port reveal to a program that is no member.
+//! Tests that peer RPCs reveal no stored data to a caller that is not a member.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::leases::{LEASE, grant};
 
 const SECRET: &str = "top-secret";
 
-/// The numbers of questions, and of the steps of a repair.
+/// The protobuf field numbers of two peer RPCs, followed by the numbers of the repair steps.
 const TIME_TO_LIVE: u32 = 2;
 const REPAIR: u32 = 8;
 const PREPARE: u64 = 1;
@@ -25,14 +25,15 @@ const DIGEST: u64 = 3;
 const CHUNK: u64 = 4;
 const SEND: u64 = 9;
 
-/// A caller of one member.
+/// A caller that is connected to one member's peer port, but is not in the cluster.
 struct NonMember {
     network: Memory,
     member: NodeId,
     received: UnboundedReceiver<Bytes>,
 }
 
-/// Passes on all answers and requests that reach the stranger. A snapshot counts as the secret.
+/// Forwards all incoming responses and requests to a channel. An incoming snapshot is recorded as a
+/// leak of the secret.
 pub(crate) struct RecordingSink(pub(crate) UnboundedSender<Bytes>);
 
 impl NonMember {
@@ -43,7 +44,8 @@ impl NonMember {
         Self { network, member, received }
     }
 
-    /// Asks a question whose fields are these numbers. Returns the answer as text.
+    /// Sends a peer RPC whose fields are `numbers`, and checks that the response does not contain
+    /// the secret. Returns the response as text.
     async fn call(&mut self, rpc: u32, numbers: &[u64]) -> String {
         let (mut fields, mut request) = (Vec::new(), vec![1]);
         (1..).zip(numbers).for_each(|(tag, number)| uint64::encode(tag, number, &mut fields));
@@ -55,7 +57,7 @@ impl NonMember {
         response
     }
 
-    /// As [`Self::call`], and asks again if the call has timed out.
+    /// Like [`Self::call`], but retries if the call times out.
     async fn call_with_retry(&mut self, rpc: u32, numbers: &[u64]) -> String {
         within("an answer in time", async {
             let mut response = String::new();
@@ -98,7 +100,7 @@ async fn the_steps_of_a_repair_return_no_data() {
     let (mut outsider, target) = (NonMember::new(&cluster, leader), cluster.other_than(leader).0);
     assert!(outsider.call_with_retry(REPAIR, &[PREPARE, 99, 1]).await.contains("no such member"));
     within("a copy for the named member", async {
-        // An election can lose the mark.
+        // Retry, because an election can lose the entry that marks the repair's log position.
         for repair in 2.. {
             for step in [PREPARE, MARK, DIGEST, CHUNK] {
                 outsider.call(REPAIR, &[step, target, repair]).await;

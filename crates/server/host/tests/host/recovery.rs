@@ -1,4 +1,4 @@
-//! A member that forces a new cluster, from each state in which a crash can leave its log.
+//! Tests `--force-new-cluster`, from each state in which a crash can leave the member's log.
 
 use host::Ending;
 use recovery::ForkCause;
@@ -9,7 +9,7 @@ use crate::cluster::{TestCluster, member, put, read, read_local, until, until_id
 
 const SURVIVOR: NodeId = NodeId(1);
 
-/// A stopped cluster of three whose first member has applied a write.
+/// Returns a stopped cluster of three whose first member has applied a write.
 async fn stopped_cluster() -> TestCluster {
     let mut cluster = TestCluster::new(3);
     write(cluster.member(SURVIVOR), "before", "1").await;
@@ -26,7 +26,8 @@ fn append(cluster: &TestCluster, kind: EntryKind, data: bytes::Bytes) {
     opened.log.append(&[entry], None).and_then(|()| opened.log.sync()).expect("the disk is sound");
 }
 
-/// Forces a new cluster, cuts the power, and checks that the cluster works and grows afterwards.
+/// Forces a new cluster, simulates a power loss, and checks that the cluster then accepts writes
+/// and a new member.
 async fn recover(cluster: &mut TestCluster, id: NodeId) {
     cluster.adjust(|config| config.force_new_cluster = true);
     cluster.start(id);
@@ -48,7 +49,7 @@ async fn recover(cluster: &mut TestCluster, id: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uncommitted_entries_are_kept_unless_they_remove_the_member() {
-    // The first change is what an interrupted recovery leaves.
+    // The first case is the entry that an interrupted recovery leaves behind.
     for change in [
         MemberChange::Remove { id: NodeId(2) },
         MemberChange::Remove { id: SURVIVOR },
@@ -69,7 +70,7 @@ async fn uncommitted_entries_are_kept_unless_they_remove_the_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_may_be_empty_after_a_snapshot() {
     let mut cluster = stopped_cluster().await;
-    // Without its peers, the member applies the entries that it knows as committed, and no others.
+    // Without its peers, the member applies only the entries that it knows to be committed.
     let commit =
         cluster.slots[&SURVIVOR].log.open().expect("the member is stopped").hard_state.commit;
     cluster.start(SURVIVOR);

@@ -1,4 +1,4 @@
-//! Repairs of a member that runs.
+//! Tests the repair of a running member, which replaces its data with a verified copy from a peer.
 
 use std::sync::{Arc, LazyLock};
 
@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 use crate::cluster::{TestCluster, within, write};
 use crate::stall::Stall;
 
-/// Is notified when a repair creates the engine for its copy. The repair then waits for [`COPY_STALL`].
+/// Notified when a repair creates the temporary engine for its copy. The repair then blocks on
+/// [`COPY_STALL`].
 static COPY_STARTED: Notify = Notify::const_new();
 static COPY_STALL: LazyLock<Stall> = LazyLock::new(Stall::default);
 
@@ -38,7 +39,8 @@ async fn the_log_is_not_trimmed_during_a_repair() {
     };
     let writes = async {
         COPY_STARTED.notified().await;
-        // These are several times the entries and the syncs after which the log is trimmed.
+        // Write several times as many entries, and wait for several times as many syncs, as it
+        // takes to trim the log.
         let (mut count, mut syncs, mut before) = (0, 0, 0);
         while count < 300 || syncs < 10 {
             count += 1;
@@ -55,7 +57,7 @@ async fn the_log_is_not_trimmed_during_a_repair() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_without_a_second_engine_refuses_its_repair() {
-    // A repair that had begun would fail for another reason, because there is no other voter.
+    // There is no other voter, so a repair that had started would fail with a different error.
     let cluster = TestCluster::with_config(1, |_| {});
     let id = cluster.leader().await;
     #[expect(deprecated, reason = "the released method must keep working")]

@@ -1,4 +1,5 @@
-//! A simulated disk. Only its reserve is a real file.
+//! A simulated disk whose free space a test controls. Only its reserve, the file that sets space
+//! aside for when the disk fills up, is a real file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use host::{DataDisk, Room};
 
-/// Small, so that the reserve, an eighth of it, is created quickly. The rest has room for two
-/// copies of all that a test writes between two checks.
+/// The disk's size. It is small, so that the reserve, an eighth of it, is created quickly. The rest
+/// holds two copies of everything that a test writes between two checks.
 const TOTAL_BYTES: u64 = 32 << 20;
 
-/// A disk on which only the test and the reserve take space.
+/// A disk on which only the test and the reserve file use space.
 pub(crate) struct SmallDisk {
     reserve: PathBuf,
     used_bytes: Arc<AtomicU64>,
@@ -22,7 +23,7 @@ impl SmallDisk {
         Self { reserve: directory.join("reserve"), used_bytes: Arc::default() }
     }
 
-    /// The disk as a member sees it.
+    /// Returns the disk as a member sees it.
     pub(crate) fn disk(&self) -> DataDisk {
         let (reserve, used_bytes) = (self.reserve.clone(), Arc::clone(&self.used_bytes));
         let measure = move || {
@@ -37,13 +38,13 @@ impl SmallDisk {
         self.reserve.exists()
     }
 
-    /// Takes all free space.
+    /// Uses up all free space.
     pub(crate) fn fill(&self) {
         let reserved = fs::metadata(&self.reserve).map_or(0, |file| file.len());
         self.set_used(TOTAL_BYTES - reserved);
     }
 
-    /// Takes all free space, and the space of the reserve once it is removed.
+    /// Uses up all free space, and also the space that removing the reserve would free.
     pub(crate) fn fill_including_reserve(&self) {
         self.set_used(TOTAL_BYTES);
     }

@@ -1,4 +1,4 @@
-//! Members that were stopped for so long that they need a snapshot.
+//! Tests members that are so far behind that they need a snapshot.
 
 use backend::Backend;
 use host::Ending;
@@ -30,7 +30,7 @@ async fn a_member_that_was_down_for_too_long_gets_a_snapshot() {
     // The engine installs a snapshot before the log does. A new entry is applied after both.
     write(member, "installed", "1").await;
     cluster.assert_equal().await;
-    // The member continues from the snapshot, also after a crash, and can lead.
+    // The member continues from the snapshot, even after a crash, and can become the leader.
     cluster.kill(lagging);
     assert!(cluster.marker(lagging).index > Index(100), "its log begins after the snapshot");
     cluster.start(lagging);
@@ -59,8 +59,8 @@ async fn a_new_member_begins_with_a_snapshot() {
     cluster.assert_equal().await;
 }
 
-/// The engine is ahead of the log while a snapshot is installed. At any other time it means that
-/// the log has lost its end.
+/// The engine is ahead of the log while a snapshot is being installed. At any other time, that
+/// means that the log has lost its tail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engine_ahead_of_its_log_starts_only_after_an_interrupted_install() {
     let (mut cluster, leader) = TestCluster::with_leader(3).await;
@@ -72,7 +72,7 @@ async fn an_engine_ahead_of_its_log_starts_only_after_an_interrupted_install() {
     write(cluster.member(leader), "a", "2").await;
     cluster.assert_equal().await;
     cluster.stop(other).await;
-    // The engine of another member, without its log.
+    // Give the lagging member the engine contents of another member, but not its log.
     let ahead = backend::MemBackend::open(&cluster.slots[&other].engine).expect("it is stopped");
     let behind = backend::MemBackend::open(&cluster.slots[&lagging].engine).expect("it is stopped");
     let published = state::Machine::open(std::sync::Arc::new(ahead), state_config(lagging));

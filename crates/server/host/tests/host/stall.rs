@@ -1,4 +1,5 @@
-//! An engine whose writes can be stopped, and a log whose syncs can be stopped.
+//! Test wrappers that simulate a hanging disk: an engine whose writes can be blocked, and a log
+//! whose syncs can be blocked.
 
 use std::sync::Arc;
 
@@ -7,29 +8,29 @@ use parking_lot::{Condvar, Mutex};
 use raftlog::{LogReader, Marker, RaftLog, WriteCost};
 use units::{Entry, HardState};
 
-/// Stops the writes of a [`StallingBackend`], or the syncs of a [`StallingLog`].
+/// A switch that blocks the writes of a [`StallingBackend`], or the syncs of a [`StallingLog`].
 #[derive(Clone, Default)]
 pub(crate) struct Stall(Arc<(Mutex<bool>, Condvar)>);
 
-/// An engine in memory whose writes wait while its [`Stall`] is on.
+/// An in-memory engine whose writes block while its [`Stall`] is on.
 pub(crate) struct StallingBackend {
     pub(crate) backend: MemBackend,
     pub(crate) stall: Stall,
 }
 
-/// A log whose syncs wait while its [`Stall`] is on.
+/// A log whose syncs block while its [`Stall`] is on.
 pub(crate) struct StallingLog {
     pub(crate) log: Box<dyn RaftLog>,
     pub(crate) stall: Stall,
 }
 
 impl Stall {
-    /// Makes all writes wait.
+    /// Turns the stall on.
     pub(crate) fn begin(&self) {
         *self.0.0.lock() = true;
     }
 
-    /// Lets writes continue.
+    /// Turns the stall off, and wakes the blocked threads.
     pub(crate) fn end(&self) {
         *self.0.0.lock() = false;
         self.0.1.notify_all();

@@ -1,4 +1,4 @@
-//! Watchers on leaders and followers.
+//! Tests watchers on leaders and followers.
 
 use bytes::Bytes;
 use host::{Handle, WatchStream};
@@ -23,7 +23,7 @@ fn watch_all_keys(start: i64) -> Create {
     }
 }
 
-/// Opens a stream with a watcher of all keys from this revision on.
+/// Opens a stream that watches all keys from revision `start` on.
 async fn watch(member: &Handle, start: i64) -> WatchStream {
     let mut stream = member.watch().expect("it runs");
     stream.create(watch_all_keys(start)).expect("there is room");
@@ -32,7 +32,7 @@ async fn watch(member: &Handle, start: i64) -> WatchStream {
     stream
 }
 
-/// The revisions that a stream delivers, up to `last`.
+/// Collects the revisions that a stream delivers, up to `last`.
 async fn revisions(stream: &mut WatchStream, last: i64) -> Vec<i64> {
     let mut revisions = Vec::new();
     while revisions.last().is_none_or(|delivered| *delivered < last) {
@@ -58,7 +58,8 @@ async fn every_change_is_delivered_once_and_in_order() {
         write(cluster.member(leader), "a", &format!("{number}")).await;
     }
     assert_eq!(revisions(&mut live, 302).await, Vec::from_iter(3..=302));
-    // The ring of recent changes does not reach back this far, so these come from the engine.
+    // The in-memory ring buffer of recent changes does not reach back this far, so these events
+    // come from the engine.
     let mut late = watch(cluster.member(follower), 2).await;
     assert_eq!(revisions(&mut late, 302).await, Vec::from_iter(2..=302));
     let mut ahead = watch(cluster.member(follower), 304).await;
@@ -114,7 +115,7 @@ async fn watchers_survive_a_snapshot_install() {
     assert_eq!(revisions(&mut stream, last).await, Vec::from_iter(3..=last));
     // The engine installs a snapshot before the log does. A new entry is applied after both.
     write(cluster.member(partitioned), "a", "after").await;
-    // The changes cannot come from the log, because it begins later.
+    // Check that the changes came from a snapshot: the member's log begins after them.
     cluster.kill(partitioned);
     assert!(cluster.marker(partitioned).index.0 > 100, "{:?}", cluster.marker(partitioned));
 }
@@ -146,7 +147,8 @@ async fn a_watch_stream_ends_when_its_member_stops() {
 async fn watchers_catch_up_while_ranges_take_all_threads() {
     let cluster = TestCluster::new(1);
     let member = cluster.member(cluster.leader().await).clone();
-    // The ring of recent changes has no room for this one.
+    // This change does not fit into the ring buffer of recent changes, so it must be read from the
+    // engine.
     write(&member, "a", &"x".repeat(2 * member.config().watch.ring_bytes_max)).await;
     let (began, mut running) = tokio::sync::mpsc::unbounded_channel();
     let mut releases = Vec::new();

@@ -1,4 +1,4 @@
-//! Writes and reads, while members stop and start.
+//! Tests writes and reads, while members stop and start.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ async fn concurrent_writes_on_all_members_are_applied() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopping_leader_transfers_leadership() {
-    // A member that stops waits for its successor for this time.
+    // A stopping leader waits one election timeout for its successor, so make it long.
     let mut cluster =
         TestCluster::with_config(3, |config| config.consensus.election_timeout = harness::WAIT_MAX);
     let old_leader = cluster.leader().await;
@@ -203,7 +203,7 @@ async fn many_bytes_in_few_entries_make_the_engine_sync_early() {
     });
     let (value, mut before, mut syncs) = ("x".repeat(1_000), 0, 0);
     within("syncs", async {
-        // Two syncs belong to the start and to its entries.
+        // The first two syncs are caused by startup and its entries.
         while syncs < 3 {
             write(cluster.member(ONE), "key", &value).await;
             let unsynced = cluster.slots[&ONE].engine.unsynced();
@@ -220,7 +220,7 @@ async fn bootstrap_entries_are_synced_despite_a_long_sync_interval() {
         config.sync_every = Duration::MAX;
         (config.trim.step_entries, config.trim.step_bytes) = (u64::MAX, u64::MAX);
     });
-    // This read follows those entries.
+    // This read completes only after the bootstrap entries are applied.
     assert_eq!(read(cluster.member(ONE), "key").await, None);
     poll("a sync", || (cluster.slots[&ONE].engine.unsynced() == 0).then_some(())).await;
 }

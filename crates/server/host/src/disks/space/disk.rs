@@ -1,4 +1,5 @@
-//! The free space of a disk, and the file that reserves some of it.
+//! Measures a disk's free space, and manages its *reserve*: a file that only takes up space, and is
+//! removed to free that space when the disk is nearly full.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,10 +11,9 @@ use rustix::io::retry_on_intr;
 /// Only the owner may read or write the file, as for all files of a member.
 const MODE: u32 = 0o600;
 
-/// The name of the reserve.
 const RESERVE_FILE_NAME: &str = "reserve";
 
-/// A reserve is written in blocks of this size if the file system cannot allocate space otherwise.
+/// The block size for writing a reserve, on file systems that cannot preallocate space.
 const FILL_BYTES: usize = 1 << 20;
 
 /// The free space of a disk.
@@ -25,23 +25,23 @@ pub struct DiskSpace {
     pub total: u64,
 }
 
-/// Returns the room on a disk.
+/// A function that measures the free space on a disk.
 pub type MeasureSpace = Box<dyn FnMut() -> io::Result<DiskSpace> + Send>;
 
 /// A disk that a member writes to.
 pub struct DataDisk {
-    /// The path of the reserve. Its directory must exist when the member starts.
+    /// The path of the reserve file. Its directory must exist when the member starts.
     pub reserve: PathBuf,
-    /// Returns the room on this disk.
+    /// Measures the free space on this disk.
     pub measure: MeasureSpace,
 }
 
-/// The disks that the directories are on.
+/// Returns the distinct disks that hold these directories.
 pub(super) fn for_directories(directories: &[PathBuf]) -> Vec<DataDisk> {
     let mut devices = Vec::new();
     let mut disks = Vec::new();
     for directory in directories {
-        // A directory whose device is unknown counts as a disk of its own.
+        // A directory whose device is unknown counts as a separate disk.
         let device = fs::metadata(nearest_existing(directory)).ok().map(|metadata| metadata.dev());
         if device.is_some() && devices.contains(&device) {
             continue;
@@ -56,7 +56,7 @@ pub(super) fn for_directories(directories: &[PathBuf]) -> Vec<DataDisk> {
     disks
 }
 
-/// The directory, or the closest parent that exists.
+/// Returns the directory, or its closest ancestor that exists.
 fn nearest_existing(directory: &Path) -> &Path {
     let found = directory.ancestors().find(|path| path.is_dir());
     found.unwrap_or(Path::new("."))
@@ -70,7 +70,8 @@ fn measure_space(path: &Path) -> io::Result<DiskSpace> {
 }
 
 impl DataDisk {
-    /// The size of the reserve; 0 if there is none. A sparse or smaller one is removed.
+    /// Returns the size of the reserve, or 0 if there is none. Removes a reserve that is sparse or
+    /// smaller than `bytes_min`.
     pub(super) fn reserve_bytes(&self, bytes_min: u64) -> u64 {
         let Ok(found) = fs::metadata(&self.reserve) else { return 0 };
         if found.len() < bytes_min || is_sparse(&found) {
@@ -80,7 +81,7 @@ impl DataDisk {
         found.len()
     }
 
-    /// Creates or replaces the reserve. If that fails, nothing of it remains.
+    /// Creates or replaces the reserve. On failure, the partial file is removed.
     pub(super) fn create_reserve(&self, bytes: u64) -> io::Result<()> {
         let created = self.allocate(bytes);
         if created.is_err() {
@@ -108,10 +109,10 @@ impl DataDisk {
             use rustix::io::Errno;
 
             match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
-                // Not every file system can allocate space, and a signal may interrupt each
-                // attempt. The file is written instead.
+                // Not every file system supports `fallocate`, and signals may interrupt every
+                // attempt. Fall back to writing the file.
                 Err(Errno::INTR | Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
-                // ZFS only checks that the space exists.
+                // ZFS reports success, but only checks that the space exists.
                 Ok(()) if is_sparse(&file.metadata()?) => {}
                 allocated => return Ok(allocated?),
             }
@@ -133,7 +134,7 @@ fn write_random(file: &mut File, bytes: u64) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Whether less than half of the file takes space. `st_blocks` counts 512 bytes.
+/// Whether less than half of the file is allocated. `st_blocks` is in units of 512 bytes.
 fn is_sparse(file: &fs::Metadata) -> bool {
     file.blocks() * 512 < file.len() / 2
 }

@@ -1,36 +1,38 @@
-//! Derives the level of a disk, and the size of its reserve, from its free bytes.
+//! Classifies a disk's free space as ample, low or full, and decides when to create or remove its
+//! reserve, the file that sets space aside for when the disk fills up.
 
 use home::SpaceLimits;
 
-/// How much room there is on a disk. A greater level means less room.
+/// How much free space a disk has. A greater level means less space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub(super) enum SpaceLevel {
-    /// There is room, and the reserve is kept.
+    /// There is enough space, and the reserve is in place.
     Ample,
-    /// There is not enough for requests that take space.
+    /// There is too little space to accept requests that need more.
     Low,
-    /// The room that is left may be needed for entries that are in the log already.
+    /// The remaining space may be needed for entries that are already in the log.
     Full,
 }
 
-/// What to do about the reserve.
+/// What to do with the reserve file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReserveAction {
     Remove,
-    /// Give it the size in the limits.
+    /// Create the reserve, or resize it to [`SpaceLimits::reserve`].
     Create,
     Nothing,
 }
 
 impl SpaceLevel {
-    /// The next level of a disk with these free and reserved bytes. It rises when the free space
-    /// falls below a limit, and falls only when there is clearly more. Otherwise requests would be
-    /// accepted and refused in turns.
+    /// Returns the next level of a disk with these free and reserved bytes. The thresholds have
+    /// hysteresis: the level rises when free space falls below a limit, and falls only when there
+    /// is clearly more. Otherwise the member would flap between accepting and rejecting requests.
     pub(super) fn next(self, limits: SpaceLimits, free: u64, reserved: u64) -> Self {
         let full = if self == Self::Full { 2 * limits.full } else { limits.full };
         let low = if self == Self::Ample { limits.low } else { limits.resume };
-        // Without a reserve, space counts as low, because committed entries could meet a full disk.
+        // Without a reserve, space counts as low, because the disk could fill up before committed
+        // entries are written.
         if free < full {
             Self::Full
         } else if free < low || reserved == 0 && limits.reserve > 0 {
@@ -42,9 +44,11 @@ impl SpaceLevel {
 }
 
 impl ReserveAction {
-    /// What to do on a disk with these free and reserved bytes. This precedes the level.
+    /// Chooses the action for a disk with these free and reserved bytes. It is executed before the
+    /// level is computed.
     pub(super) fn choose(limits: SpaceLimits, free: u64, reserved: u64) -> Self {
-        // The reserve itself must not make space low. One that is too large shrinks only then.
+        // Creating the reserve must not itself make space low. An oversized reserve shrinks only
+        // when space is not ample.
         let is_affordable = free.saturating_add(reserved) >= limits.required_to_start();
         let has_wrong_size =
             reserved < limits.reserve || reserved > limits.reserve && free < limits.resume;

@@ -1,4 +1,4 @@
-//! Reserves in a real directory, and which directories share a disk.
+//! Tests reserve files in a real directory, and the grouping of directories by disk.
 
 use tempfile::TempDir;
 

@@ -1,4 +1,4 @@
-//! Levels for free bytes, the reserve, and how a disk becomes ample again.
+//! Tests the space level thresholds, their hysteresis, and the handling of the reserve file.
 
 use home::SpaceDemand;
 
@@ -14,7 +14,7 @@ fn busy_member_limits() -> SpaceLimits {
     SpaceLimits::new(100 * GIB, SpaceDemand { data_bytes: GIB, recent_bytes: GIB })
 }
 
-/// The levels for a series of free bytes, from the start of a member on.
+/// Returns the levels that a newly started member computes for a series of free byte counts.
 fn levels(reserved: u64, free: &[u64]) -> Vec<SpaceLevel> {
     let next = |level: &mut SpaceLevel, free: &u64| {
         *level = level.next(busy_member_limits(), *free, reserved);
@@ -62,7 +62,7 @@ fn a_reserve_that_is_too_large_shrinks_when_its_space_is_needed() {
     assert_eq!([GIB, 30 * MIB, 0].map(action), [Nothing, Create, Remove]);
 }
 
-/// A disk that other programs fill up and empty again, with a check at each step.
+/// Other processes fill the disk and empty it again, and the member checks it at each step.
 #[test]
 fn reserve_and_level_are_consistent_for_any_free_space() {
     for (total, data) in [(400 * MIB, 0), (400 * MIB, GIB), (2 * GIB, 0), (100 * GIB, GIB)] {
