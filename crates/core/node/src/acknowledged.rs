@@ -1,33 +1,38 @@
-//! Notices that this member has acknowledged more than its log contains.
+//! Detects that this member has lost log entries that it once acknowledged.
 //!
-//! That happens if a member starts from an old copy of its data, or without it. Raft is not safe
-//! then: the member may vote twice in a term, or for a candidate that lacks committed entries.
+//! That happens if a member starts from an old copy of its data, or with none. Raft is then unsafe:
+//! the member may vote twice in a term, or vote for a candidate that lacks committed entries.
 
 use consensus::{Body, Message, Status};
 use units::{Index, Position};
 
-/// The most that this member can have acknowledged: a leader's term, and an index in its log.
+/// An upper bound on what this member can have acknowledged, as a leader's term and an index in
+/// that leader's log.
 #[derive(Debug)]
 pub(crate) struct AckWatermark {
+    /// The bound for acknowledgements sent before this process started.
     before_start: Position,
+    /// The highest acknowledgement that this process has sent.
     since_start: Position,
 }
 
 impl AckWatermark {
-    /// An acknowledgement is sent only when its term and its entries are durable. So none before
-    /// the start has exceeded the stored term, or the end of the log in that term.
+    /// Derives the bound from the state on disk. An acknowledgement is sent only after its term and
+    /// its entries are durable, so no earlier one can exceed the stored term, or the end of the log
+    /// in that term.
     pub(crate) fn at_startup(start: &Status) -> Self {
         let before_start = Position { term: start.term, index: start.last.index };
         Self { before_start, since_start: Position::default() }
     }
 
-    /// Records a message that this member sends.
+    /// Updates the bound for an outgoing message.
     pub(crate) fn record_sent(&mut self, message: &Message) {
         match (&message.body, message.term) {
             (Body::AppendAccepted { matched }, Some(term)) => {
                 self.since_start = self.since_start.max(Position { term, index: *matched });
             }
-            // The log lacks the leader's entry at this index, even if it is long enough.
+            // The log lacks the leader's entry at this index, so this member cannot have
+            // acknowledged that entry, even if its log is long enough.
             (Body::AppendRejected { refused, .. }, Some(term))
                 if term == self.before_start.term =>
             {
@@ -38,8 +43,9 @@ impl AckWatermark {
         }
     }
 
-    /// The index in a message that proves a forgotten acknowledgement. A heartbeat's commit index
-    /// is at most what its receiver has acknowledged in that term.
+    /// Returns the commit index of a heartbeat that exceeds the bound. That proves a forgotten
+    /// acknowledgement, because a leader caps the commit index in a heartbeat at what the receiver
+    /// has acknowledged in that term.
     pub(crate) fn forgotten_ack(&self, message: &Message) -> Option<Index> {
         let (Body::Heartbeat { commit, .. }, Some(term)) = (&message.body, message.term) else {
             return None;
@@ -65,7 +71,7 @@ mod tests {
         watermark.forgotten_ack(&message(term, heartbeat)).is_some()
     }
 
-    /// A member that has started in term 3 with ten entries.
+    /// Returns the watermark of a member that started in term 3 with ten entries.
     fn watermark_after_restart() -> AckWatermark {
         let before_start = Position { term: Term(3), index: Index(10) };
         AckWatermark { before_start, since_start: Position::default() }

@@ -1,12 +1,13 @@
-//! Follows this member's proposals until their entries are handed out, and finds the lost ones.
+//! Tracks this member's in-flight proposals until they commit, and detects those that were lost in
+//! a leader change, so that the node can retry them safely.
 //!
-//! An attempt that is bound to a term yields at most one entry, and that entry has this term. The
-//! terms of committed entries never decrease, and entries are handed out without gaps. So a member
-//! that hands out an entry of a later term has seen all entries of this term that will ever be
-//! committed. An attempt that was not among them is lost, and its proposal can be repeated. A
-//! snapshot hides entries, so it leaves the outcome unknown.
+//! An attempt that is *bound* to a term yields at most one entry, and that entry has the same term
+//! (see `binding.rs`). Committed entries reach the state machine without gaps, and their terms
+//! never decrease. So when a member sees a committed entry of a later term, it has seen every entry
+//! of the earlier term that will ever commit. An attempt that was not among them is lost, and its
+//! proposal can be retried. A snapshot skips entries, so it leaves the outcome unknown.
 //!
-//! It is always safe to forget a proposal, because it is then not repeated.
+//! It is always safe to stop tracking a proposal: the proposal is then simply not retried.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -19,53 +20,57 @@ use units::{Entry, NodeId, Term, Time, planted};
 use crate::Ticket;
 use crate::proposals::QueuedProposal;
 
-/// The most proposals that are kept; further ones are sent but never repeated. A busy member
-/// receives fewer until a frozen leader is replaced.
+/// The maximum number of tracked proposals. Further ones are sent but never retried. Even a busy
+/// member receives fewer in the time that it takes to replace a hung leader.
 const TRACKED_MAX: usize = 65_536;
 
-/// The most bytes of proposals that are kept: as many as may wait for a leader.
+/// The maximum total size of tracked proposals. It equals the limit of the proposal queue.
 const TRACKED_BYTES_MAX: usize = 64 << 20;
 
-/// Heartbeat intervals for which an unbound proposal may follow the first entry of a later term.
-/// A former leader passes proposals on when it learns of the new one, which takes one interval.
+/// How many heartbeat intervals an unbound proposal is still awaited after an entry of a later term
+/// has committed. A former leader forwards proposals once it learns of the new leader, which takes
+/// one interval.
 const UNBOUND_GRACE_HEARTBEATS: u32 = 3;
 
-/// The bytes at each end of a command that its fingerprint covers. The ID of a command is near one
-/// of its ends.
+/// How many bytes at each end of a command its fingerprint covers. A command's request ID is near
+/// one of its ends.
 const EDGE_BYTES: usize = 64;
 
-/// The way by which proposals reach the leader's log.
+/// How proposals reach the leader's log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ProposalRoute {
-    /// This member leads the term and appends them.
+    /// This member is the leader of `term`, and appends them itself.
     Local { term: Term },
-    /// The node forwards them, and the leader appends them only in this term.
+    /// The node forwards them, and the leader appends them only in `term`.
     Bound { leader: NodeId, term: Term },
-    /// Consensus forwards them in this term. They may be appended in any later term too.
+    /// Consensus forwards them during `term`, but they may also be appended in any later term.
     Unbound { term: Term },
-    /// They are not kept, because no other member exists or the rules for a lost leader are off.
+    /// They are not tracked, because this member has no peers or failover handling is disabled.
     Untracked,
 }
 
-/// The proposals that were appended or forwarded, and whose entries were not handed out yet.
+/// The proposals that were appended or forwarded, but not yet seen among the committed entries.
 ///
 /// Invariants:
-/// - `own` has the order in which its entries were appended, so only its front can be the next one.
-/// - `fingerprints` has one element for each of `forwarded`.
-/// - `bytes` counts the data of `own` and `forwarded`.
+/// - `local` is in log order, so only its front can match the next committed entry.
+/// - `fingerprints` has one element for each element of `forwarded`.
+/// - `bytes` is the total payload size of `local` and `forwarded`.
 #[derive(Debug)]
 pub(crate) struct InflightProposals {
+    /// Proposals that this member has appended as the leader.
     local: VecDeque<ProposalAttempt>,
     forwarded: BTreeMap<Ticket, (LossPolicy, ProposalAttempt)>,
+    /// Indexes `forwarded` by payload. The node cannot parse commands, so it recognizes a committed
+    /// proposal by its bytes.
     fingerprints: BTreeSet<(u64, Ticket)>,
     bytes: usize,
     /// The number of attempts so far.
     count: u64,
-    /// The newest term of an entry that was handed out while proposals were kept.
+    /// The highest term of a committed entry that was seen while proposals were tracked.
     term: Term,
-    /// How long an unbound proposal is awaited after its term has ended.
+    /// How long an unbound proposal is still awaited after its term has ended.
     grace_period: Duration,
-    /// No unbound proposal is given up before this time.
+    /// No unbound proposal times out before this time.
     deadline: Option<Time>,
 }
 
@@ -73,15 +78,15 @@ pub(crate) struct InflightProposals {
 struct ProposalAttempt {
     proposal: QueuedProposal,
     term: Term,
-    /// Its place among all attempts.
+    /// The sequence number of the attempt, so that retries keep the original order.
     order: u64,
 }
 
-/// What happens to a forwarded proposal if its term ends without its entry.
+/// What to do with a forwarded proposal that has not committed when its term ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LossPolicy {
     Retry,
-    /// It is given up, at a time that is set when its term ends.
+    /// Fail it with an unknown outcome. The deadline for that is set when its term ends.
     Fail(Option<Time>),
 }
 
@@ -99,7 +104,7 @@ impl InflightProposals {
         }
     }
 
-    /// Records the next proposal that took the route.
+    /// Starts tracking a proposal that was just appended or forwarded, unless a limit is reached.
     pub(crate) fn track(&mut self, route: ProposalRoute, proposal: QueuedProposal) {
         let bytes = self.bytes + proposal.payload.data().len();
         if self.local.len() + self.forwarded.len() >= TRACKED_MAX || bytes > TRACKED_BYTES_MAX {
@@ -121,14 +126,14 @@ impl InflightProposals {
         };
         let ticket = proposal.ticket;
         self.bytes = bytes;
-        // The counts stay correct even if the node's owner uses a ticket twice.
+        // This keeps the counters correct even if the node's caller reuses a ticket.
         self.remove_forwarded(ticket);
         self.fingerprints.insert((fingerprint(proposal.payload.data()), ticket));
         self.forwarded.insert(ticket, (policy, ProposalAttempt { proposal, term, order }));
     }
 
-    /// Handles entries that are handed out. Returns the proposals that can never be committed, in
-    /// the order of their attempts.
+    /// Matches committed entries against the tracked proposals. Returns the proposals that can
+    /// never commit, in their original order.
     pub(crate) fn observe_committed(
         &mut self,
         now: Time,
@@ -157,20 +162,21 @@ impl InflightProposals {
         into_sorted_proposals(lost)
     }
 
-    /// Handles a snapshot that ends in this term. Returns the proposals that it may contain.
+    /// Removes and returns the proposals that may be contained in a snapshot whose last entry has
+    /// the term `last`.
     pub(crate) fn take_covered_by_snapshot(&mut self, last: Term) -> Vec<QueuedProposal> {
         let mut hidden = self.remove_bound(|term| term <= last);
         hidden.append(&mut self.remove_forwarded_if(|policy, _| policy != LossPolicy::Retry));
         into_sorted_proposals(hidden)
     }
 
-    /// Removes the proposals that are bound to earlier terms, although they may be committed. Only
-    /// a planted bug does this.
+    /// Removes and returns the proposals that are bound to earlier terms, although they may still
+    /// commit. This is unsafe, and only a planted bug (see `units::planted`) calls it.
     pub(crate) fn take_bound_before(&mut self, current: Term) -> Vec<QueuedProposal> {
         into_sorted_proposals(self.remove_bound(|term| term < current))
     }
 
-    /// Returns the unbound proposals that have been awaited for long enough.
+    /// Removes and returns the unbound proposals whose grace period has expired.
     pub(crate) fn take_overdue(&mut self, now: Time) -> Vec<QueuedProposal> {
         if self.deadline.is_none_or(|deadline| deadline > now) {
             return Vec::new();
@@ -181,12 +187,13 @@ impl InflightProposals {
         into_sorted_proposals(overdue)
     }
 
-    /// When [`take_overdue`](Self::take_overdue) must be called.
+    /// Returns when to call [`take_overdue`](Self::take_overdue) next.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadline
     }
 
-    /// Forgets a proposal. Old proposals are withdrawn first, so a leader's is near the front.
+    /// Stops tracking a proposal. The linear search is short, because the oldest proposals are
+    /// withdrawn first.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) {
         if self.remove_forwarded(ticket).is_none()
             && let Some(position) = self.local.iter().position(|own| own.proposal.ticket == ticket)
@@ -196,7 +203,8 @@ impl InflightProposals {
         }
     }
 
-    /// Forgets every forwarded proposal with this data, because any of them may be the entry.
+    /// Stops tracking every forwarded proposal with this payload, because any of them may be the
+    /// one that has committed.
     fn forget_forwarded(&mut self, data: &[u8]) {
         if self.forwarded.is_empty() {
             return;
@@ -214,7 +222,7 @@ impl InflightProposals {
         }
     }
 
-    /// Starts the wait for the unbound proposals of terms that have ended.
+    /// Starts the grace period for the unbound proposals of terms that have ended.
     fn start_grace_period(&mut self, now: Time) {
         let at = now + self.grace_period;
         for (policy, attempt) in self.forwarded.values_mut() {
@@ -225,7 +233,8 @@ impl InflightProposals {
         }
     }
 
-    /// Removes the attempts that are bound to old terms. `is_old` holds up to some term.
+    /// Removes the attempts that are bound to old terms. `is_old` must be true up to some term, and
+    /// false after it.
     fn remove_bound(&mut self, is_old: impl Fn(Term) -> bool) -> Vec<ProposalAttempt> {
         let mut removed =
             self.remove_forwarded_if(|policy, term| policy == LossPolicy::Retry && is_old(term));
@@ -263,12 +272,13 @@ impl InflightProposals {
 }
 
 impl ProposalAttempt {
-    /// Whether the entry may stem from this attempt of a leader. A configuration change may have
-    /// become an empty entry.
+    /// Returns whether the committed entry may be the result of this local attempt. The leader may
+    /// have replaced a configuration change with an empty entry.
     fn may_match(&self, entry: &Entry) -> bool {
         let payload = &self.proposal.payload;
         let (proposed, committed) = (payload.data(), &*entry.data);
-        // An entry usually shares the memory of its proposal, so its bytes need not be read.
+        // An entry usually shares its proposal's buffer, so comparing pointers avoids reading the
+        // bytes.
         self.term == entry.term
             && (ptr::eq(proposed, committed)
                 || proposed == committed
@@ -290,8 +300,7 @@ fn into_sorted_proposals(mut attempts: Vec<ProposalAttempt>) -> Vec<QueuedPropos
     attempts.into_iter().map(|attempt| attempt.proposal).collect()
 }
 
-/// A hash of the length and both ends of the data. It takes as long for a large command as for a
-/// small one.
+/// Hashes the length and both ends of `data`, in constant time.
 fn fingerprint(data: &[u8]) -> u64 {
     /// An odd number with well mixed bits: 2⁶⁴ divided by the golden ratio.
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,8 +1,11 @@
-//! Binds a forwarded proposal to one term: it is appended at most once, and only in that term.
+//! Binds forwarded proposals to a term: the leader appends them at most once, and only in that
+//! term. A follower can therefore tell when a proposal is lost, and retry it safely
+//! (`attempts.rs`).
 //!
-//! A leader offers this in its appends and heartbeats. Its followers then number their frames. A
-//! member never leads a term again after a restart, so a leader's table of these numbers lives as
-//! long as it can append in that term.
+//! A leader advertises support for this (the *offer*) in its appends and heartbeats. Its followers
+//! then put a sequence number on each frame of proposals, and the leader drops duplicates. The
+//! table of sequence numbers need not be durable, because a member that restarts never leads the
+//! same term again.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -13,44 +16,47 @@ use crate::frame::{self, TermBinding};
 use crate::proposals::{FORWARDED_BYTES_MAX, FORWARDED_MAX, ProposalBatch};
 use crate::{Effect, Intake, Lane};
 
-/// The most lives of peers that a leader remembers in a term. Each start of a peer begins a life.
-/// None is evicted, because its frames could then be accepted again.
+/// The maximum number of peer incarnations that a leader tracks in one term. A peer has a new
+/// incarnation after each restart. None is evicted, because duplicates of its frames would then be
+/// accepted.
 const INCARNATIONS_MAX: usize = 4096;
 
-/// The follower's side: knows whether its leader takes bound proposals, and sends them.
+/// The follower's side: tracks whether the leader supports bound proposals, and sends them.
 #[derive(Debug)]
 pub(crate) struct BoundProposalSender {
     id: NodeId,
     incarnation: u64,
-    /// The number of the last frame.
+    /// The sequence number of the last frame sent.
     sequence: u64,
-    /// The newest term whose leader takes bound proposals.
+    /// The highest term whose leader supports bound proposals.
     offered_in: Option<Term>,
 }
 
 impl BoundProposalSender {
-    /// The first read ticket identifies this life, because no start uses it again.
+    /// Creates a sender. The first read ticket serves as the incarnation ID, because it differs for
+    /// each start of the process.
     pub(crate) fn new(id: NodeId, first_read: ReadTicket) -> Self {
         Self { id, incarnation: first_read.0, sequence: 0, offered_in: None }
     }
 
-    /// Records whether a message of a leader contains the offer.
+    /// Records whether a leader's message contains the offer.
     pub(crate) fn note_offer(&mut self, decoded: &frame::DecodedFrame) {
         let term = decoded.message.term;
         if decoded.offers_binding {
-            // A delayed message of an earlier leader must not change what is known of a newer one.
+            // A delayed message from an earlier leader must not overwrite a newer leader's offer.
             self.offered_in = self.offered_in.max(term);
         } else if decoded.intake.is_some() && self.offered_in == term {
             self.offered_in = None;
         }
     }
 
-    /// Whether the leader of the term takes bound proposals.
+    /// Returns whether the leader of `term` supports bound proposals.
     pub(crate) fn may_bind(&self, term: Term) -> bool {
         self.offered_in == Some(term)
     }
 
-    /// The effect that sends the proposals to the leader of the term.
+    /// Returns the effect that sends the batch to the leader, bound to `term`. `tag` identifies
+    /// this member's timeline.
     pub(crate) fn forward(
         &mut self,
         leader: NodeId,
@@ -65,46 +71,49 @@ impl BoundProposalSender {
     }
 }
 
-/// The leader's side: appends each bound frame at most once.
+/// The leader's side: appends the proposals of each bound frame at most once.
 #[derive(Debug, Default)]
 pub(crate) struct BoundProposalReceiver {
-    /// The newest term in which this member, as the leader, has applied an entry of that term.
+    /// The highest term in which this member, as the leader, has applied an entry of that term.
     ready_term: Term,
     /// The term to which the following fields belong.
     term: Term,
-    /// The highest accepted number of each peer and life.
+    /// The highest accepted sequence number for each peer and incarnation.
     last_sequence: BTreeMap<(NodeId, u64), u64>,
-    /// Accepted frames that consensus cannot append yet, in order of arrival.
+    /// Accepted batches that consensus cannot append yet, in arrival order.
     pending: VecDeque<ProposalBatch>,
     pending_bytes: usize,
 }
 
 impl BoundProposalReceiver {
-    /// Whether this member offers to take bound proposals while it leads the term.
+    /// Returns whether this member may advertise bound proposals as the leader of `term`. It stops
+    /// when its table is full.
     pub(crate) fn can_offer(&self, term: Option<Term>) -> bool {
         term != Some(self.term) || self.last_sequence.len() < INCARNATIONS_MAX
     }
 
-    /// Whether the group is a configuration change that must wait for [`mark_ready`](Self::mark_ready).
-    /// Consensus replaces a change with an empty entry until a new leader has applied the entries
-    /// of earlier terms, and the change's client would wait in vain.
+    /// Returns whether the batch is a configuration change that must wait for
+    /// [`mark_ready`](Self::mark_ready). Until a new leader has applied the entries of earlier
+    /// terms, consensus replaces any change with an empty entry, and the client would get no
+    /// response.
     pub(crate) fn must_defer(&self, consensus: &dyn Consensus, batch: &ProposalBatch) -> bool {
         if !matches!(batch, ProposalBatch::Change(_)) {
             return false;
         }
         let status = consensus.status();
-        // The entry that opens the term does not count.
+        // The leader's initial empty entry is not part of the backlog.
         let has_backlog = status.applied.next() < status.last.index;
         status.role == Role::Leader && status.term != self.ready_term && has_backlog
     }
 
-    /// Records that this member leads the term and has applied all entries of earlier terms.
+    /// Records that this member leads `term`, and has applied all entries of earlier terms.
     pub(crate) fn mark_ready(&mut self, term: Term) {
         self.ready_term = term;
     }
 
-    /// Appends the proposals of a bound frame, holds them until consensus can append them, or drops
-    /// them. They are never forwarded.
+    /// Appends the proposals of a bound frame, queues them until consensus can append them, or
+    /// drops them. They are never forwarded, because another leader would append them in another
+    /// term.
     pub(crate) fn receive(
         &mut self,
         now: Time,
@@ -121,19 +130,20 @@ impl BoundProposalReceiver {
             self.pending_bytes
         );
         let bytes = self.pending_bytes + batch.bytes();
-        // A frame that does not fit is lost, as if the network had lost it.
+        // If the queue is full, the frame is dropped, as if the network had lost it.
         if self.pending.is_empty()
             || self.pending.len() < FORWARDED_MAX && bytes <= FORWARDED_BYTES_MAX
         {
             self.pending_bytes = bytes;
             self.pending.push_back(batch);
         }
-        // The caller has checked the intake for this frame.
+        // The caller has already checked that this frame may enter the log.
         self.append_pending(now, consensus, Intake::Open);
     }
 
-    /// Appends the held frames, unless a transfer continues or the first of them is early. Drops
-    /// them if this member has stopped leading their term.
+    /// Appends the queued batches. Stops while a leadership transfer is in progress, or at a batch
+    /// that must be deferred. Drops the batches if this member is not the leader of their term, and
+    /// drops commands while the intake is closed.
     pub(crate) fn append_pending(
         &mut self,
         now: Time,
@@ -143,7 +153,8 @@ impl BoundProposalReceiver {
         while let Some(batch) = self.pending.front() {
             let Leadership { term, role, .. } = consensus.leadership();
             let is_admitted = intake == Intake::Open || matches!(batch, ProposalBatch::Change(_));
-            // Other refusals lose the frame, because its sender waits only for the entries.
+            // Any other rejection drops the batch silently. Its sender expects no response, and
+            // only watches the committed entries.
             if (term, role) == (self.term, Role::Leader)
                 && is_admitted
                 && (self.must_defer(&*consensus, batch)
@@ -156,8 +167,9 @@ impl BoundProposalReceiver {
         }
     }
 
-    /// Decides whether a frame may be appended, and records its number. A lane keeps the order of
-    /// its frames, so one that was overtaken counts as lost.
+    /// Returns whether a frame may be appended, and records its sequence number if so. The
+    /// transport delivers a peer's proposals in order, so a frame that arrives out of order is
+    /// treated as lost.
     fn try_accept(&mut self, leadership: Leadership, from: NodeId, binding: TermBinding) -> bool {
         let is_current = binding.term == leadership.term || planted!(ForwardOutlivesTerm);
         if leadership.role != Role::Leader || !is_current {

@@ -1,32 +1,33 @@
-//! Limits the bytes that enter the log between two checks of the disk.
+//! Limits how many bytes may be appended to the Raft log between two free space checks.
 //!
-//! Peers send faster than the disk is checked, and the engine stores an entry only seconds after
-//! the log. So the free space alone does not tell whether another entry fits.
+//! Peers can fill the disk between two checks, and the storage engine writes its copy of an entry
+//! seconds after the log does. The last measured free space alone therefore does not show whether
+//! another entry fits.
 
 use alloc::collections::VecDeque;
 
 use units::{Entry, Index};
 
-/// An entry is stored this many times: in the log and in the engine.
+/// Each entry is stored twice: in the log and in the engine.
 const COPIES: u64 = 2;
 
-/// The bytes that the log and the engine each add to an entry, roughly.
+/// The approximate per-entry overhead of the log, and also of the engine.
 const OVERHEAD_BYTES: u64 = 64;
 
-/// Writes are recorded together up to this size, so that the list stays short.
+/// Small appends are merged into one record up to this size, to keep `unflushed` short.
 const GROUP_BYTES: u64 = 64 << 10;
 
-/// How many bytes may still enter the log.
+/// The number of bytes that may still be appended to the log.
 #[derive(Debug)]
 pub(crate) struct LogDiskBudget {
     remaining_bytes: u64,
-    /// The last index and the bytes of groups of entries that the engine does not hold durably.
-    /// Their sum is limited by the free space.
+    /// The last index and the size of each group of entries that is not yet durable in the engine.
+    /// The free space bounds their total size.
     unflushed: VecDeque<(Index, u64)>,
 }
 
 impl LogDiskBudget {
-    /// The allowance before the first check of the disk.
+    /// Creates the budget that applies until the first free space check.
     pub(crate) fn unlimited() -> Self {
         Self { remaining_bytes: u64::MAX, unflushed: VecDeque::new() }
     }
@@ -35,29 +36,29 @@ impl LogDiskBudget {
         self.remaining_bytes == 0
     }
 
-    /// Starts again with the result of a check. Entries that the engine does not hold durably may
-    /// still need all their space.
+    /// Resets the budget after a free space check. Space is reserved for the entries that are not
+    /// yet durable in the engine, because they may not have reached the disk at all.
     pub(crate) fn renew(&mut self, free_bytes: u64) {
         let unflushed = self.unflushed.iter().map(|(_, bytes)| bytes).sum();
         self.remaining_bytes = (free_bytes / COPIES).saturating_sub(unflushed);
     }
 
-    /// Counts the data of an entry that is on its way to the log.
+    /// Charges the budget for an entry that is about to be appended.
     pub(crate) fn spend(&mut self, data: &[u8]) {
         self.remaining_bytes = self.remaining_bytes.saturating_sub(disk_bytes(data));
     }
 
-    /// Records a write to the log.
+    /// Records entries that are being written to the log.
     pub(crate) fn record_append(&mut self, entries: &[Entry]) {
         let Some((first, last)) = entries.first().zip(entries.last()) else { return };
-        // Entries that these replace never reach the engine.
+        // An append that overlaps earlier entries truncates them, so they never reach the engine.
         while self.unflushed.pop_back_if(|(end, _)| *end >= first.index).is_some() {}
         let bytes = entries.iter().map(|entry| disk_bytes(&entry.data)).sum::<u64>();
         let group = self.unflushed.pop_back_if(|(_, bytes)| *bytes < GROUP_BYTES);
         self.unflushed.push_back((last.index, bytes + group.map_or(0, |(_, bytes)| bytes)));
     }
 
-    /// Records that the engine durably holds the entries up to the index.
+    /// Records that all entries up to `index` are durable in the engine.
     pub(crate) fn record_flush(&mut self, index: Index) {
         self.unflushed.retain(|(last, _)| *last > index);
     }

@@ -1,22 +1,23 @@
-//! When a member campaigns before its election timeout.
+//! Starts an election before the election timeout when the leader's process has exited.
 //!
-//! A transport can report that a peer's process has ended. If that peer leads, a follower waits a
-//! moment, forgets the leader, and then takes turns with the other voters in asking for pre-votes.
-//! The turns are in the order of the voters' IDs, so that votes are rarely split.
+//! The transport can report that a peer is down. If that peer is the leader, a follower waits
+//! briefly, forgets the leader, and then requests pre-votes. Each voter campaigns in its own time
+//! slot. The slots are ordered by voter ID, so that split votes are rare.
 //!
 //! ```text
-//!         report about the leader           the leader stays silent
-//!   Idle ─────────────────────────► Suspecting ───► Forgetting ───► Turns
-//!     │                                                               │ the term rises
-//!     └── a pre-vote was rejected ──► Rejected ───► OneTurn ◄─────────┘
+//!         leader reported down        leader stays silent
+//!   Idle ─────────────────────► Suspecting ───► Forgetting ───► Campaigning
+//!     │                                                             │ term increases
+//!     └── rejects a pre-vote ──► RejectedPreVote ──► FinalCampaign ◄┘
 //! ```
 //!
-//! A report may be wrong. That deposes no healthy leader, because pre-votes change no term, and
-//! members that have not forgotten the leader ignore them. The election timer of consensus runs
-//! beside the turns, so an election happens even if all turns fail.
+//! A false report cannot depose a healthy leader: pre-votes do not change the term, and members
+//! that have not forgotten the leader ignore them. The normal election timer keeps running, so an
+//! election still happens if all early campaigns fail.
 //!
-//! A follower keeps its leader if too many voters are reported. It checks that again when a message
-//! shows that one of them has returned.
+//! If so many voters are reported down that no quorum remains, a follower assumes that its own
+//! network has failed, and keeps its leader. It reconsiders when one of those voters sends a
+//! message.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -26,7 +27,7 @@ use units::{ConfState, NodeId, Term, Time};
 
 use crate::membership::is_quorum;
 
-/// The number of peers whose latest report is kept. It is far above the size of a cluster.
+/// The maximum number of peers with a stored report. It is far above any cluster size.
 const REPORTS_MAX: usize = 64;
 
 /// Decides when the node makes consensus forget its leader and campaign early.
@@ -35,13 +36,15 @@ pub(crate) struct EarlyElection {
     id: NodeId,
     timing: FailoverTiming,
     term: Term,
-    /// The latest known leader. It stays when consensus forgets it, because ranks depend on it.
+    /// The last known leader. It is retained when consensus forgets the leader, because the slot
+    /// order depends on it.
     leader: Option<NodeId>,
-    /// When the latest message of a leader arrived.
+    /// When the last message from a leader arrived.
     leader_seen_at: Time,
-    /// The latest report about each peer that has not returned, oldest first.
+    /// The peers that are reported down and have not returned, with the time of their latest
+    /// report. Oldest first.
     down_reports: VecDeque<(NodeId, Time)>,
-    /// The sender of the latest request for a pre-vote, if that request is for the next term.
+    /// The sender of the latest pre-vote request, if that request is for the next term.
     candidate: Option<NodeId>,
     phase: EarlyElectionPhase,
 }
@@ -58,41 +61,42 @@ pub(crate) enum EarlyElectionStep {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EarlyElectionPhase {
     Idle,
-    /// The leader was reported. A message from it before `until` refutes the report.
+    /// The leader was reported down. A message from it before `until` cancels the report.
     Suspecting {
         until: Time,
     },
-    /// The node asks consensus to forget the leader. A learner has no rank.
+    /// The node is asking consensus to forget the leader. A learner has no slot.
     Forgetting {
         slot: Option<CampaignSlot>,
     },
-    /// This member campaigns at `at`, and then once in each round until `end`.
+    /// This member campaigns at `at`, and then once per round of slots until `end`.
     Campaigning {
         slot: CampaignSlot,
         at: Time,
         end: Time,
     },
-    /// This member has rejected a pre-vote. Its turn counts from `at`, once its rank is known.
+    /// This member rejected a pre-vote at `at`, and will schedule its own campaign relative to that
+    /// time.
     RejectedPreVote {
         at: Time,
     },
-    /// This member campaigns once more.
+    /// This member campaigns one last time, at `at`.
     FinalCampaign {
         at: Time,
     },
 }
 
-/// A voter's position in the order of turns.
+/// A voter's time slot in a round of campaigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct CampaignSlot {
-    /// The number of voters whose turn comes earlier.
+    /// The number of voters with an earlier slot.
     position: u32,
-    /// The number of turns in a round. It is above `position`.
+    /// The number of slots in a round. It is greater than `position`.
     count: u32,
 }
 
 impl EarlyElection {
-    /// A member that knows no leader and has received no report.
+    /// Creates the state of a member that knows no leader and has received no report.
     pub(crate) fn new(id: NodeId, timing: FailoverTiming) -> Self {
         Self {
             id,
@@ -106,7 +110,7 @@ impl EarlyElection {
         }
     }
 
-    /// Handles the transport's report that the peer's process has probably ended.
+    /// Handles the transport's report that the peer's process has probably exited.
     pub(crate) fn peer_down(&mut self, now: Time, peer: NodeId) {
         if peer == self.id {
             return;
@@ -117,16 +121,17 @@ impl EarlyElection {
         }
         self.down_reports.push_back((peer, now));
         if self.leader == Some(peer) && self.phase == EarlyElectionPhase::Idle {
-            // If a proxy has broken all links, the reports about the other peers arrive meanwhile.
+            // Wait briefly: if a proxy has dropped all connections, the reports about the other
+            // peers arrive in the meantime.
             self.phase = EarlyElectionPhase::Suspecting { until: now + self.timing.heartbeat / 5 };
         }
     }
 
-    /// Observes a received message, before consensus gets it.
+    /// Observes an incoming message before it is passed to consensus.
     pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
         match message.body {
-            // `changed` is not enough. It follows only at the next poll, and not at all if the
-            // leader was forgotten and has returned since the last one.
+            // `observe_leadership` would be too late, because it runs only at the next poll. It
+            // does not run at all if the leader was forgotten and has returned between two polls.
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }
                 if message.term >= Some(self.term) =>
             {
@@ -149,12 +154,13 @@ impl EarlyElection {
         }
     }
 
-    /// Observes a message that consensus sends.
+    /// Observes an outgoing message.
     pub(crate) fn observe_sent(&mut self, now: Time, message: &Message) {
         let Body::PreVoteAnswer { granted, .. } = message.body else { return };
         let is_for_next_term = self.candidate.take_if(|id| *id == message.to).is_some();
         if granted {
-            // The candidate gets time to win. Adding to the turn keeps the order among the voters.
+            // Give the candidate time to win. Shifting the slot by a fixed amount preserves the
+            // order among the voters.
             if let EarlyElectionPhase::Campaigning { at, .. }
             | EarlyElectionPhase::RejectedPreVote { at }
             | EarlyElectionPhase::FinalCampaign { at } = &mut self.phase
@@ -162,21 +168,23 @@ impl EarlyElection {
                 *at = *at + self.timing.heartbeat;
             }
         } else if is_for_next_term && self.phase == EarlyElectionPhase::Idle {
-            // The candidate has lost the leader, and its log is shorter than this member's.
+            // The candidate has lost its leader, but its log is behind this member's, so this
+            // member campaigns too.
             self.phase = EarlyElectionPhase::RejectedPreVote { at: now };
         }
     }
 
-    /// Observes the leadership, at the start and after each change.
+    /// Observes the leadership at startup, and after each change.
     pub(crate) fn observe_leadership(&mut self, now: Time, leadership: Leadership) {
         let is_new_term = leadership.term > self.term;
         self.phase = match self.phase {
-            // The report may have arrived before the change that announces this leader.
+            // The report may have arrived before consensus announced this leader.
             EarlyElectionPhase::Suspecting { .. } if leadership.leader == self.leader => self.phase,
             EarlyElectionPhase::Suspecting { .. } => EarlyElectionPhase::Idle,
             _ if leadership.leader.is_some() => EarlyElectionPhase::Idle,
-            // A campaign has begun, and further turns would disturb it. Its votes need writes, so
-            // the turn that resolves a split vote comes later, and at a greater distance.
+            // A real election has started, and more pre-votes would disrupt it. One last campaign
+            // resolves a split vote. Real votes need disk writes, so that campaign comes later, and
+            // its slots are twice as long.
             EarlyElectionPhase::Campaigning { slot, .. } if is_new_term => {
                 let wait = self.timing.heartbeat.saturating_mul(2);
                 EarlyElectionPhase::FinalCampaign {
@@ -190,12 +198,13 @@ impl EarlyElection {
         self.leader = leadership.leader.or(self.leader);
     }
 
-    /// The next step that is due. The node calls this until it returns `None`, and carries out each
-    /// step at once.
+    /// Returns the next step that is due. The node calls this until it returns `None`, and performs
+    /// each step immediately.
     pub(crate) fn next_step(&mut self, now: Time, conf: &ConfState) -> Option<EarlyElectionStep> {
         if let EarlyElectionPhase::RejectedPreVote { at } = self.phase {
             self.phase = match self.slot(conf) {
-                // The rejected candidate can win with the other voters, so it gets the first turn.
+                // The rejected candidate may still win with the other voters, so leave it the first
+                // slot.
                 Some(slot) => {
                     EarlyElectionPhase::FinalCampaign { at: at + self.slot_time(slot.position + 1) }
                 }
@@ -243,8 +252,8 @@ impl EarlyElection {
         };
     }
 
-    /// When to call [`next`](Self::next_step). After that has returned `None`, the deadline is in the
-    /// future.
+    /// Returns when to call [`next_step`](Self::next_step). Once that has returned `None`, the
+    /// deadline is in the future.
     pub(crate) fn deadline(&self) -> Option<Time> {
         match self.phase {
             EarlyElectionPhase::Idle | EarlyElectionPhase::Forgetting { .. } => None,
@@ -255,32 +264,34 @@ impl EarlyElection {
         }
     }
 
-    /// Handles a message of a peer that does not lead. The report about that peer stays unless the
-    /// leader has sent a message after it. Otherwise both links may have failed together, and the
-    /// leader's may only be the last one to return.
+    /// Handles a message from a peer other than the leader. The peer's report is cleared only if
+    /// the leader was heard from after that report. Otherwise both connections may have failed
+    /// together, and the leader may simply be the last to reconnect.
     fn clear_report(&mut self, now: Time, from: NodeId) {
         let is_outdated = |(peer, at): &(NodeId, Time)| *peer == from && *at < self.leader_seen_at;
         let Some(position) = self.down_reports.iter().position(is_outdated) else { return };
         self.down_reports.remove(position);
-        // Followers exchange messages only in elections. So a restarted peer's first one is usually
-        // a request for a pre-vote, and arrives after this member has decided to keep the leader.
+        // Followers talk to each other only during elections. So the first message from a restarted
+        // peer is usually a pre-vote request, which arrives after this member has decided to keep
+        // the leader. Reconsider that decision.
         let is_leader_reported =
             self.down_reports.iter().any(|(peer, _)| Some(*peer) == self.leader);
-        // After an election timeout, consensus answers the request, and a turn would disturb that.
+        // After an election timeout, consensus responds to the request anyway, and an early
+        // campaign would only disrupt that election.
         let is_early = now.since(self.leader_seen_at) < self.timing.election_timeout;
         if self.phase == EarlyElectionPhase::Idle && is_leader_reported && is_early {
             self.phase = EarlyElectionPhase::Suspecting { until: now };
         }
     }
 
-    /// The duration of `count` turns. One turn is 0.3 heartbeats, which is enough for a round trip.
-    /// It is never zero, so that time passes between two rounds.
+    /// Returns the duration of `count` slots. One slot is 0.3 heartbeat intervals, which is enough
+    /// for a round trip. It is never zero, so that time passes between two rounds.
     fn slot_time(&self, count: u32) -> Duration {
         (self.timing.heartbeat / 10 * 3).max(Duration::from_nanos(1)).saturating_mul(count)
     }
 
-    /// This member's rank among the voters without the leader; `None` if it is no voter. A former
-    /// leader comes last.
+    /// Returns this member's slot among the voters other than the leader, or `None` if it is not a
+    /// voter. If this member is itself the former leader, it gets the last slot.
     fn slot(&self, conf: &ConfState) -> Option<CampaignSlot> {
         let only_outgoing = conf.voters_outgoing.iter().filter(|id| !conf.voters.contains(id));
         let mut slot = CampaignSlot { position: 0, count: 1 };
@@ -296,8 +307,9 @@ impl EarlyElection {
         is_voter.then_some(slot)
     }
 
-    /// Whether the voters without a report from the last election timeout are a quorum. If they are
-    /// not, this member's own links have probably failed, and not the leader.
+    /// Returns whether the voters that were not reported down within the last election timeout form
+    /// a quorum. If not, the failure is probably in this member's own connections, not in the
+    /// leader.
     fn has_live_quorum(&self, now: Time, conf: &ConfState) -> bool {
         let is_reported = |voter: NodeId| {
             let is_recent = |at: Time| now.since(at) < self.timing.election_timeout;

@@ -1,4 +1,4 @@
-//! The effects that a node asks its owner to carry out.
+//! The outputs of a node: actions that its caller must perform.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -9,29 +9,29 @@ use units::{Entry, HardState, Index, NodeId, Term};
 
 use crate::{SpoolTicket, Ticket};
 
-/// An effect for the owner to carry out.
+/// An action that the node's caller must perform.
 ///
-/// Effects for the same target (the log, the state machine or a peer) must be carried out in the
-/// given order. Different targets need not wait for each other.
+/// Effects for the same target (the log, the state machine or a peer) must be performed in order.
+/// Different targets need not wait for each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// This member is the only voter that it knows, but another member leads, so the histories have
-    /// forked. The member must stop, and must not start again by itself.
+    /// This member is the only voter in its configuration, yet another member is the leader, so the
+    /// cluster's history has forked. The member must stop, and must not restart automatically.
     RivalLeader {
-        /// The other leader, or a learner that has its entries.
+        /// The other leader, or a learner that has received that leader's entries.
         leader: NodeId,
     },
     /// Write to the log. Report [`Event::Persisted`](crate::Event::Persisted), once for all writes
     /// that became durable together.
     Append {
-        /// Identifies the write. Tickets ascend.
+        /// Identifies the write. Each ticket is higher than the previous one.
         ticket: WriteTicket,
         /// Contiguous entries; may be empty.
         entries: Vec<Entry>,
         /// The new hard state, if it changed.
         hard_state: Option<HardState>,
-        /// Whether a message or a decision waits until this write is durable. If not, the write may
-        /// wait for the next one with `sync`.
+        /// Whether a message or a decision is waiting for this write to become durable. If not, the
+        /// write may be deferred until the next one with `sync`.
         sync: bool,
     },
     /// Apply the entries to the state machine. Report [`Event::Applied`](crate::Event::Applied).
@@ -39,65 +39,65 @@ pub enum Effect {
         /// At least one entry. They follow the entries of the previous `Apply` without a gap.
         entries: Vec<Entry>,
     },
-    /// Delete a received snapshot, because it is not needed.
+    /// Delete a received snapshot that is not needed.
     DiscardSnapshot {
         /// The snapshot.
         spool: SpoolTicket,
     },
-    /// Drop the snapshot that was taken for a peer, because it is not needed.
+    /// Drop the snapshot that was taken for a peer, without sending it.
     ForgoSnapshot {
         /// The peer.
         to: NodeId,
     },
-    /// This leader has started to transfer its leadership, because its log's disk stalls. The owner
-    /// only reports this.
+    /// This leader has started a leadership transfer, because its log writes are stalled. The
+    /// caller only needs to report it.
     HandingOver {
         /// The voter that should become leader.
         to: NodeId,
-        /// How long an entry has waited for this member's disk.
+        /// How long the oldest unsynced entry has been waiting for this member's disk.
         lag: Duration,
     },
-    /// Install the snapshot in the engine, and then let the log continue after it. Both must be
-    /// durable; then report [`Event::SnapshotInstalled`](crate::Event::SnapshotInstalled). Until
-    /// then there is no `Apply`, no `Trim` and no `Append` with entries.
+    /// Install the snapshot in the engine, and then reset the log to continue after it. When both
+    /// are durable, report [`Event::SnapshotInstalled`](crate::Event::SnapshotInstalled). Until
+    /// then, the node emits no `Apply`, no `Trim` and no `Append` with entries.
     InstallSnapshot {
         /// The received snapshot.
         spool: SpoolTicket,
         /// The position at which the snapshot was taken, and its configuration.
         marker: Marker,
     },
-    /// This member leads and has applied the first entry of its term, and so all entries of earlier
-    /// terms. Tasks that only a leader does may start.
+    /// This member is the leader and has applied the first entry of its term, and hence all entries
+    /// of earlier terms. Leader-only tasks may start.
     LeaderReady {
         /// The leader's term.
         term: Term,
     },
-    /// The leader's log contradicts an entry that this member has committed. Stop at once, and
-    /// change no data. The node ignores its peers from here on.
+    /// The leader's log conflicts with an entry that this member has committed. Stop immediately,
+    /// without changing any data. The node ignores all further peer messages.
     ForeignHistory {
         /// The leader.
         leader: NodeId,
-        /// The position that this member has committed.
+        /// This member's last committed position.
         committed: units::Position,
-        /// A position in the leader's log.
+        /// The conflicting position in the leader's log.
         seen: units::Position,
     },
     /// The term, its leader or this member's role has changed.
     Leadership(Leadership),
-    /// The log lacks entries that this member has acknowledged, so it may lack votes too. Stop at
-    /// once. The node ignores its peers from here on.
+    /// The log lacks entries that this member has acknowledged, so the member may have lost votes
+    /// too. Stop immediately. The node ignores all further peer messages.
     Outdated {
         /// The leader that has received the acknowledgement.
         leader: NodeId,
         /// An index that was acknowledged.
         index: Index,
     },
-    /// The read may be answered from the state that is published at present, or from any later one.
+    /// Serve the read from the currently published state, or from any later one.
     ReadDone {
         /// The ticket of the read.
         ticket: Ticket,
     },
-    /// Read entries from the log; answered by [`Event::EntriesRead`](crate::Event::EntriesRead).
+    /// Read entries from the log. Report [`Event::EntriesRead`](crate::Event::EntriesRead).
     ReadLog {
         /// The index of the first entry.
         first: Index,
@@ -106,20 +106,20 @@ pub enum Effect {
         /// Read at most this many bytes, but at least one entry.
         bytes_max: usize,
     },
-    /// A request was refused.
+    /// A request was rejected.
     Refused {
         /// The ticket of the proposal, read or transfer.
         ticket: Ticket,
         /// The reason.
         why: NodeRejection,
     },
-    /// This member is no longer part of the configuration. Send the messages that wait, then stop.
+    /// This member was removed from the cluster. Send the queued messages, then stop.
     Removed,
-    /// Send a frame to a peer. It may be lost.
+    /// Send a frame to a peer. Delivery is not guaranteed.
     Send {
         /// The peer.
         to: NodeId,
-        /// The lane for the frame.
+        /// The traffic class of the frame.
         lane: Lane,
         /// The encoded message.
         frame: Bytes,
@@ -132,52 +132,54 @@ pub enum Effect {
         /// The encoded message that precedes the snapshot's content.
         header: Bytes,
     },
-    /// Take a consistent state for the peer. Report
-    /// [`Event::SnapshotTaken`](crate::Event::SnapshotTaken), or
-    /// [`Event::SnapshotSent`](crate::Event::SnapshotSent) if that is impossible.
+    /// Take a consistent snapshot for the peer. Report
+    /// [`Event::SnapshotTaken`](crate::Event::SnapshotTaken) on success, and
+    /// [`Event::SnapshotSent`](crate::Event::SnapshotSent) on failure.
     SnapshotWanted {
         /// The peer.
         to: NodeId,
     },
-    /// Trim the log: it need not hold entries up to the marker. Report
+    /// Trim the log: discard its entries up to and including the marker. Report
     /// [`Event::Trimmed`](crate::Event::Trimmed).
     Trim {
-        /// The last position to remove, and the configuration there.
+        /// The last position to discard, and the configuration at that position.
         marker: Marker,
     },
 }
 
-/// Why a request was refused. A refused proposal is never applied, except after
+/// Why a request was rejected. A rejected proposal is never applied, except after
 /// [`OutcomeUnknown`](Self::OutcomeUnknown).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeRejection {
-    /// The member that should become leader is not a voter.
+    /// The target of a leadership transfer is not a voter.
     #[error("the member cannot become leader")]
     BadTransferee,
-    /// The read needs entries for which this member's disk has no room. Another member may answer.
+    /// The read needs entries that this member cannot store, because its disk is full. Another
+    /// member may be able to serve it.
     #[error("the disk has no room for the newest entries")]
     Behind,
-    /// Another leader was elected during the request, and the client may retry it. The node itself
-    /// repeats reads instead of refusing them.
+    /// The leader changed during the request, and the client may retry it. The node does not reject
+    /// reads for this reason, but retries them itself.
     #[error("another leader was elected")]
     LeaderChanged,
     /// Leadership cannot be transferred, because this member knows no leader.
     #[error("no leader is known")]
     NoLeader,
-    /// This member's disk has no room for commands: its [`Intake`](crate::Intake) is closed.
+    /// This member's disk is too full to accept commands, see [`Intake`](crate::Intake).
     #[error("the disk is full")]
     NoSpace,
-    /// Only the leader can do this.
+    /// Only the leader can serve this request.
     #[error("this member does not lead")]
     NotLeader,
-    /// The proposal may have been applied, or may still be. A snapshot has replaced the entries
-    /// that would show it, or it was sent to a former leader that does not bind proposals to terms.
+    /// The proposal may have been applied, or may still be. Either a snapshot has replaced the
+    /// entries that would show the outcome, or the proposal was sent to a former leader that does
+    /// not bind proposals to terms.
     #[error("the outcome is unknown")]
     OutcomeUnknown,
     /// This member is not part of the cluster.
     #[error("this member is not part of the cluster")]
     Removed,
-    /// Too many requests wait already: in this node, for a quorum, or for the state machine.
+    /// Too many requests are already waiting: in this node, for a quorum, or for the state machine.
     #[error("too many requests")]
     TooManyRequests,
     /// The leader is transferring its leadership.
@@ -198,26 +200,27 @@ impl From<consensus::Refused> for NodeRejection {
     }
 }
 
-/// A class of messages. Messages of one lane never wait behind those of another.
+/// A traffic class for peer messages. Messages in one lane never wait behind those in another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Small and urgent messages: elections, heartbeats and reads.
     Heartbeat,
-    /// Entries and their acknowledgements, in order.
+    /// Log entries and their acknowledgements, delivered in order.
     Append,
     /// Large messages that can wait: forwarded proposals.
     Bulk,
 }
 
 impl Lane {
-    /// The lane of a message.
+    /// Returns the lane for a message.
     ///
-    /// `TimeoutNow` may overtake entries, because it is sent only to a member that holds all of
-    /// them.
+    /// `TimeoutNow` may safely overtake entries, because it is sent only to a member that already
+    /// has all of them.
     ///
     /// # Panics
     ///
-    /// If the message announces a snapshot. That message is the header of a separate stream.
+    /// Panics if the message announces a snapshot. Such a message is sent as the header of a
+    /// separate stream.
     #[must_use]
     pub fn of(body: &Body) -> Self {
         match body {

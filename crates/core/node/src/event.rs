@@ -1,4 +1,4 @@
-//! The events that a node's owner reports to it.
+//! The inputs of a node: client requests, peer messages, and the results of its effects.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -11,19 +11,21 @@ use units::{ConfChange, Entry, Index, NodeId, Position, Term};
 
 use crate::Intake;
 
-/// Identifies a request of this member. The ticket is the ID in the command's header, by which the
-/// committed entry finds the waiting request. No ticket is used twice in a cluster.
+/// The ID of a request on this member. A command carries its ticket in its header, which is how a
+/// committed entry is matched to the waiting request. Tickets are unique in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Identifies a received snapshot. It is kept until the node asks to install or to delete it.
+/// Identifies a received snapshot that is spooled (buffered) outside the node. The caller retains
+/// the snapshot until the node asks it to install or delete it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SpoolTicket(pub u64);
 
-/// An event. Answers to effects of the same kind come in the order of these effects.
+/// An input to the node. The results of effects of one kind must be reported in the order of those
+/// effects.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The state machine has applied all entries up to the index. This answers one or more
+    /// The state machine has applied all entries up to `index`. This completes one or more
     /// [`Effect::Apply`].
     ///
     /// [`Effect::Apply`]: crate::Effect::Apply
@@ -34,50 +36,53 @@ pub enum Event {
         /// has accepted them.
         changes: Vec<(Index, Verdict)>,
     },
-    /// Sets how much log a leader keeps for peers that lag, beyond its policy. It should be about
-    /// the cost of a snapshot. It precedes each [`Durable`](Self::Durable), or is never sent.
+    /// Sets how much log a leader retains for lagging peers, beyond its trim policy. The limit
+    /// should be about the size of a snapshot. Send this event before each
+    /// [`Durable`](Self::Durable), or never.
     CatchUpLimit {
-        /// The most bytes of such entries.
+        /// The maximum total size of the retained entries.
         bytes: u64,
     },
-    /// The engine durably holds all entries up to the index.
+    /// All entries up to `index` are durable in the storage engine.
     Durable {
         /// The last durable index.
         index: Index,
     },
-    /// The answer to the oldest unanswered [`Effect::ReadLog`](crate::Effect::ReadLog) for `first`.
+    /// The result of the oldest pending [`Effect::ReadLog`](crate::Effect::ReadLog) for `first`.
     EntriesRead {
         /// The index of the first entry.
         first: Index,
         /// The entries that were read. Empty if they were trimmed meanwhile.
         entries: Vec<Entry>,
     },
-    /// Peers must not be sent the entries up to this applied position. A peer that lacks one of
-    /// them receives a snapshot, although the log still contains them. The owner reports the floor
-    /// again after each start. A floor at or below the log's beginning has no effect.
+    /// The entries up to this applied position must not be replicated, for example because a peer
+    /// might be unable to apply them. A peer that lacks one of them receives a snapshot, even
+    /// though the log still contains them. The caller reports the floor again after each restart. A
+    /// floor at or below the start of the log has no effect.
     ReplicationFloor {
         /// The last entry that is not sent.
         position: Position,
     },
-    /// The result of a check of the disk. The intake is closed while the entries that were accepted
-    /// may need all of this space. Before the first of these events, there is no such limit.
+    /// The result of a free space check. The node stops accepting commands while the entries that
+    /// it has already accepted may need all of this space. Until the first such event, there is no
+    /// limit.
     FreeSpace {
         /// The bytes that the log and the engine may still write together.
         bytes: u64,
-        /// The bytes that may be written before space is low. Part of them can keep the log for a
-        /// slow peer.
+        /// The bytes that may be written before space counts as low. Some of them may be used to
+        /// retain the log for a slow peer.
         spare_bytes: u64,
     },
     /// The member has just started and can reach its peers. If it knows no leader, it campaigns
-    /// earlier.
+    /// sooner than usual.
     HastenElection {
-        /// By how much the election timeout is shorter; most of it.
+        /// How much to shorten the election timeout; normally most of it.
         by: Duration,
     },
-    /// Sets whether commands may enter the log. At the start they may.
+    /// Sets whether commands may enter the log. Initially they may.
     Intake(Intake),
-    /// The peer's process has probably ended. This follows the peer's last frame. If the peer
-    /// leads, an election may start early. A wrong report does no harm.
+    /// The peer's process has probably exited. Report this after the peer's last frame. If the peer
+    /// is the leader, an election may start early. A false report is harmless.
     PeerDown {
         /// The peer.
         peer: NodeId,
@@ -87,32 +92,33 @@ pub enum Event {
         /// The ticket of the newest durable [`Effect::Append`](crate::Effect::Append).
         ticket: WriteTicket,
     },
-    /// Proposes a command. It waits while no leader is known. The answer is the committed entry or
-    /// [`Effect::Refused`](crate::Effect::Refused). A command that is lost with its leader is
-    /// proposed again, or refused if its outcome is unknown. There is no answer if it was lost on
-    /// its way to a leader that stays.
+    /// Proposes a command. The proposal is queued while no leader is known. It completes with its
+    /// committed entry or with [`Effect::Refused`](crate::Effect::Refused). A command that is lost
+    /// in a leader change is retried, or rejected if its outcome is unknown. A command that the
+    /// network loses without a leader change never completes.
     Propose {
         /// The ID in the command's header.
         ticket: Ticket,
         /// The encoded command.
         command: Bytes,
-        /// How many unapplied entries are acceptable.
+        /// Determines how far the state machine may lag before the command is rejected.
         priority: ProposalPriority,
-        /// If given, the command is refused unless this member is the leader of this term. It is
-        /// for commands that a leader bases on its own state, such as the end of a lease.
+        /// If set, the command is rejected unless this member is the leader of this term. A leader
+        /// uses this for commands that are based on its local state, such as a lease expiry.
         required_term: Option<Term>,
     },
     /// Proposes a configuration change, like [`Propose`](Self::Propose). If another change may
-    /// still be unapplied, the change is lost and there is no answer.
+    /// still be unapplied, the new one is dropped without a response.
     ProposeChange {
         /// Replaces the change's `id`.
         ticket: Ticket,
         /// The change.
         change: ConfChange,
-        /// If given, the change is refused unless this member is the leader of this term.
+        /// If set, the change is rejected unless this member is the leader of this term.
         required_term: Option<Term>,
     },
-    /// Requests a linearizable read. The answer is [`Effect::ReadDone`](crate::Effect::ReadDone) or
+    /// Requests a linearizable read. It completes with
+    /// [`Effect::ReadDone`](crate::Effect::ReadDone) or
     /// [`Effect::Refused`](crate::Effect::Refused).
     Read {
         /// Identifies the read.
@@ -120,18 +126,18 @@ pub enum Event {
     },
     /// A peer has sent a frame.
     Receive {
-        /// The sender, as the transport has authenticated it.
+        /// The sender, as authenticated by the transport.
         from: NodeId,
         /// The encoded message.
         frame: Bytes,
     },
-    /// The snapshot of [`Effect::InstallSnapshot`](crate::Effect::InstallSnapshot) is durable in
-    /// engine and log.
+    /// The snapshot from [`Effect::InstallSnapshot`](crate::Effect::InstallSnapshot) is durable in
+    /// both the engine and the log.
     SnapshotInstalled {
         /// The marker of the snapshot.
         marker: Marker,
     },
-    /// A snapshot was received completely. The node answers at once with
+    /// A complete snapshot was received. The node responds immediately with
     /// [`Effect::InstallSnapshot`](crate::Effect::InstallSnapshot) or
     /// [`Effect::DiscardSnapshot`](crate::Effect::DiscardSnapshot).
     SnapshotReceived {
@@ -142,7 +148,7 @@ pub enum Event {
         /// Identifies the received snapshot.
         spool: SpoolTicket,
     },
-    /// The transfer of a snapshot has ended, or the snapshot requested by
+    /// A snapshot transfer has ended, or the snapshot requested by
     /// [`Effect::SnapshotWanted`](crate::Effect::SnapshotWanted) could not be taken.
     SnapshotSent {
         /// The peer.
@@ -150,7 +156,7 @@ pub enum Event {
         /// Whether the peer has received it completely.
         arrived: bool,
     },
-    /// A snapshot for a peer was taken. The node answers with
+    /// A snapshot was taken for a peer. The node responds with
     /// [`Effect::SendSnapshot`](crate::Effect::SendSnapshot) or
     /// [`Effect::ForgoSnapshot`](crate::Effect::ForgoSnapshot).
     SnapshotTaken {
@@ -159,10 +165,10 @@ pub enum Event {
         /// The position at which it was taken, and its configuration.
         marker: Marker,
     },
-    /// Requests a transfer of leadership. [`Effect::Leadership`](crate::Effect::Leadership) reports
+    /// Requests a leadership transfer. [`Effect::Leadership`](crate::Effect::Leadership) reports
     /// the new leader.
     Transfer {
-        /// Identifies the request if it is refused.
+        /// Identifies the request if it is rejected.
         ticket: Ticket,
         /// The voter that should become leader.
         to: NodeId,
@@ -172,20 +178,21 @@ pub enum Event {
         /// The marker of that effect.
         marker: Marker,
     },
-    /// The applied state has this timeline. Messages from other timelines are dropped from now on.
+    /// Sets the timeline of the applied state. A timeline is one history of the cluster, since a
+    /// bootstrap, restore or forced start. The node then drops messages from other timelines.
     Timeline(Arc<Timeline>),
-    /// A [distrusting](crate::Node::distrusting) node may vote for a peer, and follow it.
+    /// Allows a [distrusting](crate::Node::distrusting) node to vote for a peer and to follow it.
     Trust {
-        /// The peer; `None` stands for all.
+        /// The peer, or `None` for all peers.
         peer: Option<NodeId>,
     },
-    /// The transport has lost frames to a peer.
+    /// The transport has dropped frames for a peer.
     Unreachable {
         /// The peer.
         peer: NodeId,
     },
-    /// The requester no longer waits for the answer. The node drops the request if it still waits
-    /// here. A request that was already proposed may still take effect, but is not repeated.
+    /// Cancels a request whose client has stopped waiting. The node drops the request if it is
+    /// still queued. A command that was already proposed may still take effect, but is not retried.
     Withdraw {
         /// The ticket of a proposal or a read.
         ticket: Ticket,
@@ -197,16 +204,15 @@ pub enum Event {
 pub enum Verdict {
     /// The change takes effect.
     Accepted,
-    /// The change has no effect, and only its entry remains in the log.
+    /// The change has no effect, although its entry remains in the log.
     Rejected,
 }
 
-/// How many unapplied entries are acceptable when a proposal arrives.
+/// Determines how many committed entries may be unapplied before a new proposal is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposalPriority {
-    /// [`LAG_MAX`](crate::LAG_MAX) entries.
+    /// Up to [`LAG_MAX`](crate::LAG_MAX) entries.
     Normal,
-    /// Twice as many. Commands that free space or end leases must not be blocked by the load of
-    /// clients.
+    /// Twice as many, so that client load cannot block commands that free space or expire leases.
     Urgent,
 }

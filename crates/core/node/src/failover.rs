@@ -1,4 +1,5 @@
-//! Joins the machines that hide the loss of a leader from clients.
+//! Combines the components that hide a leader failure from clients: proposal retries, early
+//! elections, and leadership transfer on a disk stall.
 
 use consensus::{Consensus, FailoverTiming, Message, ReadTicket, Role, Status};
 use units::{ConfState, NodeId, Time};
@@ -10,8 +11,8 @@ use crate::policy::ConsensusProperties;
 use crate::stall::DiskStallDetector;
 use crate::{Effect, Intake};
 
-/// The state for a lost leader. A node has it only if its consensus machine reports a
-/// [`FailoverTiming`].
+/// A node's state for handling leader failover. A node has it only if its consensus implementation
+/// reports a [`FailoverTiming`].
 pub(crate) struct FailoverState {
     pub(crate) inflight: InflightProposals,
     pub(crate) sender: BoundProposalSender,
@@ -41,11 +42,12 @@ impl FailoverState {
         }
     }
 
-    /// The route of the proposals that are made next. The status must be current, because
-    /// consensus appends in its current term.
+    /// Returns the route for new proposals. `status` must be up to date, because consensus appends
+    /// in its current term.
     pub(crate) fn route(&self, status: &Status) -> ProposalRoute {
         let term = status.term;
         match (status.role, status.leader) {
+            // No other member can take over, so there is nothing to retry.
             (Role::Leader, _) if status.peers.is_empty() && self.policy.logs_are_durable => {
                 ProposalRoute::Untracked
             }
@@ -57,36 +59,37 @@ impl FailoverState {
         }
     }
 
-    /// Observes a received message, before consensus gets it.
+    /// Observes an incoming message before it is passed to consensus.
     pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
         self.early_election.observe_received(now, message);
         self.stall.observe_received(now, message);
     }
 
-    /// Follows each expired timer of consensus. Returns [`Effect::HandingOver`] if this member has
-    /// started a transfer because its disk stalls.
+    /// Runs after each consensus timeout. Returns [`Effect::HandingOver`] if this member has
+    /// started a leadership transfer because its disk is stalled.
     pub(crate) fn after_consensus_timeout(
         &mut self,
         now: Time,
         consensus: &mut dyn Consensus,
         intake: Intake,
     ) -> Option<Effect> {
-        // Consensus may have given up a transfer of leadership.
+        // Consensus may have aborted a leadership transfer, which unblocks proposals.
         self.receiver.append_pending(now, consensus, intake);
         if !self.policy.logs_are_durable || consensus.leadership().role != Role::Leader {
             return None;
         }
         let (to, lag) = self.stall.sample(now, &consensus.status())?;
-        // A refusal counts as a failed attempt, and a later sample chooses a voter again.
+        // If consensus rejects the transfer, the detector counts a failed attempt, and chooses a
+        // voter again later.
         consensus.transfer(now, to).is_ok().then_some(Effect::HandingOver { to, lag })
     }
 
-    /// Whether a step of an early election is due.
+    /// Returns whether a step of an early election is due.
     pub(crate) fn is_election_step_due(&self, now: Time) -> bool {
         self.early_election.deadline().is_some_and(|deadline| deadline <= now)
     }
 
-    /// Carries out the steps of an early election that are due.
+    /// Performs the steps of an early election that are due.
     pub(crate) fn run_election_steps(
         &mut self,
         now: Time,
@@ -103,7 +106,7 @@ impl FailoverState {
         }
     }
 
-    /// When the node must handle a timeout for these machines.
+    /// Returns the earliest deadline of the components.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.inflight.deadline().into_iter().chain(self.early_election.deadline()).min()
     }

@@ -1,18 +1,19 @@
-//! Encodes messages as frames: one byte with the version, then etcd's `raftpb.Message`.
+//! Encodes and decodes frames. A frame is a Raft message on the wire: one version byte, followed by
+//! etcd's `raftpb.Message`.
 //!
-//! Version 1 contains only what raftpb can express, so a transport for etcd's own peer protocol
-//! only needs to drop the first byte. [`decode`] checks everything that can be checked without the
-//! log: sender and receiver, that entries are contiguous, and that no number is so large that
-//! counting on from it overflows. Consensus relies on these checks.
+//! Version 1 contains only what `raftpb` can express, so a transport for etcd's own peer protocol
+//! only needs to drop the first byte. [`decode`] validates everything that can be checked without
+//! the log: the sender and the recipient, that entries are contiguous, and that no term or index is
+//! large enough to overflow when incremented. Consensus relies on these checks.
 //!
-//! A frame also tells whether a leader accepts commands, which consensus does not know. A leader
-//! that does not accept them sets `reject` in its messages to followers. etcd never sets and never
-//! reads that field in these messages. Likewise, a leader that takes bound proposals sets
-//! `reject_hint` to 1.
+//! Frames also carry two flags that consensus does not know about, in fields of appends and
+//! heartbeats that etcd neither sets nor reads. A leader that accepts no commands (see [`Intake`])
+//! sets `reject`. A leader that supports proposals bound to a term sets `reject_hint` to 1, which
+//! is called the *offer*.
 //!
-//! Version 2 exists only for forwarded proposals with a [`TermBinding`], and is sent only to a leader
-//! that takes them. A program that does not know bindings rejects this version. So a delayed frame
-//! is harmless even if another program has replaced its receiver.
+//! Version 2 is used only for forwarded proposals with a [`TermBinding`], and is sent only to a
+//! leader that has made the offer. A binary without support for bindings rejects this version, so a
+//! delayed frame is harmless even if its recipient has restarted with such a binary.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -32,58 +33,60 @@ const VERSION: u8 = 1;
 /// The version of frames with bound proposals.
 const VERSION_BOUND: u8 = 2;
 
-/// The `reject_hint` by which a leader offers to take bound proposals.
+/// The `reject_hint` with which a leader advertises support for bound proposals.
 const BINDING_OFFER: u64 = 1;
 
-/// The context by which etcd marks a campaign that the leader requested.
+/// The context with which etcd marks a campaign that is caused by a leadership transfer.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
-/// The largest accepted term or index: half of the possible values, so that counting on from it
-/// cannot overflow.
+/// The largest accepted term or index. It is half of the range, so that later increments cannot
+/// overflow.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
 
-/// The shortest entry that a member sends. This limit keeps a frame full of entries from using more
-/// than about twenty times its size in memory.
+/// The smallest encoded entry that a member sends. Rejecting smaller ones keeps a decoded frame
+/// from using more than about twenty times its wire size in memory.
 const ENTRY_BYTES_MIN: u64 = 2;
 
-/// A `raftpb.Message` begins with the key of its kind, and the kind is a number of one byte.
+/// An encoded `raftpb.Message` starts with its `type` field: the protobuf key, and a one-byte
+/// varint.
 const KIND_FIELD: u32 = 1;
 const KIND_KEY: u8 = 0x08;
 const KIND_MAX: u8 = 0x7f;
 
-/// The fields of `raftpb.Message` that hold messages.
+/// The numbers of the `raftpb.Message` fields that contain repeated nested messages.
 const ENTRIES_FIELD: u32 = 7;
 const RESPONSES_FIELD: u32 = 14;
 
-/// Ties forwarded proposals to one term, and identifies their frame.
+/// Restricts forwarded proposals to one term, and identifies their frame so that the leader can
+/// drop duplicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TermBinding {
     /// The only term in which the proposals may be appended. It is sent as `log_term`.
     pub term: Term,
-    /// Differs for each start of the sender. It is sent as `context`.
+    /// Changes each time the sender restarts. It is sent as `context`.
     pub incarnation: u64,
-    /// Ascends with each frame of this life. It is sent as `index`.
+    /// Increases with each frame of this incarnation. It is sent as `index`.
     pub sequence: u64,
 }
 
 impl TermBinding {
-    /// The binding of the frame with this number.
+    /// Creates a binding.
     #[must_use]
     pub const fn new(term: Term, incarnation: u64, sequence: u64) -> Self {
         Self { term, incarnation, sequence }
     }
 }
 
-/// Everything that a frame contains.
+/// The contents of a decoded frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DecodedFrame {
     /// The message for consensus.
     pub message: Message,
-    /// Whether the sender accepts commands. It is given only for messages of a leader.
+    /// Whether the sender accepts commands. Set only for a leader's appends and heartbeats.
     pub intake: Option<Intake>,
-    /// Whether the sender leads and takes bound proposals.
+    /// Whether the sender is a leader that supports bound proposals.
     pub offers_binding: bool,
     /// The binding, if the message contains bound proposals.
     pub binding: Option<TermBinding>,
@@ -92,22 +95,22 @@ pub struct DecodedFrame {
 /// Why a frame was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// The frame is for another member, which may have had this address before.
+    /// The frame is addressed to another member, which may have had this network address before.
     #[error("the message is for member {to:x}")]
     WrongRecipient {
-        /// The receiver in the frame.
+        /// The recipient named in the frame.
         to: u64,
     },
-    /// The sender in the frame is not the member that sent it.
+    /// The sender named in the frame is not the member that sent it.
     #[error("the message claims to be from member {from:x}")]
     WrongSender {
-        /// The sender in the frame.
+        /// The sender named in the frame.
         from: u64,
     },
-    /// The frame does not contain a raft message.
+    /// The frame cannot be parsed as a Raft message.
     #[error("the frame does not contain a raft message")]
     Malformed,
-    /// The frame contains a message that no member sends.
+    /// The frame can be parsed, but no correct member sends such a message.
     #[error("no member sends this: {what}")]
     Invalid {
         /// What is wrong with the message.
@@ -121,19 +124,20 @@ pub enum FrameError {
     },
 }
 
-/// Encodes a message as a frame. The frame of a snapshot's message is the header of the snapshot's
-/// stream. `intake` is that of the sender.
+/// Encodes a message as a frame. `intake` says whether the sender accepts commands. The frame of a
+/// snapshot message is used as the header of the snapshot stream.
 #[must_use]
 pub fn encode(message: &Message, intake: Intake) -> Bytes {
     encode_tagged(message, intake, &[])
 }
 
-/// Like [`encode`], with the [tag](recovery::TimelineGate::tag) of the sender's timeline.
+/// Like [`encode`], but appends the [tag](recovery::TimelineGate::tag) that identifies the sender's
+/// timeline (the cluster history that it belongs to).
 pub(crate) fn encode_tagged(message: &Message, intake: Intake, tag: &[u8]) -> Bytes {
     to_frame(VERSION, &with_intake(message, intake), tag)
 }
 
-/// Like [`encode`], but an append or a heartbeat also offers to take bound proposals.
+/// Like [`encode`], but an append or a heartbeat also advertises support for bound proposals.
 #[must_use]
 pub fn encode_with_offer(message: &Message, intake: Intake) -> Bytes {
     encode_tagged_offer(message, intake, &[])
@@ -147,7 +151,7 @@ pub(crate) fn encode_tagged_offer(message: &Message, intake: Intake, tag: &[u8])
     to_frame(VERSION, &wire, tag)
 }
 
-/// Encodes proposals for a leader that has offered to take bound ones.
+/// Encodes proposals with a binding, for a leader that has advertised support for it.
 #[must_use]
 pub fn encode_bound(
     from: NodeId,
@@ -171,12 +175,12 @@ pub(crate) fn encode_tagged_bound(
     to_frame(VERSION_BOUND, &wire, tag)
 }
 
-/// Decodes a frame that `from` has sent to `to`. The second value tells whether the sender accepts
-/// commands, and is given only for messages of a leader. The entries share the frame's memory.
+/// Decodes a frame that `from` has sent to `to`. Returns the message and, if the sender is a
+/// leader, whether it accepts commands. The entries share the frame's buffer.
 ///
 /// # Errors
 ///
-/// If the frame is invalid. Consensus must not receive its message.
+/// Fails if the frame is invalid. Its message must not be passed to consensus.
 pub fn decode(
     from: NodeId,
     to: NodeId,
@@ -189,7 +193,7 @@ pub fn decode(
 ///
 /// # Errors
 ///
-/// If the frame is invalid. Consensus must not receive its message.
+/// Fails if the frame is invalid. Its message must not be passed to consensus.
 pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<DecodedFrame, FrameError> {
     let has_binding = is_bound(frame);
     if !has_binding && frame.first() != Some(&VERSION) {
@@ -211,8 +215,9 @@ pub fn decode_all(from: NodeId, to: NodeId, frame: &Bytes) -> Result<DecodedFram
     })
 }
 
-/// The header with which a member offers a journal's checkpoint to its own node, in
-/// [`Event::SnapshotReceived`](crate::Event::SnapshotReceived). The marker need not have voters.
+/// Returns the header for an [`Event::SnapshotReceived`](crate::Event::SnapshotReceived) with which
+/// a member passes a checkpoint to its own node. A checkpoint is a snapshot that the member has
+/// fetched from a journal (a log in an external database). Its marker need not list voters.
 #[must_use]
 pub fn checkpoint_header(id: NodeId, marker: &Marker) -> Bytes {
     let (term, body) = (Some(marker.position.term), Body::Snapshot { marker: marker.clone() });
@@ -230,20 +235,20 @@ pub(crate) fn decode_checkpoint(id: NodeId, header: &Bytes) -> Result<Message, F
     Ok(Message { from: id, to: id, term, body: Body::Snapshot { marker } })
 }
 
-/// Whether only a leader sends such a message, to a follower.
+/// Returns whether the message is an append or a heartbeat, which only a leader sends.
 fn is_leader_message(body: &Body) -> bool {
     matches!(body, Body::Append { .. } | Body::Heartbeat { .. })
 }
 
-/// Whether a valid frame contains forwarded proposals. This function reads only the first bytes,
-/// because it is called for every frame of every peer.
+/// Returns whether a valid frame contains forwarded proposals. It reads only the first bytes,
+/// because it is called for every frame from every peer.
 #[must_use]
 pub fn is_proposal(frame: &Bytes) -> bool {
     frame.starts_with(&[VERSION, KIND_KEY, MessageType::MsgProp as u8]) || is_bound(frame)
 }
 
-/// Whether a valid frame contains proposals with a [`TermBinding`]. A leader appends them at most once,
-/// however often the frame arrives.
+/// Returns whether a valid frame contains proposals with a [`TermBinding`]. A leader appends them
+/// at most once, even if the frame is duplicated.
 #[must_use]
 pub fn is_bound(frame: &Bytes) -> bool {
     frame.starts_with(&[VERSION_BOUND, KIND_KEY, MessageType::MsgProp as u8])
@@ -276,8 +281,8 @@ fn binding_from_wire(wire: &raftpb::Message) -> Result<TermBinding, FrameError> 
     Ok(TermBinding::new(Term(wire.log_term()), u64::from_be_bytes(incarnation), wire.index()))
 }
 
-/// Checks the fields before they are decoded, because nested messages can take far more memory than
-/// their encoding.
+/// Scans the top-level fields before decoding, because decoded nested messages can take far more
+/// memory than their encoding.
 fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
     let [KIND_KEY, (..=KIND_MAX), rest @ ..] = &**frame else {
         return invalid("a message that does not begin with its kind");
@@ -301,6 +306,7 @@ fn check_before_decoding(frame: &Bytes) -> Result<(), FrameError> {
             }
             WireType::StartGroup | WireType::EndGroup => return Err(FrameError::Malformed),
         };
+        // In protobuf the last value wins, so a second kind would mislead `is_proposal`.
         if field == KIND_FIELD {
             return invalid("a message with two kinds");
         }
@@ -331,7 +337,7 @@ fn to_wire(message: &Message) -> raftpb::Message {
     wire
 }
 
-/// Sets the fields for the body and returns the message's kind.
+/// Sets the fields that encode `body`, and returns the message type.
 fn set_body(wire: &mut raftpb::Message, body: &Body) -> MessageType {
     match body {
         Body::Append { previous, entries, commit } => {
@@ -387,7 +393,7 @@ fn set_body(wire: &mut raftpb::Message, body: &Body) -> MessageType {
         }
         Body::TimeoutNow => MessageType::MsgTimeoutNow,
         Body::TransferLeader { transferee } => {
-            // etcd's raft sends this message with the future leader as its sender.
+            // etcd's Raft puts the transferee into the `from` field.
             wire.from = Some(transferee.0);
             MessageType::MsgTransferLeader
         }
@@ -474,7 +480,8 @@ fn non_empty(bytes: &Bytes) -> Option<Bytes> {
     (!bytes.is_empty()).then(|| bytes.clone())
 }
 
-/// The committed position is stored in two fields that etcd leaves empty in vote requests.
+/// Sets the fields of a vote or pre-vote request. The committed position goes into two fields that
+/// etcd leaves empty in these requests.
 fn set_vote_request(
     wire: &mut raftpb::Message,
     (last, committed): (Position, Position),
@@ -500,8 +507,8 @@ fn entry_to_wire(entry: &Entry) -> raftpb::Entry {
     }
 }
 
-/// Decodes a leader's entries. They must be contiguous, their terms must not decrease, and none may
-/// be above the leader's term.
+/// Decodes a leader's entries. They must be contiguous, and their terms must neither decrease nor
+/// exceed the leader's term.
 fn entries_from_wire(
     wire: Vec<raftpb::Entry>,
     previous: Position,
@@ -550,7 +557,7 @@ fn proposals_from_wire(wire: Vec<raftpb::Entry>) -> Result<Vec<(EntryKind, Bytes
     let proposal = |entry: raftpb::Entry| {
         let (kind, data) = (kind_from_wire(&entry)?, entry.data.unwrap_or_default());
         match kind {
-            // Only leaders append empty entries, and they do not propose them.
+            // Empty entries are appended only by a leader itself, and are never proposed.
             EntryKind::Normal if data.is_empty() => invalid("an empty command"),
             _ => Ok((kind, data)),
         }
@@ -558,7 +565,7 @@ fn proposals_from_wire(wire: Vec<raftpb::Entry>) -> Result<Vec<(EntryKind, Bytes
     wire.into_iter().map(proposal).collect()
 }
 
-/// Encodes a read request as etcd does: an entry with eight bytes of data.
+/// Encodes the ticket of a read index request as etcd does: as an entry with eight bytes of data.
 fn read_ticket_to_wire(ticket: ReadTicket) -> raftpb::Entry {
     let data = Bytes::copy_from_slice(&ticket.0.to_be_bytes());
     raftpb::Entry { data: Some(data), ..raftpb::Entry::default() }

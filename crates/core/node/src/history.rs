@@ -1,19 +1,21 @@
-//! Keeps a member away from the messages of a cluster with another history than its own.
+//! Protects a member from peers whose log history has diverged from its own.
 //!
-//! Raft assumes that no member forgets its log. If one does, its vote can elect a leader that lacks
-//! committed entries. The emptied member then [distrusts](TrustedPeers) that leader, and a member that has
-//! those entries [notices](find_conflict) it.
+//! Raft assumes that no member loses its log. If one does, its vote can elect a leader that lacks
+//! committed entries. There are two defenses: a member that starts with an empty disk follows only
+//! [trusted peers](TrustedPeers), and a member that has the committed entries [detects the
+//! conflict](find_conflict).
 
 use alloc::collections::BTreeSet;
 
 use consensus::{Body, Message};
 use units::{NodeId, Position, Term, planted};
 
-/// The term of the entries that add the founders.
+/// The term of the initial entries, which add the bootstrap members.
 const BOOTSTRAP_TERM: Term = Term(1);
 
-/// The peers that a founder may vote for and follow. The owner checks that they do not know the
-/// founder from an earlier run.
+/// The peers that a newly bootstrapped member may vote for and follow. The node's caller adds a
+/// peer after checking that the peer does not remember this member from an earlier run, which would
+/// mean that this member has lost its data.
 #[derive(Debug, Default)]
 pub(crate) struct TrustedPeers(BTreeSet<NodeId>);
 
@@ -22,8 +24,9 @@ impl TrustedPeers {
         self.0.insert(peer);
     }
 
-    /// A candidate that has never had a leader knows no earlier run, so it needs no check. Nor does
-    /// an answer: a peer that has no entries yet could not list any members.
+    /// Returns whether the message may be processed. Two kinds of message need no trust. A
+    /// candidate that has never had a leader cannot remember an earlier run. Responses are admitted
+    /// too, because a peer without entries has no member list to check yet.
     pub(crate) fn admits(&self, message: &Message) -> bool {
         let is_harmless = match &message.body {
             Body::PreVote { last, .. } | Body::Vote { last, .. } => last.term <= BOOTSTRAP_TERM,
@@ -38,8 +41,9 @@ impl TrustedPeers {
     }
 }
 
-/// A position in a current leader's message that a log with the `committed` position cannot have.
-/// Such a leader has all committed entries (§3.6.3), and the terms in a log never fall.
+/// Returns a position in the current leader's message that cannot occur in any log that contains
+/// `committed`. A legitimate leader has all committed entries (Raft dissertation, §3.6.3), and the
+/// terms in a log never decrease.
 pub(crate) fn find_conflict(committed: Position, message: &Message) -> Option<Position> {
     let conflicts = |seen: &Position| {
         seen.index <= committed.index && seen.term > committed.term
@@ -50,7 +54,7 @@ pub(crate) fn find_conflict(committed: Position, message: &Message) -> Option<Po
             let overlapping = entries.iter().take_while(|entry| entry.index <= committed.index);
             let overlapping =
                 overlapping.map(|entry| Position { term: entry.term, index: entry.index });
-            // etcd names the term 0 for an entry that it has trimmed.
+            // etcd sends term 0 for an entry that it has trimmed.
             [*previous]
                 .into_iter()
                 .filter(|at| at.term > Term(0))

@@ -1,4 +1,5 @@
-//! Restricts what enters the log of a member whose disk is nearly full.
+//! Admission control for the Raft log: keeps commands out of the log while the member's disk is
+//! nearly full.
 
 use alloc::vec::Vec;
 
@@ -8,34 +9,35 @@ use units::{Entry, EntryKind, Term};
 
 use crate::disk_budget::LogDiskBudget;
 
-/// Bytes of commands from earlier terms that a closed member still accepts. Other members accepted
-/// these commands before they were closed too. The limit is a fraction of the space that is left on
-/// a disk that counts as full.
+/// How many bytes of commands from earlier terms a member still accepts while its intake is closed.
+/// Other members accepted those commands before their own disks filled up. The limit is a fraction
+/// of the space that remains on a disk that counts as full.
 const OLD_TERM_BYTES_MAX: usize = 16 << 20;
 
-/// Whether commands may enter this member's log.
+/// Whether this member's log accepts new commands. The intake closes when disk space runs out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Intake {
-    /// Commands may not enter. Proposals of clients are refused. Forwarded proposals and entries
-    /// with commands from a leader are dropped, as if they were lost in the network. A leader tells
-    /// its followers, so that these refuse proposals too. Votes, heartbeats, reads and
-    /// configuration changes continue, because a configuration change may solve the problem.
+    /// Commands are not accepted. Client proposals are rejected. Forwarded proposals, and commands
+    /// replicated by a leader, are dropped as if the network had lost them. A leader notifies its
+    /// followers, so that they reject proposals too. Votes, heartbeats and reads continue. So do
+    /// configuration changes, because one may solve the problem.
     Closed,
-    /// Commands may enter.
+    /// Commands are accepted.
     #[default]
     Open,
 }
 
-/// While the [`Intake`] is closed, removes commands from peers' messages, or drops the messages.
+/// Filters peer messages: while the [`Intake`] is closed, it removes their commands or drops them.
 #[derive(Debug)]
 pub(crate) struct LogAdmission {
-    /// The intake that the node's owner has set.
+    /// The intake as set by the node's caller.
     intake: Intake,
-    /// The intake is also closed while this is used up.
+    /// The intake is also closed while this budget is exhausted.
     pub(crate) budget: LogDiskBudget,
-    /// Whether entries of the leader's last message with entries were dropped.
+    /// Whether entries were dropped from the leader's last non-empty append.
     has_dropped_entries: bool,
-    /// Bytes of commands from earlier terms that may still enter while commands may not.
+    /// How many more bytes of commands from earlier terms may be accepted while the intake is
+    /// closed.
     old_term_bytes_left: usize,
 }
 
@@ -53,7 +55,8 @@ impl LogAdmission {
         self.intake() == Intake::Closed
     }
 
-    /// Whether this member falls behind its leader until the intake opens.
+    /// Returns whether this member is dropping entries, and so cannot catch up until the intake
+    /// opens.
     pub(crate) fn is_stalled(&self) -> bool {
         self.has_dropped_entries && self.is_closed()
     }
@@ -65,8 +68,8 @@ impl LogAdmission {
         }
     }
 
-    /// Removes from a peer's message what must not enter the log. Returns `None` if the message
-    /// must be dropped.
+    /// Removes the entries that must not enter the log from a peer's message. Returns `None` if the
+    /// whole message must be dropped.
     pub(crate) fn admit(&mut self, message: Message) -> Option<Message> {
         if self.is_closed() {
             return self.restrict(message);
@@ -84,8 +87,9 @@ impl LogAdmission {
         Some(message)
     }
 
-    /// Removes from entries of a journal those that must not enter the log, and all later ones.
-    /// `term` is that of the leader. Without a leader, all entries belong to earlier terms.
+    /// Truncates entries from a journal (a log in an external database) at the first one that must
+    /// not enter the local log. `term` is the leader's term. Without a leader, all entries count as
+    /// belonging to earlier terms.
     pub(crate) fn admit_journal_entries(&mut self, entries: &mut Vec<Entry>, term: Option<Term>) {
         if entries.is_empty() {
             return;
@@ -108,8 +112,9 @@ impl LogAdmission {
                 let sent = entries.len();
                 let first_rejected =
                     entries.iter().position(|entry| !self.try_admit_entry(entry, term));
-                // The leader could have sent a shorter message too. But an empty one would be
-                // acknowledged, and the leader would send the same entries again at once.
+                // Truncating is safe, because the leader could have sent a shorter message. An
+                // empty one is dropped instead: it would be acknowledged, and the leader would
+                // resend the same entries immediately.
                 entries.truncate(first_rejected.unwrap_or(sent));
                 if sent > 0 {
                     self.has_dropped_entries = first_rejected.is_some();
@@ -119,16 +124,16 @@ impl LogAdmission {
                 }
             }
             Body::Propose { entries } if entries.iter().any(is_command) => return None,
-            // A leader must accept commands, so this member does not campaign.
+            // A leader must be able to accept commands, so decline the leadership transfer.
             Body::TimeoutNow => return None,
             _ => {}
         }
         Some(message)
     }
 
-    /// Whether an entry from the leader of this term may enter. Commands of earlier terms may, up
-    /// to a limit, because they precede the empty entry that opens the leader's term, and no read
-    /// is answered before that entry is committed.
+    /// Decides whether an entry from the leader of `term` may enter the log while the intake is
+    /// closed. Commands from earlier terms may, up to a limit: they precede the leader's initial
+    /// empty entry, and no read can be served until that entry commits.
     fn try_admit_entry(&mut self, entry: &Entry, term: Option<Term>) -> bool {
         if entry.kind != EntryKind::Normal || entry.data.is_empty() {
             return true;

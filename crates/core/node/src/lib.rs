@@ -1,5 +1,6 @@
-//! One member as a state machine without I/O: proposals, reads, membership and snapshots around a
-//! consensus machine.
+//! The core of one cluster member, as a state machine without I/O. It wraps a consensus
+//! implementation, and adds proposal queues, linearizable reads, membership changes, snapshots and
+//! log trimming.
 //!
 //! ```text
 //!   Propose, Read, …  (clients) ─┐  ┌─────────────┐  ┌─► Append, Trim, … ──► log ──► Persisted, …
@@ -8,44 +9,48 @@
 //!                                   └─────────────┘  └─► ReadDone, Refused, Leadership ──► clients
 //! ```
 //!
-//! A node receives [`Event`]s with the current time and returns [`Effect`]s from [`Node::poll`]. It
-//! handles the events between two polls together: their proposals go into consensus as one batch,
-//! and their reads share one read request.
+//! The caller passes [`Event`]s with the current time to a node, and takes [`Effect`]s from
+//! [`Node::poll`]. All events between two polls are batched: their proposals go to consensus
+//! together, and their reads share one read index request.
 //!
 //! # Invariants
 //!
-//! - A read is done only when the published state contains every write that completed before the
+//! - A read completes only when the published state contains every write that completed before the
 //!   read began.
-//! - The log is trimmed only up to the engine's durable index, and keeps the entries that the
-//!   receiver of a snapshot needs while it catches up, if the disk has room. With a journal, the
-//!   applied index is enough.
+//! - The log is trimmed only up to the engine's durable index. It retains the entries that the
+//!   receiver of a snapshot needs to catch up, if there is enough disk space. With a journal (see
+//!   below), the log may be trimmed up to the applied index.
 //! - A configuration change takes effect when the state machine has applied and accepted it.
-//! - A proposal is committed at most once. It is repeated only if no earlier attempt can ever be
+//! - A proposal is committed at most once. It is retried only if no earlier attempt can ever be
 //!   committed.
-//! - Every queue is limited. A request that does not fit is refused.
+//! - Every queue is bounded. A request that does not fit is rejected.
 //!
-//! # A lost leader
+//! # Leader failover
 //!
-//! Reads are requested again from each new leader. If consensus reports its
-//! [timers](consensus::Consensus::failover_timing), the node also binds each proposal to a term
-//! (`binding.rs`) and repeats the lost ones (`attempts.rs`), starts an election when the leader's
-//! process has ended (`succession.rs`), and transfers its leadership when its disk stalls
-//! (`stall.rs`).
+//! Pending reads are retried with each new leader. If consensus reports its
+//! [timing](consensus::Consensus::failover_timing), the node also:
 //!
-//! The leader of a term appends a bound proposal at most once. The node retries it only when it can
-//! never be committed: an entry of a later term is committed, and the proposal was not before it.
-//! After a snapshot, the outcome is unknown, and the proposal fails. `host` resends keep-alives and
-//! other peer RPCs to the new leader.
+//! - binds each proposal to a term (`binding.rs`), and retries the lost ones (`attempts.rs`);
+//! - starts an early election when the leader's process exits (`early_election.rs`);
+//! - transfers its leadership when its disk stalls (`stall.rs`).
 //!
-//! # A journal
+//! A bound proposal is appended at most once, and only by the leader of its term. It is therefore
+//! lost for certain once an entry of a later term commits without the proposal before it, and only
+//! then does the node retry it. If a snapshot has replaced those entries, the outcome is unknown,
+//! and the proposal fails. Lease keep-alives and other peer RPCs are not proposals; `host` resends
+//! them to the new leader.
 //!
-//! The node passes the calls of consensus to a journal on ([`Node::poll_journal`]). `policy.rs` has
-//! everything else that differs between the kinds of consensus.
+//! # Journals
 //!
-//! # What it does not know
+//! With `--consensus=journal`, the authoritative log is a *journal* in an external database, and
+//! the local log is only a cache. The node passes journal calls from consensus through to its
+//! caller ([`Node::poll_journal`]). All other differences between the kinds of consensus are in
+//! `policy.rs`.
 //!
-//! The meaning of commands, the implementation of consensus, the transport of frames, and the
-//! storage.
+//! # Out of scope
+//!
+//! The node does not know what commands mean, how consensus is implemented, how frames (encoded
+//! Raft messages) reach peers, or how data is stored.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,5 @@
-//! Configuration changes: their encoding, and those that the state machine has not applied yet.
+//! Encodes and decodes Raft configuration changes, and tracks them until the state machine has
+//! applied them.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -11,8 +12,8 @@ use units::{ConfChange, ConfChangeKind, ConfState, Entry, EntryKind, Index, Node
 
 use crate::Verdict;
 
-/// The most members that one change may name. A cluster has about a dozen members, so a change of
-/// thousands is invalid.
+/// The maximum number of steps in one change. A cluster has at most about a dozen members, so a
+/// change with thousands of steps is invalid.
 const CHANGE_STEPS_MAX: usize = 128;
 
 /// The error for an entry whose data is not a configuration change.
@@ -36,7 +37,7 @@ pub fn encode_change(change: &ConfChange) -> Bytes {
 ///
 /// # Errors
 ///
-/// If the data is invalid or the entry is of another kind.
+/// Fails if the data is invalid, or if `kind` is not a configuration change.
 pub fn decode_change(kind: EntryKind, data: &[u8]) -> Result<Change, MalformedChange> {
     let (transition, steps) = match kind {
         EntryKind::Normal => return Err(MalformedChange),
@@ -46,8 +47,8 @@ pub fn decode_change(kind: EntryKind, data: &[u8]) -> Result<Change, MalformedCh
             (Transition::Auto, [step].to_vec())
         }
         EntryKind::ConfChangeV2 => {
-            // In memory, a step can take about a hundred times as much space as in its shortest
-            // encoding.
+            // Check the size first: a decoded step can take about a hundred times as much memory as
+            // its shortest encoding.
             if data.len() > 64 * CHANGE_STEPS_MAX {
                 return Err(MalformedChange);
             }
@@ -81,8 +82,8 @@ fn decode_step(wire: &raftpb::ConfChangeSingle) -> Result<ChangeStep, MalformedC
     }
 }
 
-/// Whether the voters for which `counts` returns true are a majority, in both halves of a joint
-/// configuration.
+/// Returns whether the voters for which `counts` returns true are a majority. A joint configuration
+/// needs a majority in both halves.
 pub(crate) fn is_quorum(conf: &ConfState, counts: impl Fn(NodeId) -> bool) -> bool {
     [&conf.voters, &conf.voters_outgoing].into_iter().all(|half| {
         let counted = half.iter().filter(|voter| counts(**voter)).count();
@@ -96,10 +97,11 @@ pub(crate) fn is_quorum(conf: &ConfState, counts: impl Fn(NodeId) -> bool) -> bo
 pub(crate) struct MembershipTracker {
     id: NodeId,
     conf_state: ConfState,
-    /// The changes handed to the state machine. Their number is limited, because the unapplied
-    /// entries are.
+    /// The changes that were passed to the state machine. The limit on unapplied entries bounds
+    /// this queue.
     pending_changes: VecDeque<(Index, Result<Change, MalformedChange>)>,
-    /// The first term in which this member was elected as the only voter, if it still is that.
+    /// The first term in which this member was elected as the sole voter. It is cleared when the
+    /// member stops being the sole voter.
     sole_voter_since: Option<Term>,
 }
 
@@ -108,19 +110,19 @@ impl MembershipTracker {
         Self { id, conf_state, pending_changes: VecDeque::new(), sole_voter_since: None }
     }
 
-    /// Records the entry if it contains a configuration change. It is handed to the state machine.
+    /// Records an entry that is passed to the state machine, if it is a configuration change.
     pub(crate) fn track_entry(&mut self, entry: &Entry) {
         if entry.kind != EntryKind::Normal {
             self.pending_changes.push_back((entry.index, decode_change(entry.kind, &entry.data)));
         }
     }
 
-    /// Removes the next change up to the applied index and returns it for consensus. A change that
-    /// was rejected or is invalid becomes one without steps.
+    /// Removes the next change at or below `applied`, and returns it for consensus to apply. A
+    /// rejected or invalid change is returned as a change without steps.
     ///
     /// # Panics
     ///
-    /// If the state machine did not report a verdict on the change.
+    /// Panics if the state machine did not report a verdict on the change.
     pub(crate) fn pop_applied_change(
         &mut self,
         applied: Index,
@@ -135,8 +137,8 @@ impl MembershipTracker {
             "the verdict is on another entry than the next configuration change"
         );
         Some(match (change, verdict) {
-            // A change without steps leaves a joint configuration. It has no members on which the
-            // state machine could decide.
+            // A change without steps exits a joint configuration. It names no members, so the state
+            // machine has nothing to reject.
             (Ok(change), _) if change.steps.is_empty() => change,
             (Ok(change), Verdict::Accepted) => change,
             (Ok(_), Verdict::Rejected) | (Err(MalformedChange), _) => Change::default(),
@@ -162,12 +164,12 @@ impl MembershipTracker {
         }
     }
 
-    /// Whether this member has been the only voter since an election in this term or before.
+    /// Returns whether this member has been the sole voter since an election in `term` or earlier.
     pub(crate) fn was_sole_voter_in(&self, term: Term) -> bool {
         self.sole_voter_since.is_some_and(|since| since <= term)
     }
 
-    /// The configuration as of the applied index.
+    /// Returns the configuration as of the applied index.
     pub(crate) fn conf_state(&self) -> &ConfState {
         &self.conf_state
     }

@@ -1,4 +1,4 @@
-//! The node: connects consensus with clients, the log, the state machine and peers.
+//! [`Node`] connects consensus with clients, the Raft log, the state machine and peers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -29,8 +29,8 @@ use crate::{
     Effect, Event, Lane, NodeRejection, ProposalPriority, SpoolTicket, Ticket, Verdict, frame,
 };
 
-/// Ordinary proposals are refused if the state machine is more than this many committed entries
-/// behind (etcd's number). Urgent ones are refused beyond twice this number.
+/// The backpressure limit (etcd's value): a normal proposal is rejected if the state machine lags
+/// the commit index by more than this many entries. Urgent proposals have twice the limit.
 pub const LAG_MAX: u64 = 5000;
 
 /// The configuration of a node.
@@ -38,67 +38,71 @@ pub const LAG_MAX: u64 = 5000;
 pub struct Config {
     /// This member's ID.
     pub id: NodeId,
-    /// The ticket of the first read request. Later requests use the following numbers. No member
-    /// may use any of them again.
+    /// The ticket of the first read index request. Later requests count up from it. No member may
+    /// ever reuse any of these tickets.
     pub first_read: ReadTicket,
-    /// How much of the log is kept.
+    /// How much of the log is retained.
     pub trim: TrimPolicy,
 }
 
-/// The state with which a node starts. Its consensus machine must have started with the same.
+/// The positions at which a node starts. Consensus must have been started with the same ones.
 #[derive(Clone, Debug, Default)]
 pub struct StartPositions {
-    /// The last applied position and the configuration there.
+    /// The last applied position, and the configuration at that position.
     pub applied: Marker,
     /// The position before the log's first entry.
     pub log: Position,
 }
 
-/// One member as a state machine without I/O. Its owner passes events to [`handle`](Self::handle),
-/// then calls [`poll`](Self::poll) until it returns `None`, and carries out the effects.
+/// One cluster member, as a state machine without I/O. The caller passes events to
+/// [`handle`](Self::handle), then calls [`poll`](Self::poll) until it returns `None`, and performs
+/// the effects.
 ///
 /// Invariants:
-/// - Entries go to the state machine once, in order, without gaps.
-/// - `applying` contains the end of each `Apply` that was not answered.
+/// - Entries are delivered to the state machine exactly once, in order, without gaps.
+/// - `applying` has one element for each `Apply` effect that has not completed.
 pub struct Node {
     id: NodeId,
-    /// The latest time that was passed to a call.
+    /// The latest time passed to any call, so that time never goes backwards.
     now: Time,
     consensus: Box<dyn Consensus>,
     leadership: Leadership,
     admission: LogAdmission,
     policy: ConsensusProperties,
-    /// `None` after an effect that stops the member because of its history.
+    /// `None` once the node has told the member to stop, because of lost or diverged log entries.
     ack_watermark: Option<AckWatermark>,
     /// `None` if all peers are trusted.
     trusted_peers: Option<TrustedPeers>,
+    /// Tags outgoing frames with this member's timeline (its cluster history since a bootstrap,
+    /// restore or forced start), and rejects frames from other timelines.
     timeline_gate: TimelineGate,
-    /// The last position that was handed to the state machine.
+    /// The position of the last entry delivered to the state machine.
     committed: Position,
-    /// The newest term whose leader accepts no commands.
+    /// The highest term whose leader has reported that its disk is too full to accept commands.
     no_space_term: Option<Term>,
     proposals: ProposalQueue,
     forwarded: ForwardedQueue,
-    /// `None` if the rules for a lost leader do not apply.
+    /// `None` if failover handling is disabled.
     failover: Option<FailoverState>,
     reads: ReadBatcher,
     membership: MembershipTracker,
     snapshots: SnapshotTracker,
     trim: LogTrimmer,
-    /// The index after which the log begins for consensus: the last trim, or a floor above it.
+    /// Consensus treats the log as starting after this index: the last trim, or a higher
+    /// [`Event::ReplicationFloor`].
     log_floor: Index,
     handle_applied: Index,
-    /// The end and the bytes of each group of entries that is being applied.
+    /// The last position and the size in bytes of each batch that is being applied.
     applying: VecDeque<(Position, u64)>,
-    /// The first entry of the newest term that was handed to the state machine.
+    /// The first entry of the highest term that was delivered to the state machine.
     term_start: Position,
-    /// The received snapshot, while consensus decides whether to install it.
+    /// A received snapshot, while consensus decides whether to install it.
     incoming_snapshot: Option<SpoolTicket>,
-    /// The peer of a taken snapshot, while consensus decides whether to send it.
+    /// The peer for which a snapshot was just taken, while consensus decides whether to send it.
     outgoing_snapshot: Option<NodeId>,
     frames_refused: u64,
-    /// Writes to the log that must wait until a snapshot is installed. There are few, because a
-    /// leader sends little to a peer that does not answer.
+    /// Log writes that must wait until a snapshot is installed. There are few, because a leader
+    /// sends little to a peer that has not responded.
     deferred_writes: VecDeque<Effect>,
     effects: VecDeque<Effect>,
 }
@@ -106,20 +110,20 @@ pub struct Node {
 /// The state of a node, for reports and metrics.
 #[derive(Clone, Debug)]
 pub struct Status {
-    /// The status of its consensus machine.
+    /// The status of consensus.
     pub consensus: consensus::Status,
-    /// The number of proposals that wait for a leader.
+    /// The number of queued proposals, which are usually waiting for a leader.
     pub proposals_waiting: usize,
-    /// The number of unfinished reads.
+    /// The number of pending reads.
     pub reads: usize,
-    /// The number of snapshots that are being sent or wait to be sent.
+    /// The number of outgoing snapshots, in progress or queued.
     pub snapshots: usize,
-    /// The number of invalid frames since the start.
+    /// The number of invalid frames received since startup.
     pub frames_refused: u64,
 }
 
 impl Node {
-    /// Creates a node with a consensus machine that has just started.
+    /// Creates a node around a newly started consensus instance.
     #[must_use]
     pub fn new(config: Config, start: StartPositions, consensus: Box<dyn Consensus>) -> Self {
         let status = consensus.status();
@@ -164,22 +168,23 @@ impl Node {
         }
     }
 
-    /// Lets a new node behave like a program that does not bind proposals to terms, to simulate
-    /// mixed clusters. It neither offers, sends nor accepts bound proposals, and repeats none. It
-    /// starts no early election, and keeps its leadership when its disk stalls.
+    /// Disables failover handling, so that the simulator can model members that lack it, such as
+    /// etcd. The node then neither advertises, sends nor accepts bound proposals, and retries none.
+    /// It starts no early elections, and stays leader when its disk stalls.
     #[must_use]
     pub fn without_binding(self) -> Self {
         Self { failover: None, ..self }
     }
 
-    /// Lets the new node of a founder ignore each peer that has had a leader, until
-    /// [`Event::Trust`] names it.
+    /// Makes a newly bootstrapped member ignore every peer that has had a leader, until
+    /// [`Event::Trust`] names that peer. This protects the cluster if the member is bootstrapping
+    /// again because it has lost its data.
     #[must_use]
     pub fn distrusting(self) -> Self {
         Self { trusted_peers: Some(TrustedPeers::default()), ..self }
     }
 
-    /// Tells a new node how much disk space its log takes.
+    /// Sets how much disk space the log occupies at startup.
     #[must_use]
     pub fn with_log_bytes(mut self, bytes: u64) -> Self {
         self.trim.set_initial_size(bytes);
@@ -252,8 +257,7 @@ impl Node {
         self.now = self.now.max(now);
         if self.consensus.deadline().is_some_and(|deadline| deadline <= self.now) {
             self.consensus.handle_timeout(self.now);
-            // Consensus may have given up a transfer of leadership, so proposals may be accepted
-            // again.
+            // Consensus may have aborted a leadership transfer, which unblocks proposals.
             self.proposals.resume();
             if let Some(failover) = &mut self.failover {
                 let intake = self.admission.intake();
@@ -265,7 +269,8 @@ impl Node {
             }
         }
         if self.failover.as_ref().is_some_and(|failover| failover.is_election_step_due(self.now)) {
-            // A leader that consensus has not reported yet ends an early election.
+            // Consensus may know of a new leader that it has not reported yet. That would cancel
+            // the early election.
             self.drain_consensus();
         }
         if let Some(failover) = &mut self.failover {
@@ -279,7 +284,7 @@ impl Node {
         }
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout) next.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         let failover = self.failover.as_ref().and_then(FailoverState::deadline);
@@ -287,12 +292,12 @@ impl Node {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The next effect to carry out, or `None` if there is none until the next event. Consensus is
-    /// called only after the previous effects were taken, so that it handles all events since then
-    /// together.
+    /// Returns the next effect to perform, or `None` if there is none until the next event.
+    /// Consensus is called only after all previous effects have been taken, so that it handles the
+    /// events since then as one batch.
     pub fn poll(&mut self) -> Option<Effect> {
         while self.effects.is_empty() {
-            // `|` and not `||`, because all three must run.
+            // `|` instead of `||`, because all three calls must run.
             let has_submitted =
                 self.propose_queued() | self.propose_forwarded() | self.request_read_index();
             let drained = self.drain_consensus();
@@ -303,8 +308,9 @@ impl Node {
         self.effects.pop_front()
     }
 
-    /// The next effect that concerns the journal. The owner calls this after [`poll`](Self::poll)
-    /// has returned `None`, until it returns `None` too.
+    /// Returns the next request to the journal, the external log that some consensus
+    /// implementations use. After [`poll`](Self::poll) returns `None`, call this until it returns
+    /// `None` too.
     pub fn poll_journal(&mut self) -> Option<JournalEffect> {
         self.consensus.poll_journal()
     }
@@ -319,8 +325,9 @@ impl Node {
         self.consensus.handle_journal(self.now, event);
     }
 
-    /// Lets a node with a journal trim its log up to the applied index, because a start reads the
-    /// entries that the engine lacks from the journal. The call has no effect on other nodes.
+    /// Trims the log up to the applied index, if the node uses a journal. That is safe, because
+    /// after a restart the entries that the engine lacks are read from the journal. On other nodes,
+    /// this does nothing.
     pub fn trim_applied(&mut self) {
         if !self.policy.logs_are_durable {
             self.trim.durable(self.handle_applied);
@@ -328,19 +335,19 @@ impl Node {
         }
     }
 
-    /// The term, its leader and this member's role.
+    /// Returns the current term, its leader and this member's role.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         self.leadership
     }
 
-    /// The configuration as of the applied index.
+    /// Returns the configuration as of the applied index.
     #[must_use]
     pub fn conf_state(&self) -> &ConfState {
         self.membership.conf_state()
     }
 
-    /// The node's current state, for reports and metrics.
+    /// Returns the node's current state, for reports and metrics.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -359,14 +366,15 @@ impl Node {
         }
     }
 
-    /// Refuses the waiting commands, because a disk has no room for them.
+    /// Rejects the queued commands, because this member or the leader is out of disk space.
+    /// Configuration changes stay queued.
     fn reject_queued_commands(&mut self) {
         let rejected = self.proposals.reject_unless(|proposal| !proposal.payload.is_command());
         self.reject(rejected, NodeRejection::NoSpace);
     }
 
     fn peer_down(&mut self, peer: NodeId) {
-        // The report may be about a leader that consensus has not reported yet.
+        // The peer may be a new leader that consensus has not reported yet.
         self.drain_consensus();
         if !self.policy.peers_elect {
             self.consensus.unreachable(peer);
@@ -388,7 +396,7 @@ impl Node {
         }
     }
 
-    /// Queues proposals again that can never be committed.
+    /// Requeues proposals whose earlier attempts can never commit.
     fn retry(&mut self, lost: Vec<QueuedProposal>) {
         if lost.is_empty() {
             return;
@@ -399,7 +407,7 @@ impl Node {
         }
     }
 
-    /// Refuses proposals that may have been committed.
+    /// Fails proposals that may or may not have committed.
     fn fail_as_unknown(&mut self, unknown: &[QueuedProposal]) {
         self.reject(unknown.iter().map(|proposal| proposal.ticket), NodeRejection::OutcomeUnknown);
     }
@@ -417,15 +425,15 @@ impl Node {
         }
     }
 
-    /// Whether another member leads and accepts no commands. It would drop forwarded commands, and
-    /// their clients would wait in vain.
+    /// Returns whether another member is the leader and accepts no commands. It would silently drop
+    /// forwarded commands, and their clients would wait until they time out.
     fn is_leader_out_of_space(&self) -> bool {
         let leader = self.leadership.leader;
         leader.is_some_and(|leader| leader != self.id)
             && self.no_space_term == Some(self.leadership.term)
     }
 
-    /// Offers the waiting proposals to consensus. Returns whether there were any.
+    /// Passes the queued proposals to consensus. Returns whether there were any.
     fn propose_queued(&mut self) -> bool {
         if !self.proposals.is_ready() {
             return false;
@@ -434,8 +442,8 @@ impl Node {
             self.reject_queued_commands();
         }
         let status = self.consensus.status();
-        // A proposal for the leader of one term is refused if this member does not lead that term,
-        // even if it leads a later one.
+        // A proposal that requires a term is rejected unless this member leads exactly that term.
+        // Leading a later term is not enough.
         let led_term = (status.role == Role::Leader).then_some(status.term);
         let wrong_term =
             self.proposals.reject_unless(|one| one.term.is_none() || one.term == led_term);
@@ -454,7 +462,8 @@ impl Node {
         true
     }
 
-    /// Appends or forwards the front of the queue, and keeps the proposals that were accepted.
+    /// Appends or forwards the batch at the front of the queue, and tracks the accepted proposals
+    /// for retries.
     fn propose_batch(&mut self, route: ProposalRoute, batch: ProposalBatch) {
         let consensus = &*self.consensus;
         if self.failover.as_ref().is_some_and(|one| one.receiver.must_defer(consensus, &batch)) {
@@ -483,8 +492,9 @@ impl Node {
         }
     }
 
-    /// Offers the proposals that peers forwarded before a leader was known. Returns whether there
-    /// were any. Refused ones are lost, because the peers wait only for the committed entries.
+    /// Passes on the proposals that peers forwarded while no leader was known. Returns whether
+    /// there were any. Rejected ones are dropped silently, because the peers expect no response and
+    /// only watch the committed entries.
     fn propose_forwarded(&mut self) -> bool {
         if self.forwarded.is_empty() || self.leadership.leader.is_none() {
             return false;
@@ -504,8 +514,7 @@ impl Node {
         true
     }
 
-    /// Requests the read index for the waiting reads. Returns whether there was anything to
-    /// request.
+    /// Requests a read index for the waiting reads. Returns whether a request was due.
     fn request_read_index(&mut self) -> bool {
         let Some(request) = self.reads.next_request(self.now) else { return false };
         let result = self.consensus.read_index(self.now, request);
@@ -530,7 +539,7 @@ impl Node {
         }
         let term = decoded.message.term;
         match decoded.intake {
-            // A delayed message of an earlier leader must not change what is known of a newer one.
+            // A delayed message from an earlier leader must not overwrite a newer leader's state.
             Some(Intake::Closed) => self.no_space_term = self.no_space_term.max(term),
             Some(Intake::Open) if self.no_space_term == term => self.no_space_term = None,
             _ => {}
@@ -553,8 +562,8 @@ impl Node {
         }
     }
 
-    /// Whether consensus may get a peer's message. Stops the member if the message shows that it
-    /// has lost entries, or that the leader has.
+    /// Returns whether a peer's message may be passed to consensus. Tells the member to stop if the
+    /// message proves that this member or the leader has lost entries.
     fn check_history(&mut self, message: &Message, frame: &[u8]) -> bool {
         let Some(acknowledged) = &self.ack_watermark else { return false };
         if self.trusted_peers.as_ref().is_some_and(|trust| !trust.admits(message)) {
@@ -563,7 +572,9 @@ impl Node {
         let (leader, committed) = (message.from, self.committed);
         let is_current = self.policy.peers_elect && message.term >= Some(self.leadership.term);
         let stop = if !self.timeline_gate.accepts(frame) {
-            // The first member of a cluster bootstraps it again if its disk is emptied.
+            // Messages from another timeline are normally just dropped. But if the first member of
+            // a cluster loses its disk, it bootstraps a second cluster, and then hears from the
+            // leader of the original one.
             let was_wiped = self.membership.is_sole_voter()
                 && matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. })
                 && self.timeline_gate.is_other_bootstrap(frame);
@@ -588,21 +599,22 @@ impl Node {
         false
     }
 
-    /// Whether a message shows that this member is wrong to take itself for the only voter.
-    /// No other member could win an election without this member's vote.
+    /// Returns whether a message proves that this member wrongly believes itself to be the sole
+    /// voter. If it were, no other member could have won an election.
     fn is_from_rival(&self, message: &Message) -> bool {
         let Some(term) = message.term.filter(|_| self.membership.is_sole_voter()) else {
             return false;
         };
         match message.body {
-            // A learner has entries that this leader has lost.
+            // A learner acknowledges entries that this leader does not have.
             Body::AppendAccepted { matched, .. } => {
                 term == self.leadership.term
                     && self.membership.was_sole_voter_in(term)
                     && matched > self.committed.index
                     && matched > self.consensus.status().last.index
             }
-            // A follower may still be applying the entries that add the other voters.
+            // Another leader is not proof in itself: a follower may still be applying the entries
+            // that add the other voters.
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
                 let status = self.consensus.status();
                 let disagrees = status.role != Role::Follower
@@ -632,8 +644,8 @@ impl Node {
     fn handle_applied(&mut self, index: Index, changes: Vec<(Index, Verdict)>) {
         let (mut removed, has_changes) = (false, !changes.is_empty());
         let mut changes = changes.into_iter();
-        // Changes take effect before consensus learns of the applied index, because it may then
-        // campaign or leave a joint configuration.
+        // Apply the changes before reporting the applied index, because consensus may react to that
+        // index by campaigning or by leaving a joint configuration.
         while let Some(change) = self.membership.pop_applied_change(index, &mut changes) {
             let conf_state = self.consensus.apply_change(self.now, &change);
             removed |= self.membership.update(conf_state);
@@ -660,8 +672,8 @@ impl Node {
             self.report_leader_ready();
         }
         if has_changes {
-            // The removal of a successor ends the transfer of leadership to it. No timeout follows
-            // if it was the last peer.
+            // Removing the target of a leadership transfer aborts the transfer. If the target was
+            // the last peer, no timeout would follow to unblock the proposals.
             self.resume_proposals();
         }
         self.trim.record_applied(end, bytes, self.membership.conf_state());
@@ -675,14 +687,14 @@ impl Node {
         }
     }
 
-    /// Whether this member leads and has applied an entry of its own term.
+    /// Returns whether this member is the leader and has applied an entry of its own term.
     fn is_ready_leader(&self) -> bool {
         self.leadership.leader == Some(self.id)
             && self.term_start.term == self.leadership.term
             && self.term_start.index <= self.handle_applied
     }
 
-    /// Reports that this leader is ready, and resumes the proposals that have waited for that.
+    /// Reports that this leader is ready, and resumes the proposals that were waiting for that.
     fn report_leader_ready(&mut self) {
         let term = self.leadership.term;
         self.effects.push_back(Effect::LeaderReady { term });
@@ -691,7 +703,7 @@ impl Node {
         self.resume_proposals();
     }
 
-    /// Lets consensus try the held proposals again, those of peers and this member's own.
+    /// Retries the blocked proposals, both forwarded and local.
     fn resume_proposals(&mut self) {
         if let Some(failover) = &mut self.failover {
             failover.receiver.append_pending(
@@ -704,7 +716,8 @@ impl Node {
     }
 
     fn read_ready(&mut self, ticket: ReadTicket, index: Index) {
-        // The reads would wait until they time out. Their clients can ask another member instead.
+        // With a full disk, this member cannot reach the read index, and the reads would time out.
+        // Fail them now, so that their clients can try another member.
         if self.admission.is_stalled() && index > self.consensus.status().last.index {
             let refused = self.reads.fail_round(ticket);
             return self.reject(refused, NodeRejection::Behind);
@@ -719,11 +732,11 @@ impl Node {
     }
 
     fn set_free_space(&mut self, bytes: u64, spare_bytes: u64) {
-        // The entries that consensus has accepted must be counted first.
+        // Drain first, so that the new budget accounts for every entry that consensus has accepted.
         self.drain_consensus();
         self.admission.budget.renew(bytes);
         self.trim.free_bytes = spare_bytes;
-        // Without writes, no other event retries a trim that waits for a peer.
+        // On an idle member, no other event would retry a trim that a lagging peer has blocked.
         self.trim();
     }
 
@@ -733,7 +746,8 @@ impl Node {
         }
         let status = self.consensus.status();
         self.snapshots.update_catch_up(self.now, self.handle_applied, &status.peers);
-        // The entries of a cache are applied before it has synced them, and no peer needs them.
+        // With a journal, the log is only a cache. No peer needs its entries, but they can be
+        // applied before they are synced, so the trim must stop at the synced index.
         let synced = (!self.policy.logs_are_durable).then_some(status.persisted);
         let after_snapshot = self.snapshots.lowest_needed(self.trim.oldest_affordable());
         let needed = after_snapshot.into_iter().chain(self.trim.needed_by(&status.peers)).min();
@@ -743,7 +757,8 @@ impl Node {
     }
 
     fn set_floor(&mut self, position: Position) {
-        // A higher floor belongs to the snapshot that is being installed, which replaces the log.
+        // A floor above the applied index belongs to the snapshot that is being installed. That
+        // snapshot replaces the log anyway.
         if position.index <= self.handle_applied {
             self.hide_log_up_to(&Marker {
                 position,
@@ -752,7 +767,7 @@ impl Node {
         }
     }
 
-    /// Tells consensus that the log begins after the marker, unless it begins later already.
+    /// Tells consensus that the log starts after the marker, unless it already starts later.
     fn hide_log_up_to(&mut self, marker: &Marker) {
         if marker.position.index > self.log_floor {
             self.log_floor = marker.position.index;
@@ -776,7 +791,7 @@ impl Node {
                     && !self.snapshots.is_installing()
                     && self.check_history(&message, header) =>
             {
-                // If consensus needs the snapshot, `drain` takes it from `offered`.
+                // If consensus wants the snapshot, `drain_consensus` takes it from this field.
                 self.incoming_snapshot = Some(spool);
                 if let Some(failover) = &mut self.failover {
                     failover.observe_received(self.now, &message);
@@ -809,12 +824,13 @@ impl Node {
         (self.log_floor, self.committed) = (marker.position.index, marker.position);
         self.trim.installed(marker);
         let removed = self.membership.update(marker.conf_state.clone());
-        // A leader sends snapshots only to members, but a checkpoint can contain a removal.
+        // A leader sends snapshots only to current members, but a journal's checkpoint can contain
+        // this member's removal.
         assert!(
             !removed || self.policy.fetches_snapshots,
             "the installed snapshot's configuration lacks this member"
         );
-        // The held writes precede those that consensus requests from here on.
+        // The deferred writes must precede any that consensus requests next.
         self.effects.append(&mut self.deferred_writes);
         self.consensus.snapshot_installed(self.now, marker);
         self.finish_reads();
@@ -829,7 +845,7 @@ impl Node {
             "an earlier snapshot was neither sent nor dropped"
         );
         self.snapshots.record_taken(self.now, to, marker.position.index);
-        // If the peer still needs the snapshot, `drain` sends it and clears `taken`.
+        // If the peer still needs the snapshot, `drain_consensus` sends it and clears this field.
         self.outgoing_snapshot = Some(to);
         self.consensus.snapshot_started(to, marker);
         self.drain_consensus();
@@ -852,7 +868,7 @@ impl Node {
         }
     }
 
-    /// Converts the effects of consensus. Returns whether there were any.
+    /// Handles all pending effects of consensus. Returns whether there were any.
     fn drain_consensus(&mut self) -> bool {
         let mut has_effects = false;
         while let Some(effect) = self.consensus.poll() {
@@ -865,8 +881,8 @@ impl Node {
                         self.deferred_writes.len()
                     );
                     self.admission.budget.record_append(&entries);
-                    // Entries must wait until the log continues after the snapshot. Later writes
-                    // wait behind them to keep their order.
+                    // Entries cannot be written until the log has been reset to follow the
+                    // snapshot. Later writes queue behind them, to preserve the order.
                     let must_defer = !self.deferred_writes.is_empty()
                         || self.snapshots.is_installing() && !entries.is_empty();
                     let effects =
@@ -968,8 +984,8 @@ impl Node {
             self.membership.record_election(leadership.term);
             self.trim.record_election();
         } else {
-            // Consensus requests no other snapshot for a peer before the last one has ended, even
-            // if this member leads again.
+            // Report the queued snapshots as failed. Otherwise consensus would never request
+            // another one for these peers, even if this member becomes the leader again.
             for to in self.snapshots.leadership_lost() {
                 self.consensus.snapshot_ended(self.now, to, false);
             }
@@ -994,8 +1010,9 @@ impl Node {
     }
 }
 
-/// Whether a peer may send this body in a frame. A snapshot needs a separate stream for its
-/// content. A configuration change must be valid, because members cannot apply an invalid one.
+/// Returns whether a peer may send this body in an ordinary frame. A snapshot must arrive on its
+/// own stream, with its content. A configuration change must decode, because members could not
+/// apply it otherwise.
 fn is_valid_body(body: &Body) -> bool {
     match body {
         Body::Propose { entries } => {

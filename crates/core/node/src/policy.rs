@@ -1,19 +1,20 @@
-//! What a node does differently for different kinds of consensus. Only this module asks for the
-//! kind.
+//! The ways in which a node behaves differently under Raft and under a journal (a log in an
+//! external database). No other module checks which kind of consensus is in use.
 
 use consensus::Consensus;
 
-/// The properties of a consensus machine on which the node's work depends.
+/// The properties of a consensus implementation that affect the node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConsensusProperties {
-    /// Whether entries are durable in the logs of the members. Otherwise a log is only a cache: it
-    /// can be trimmed up to the applied index, a stalled disk delays no commit, and a leader
-    /// without peers can still lose a batch.
+    /// Whether the members' own logs make entries durable. Otherwise the local log is only a cache:
+    /// it can be trimmed up to the applied index, a stalled disk delays no commit, and even a
+    /// leader without peers can lose a batch.
     pub(crate) logs_are_durable: bool,
-    /// Whether a quorum of peers elects the leader. Otherwise consensus sees for itself whether the
-    /// leader is alive, and whether it has the committed entries.
+    /// Whether a quorum of peers elects the leader. Otherwise consensus checks by itself that the
+    /// leader is alive and has all committed entries.
     pub(crate) peers_elect: bool,
-    /// Whether a member fetches snapshots by itself. Such a snapshot can contain its removal.
+    /// Whether a member fetches snapshots itself, instead of receiving them from the leader. Such a
+    /// snapshot can contain the member's own removal.
     pub(crate) fetches_snapshots: bool,
 }
 

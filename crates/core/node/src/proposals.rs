@@ -1,8 +1,8 @@
 //! Queues of proposals that consensus has not accepted yet.
 //!
-//! Proposals are collected until the node is polled, so that those that arrive together go into
-//! consensus together. While no leader is known they wait, as in etcd, until their requesters give
-//! up.
+//! Proposals accumulate until the node is polled, so that those that arrive together go to
+//! consensus as one batch. As in etcd, they stay queued while no leader is known, until their
+//! clients give up.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,16 +13,16 @@ use units::{EntryKind, Term, Time};
 
 use crate::{ProposalPriority, Ticket};
 
-/// The most proposals that may wait. A busy member receives fewer in a second without a leader, and
-/// all of them can be answered quickly when a leader is elected.
+/// The maximum number of queued proposals. A busy member receives fewer in one second without a
+/// leader, and a new leader can work off this many quickly.
 pub const PROPOSALS_WAITING_MAX: usize = 8192;
 
-/// The most bytes of proposals that may wait. This limits the queue's memory when each proposal is
-/// as large as etcd's request limit (1.5 MiB).
+/// The maximum total size of queued proposals. It bounds the queue's memory even if every proposal
+/// reaches etcd's request size limit (1.5 MiB).
 pub const PROPOSALS_WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The most bytes that are proposed in one call, unless a single command is larger. A follower
-/// forwards each call as one message, and this is etcd's limit for one message.
+/// The maximum size of one batch, unless a single command is larger. A follower forwards each batch
+/// as one message, and this is etcd's message size limit.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The content of a proposal.
@@ -40,34 +40,35 @@ pub(crate) struct QueuedProposal {
     pub(crate) ticket: Ticket,
     pub(crate) payload: ProposalPayload,
     pub(crate) priority: ProposalPriority,
-    /// If given, only the leader of this term may propose it.
+    /// If set, the proposal is valid only while this member is the leader of this term.
     pub(crate) term: Option<Term>,
 }
 
-/// The proposals for one call of consensus.
+/// The proposals that are passed to consensus in one call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ProposalBatch {
     Commands(Vec<Bytes>),
     Change(Bytes),
 }
 
-/// The queue of this member's proposals. [`next_batch`](Self::next_batch) returns its front for consensus,
-/// and [`finish_batch`](Self::finish_batch) receives the result.
+/// The queue of this member's own proposals. [`next_batch`](Self::next_batch) returns the batch at
+/// its front, and [`finish_batch`](Self::finish_batch) handles the result of proposing it.
 ///
 /// Invariants:
-/// - Proposals leave the queue in their order of arrival.
-/// - The queue exceeds its two limits only by proposals that are repeated.
+/// - Proposals leave the queue in arrival order.
+/// - Only retried proposals can take the queue beyond its count and size limits.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalQueue {
     queue: VecDeque<QueuedProposal>,
     bytes: usize,
-    /// The lowest ticket since the queue was empty. A search for a lower one, which is usually an
-    /// older one, can end at once.
+    /// The lowest ticket queued since the queue was last empty. It lets `withdraw` skip the search
+    /// for a lower ticket, which usually belongs to an older proposal.
     lowest_ticket: Option<Ticket>,
-    /// Consensus accepts no proposals at present. [`resume`](Self::resume) ends this.
+    /// Whether consensus is temporarily accepting no proposals. [`resume`](Self::resume) clears
+    /// this.
     is_paused: bool,
-    /// Consensus has refused a group because of its size. Proposals are offered one by one until
-    /// the queue is empty.
+    /// Set when consensus has rejected a batch as too large. Proposals are then submitted
+    /// individually until the queue is empty.
     one_by_one: bool,
 }
 
@@ -85,7 +86,7 @@ impl ProposalQueue {
         true
     }
 
-    /// Puts lost proposals before all others, in the given order.
+    /// Puts lost proposals at the front of the queue, in the given order.
     pub(crate) fn requeue(&mut self, lost: Vec<QueuedProposal>) {
         for proposal in lost.into_iter().rev() {
             self.account_for(&proposal);
@@ -93,22 +94,23 @@ impl ProposalQueue {
         }
     }
 
-    /// Offers no proposals until [`resume`](Self::resume).
+    /// Stops returning batches until [`resume`](Self::resume) is called.
     pub(crate) fn pause(&mut self) {
         self.is_paused = true;
     }
 
-    /// Allows new attempts, because the leadership has changed or a timeout has expired.
+    /// Resumes proposing, after a leadership change or a timeout.
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
     }
 
-    /// Whether there is a proposal to offer.
+    /// Returns whether a batch is available.
     pub(crate) fn is_ready(&self) -> bool {
         !self.is_paused && !self.queue.is_empty()
     }
 
-    /// As many proposals from the front as fit into one call.
+    /// Returns the next batch, without removing it: one configuration change, or as many commands
+    /// as fit.
     pub(crate) fn next_batch(&self) -> Option<ProposalBatch> {
         if self.is_paused {
             return None;
@@ -133,8 +135,9 @@ impl ProposalQueue {
         (!commands.is_empty()).then_some(ProposalBatch::Commands(commands))
     }
 
-    /// Handles the result of proposing the first `count` proposals. Passes those that were
-    /// accepted to `accepted`, and returns the tickets of those that are refused.
+    /// Handles the result of proposing the first `count` proposals. Passes the accepted ones to
+    /// `accepted`, and returns the tickets of the rejected ones. After a temporary error, the
+    /// proposals stay queued.
     pub(crate) fn finish_batch(
         &mut self,
         count: usize,
@@ -180,8 +183,8 @@ impl ProposalQueue {
         rejected
     }
 
-    /// Removes a proposal if it still waits. Old proposals are withdrawn first, so it is near the
-    /// front.
+    /// Removes a proposal, and returns whether it was still queued. The linear search is short,
+    /// because the oldest proposals are withdrawn first.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) -> bool {
         if self.lowest_ticket.is_none_or(|lowest| ticket < lowest) {
             return false;
@@ -196,12 +199,12 @@ impl ProposalQueue {
         true
     }
 
-    /// The number of waiting proposals.
+    /// Returns the number of queued proposals.
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Counts a proposal that is about to enter the queue.
+    /// Updates `bytes` and `lowest_ticket` for a proposal that is about to be queued.
     fn account_for(&mut self, proposal: &QueuedProposal) {
         debug_assert!(
             self.bytes == 0 || !self.queue.is_empty(),
@@ -225,7 +228,7 @@ impl ProposalPayload {
         matches!(self, Self::Command(_))
     }
 
-    /// The data of the proposal's entry.
+    /// Returns the data for the proposal's log entry.
     pub(crate) fn data(&self) -> &[u8] {
         let (Self::Command(data) | Self::Change(data)) = self;
         data
@@ -237,7 +240,8 @@ impl ProposalPayload {
 }
 
 impl ProposalBatch {
-    /// The group with these entries. `None` unless they are all commands, or are one change.
+    /// Builds a batch from forwarded entries. Returns `None` unless they are all commands, or are
+    /// exactly one configuration change.
     pub(crate) fn from_entries(entries: Vec<(EntryKind, Bytes)>) -> Option<Self> {
         if let [(EntryKind::ConfChange, change)] = &*entries {
             return Some(Self::Change(change.clone()));
@@ -247,7 +251,7 @@ impl ProposalBatch {
         commands.collect::<Option<Vec<_>>>().map(Self::Commands)
     }
 
-    /// The kind and the data of each proposal.
+    /// Returns the entry kind and the data of each proposal.
     pub(crate) fn into_entries(self) -> Vec<(EntryKind, Bytes)> {
         match self {
             Self::Commands(commands) => {
@@ -257,7 +261,7 @@ impl ProposalBatch {
         }
     }
 
-    /// Offers the group to consensus.
+    /// Proposes the batch to consensus.
     pub(crate) fn propose(self, now: Time, consensus: &mut dyn Consensus) -> Result<(), Refused> {
         match self {
             Self::Commands(commands) => consensus.propose(now, commands),
@@ -265,7 +269,7 @@ impl ProposalBatch {
         }
     }
 
-    /// The memory that the group needs, roughly.
+    /// Returns the approximate memory usage of the batch.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Commands(commands) => {
@@ -275,7 +279,7 @@ impl ProposalBatch {
         }
     }
 
-    /// The number of proposals in the group.
+    /// Returns the number of proposals in the batch.
     pub(crate) fn count(&self) -> usize {
         match self {
             Self::Commands(commands) => commands.len(),
@@ -284,14 +288,14 @@ impl ProposalBatch {
     }
 }
 
-/// The most forwarded proposals that may wait (etcd's number).
+/// The maximum number of queued proposals from peers (etcd's value).
 pub(crate) const FORWARDED_MAX: usize = 4096;
 
-/// The most bytes of forwarded proposals that may wait.
+/// The maximum total size of queued proposals from peers.
 pub(crate) const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
-/// Proposals that peers have forwarded while no leader is known, in order of arrival. Proposals
-/// that do not fit are lost, as if the network had lost them.
+/// Proposals that peers have forwarded while no leader is known, in arrival order. If the queue is
+/// full, proposals are dropped, as if the network had lost them.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardedQueue {
     queue: VecDeque<(EntryKind, Bytes)>,
@@ -299,8 +303,8 @@ pub(crate) struct ForwardedQueue {
 }
 
 impl ForwardedQueue {
-    /// Adds proposals. Copies their bytes, because they share the memory of frames that may be much
-    /// larger.
+    /// Adds proposals. Their bytes are copied, because they would otherwise keep a much larger
+    /// frame in memory.
     pub(crate) fn push(&mut self, entries: Vec<(EntryKind, Bytes)>) {
         for (kind, data) in entries {
             let bytes = self.bytes.saturating_add(data.len());

@@ -1,4 +1,4 @@
-//! Groups linearizable reads, so that many share one read request to consensus.
+//! Batches linearizable reads, so that many of them share one read index request to consensus.
 //!
 //! ```text
 //!   waiting ──► round: requests an index ──► confirmed: waits for that index ──► done
@@ -18,45 +18,47 @@ use units::{Index, Time, planted};
 
 use crate::Ticket;
 
-/// The most unfinished reads; further ones are refused. A read takes only a few bytes here, so this
-/// limits time rather than memory: one round can release this many reads in a millisecond or two.
+/// The maximum number of pending reads; further ones are rejected. A read takes only a few bytes
+/// here, so this bounds latency rather than memory: one round can complete this many reads in a
+/// millisecond or two.
 pub const READS_MAX: usize = 65_536;
 
-/// A read request without an answer is repeated after this time, because it may have been lost
-/// (etcd: 500 ms).
+/// A read index request without a response is retried after this time, because it may have been
+/// lost (etcd: 500 ms).
 pub const READ_RETRY: Duration = Duration::from_millis(500);
 
-/// All unfinished reads.
+/// All pending linearizable reads.
 ///
 /// Invariants:
-/// - Each ticket is in one of `waiting`, `round` and `confirmed`. It is also in `wanted` unless it
-///   was withdrawn.
-/// - `held` counts the tickets in these three, including withdrawn ones, so that their number is
-///   limited too.
+/// - Each ticket is in exactly one of `waiting`, `round` and `confirmed`. It is also in `active`,
+///   unless it was withdrawn.
+/// - `ticket_count` counts the tickets in those three, including withdrawn ones, so that withdrawn
+///   tickets are bounded too.
 #[derive(Debug)]
 pub(crate) struct ReadBatcher {
-    /// The ticket of the next read request.
+    /// The ticket of the next read index request.
     next_ticket: ReadTicket,
     waiting: Vec<Ticket>,
     round: Option<ReadIndexRound>,
-    /// The reads that wait until the index is applied, in the order of their rounds.
+    /// Reads that have their read index and wait for it to be applied, oldest round first.
     confirmed: VecDeque<(Index, Vec<Ticket>)>,
     ticket_count: usize,
     active: BTreeSet<Ticket>,
 }
 
-/// The reads that share a read request. The answer to any request of this round is valid for all of
-/// them.
+/// The reads that share a read index request. The response to that request, or to any retry of it,
+/// is valid for all of them.
 #[derive(Debug)]
 struct ReadIndexRound {
     tickets: Vec<Ticket>,
-    /// The first request of this round. Later ones are repetitions.
+    /// The ticket of the round's first request. Higher tickets are retries.
     first: ReadTicket,
+    /// When to send or retry the request.
     send_at: Time,
 }
 
 impl ReadBatcher {
-    /// No reads. `first` is the ticket of the first read request.
+    /// Creates an empty batcher. `first` is the ticket of the first read index request.
     pub(crate) fn new(first: ReadTicket) -> Self {
         Self {
             next_ticket: first,
@@ -85,8 +87,8 @@ impl ReadBatcher {
         true
     }
 
-    /// The read request to send now, if any, for a new round or as a repetition.
-    /// [`record_request`](Self::record_request) receives consensus's result.
+    /// Returns the read index request to send now, if any: for a new round, or as a retry. Pass the
+    /// result of sending it to [`record_request`](Self::record_request).
     pub(crate) fn next_request(&mut self, now: Time) -> Option<ReadTicket> {
         if let Some(mut round) = self.round.take_if(|round| round.send_at <= now) {
             self.forget_withdrawn(&mut round.tickets);
@@ -106,14 +108,14 @@ impl ReadBatcher {
         Some(request)
     }
 
-    /// Handles the result of a read request. Returns the round's reads if they can never be
-    /// answered.
+    /// Handles the result of sending a read index request. If the error is permanent, returns the
+    /// round's reads, which must be rejected.
     pub(crate) fn record_request(&mut self, now: Time, result: Result<(), Refused>) -> Vec<Ticket> {
         let Some(round) = &mut self.round else { return Vec::new() };
         round.send_at = now + READ_RETRY;
         match result {
             Ok(()) => {}
-            // These reasons are temporary, so the request is repeated.
+            // These errors are temporary, so the request is retried.
             Err(Refused::NoLeader | Refused::Transferring | Refused::TooMuchUncommitted) => {}
             Err(Refused::BadTransferee | Refused::NotLeader | Refused::Removed) => {
                 return self.abandon();
@@ -122,20 +124,21 @@ impl ReadBatcher {
         Vec::new()
     }
 
-    /// Handles an answer: any state that has applied the index may be read. Answers to requests of
-    /// earlier rounds are ignored, because their index is too old.
+    /// Handles a read index response: the round's reads may be served once `index` is applied.
+    /// Responses for earlier rounds are ignored, because their index may be stale.
     pub(crate) fn confirm(&mut self, response: ReadTicket, index: Index) {
         if let Some(round) = self.take_round(response) {
             self.confirmed.push_back((index, round.tickets));
         }
     }
 
-    /// Handles an answer whose index this member cannot reach. Returns the reads that need it.
+    /// Handles a response with a read index that this member cannot reach. Returns the reads that
+    /// must be rejected.
     pub(crate) fn fail_round(&mut self, response: ReadTicket) -> Vec<Ticket> {
         self.take_round(response).map(|round| self.release(round.tickets)).unwrap_or_default()
     }
 
-    /// Handles a lost read request. It is repeated at once.
+    /// Schedules an immediate retry of a lost read index request.
     pub(crate) fn request_lost(&mut self, now: Time, request: ReadTicket) {
         if let Some(round) = &mut self.round
             && round.first <= request
@@ -144,15 +147,15 @@ impl ReadBatcher {
         }
     }
 
-    /// Handles a new leader. The round's request is repeated at once, because the index of any
-    /// leader is valid for reads that began before the request.
+    /// Schedules an immediate retry after a leader change. The round can continue, because a read
+    /// index from any leader is valid for reads that began before the request.
     pub(crate) fn leader_elected(&mut self, now: Time) {
         if let Some(round) = &mut self.round {
             round.send_at = now;
         }
     }
 
-    /// Handles a new applied index. Returns the reads that are done.
+    /// Removes and returns the reads that can be served once `index` is applied.
     pub(crate) fn take_ready(&mut self, index: Index) -> Vec<Ticket> {
         let mut done = Vec::new();
         let may_read = |read_index: Index| read_index <= index || planted!(ReadBeforeApplied);
@@ -164,22 +167,22 @@ impl ReadBatcher {
         done
     }
 
-    /// Removes a read. Returns whether the ticket belongs to an unfinished read.
+    /// Cancels a read. Returns whether the ticket belonged to a pending read.
     pub(crate) fn withdraw(&mut self, ticket: Ticket) -> bool {
         self.active.remove(&ticket)
     }
 
-    /// When [`question`](Self::next_request) must be called without another event.
+    /// Returns when to call [`schedule_request`](Self::schedule_request), unless an event comes first.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.round.as_ref().map(|round| round.send_at)
     }
 
-    /// The number of unfinished reads.
+    /// Returns the number of pending reads.
     pub(crate) fn len(&self) -> usize {
         self.active.len()
     }
 
-    /// Ends the round if the answer belongs to it.
+    /// Ends and returns the current round, if the response belongs to it.
     fn take_round(&mut self, response: ReadTicket) -> Option<ReadIndexRound> {
         self.round.take_if(|round| round.first <= response && response < self.next_ticket)
     }
@@ -195,7 +198,7 @@ impl ReadBatcher {
         self.ticket_count -= before - tickets.len();
     }
 
-    /// Removes tickets from the count, and returns those that were not withdrawn.
+    /// Stops tracking the tickets, and returns those that were not withdrawn.
     fn release(&mut self, mut tickets: Vec<Ticket>) -> Vec<Ticket> {
         self.ticket_count -= tickets.len();
         tickets.retain(|ticket| self.active.remove(ticket));

@@ -1,4 +1,5 @@
-//! Snapshots that are sent to peers, and the one that this member installs.
+//! Tracks the snapshots that a leader sends to peers, the log entries that those peers then need to
+//! catch up, and the snapshot that this member is installing.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::mem;
@@ -9,24 +10,24 @@ use units::{Index, NodeId, Time};
 
 use crate::SpoolTicket;
 
-/// The most snapshots that are sent at once. Each one reads the whole engine and fills a network
-/// connection, so more would make all of them slower. etcd allows 16.
+/// The maximum number of concurrent snapshot transfers. Each one reads the whole engine and
+/// saturates a network connection, so more would slow all of them down. etcd allows 16.
 pub const SNAPSHOTS_SENDING_MAX: usize = 4;
 
-/// How long the log is kept at least for a peer that has received a snapshot and has not confirmed
-/// its installation (etcd's number).
+/// The minimum time for which the log is retained for a peer that has received a snapshot, but has
+/// not confirmed its installation (etcd's value).
 const INSTALL_GRACE_MIN: Duration = Duration::from_secs(30);
 
-/// How long the log is kept after the installation for a peer whose lag does not shrink. A peer
-/// that is slower than the writes must not fill the leader's disk.
+/// How long the log is retained for a peer that has installed its snapshot, but whose lag is not
+/// shrinking. A peer that cannot keep up with the writes must not fill the leader's disk.
 const NO_PROGRESS_MAX: Duration = Duration::from_secs(30);
 
-/// The state of all snapshots.
+/// The state of all outgoing snapshots, and of the incoming one.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTracker {
-    /// The peers that need a snapshot and must wait, each once.
+    /// The peers that are waiting for a snapshot, without duplicates.
     queued: VecDeque<NodeId>,
-    /// The peers for which a snapshot is being taken or sent.
+    /// The peers whose snapshot is being taken (`None`) or sent.
     sending: BTreeMap<NodeId, Option<SnapshotInFlight>>,
     /// The peers that have received a snapshot, and must install it and catch up.
     catching_up: BTreeMap<NodeId, PeerCatchUp>,
@@ -40,16 +41,16 @@ struct SnapshotInFlight {
     taken_at: Time,
 }
 
-/// A snapshot that a peer has received.
+/// The progress of a peer that has received a snapshot.
 #[derive(Clone, Copy, Debug)]
 struct PeerCatchUp {
     /// The peer needs the entries after this index.
     index: Index,
-    /// The fewest entries that the peer has lacked since it installed the snapshot.
+    /// The peer's smallest lag, in entries, since it installed the snapshot.
     lag_min: u64,
-    /// Until when the log is kept for the peer. Installing a snapshot takes about as long as
-    /// sending it, so the peer has that much time. With a fixed time, a peer could never catch up
-    /// with a large state under load.
+    /// How long the log is retained for the peer. Installing a snapshot takes about as long as
+    /// sending it, so the peer initially gets that much time. With a fixed timeout, a peer could
+    /// never catch up with a large store under load.
     retain_until: Time,
 }
 
@@ -61,13 +62,13 @@ impl SnapshotTracker {
         }
     }
 
-    /// The next peer for which to take a snapshot, if fewer than the maximum are being sent.
+    /// Returns the next peer for which to take a snapshot, unless the concurrency limit is reached.
     pub(crate) fn start_next(&mut self) -> Option<NodeId> {
         if self.sending.len() >= SNAPSHOTS_SENDING_MAX {
             return None;
         }
         let to = self.queued.pop_front()?;
-        // An earlier snapshot was not enough for this peer.
+        // The peer has failed to catch up after any earlier snapshot.
         self.catching_up.remove(&to);
         debug_assert!(!self.sending.contains_key(&to), "a snapshot is already being sent to {to}");
         self.sending.insert(to, None);
@@ -78,14 +79,14 @@ impl SnapshotTracker {
     ///
     /// # Panics
     ///
-    /// If no snapshot was requested for the peer.
+    /// Panics if no snapshot was requested for the peer.
     pub(crate) fn record_taken(&mut self, now: Time, to: NodeId, index: Index) {
         let transfer = self.sending.get_mut(&to);
         *transfer.expect("a snapshot is taken only on request") =
             Some(SnapshotInFlight { index, taken_at: now });
     }
 
-    /// Records the end of a transfer. Returns whether this node has started it.
+    /// Records the end of a transfer. Returns whether this node had started such a transfer.
     pub(crate) fn finish_transfer(&mut self, now: Time, to: NodeId, arrived: bool) -> bool {
         let Some(transfer) = self.sending.remove(&to) else { return false };
         if let Some(SnapshotInFlight { index, taken_at }) = transfer.filter(|_| arrived) {
@@ -95,17 +96,18 @@ impl SnapshotTracker {
         true
     }
 
-    /// Returns the waiting peers and drops them, because only a leader sends snapshots. Peers that
-    /// install one no longer depend on this member's log.
+    /// Removes and returns the queued peers, because only a leader sends snapshots. Also stops
+    /// retaining the log for peers that are catching up, because they now replicate from another
+    /// leader.
     pub(crate) fn leadership_lost(&mut self) -> VecDeque<NodeId> {
         // `sending` stays, because the end of each transfer is still reported.
         self.catching_up.clear();
         mem::take(&mut self.queued)
     }
 
-    /// Stops keeping the log for peers that have run out of time or were removed. A peer that has
-    /// installed its snapshot still lacks all writes since, so it gets more time while it gains on
-    /// the `applied` index.
+    /// Stops retaining the log for peers that have timed out or were removed. A peer that has
+    /// installed its snapshot still lacks all later writes, so its deadline is extended as long as
+    /// its lag behind `applied` shrinks.
     pub(crate) fn update_catch_up(&mut self, now: Time, applied: Index, peers: &[PeerStatus]) {
         self.catching_up.retain(|to, catch_up| {
             let Some(peer) = peers.iter().find(|peer| peer.id == *to) else { return false };
@@ -118,8 +120,9 @@ impl SnapshotTracker {
         });
     }
 
-    /// The index after which the log must be kept for the receivers of snapshots, or they would
-    /// need another snapshot at once. Those that are behind `oldest` do not count.
+    /// Returns the index after which the log must be retained for the receivers of snapshots.
+    /// Without those entries, they would immediately need another snapshot. Peers that are behind
+    /// `oldest` are ignored.
     pub(crate) fn lowest_needed(&self, oldest: Index) -> Option<Index> {
         let sending = self.sending.values().flatten().map(|taken| taken.index);
         sending
@@ -134,7 +137,7 @@ impl SnapshotTracker {
         self.installing = Some(spool);
     }
 
-    /// Whether a snapshot is being installed.
+    /// Returns whether a snapshot is being installed.
     pub(crate) fn is_installing(&self) -> bool {
         self.installing.is_some()
     }
@@ -145,7 +148,7 @@ impl SnapshotTracker {
         self.installing = None;
     }
 
-    /// The number of snapshots that are being sent or wait to be sent.
+    /// Returns the number of outgoing snapshots, in progress or queued.
     pub(crate) fn len(&self) -> usize {
         self.sending.len() + self.queued.len()
     }

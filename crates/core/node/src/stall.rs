@@ -1,13 +1,14 @@
-//! When a leader whose log stalls transfers its leadership, and to which voter.
+//! Detects that the leader's disk has stalled, and chooses a voter to transfer leadership to.
 //!
-//! The leader samples the end of its log at each expired timer, so writes cost nothing. A member's
-//! *lag* is the age of the oldest sample whose entries it has not made durable. The leader compares
-//! its current lag with each voter's worst recent one. So disks that are all slow, or that stall
-//! together, cause no transfer.
+//! The leader samples its last log index on each consensus timeout, so the write path has no
+//! overhead. A member's *lag* is the age of the oldest sample whose entries are not yet durable on
+//! that member. The leader compares its current lag with each voter's worst recent lag, so disks
+//! that are all slow, or that stall together, cause no transfer.
 //!
-//! The leader steps down when its successor asks for votes, but its own vote waits for the stalled
-//! disk. So it transfers only if the healthy voters are a quorum without it. Otherwise the cluster
-//! would have no leader, and would lose the reads and keep-alives that need no disk.
+//! The leader steps down when the transferee requests votes, but its own vote has to wait for the
+//! stalled disk. It therefore transfers only if the healthy voters form a quorum without it.
+//! Otherwise the cluster would be left without a leader, and even reads and lease keep-alives,
+//! which need no disk, would fail.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -19,64 +20,64 @@ use units::{Index, NodeId, Term, Time};
 
 use crate::membership::is_quorum;
 
-/// The number of samples that are kept. At their greatest density, they cover more than
+/// The number of retained samples. Even at the highest sampling rate, they cover more than
 /// [`WORST_LAG_TIMEOUTS`].
 const SAMPLES_MAX: usize = 64;
 
-/// At most this many samples are kept for each election timeout, however short the heartbeat is.
+/// The maximum number of samples per election timeout, however short the heartbeat interval is.
 const SAMPLES_PER_TIMEOUT: u32 = 12;
 
-/// A voter's worst lag is that of this many election timeouts, so that one fast sync of a slow disk
-/// does not make it healthy.
+/// A voter's worst lag is measured over this many election timeouts, so that one fast fsync does
+/// not make a slow disk look healthy.
 const WORST_LAG_TIMEOUTS: u32 = 5;
 
-/// The leader's lag is at least this many times a healthy voter's worst lag. Equal disks differ by
-/// less.
+/// A voter is healthy only if the leader's lag is at least this many times the voter's worst lag.
+/// Comparable disks differ by less.
 const LAG_RATIO_MIN: u32 = 4;
 
-/// A healthy voter has answered a heartbeat within this many heartbeat intervals. The second
-/// interval allows for a late answer.
+/// A healthy voter has responded to a heartbeat within this many heartbeat intervals. The second
+/// interval allows for a late response.
 const SILENT_HEARTBEATS_MAX: u32 = 2;
 
-/// After a hand-over, a member distrusts short stalls for this many election timeouts. If it leads
-/// again so soon, the hand-over has probably not helped.
+/// After a transfer, a member ignores short stalls for this many election timeouts. If it is the
+/// leader again so soon, the transfer has probably not helped.
 const COOLDOWN_TIMEOUTS: u32 = 30;
 
-/// The lag that a hand-over needs during that time, in election timeouts.
+/// The lag that triggers a transfer during the cooldown, in election timeouts.
 const COOLDOWN_LAG_TIMEOUTS: u32 = 3;
 
-/// The pause after a failed transfer, in election timeouts. A transfer blocks proposals for up to
-/// one, so most of the time remains for them.
+/// The backoff after a failed transfer, in election timeouts. A transfer blocks proposals for up to
+/// one election timeout, so they are accepted most of the time.
 const RETRY_TIMEOUTS: u32 = 3;
 
-/// Decides when a leader transfers its leadership because its log stalls.
+/// Decides when a leader transfers its leadership because its log writes are stalled.
 #[derive(Clone, Debug)]
 pub(crate) struct DiskStallDetector {
     timing: FailoverTiming,
-    /// The term of the samples and of the attempt.
+    /// The term to which `samples` and `attempt` belong.
     term: Term,
     /// Oldest first.
     samples: VecDeque<LagSample>,
     /// When [`sample`](Self::sample) was last called.
     sampled_at: Time,
-    /// When each peer of the latest status last answered a heartbeat. A lag is not enough, because
-    /// a peer that fails after the last write has none.
+    /// When each current peer last responded to a heartbeat. Lag alone does not show that a peer is
+    /// healthy, because a peer that fails after the last write has no lag.
     heartbeat_ack_at: BTreeMap<NodeId, Option<Time>>,
     attempt: Option<TransferAttempt>,
-    /// Until then a hand-over needs a lag of [`COOLDOWN_LAG_TIMEOUTS`].
+    /// Until this time, a transfer requires a lag of [`COOLDOWN_LAG_TIMEOUTS`].
     cooldown_until: Time,
 }
 
 #[derive(Clone, Debug)]
 struct LagSample {
     at: Time,
-    /// The end of the leader's log.
+    /// The leader's last log index.
     last: Index,
-    /// The peers that lagged at this time, each with its lag.
+    /// The peers that were lagging at this time, with their lags.
     lags: Vec<(NodeId, Duration)>,
 }
 
-/// The latest transfer that the watch has requested.
+/// The state of the latest transfer that the detector has requested.
 #[derive(Clone, Copy, Debug)]
 enum TransferAttempt {
     Started { to: NodeId, at: Time },
@@ -84,7 +85,7 @@ enum TransferAttempt {
 }
 
 impl DiskStallDetector {
-    /// A watch without samples.
+    /// Creates a detector without samples.
     pub(crate) fn new(timing: FailoverTiming) -> Self {
         Self {
             timing,
@@ -97,7 +98,7 @@ impl DiskStallDetector {
         }
     }
 
-    /// Observes a received message.
+    /// Records the time of a heartbeat response.
     pub(crate) fn observe_received(&mut self, now: Time, message: &Message) {
         if matches!(message.body, Body::HeartbeatAnswer { .. })
             && let Some(at) = self.heartbeat_ack_at.get_mut(&message.from)
@@ -106,8 +107,8 @@ impl DiskStallDetector {
         }
     }
 
-    /// Takes a sample. The node calls this on a leader, after each expired timer of consensus.
-    /// Returns the voter to which the node must transfer the leadership, and the leader's lag.
+    /// Takes a sample. A leader calls this after each consensus timeout. If it should transfer its
+    /// leadership, returns the target and the leader's lag.
     pub(crate) fn sample(&mut self, now: Time, status: &Status) -> Option<(NodeId, Duration)> {
         if status.role != Role::Leader {
             return None;
@@ -134,7 +135,8 @@ impl DiskStallDetector {
         if !is_quorum(conf, |voter| healthy.iter().any(|(peer, _)| peer.id == voter)) {
             return None;
         }
-        // Consensus transfers only to voters of the incoming half of a joint configuration.
+        // In a joint configuration, consensus transfers only to voters of the incoming half. Avoid
+        // the target that has just failed, then prefer the lowest lag and the longest log.
         let (successor, _) = healthy
             .into_iter()
             .filter(|(peer, _)| conf.voters.contains(&peer.id))
@@ -143,7 +145,7 @@ impl DiskStallDetector {
         Some((successor.id, lag))
     }
 
-    /// Whether the peer receives entries and answers heartbeats.
+    /// Returns whether the peer is replicating entries and responding to heartbeats.
     fn is_responsive(&self, now: Time, peer: &PeerStatus) -> bool {
         let silence_max = self.timing.heartbeat.saturating_mul(SILENT_HEARTBEATS_MAX);
         peer.state == PeerState::Replicate
@@ -154,7 +156,8 @@ impl DiskStallDetector {
         self.heartbeat_ack_at.get(&peer).copied().flatten()
     }
 
-    /// Finds out how the latest transfer has ended. It was a hand-over if its term is over.
+    /// Determines the outcome of the latest transfer. It counts as successful if the term has
+    /// changed.
     fn update_attempt(&mut self, now: Time, status: &Status) {
         if status.term != self.term {
             if let Some(TransferAttempt::Started { at, .. }) = self.attempt.take() {
@@ -170,7 +173,7 @@ impl DiskStallDetector {
 
     fn record(&mut self, now: Time, status: &Status) {
         let FailoverTiming { heartbeat, election_timeout, .. } = self.timing;
-        // If the whole process was frozen, the age of the samples says nothing about its disk.
+        // After a pause of the whole process, the age of the samples says nothing about the disk.
         let gap_max = heartbeat.saturating_mul(2).max(election_timeout / 3);
         if status.term != self.term || now.since(self.sampled_at) > gap_max {
             self.samples.clear();
@@ -191,7 +194,7 @@ impl DiskStallDetector {
         self.samples.push_back(LagSample { at: now, last: status.last.index, lags });
     }
 
-    /// The lag of a member whose log is durable up to `durable`.
+    /// Returns the lag of a member whose log is durable up to `durable`.
     fn lag(&self, now: Time, durable: Index) -> Duration {
         let oldest = self.samples.iter().find(|sample| sample.last > durable);
         oldest.map_or(Duration::ZERO, |sample| now.since(sample.at))
@@ -204,7 +207,7 @@ impl DiskStallDetector {
         lags.map(|(_, lag)| *lag).fold(self.lag(now, peer.matched), Duration::max)
     }
 
-    /// The leader's lag from which it hands over.
+    /// Returns the lag at which the leader transfers its leadership.
     fn lag_threshold(&self, now: Time) -> Duration {
         if now < self.cooldown_until {
             self.timeouts(COOLDOWN_LAG_TIMEOUTS)

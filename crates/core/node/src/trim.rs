@@ -1,11 +1,11 @@
-//! Decides how much of the log is kept.
+//! Decides when to trim the Raft log (discard its oldest entries), and how much of it to retain.
 //!
-//! Only peers that are behind need entries up to the engine's durable index. The log keeps as many
-//! of them as a number of entries and a number of bytes allow. A leader keeps more for a peer that
-//! is further behind, while that is cheaper than a snapshot and the disk has room.
+//! Entries up to the storage engine's durable index are needed only by lagging peers. The log
+//! retains them up to a count limit and a size limit. A leader retains more for a peer that is
+//! further behind, as long as that is cheaper than a snapshot and there is enough disk space.
 //!
-//! A trim ends at a *point*: a position whose configuration is remembered, because the log's marker
-//! contains both.
+//! A trim always ends at a *trim point*: a position for which the cluster configuration was
+//! recorded. The log stores both in the marker that replaces the trimmed entries.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -14,42 +14,46 @@ use core::iter;
 use consensus::{Marker, PeerStatus};
 use units::{ConfState, Index, Position};
 
-/// The most points that are remembered. Beyond it, every second one is dropped. There are many
-/// points when the engine is far behind, and trims need not be precise then.
+/// The maximum number of trim points. Beyond it, every second one is dropped. Points pile up only
+/// when the engine is far behind, and trims need not be precise then.
 const POINTS_MAX: usize = 256;
 
-/// The most bytes that a member without peers keeps. A new peer needs the whole log or a snapshot,
-/// so these entries only serve a copy of the running member whose engine is older than its log.
+/// The maximum size of the retained log on a member without peers. A new peer needs the whole log
+/// or a snapshot anyway. These entries only help a file copy of the running member, whose engine
+/// may be older than its log.
 const SINGLE_MEMBER_BYTES_MAX: u64 = 2 << 20;
 
-/// The policy may keep so many bytes even if disk space is low. Otherwise a peer that is a moment
-/// behind would need a snapshot, for which its disk may have no room.
+/// The log may retain this many bytes even if disk space is low. Otherwise a peer that lags only
+/// briefly would need a snapshot, for which it may have no space.
 const LOW_SPACE_BYTES_MAX: u64 = 64 << 20;
 
-/// More than the default policy leaves on the disk.
+/// The size above which a log found at startup is accounted for. It is more than the default policy
+/// retains.
 const INITIAL_BYTES_MIN: u64 = 2 * LOW_SPACE_BYTES_MAX;
 
-/// The most entries kept for a peer that lags. The log's index takes 48 MiB of memory for them.
+/// The maximum number of entries retained for a lagging peer. The log's in-memory index takes 48
+/// MiB for this many.
 const CATCH_UP_ENTRIES_MAX: u64 = 4 << 20;
 
-/// What an entry takes on the disk besides its data, approximately.
+/// The approximate disk overhead of an entry, in addition to its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
-/// How much of the log is kept for peers that are behind, and how often it is trimmed.
+/// How much of the log is retained for lagging peers, and how often the log is trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TrimPolicy {
-    /// The most entries kept before the applied index (etcd: 5000).
+    /// The maximum number of entries retained before the applied index (etcd: 5000).
     pub kept_entries_max: u64,
-    /// The most bytes of entries kept before the applied index. A member without peers keeps at
-    /// most 2 MiB.
+    /// The maximum total size of the entries retained before the applied index. A member without
+    /// peers retains at most 2 MiB.
     pub kept_bytes_max: u64,
-    /// A trim needs a sync of the log, so it removes at least this many entries …
+    /// Each trim costs an fsync, so it waits until it can remove this many entries, or
+    /// `step_bytes`.
     pub step_entries: u64,
-    /// … or this many bytes.
+    /// A trim also runs once it can remove this many bytes.
     pub step_bytes: u64,
 }
 
-/// Decides when and up to where the log is trimmed.
+/// Decides when to trim the log, and up to which entry.
 #[derive(Debug)]
 pub(crate) struct LogTrimmer {
     policy: TrimPolicy,
@@ -59,17 +63,18 @@ pub(crate) struct LogTrimmer {
     applied: TrimPoint,
     /// The engine's durable index.
     durable: Index,
-    /// The point of the last trim, or the log's beginning.
+    /// The end of the last trim, or the start of the log.
     trimmed: TrimPoint,
-    /// The point of an unfinished trim.
+    /// The end of the trim that is in progress.
     in_progress: Option<TrimPoint>,
-    /// The free space at the last check of the disk, less the node's margin.
+    /// The free space at the last check, minus the reserve at which space counts as low.
     pub(crate) free_bytes: u64,
-    /// The last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), and the head's bytes then.
+    /// The last [`Event::CatchUpLimit`](crate::Event::CatchUpLimit), and `applied.bytes` at that
+    /// time.
     catch_up_limit: Option<(u64, u64)>,
     /// See [`set_initial_size`](Self::set_initial_size).
     initial_bytes: u64,
-    /// Where the log began when this member was last elected.
+    /// The start of the log when this member was last elected.
     trimmed_at_election: Index,
 }
 
@@ -78,13 +83,14 @@ pub(crate) struct LogTrimmer {
 struct TrimPoint {
     position: Position,
     conf_state: Arc<ConfState>,
-    /// The bytes of all entries that were applied from the start up to here.
+    /// The running total of applied bytes at this position. The difference between two points is
+    /// the size of the entries between them.
     bytes: u64,
 }
 
 impl LogTrimmer {
-    /// `applied` is the last applied position at the start, and `log` is the position before the
-    /// log's first entry.
+    /// Creates a trimmer. `applied` is the last applied position at startup, and `log` is the
+    /// position before the log's first entry.
     pub(crate) fn new(policy: TrimPolicy, applied: Marker, log: Position) -> Self {
         let conf_state = Arc::new(applied.conf_state);
         let head = TrimPoint { position: applied.position, conf_state, bytes: 0 };
@@ -104,8 +110,8 @@ impl LogTrimmer {
         }
     }
 
-    /// Records the size of the log at the start. Only a log that was kept for a peer is counted,
-    /// because the size includes files that are allocated but unused.
+    /// Records the size of the log at startup. A small size is ignored, because it may consist of
+    /// preallocated, unused files. A large one means that the log was retained for a peer.
     pub(crate) fn set_initial_size(&mut self, bytes: u64) {
         if bytes > INITIAL_BYTES_MIN {
             (self.initial_bytes, self.applied.bytes) = (bytes, bytes);
@@ -113,7 +119,7 @@ impl LogTrimmer {
         }
     }
 
-    /// Records that entries with this many bytes were applied, up to the position.
+    /// Records that the entries up to `position` were applied. `bytes` is their total size.
     pub(crate) fn record_applied(
         &mut self,
         position: Position,
@@ -130,7 +136,7 @@ impl LogTrimmer {
         }
         self.applied.position = position;
         self.applied.bytes += bytes;
-        // There are four points in a step, so a trim is late by at most a quarter of a step.
+        // With four points per step, a trim is late by at most a quarter of a step.
         let last = self.points.back().unwrap_or(&self.trimmed);
         if self.applied.is_beyond(last, self.policy.step_entries / 4, self.policy.step_bytes / 4) {
             self.points.push_back(self.applied.clone());
@@ -149,13 +155,14 @@ impl LogTrimmer {
         self.durable = self.durable.max(index);
     }
 
-    /// Whether a trim is due, if no peer needs the entries.
+    /// Returns whether a trim would be due if no peer needed the entries.
     pub(crate) fn is_due(&self) -> bool {
         self.next_point(self.durable).is_some()
     }
 
-    /// The lowest index after which the log may be kept for a peer. Those entries take at most half
-    /// as much space as is still free, so that one slow peer does not stop the cluster's writes.
+    /// Returns the lowest index after which the log may be retained for a peer. Those entries may
+    /// take at most half as much space as is free, so that one slow peer cannot block the cluster's
+    /// writes.
     pub(crate) fn oldest_affordable(&self) -> Index {
         let fits = |point: &&TrimPoint| self.applied.bytes - point.bytes <= self.free_bytes / 2;
         let oldest = iter::once(&self.trimmed).chain(&self.points).find(fits);
@@ -172,9 +179,11 @@ impl LogTrimmer {
             self.in_progress.as_ref().unwrap_or(&self.trimmed).position.index;
     }
 
-    /// The index after which a leader keeps the log for the peers that can catch up from it.
+    /// Returns the index after which a leader retains its log, for the peers that can still catch
+    /// up from the log within the limits.
     pub(crate) fn needed_by(&self, peers: &[PeerStatus]) -> Option<Index> {
-        // The entries since the last report may have enlarged the store by their own size.
+        // The limit estimates the size of a snapshot. The entries applied since it was reported may
+        // have grown the store by their own size.
         let (limit, reported_at) = self.catch_up_limit?;
         let bytes_max =
             limit.saturating_add(self.applied.bytes - reported_at).min(self.free_bytes / 2);
@@ -193,7 +202,7 @@ impl LogTrimmer {
         needed.filter(|index| *index >= oldest).min()
     }
 
-    /// The marker for a trim, if one is due. It is not above `limit`.
+    /// Starts a trim that ends at or below `limit`, if one is due, and returns its marker.
     pub(crate) fn start_trim(&mut self, limit: Option<Index>) -> Option<Marker> {
         let limit = limit.map_or(self.durable, |limit| self.durable.min(limit));
         let point = self.next_point(limit)?;
@@ -209,14 +218,16 @@ impl LogTrimmer {
         Some(marker)
     }
 
-    /// The last point that is not above the limit, if a trim to it removes enough.
+    /// Returns the last trimmable point at or below `limit`, if trimming to it removes at least one
+    /// step.
     fn next_point(&self, limit: Index) -> Option<&TrimPoint> {
         if self.in_progress.is_some() {
             return None;
         }
         let (policy, kept_bytes) = (self.policy, self.kept_bytes_max());
         let point = self.points.iter().rev().find(|point| {
-            // The inherited log has no points, so a disk that needs its space gets all of it.
+            // The log from before startup contains no points, so it is trimmed as a whole when its
+            // space is needed.
             let must_reclaim = point.bytes == self.initial_bytes && point.bytes > self.free_bytes;
             point.position.index <= limit
                 && (must_reclaim
@@ -251,7 +262,7 @@ impl LogTrimmer {
         self.trimmed = point;
     }
 
-    /// Starts again after a snapshot has replaced the content of engine and log.
+    /// Resets the state after a snapshot has replaced the contents of the engine and the log.
     pub(crate) fn installed(&mut self, marker: &Marker) {
         *self = Self::new(self.policy, marker.clone(), marker.position);
         self.durable(marker.position.index);
@@ -259,7 +270,7 @@ impl LogTrimmer {
 }
 
 impl TrimPoint {
-    /// Whether this point is at least this many entries or this many bytes after the other one.
+    /// Returns whether this point is at least `entries` entries or `bytes` bytes after `other`.
     fn is_beyond(&self, other: &Self, entries: u64, bytes: u64) -> bool {
         let gained = self.position.index.0.saturating_sub(other.position.index.0);
         let grown = self.bytes.saturating_sub(other.bytes);
@@ -280,7 +291,7 @@ mod tests {
 
     use super::*;
 
-    /// A log with 100 entries of 1 MiB.
+    /// Returns a trimmer for a log with 100 entries of 1 MiB.
     fn filled_log(voters: Vec<NodeId>, learners: Vec<NodeId>) -> LogTrimmer {
         let policy = TrimPolicy {
             kept_entries_max: 5000,

@@ -1,4 +1,5 @@
-//! Times are in milliseconds. The heartbeat is 100, and the election timeout is 1,000.
+//! Tests of early elections. Times are in milliseconds. The heartbeat interval is 100, and the
+//! election timeout is 1,000. A *report* says that a peer is down.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -16,13 +17,13 @@ const TERM: u64 = 5;
 struct Follower {
     election: EarlyElection,
     conf: ConfState,
-    /// What consensus answers to `forget_leader`.
+    /// The result that consensus returns from `forget_leader`.
     can_forget_leader: bool,
     now: Time,
 }
 
 impl Follower {
-    /// A follower of member 1 in a cluster with the voters from 1 to `voters`.
+    /// Creates a follower of member 1, in a cluster with the voters `1..=voters`.
     fn new(id: u64, voters: u64) -> Self {
         let timing = FailoverTiming::new(Duration::from_millis(100), Duration::from_secs(1));
         let mut follower = Self {
@@ -35,14 +36,15 @@ impl Follower {
         follower
     }
 
-    /// The same after a report about the leader at time 0.
+    /// Like `new`, with the leader reported down at time 0.
     fn after_report(id: u64, voters: u64) -> Self {
         let mut follower = Self::new(id, voters);
         follower.report_down(1);
         follower
     }
 
-    /// Member 2 of three after a report about member 3, and a heartbeat at time 100.
+    /// Creates member 2 of three, which has seen member 3 go down at time 0, and a leader heartbeat
+    /// at time 100.
     fn after_restart_of_peer() -> Self {
         let mut follower = Self::new(2, 3);
         follower.report_down(3);
@@ -92,7 +94,8 @@ impl Follower {
         self.election.observe_sent(self.now, &Message { from, to, term: Some(Term(term)), body });
     }
 
-    /// Lets time pass up to `end`, as the node does. Returns each step with its time.
+    /// Advances the clock to `end`, and performs the steps as the node would. Returns each step
+    /// with its time.
     fn run(&mut self, end: u64) -> Vec<(u128, EarlyElectionStep)> {
         let end = Time(Duration::from_millis(end));
         let mut steps = Vec::new();
@@ -216,7 +219,7 @@ fn a_report_expires_after_an_election_timeout() {
 
 #[test]
 fn a_message_from_a_peer_clears_its_report() {
-    // The message arrives during the wait for the leader, or after it.
+    // The message arrives either while the follower waits for the leader, or afterwards.
     for (arrival, at) in [(110, 120), (150, 150)] {
         let mut follower = Follower::after_restart_of_peer();
         follower.report_down(1);
@@ -245,7 +248,7 @@ fn a_returning_peer_starts_no_early_election_after_the_election_timeout() {
     assert_eq!(follower.run(10_000), []);
 }
 
-/// A proxy that carries all links restarts, and the leader is the last one to connect again.
+/// A proxy that carries all connections restarts, and the leader is the last to reconnect.
 #[test]
 fn a_peer_that_was_lost_together_with_the_leader_stays_reported() {
     for arrival in [110, 200] {

@@ -24,7 +24,7 @@ fn marker() -> Marker {
     Marker { position: position(4, 99), conf_state }
 }
 
-/// One message of each kind, with every field that an encoding could lose.
+/// Returns one message of each kind, with every field set that an encoding could lose.
 fn bodies() -> Vec<Body> {
     let last = position(3, 8);
     let (commit, matched, index) = (Index(7), Index(8), Index(9));
@@ -75,14 +75,15 @@ fn messages() -> Vec<Message> {
     bodies().into_iter().map(message).collect()
 }
 
-/// A frame of version 1 with this message.
+/// Encodes the message as a version 1 frame.
 fn to_v1_frame(wire: &raftpb::Message) -> Bytes {
     let mut frame = vec![VERSION];
     wire.encode(&mut frame).expect("a vector grows");
     frame.into()
 }
 
-/// A leader that accepts no commands says so in each of its messages. Other messages do not change.
+/// A leader's appends and heartbeats say whether it accepts commands. Other messages are
+/// unaffected.
 #[test]
 fn every_message_round_trips_with_the_intake_of_its_leader() {
     for message in messages() {
@@ -104,8 +105,8 @@ fn a_frame_is_a_version_byte_followed_by_etcds_encoding() {
         |term, body| encode(&Message { from: NodeId(1), to: NodeId(2), term, body }, Intake::Open);
     let heartbeat = Body::Heartbeat { commit: Index(5), context: Bytes::new() };
     assert_eq!(*frame(Some(Term(3)), heartbeat), *b"\x01\x08\x08\x10\x02\x18\x01\x20\x03\x40\x05");
-    // Recorded between two members of etcd: a forwarded proposal has no term, and its entry has
-    // only data.
+    // Captured between two etcd members: a forwarded proposal has no term, and its entry has only
+    // data.
     let proposal = Body::Propose { entries: vec![(EntryKind::Normal, Bytes::from_static(b"x"))] };
     assert_eq!(*frame(None, proposal), *b"\x01\x08\x02\x10\x02\x18\x01\x3a\x03\x22\x01x");
 }
@@ -195,8 +196,8 @@ fn invalid_messages_are_rejected() {
     }
 }
 
-/// The first bytes of a frame tell whether it contains proposals, and a frame that hides its kind
-/// is invalid.
+/// The first bytes of a frame show whether it contains proposals. A frame that encodes its message
+/// type elsewhere or differently is invalid.
 #[test]
 fn a_proposal_is_recognized_by_its_first_bytes() {
     for message in messages() {
@@ -289,8 +290,8 @@ fn snapshot_members_are_sorted_and_deduplicated() {
     assert_eq!(marker.conf_state.voters, [NodeId(3), NodeId(5), NodeId(9)]);
 }
 
-/// A frame that was cut, changed or replaced by random bytes causes an error or decodes to a
-/// message, but never a panic. A decoded message can be encoded and decoded again.
+/// Decoding a truncated, mutated or random frame returns an error or a message, but never panics.
+/// Any decoded message survives another round trip.
 #[test]
 fn corrupt_frames_never_cause_a_panic() {
     let mut random = fastrand::Rng::with_seed(1);

@@ -1,4 +1,4 @@
-//! Times are in milliseconds. The election timeout is 1,000.
+//! Tests of disk stall detection. Times are in milliseconds, and the election timeout is 1,000.
 
 use core::time::Duration;
 
@@ -8,17 +8,17 @@ use units::{ConfState, Index, NodeId, Position, Term, Time};
 
 use super::{DiskStallDetector, SAMPLES_MAX};
 
-/// The delay of a disk that finishes no write.
+/// The write latency of a disk that never completes a write.
 const STALLED: u64 = u64::MAX;
 
-/// Member 1, which leads the other members. It appends one entry in each millisecond, so the end of
-/// its log is the time.
+/// Member 1, the leader. It appends one entry per millisecond, so its last index equals the current
+/// time.
 struct Leader {
     detector: DiskStallDetector,
     status: Status,
     heartbeat: u64,
     now: u64,
-    /// The peer that answers no heartbeat.
+    /// A peer that does not respond to heartbeats.
     silent: Option<NodeId>,
 }
 
@@ -57,8 +57,9 @@ impl Leader {
         Self { detector: DiskStallDetector::new(timing), status, heartbeat, now: 0, silent: None }
     }
 
-    /// Takes a sample at each heartbeat for `span`, while each member's writes take its delay.
-    /// Stops at a transfer, and returns its target and the leader's lag.
+    /// Samples at each heartbeat for `span` milliseconds. `delays` is each member's write latency,
+    /// the leader's first. Stops at the first transfer, and returns its target and the leader's
+    /// lag.
     fn run<const N: usize>(&mut self, span: u64, delays: [u64; N]) -> Option<(u64, u128)> {
         (0..span / self.heartbeat).find_map(|_| {
             self.now += self.heartbeat;

@@ -1,5 +1,6 @@
-//! Tests of nodes with real consensus machines. The simulated disk, state machine and network
-//! finish every task at once. Frames to or from a stopped member are lost.
+//! Tests of small clusters of nodes with real consensus implementations. The simulated disk, state
+//! machine and network complete every operation instantly. Frames to or from a stopped member are
+//! lost.
 
 mod failover;
 
@@ -37,7 +38,7 @@ struct TestMember {
     up: bool,
     /// Whether the log's writes never become durable.
     is_disk_stalled: bool,
-    /// The member to which it has handed over because of that.
+    /// The member to which this one has transferred leadership because of the stall.
     transferee: Option<NodeId>,
 }
 
@@ -152,7 +153,8 @@ impl TestCluster {
         self.member(id).node.handle(now, event);
     }
 
-    /// Carries out all effects and delivers all frames, until nothing is left. No time passes.
+    /// Performs all effects and delivers all frames, until none is left. The clock does not
+    /// advance.
     fn run_until_idle(&mut self) {
         loop {
             let ids: Vec<_> = self.members.keys().copied().collect();
@@ -248,7 +250,7 @@ impl TestCluster {
         }
     }
 
-    /// Lets time pass until the condition holds.
+    /// Advances the clock until the condition holds.
     fn run_until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
         let deadline = self.now + TIMEOUT;
         self.run_until_idle();
@@ -314,7 +316,7 @@ impl TestCluster {
         up.all(|(id, _)| self.has_applied(*id, command))
     }
 
-    /// The member that is neither `id` nor `other_than(id)`.
+    /// Returns the member that is neither `id` nor `other_than(id)`.
     fn third(&self, id: NodeId) -> NodeId {
         let other = self.other_than(id);
         let mut ids = self.members.keys().copied();
@@ -433,7 +435,7 @@ fn a_member_with_a_full_disk_lags_and_then_catches_up() {
     let leader = world.elect();
     let full = world.other_than(leader);
     world.handle(full, Event::Intake(Intake::Closed));
-    // Fewer entries than the leader keeps in its log.
+    // Write fewer entries than the leader retains, so that no snapshot is needed.
     for _ in 0..8 {
         world.propose(leader, "many");
         world.run_until_idle();
@@ -496,7 +498,7 @@ fn proposals_resume_when_the_last_peer_is_removed_during_a_transfer_to_it() {
     let mut world = TestCluster::new(raft, 2);
     let leader = world.elect();
     let other = world.other_than(leader);
-    // A full member accepts its removal, but not the leadership.
+    // A member with a full disk accepts its removal, but declines the leadership.
     world.handle(other, Event::Intake(Intake::Closed));
     world.change(leader, ConfChangeKind::RemoveNode, other);
     while let Some(effect) = world.member(leader).node.poll() {

@@ -1,38 +1,38 @@
-//! The commands of the scripts in `tests/scripts`.
+//! Interprets the golden scripts in `tests/scripts`. They drive one node whose consensus is a mock.
 //!
-//! Events of the node, which is member 1 of the members 1, 2 and 3:
+//! These commands send events to the node, which is member 1 in a cluster of members 1, 2 and 3:
 //!
 //! ```text
-//! start applied=10 log=0 step=4 kept=8     starts a new node with these values
-//! start applied=0 timed [without-binding]  consensus reports its timers
+//! start applied=10 log=0 step=4 kept=8     starts a new node with this state and trim policy
+//! start applied=0 timed [without-binding]  `timed` enables failover handling
 //! propose 1 2 [urgent] [bytes=n]           proposals with tickets 1 and 2, between two polls
 //! propose 1..9000                          a range of tickets
 //! propose 1 by-leader-of=2                 valid only while this member leads in term 2
 //! change 7 add=2                           add, learner, update, remove
 //! read 1 2 | withdraw 1 | transfer 9 to=2
-//! receive from=2 [term=9] body [closed]    closed: a leader that accepts no commands
-//! offers from=2 term=2 [nothing]           a heartbeat with or without the offer to bind
-//! bound from=2 term=2 number=1 [life=7] propose   a message with a binding
+//! receive from=2 [term=9] body [closed]    `closed`: from a leader whose disk is full
+//! offers from=2 term=2 [nothing]           a heartbeat that advertises bound proposals, or not
+//! bound from=2 term=2 number=1 [life=7] propose   a proposal that is bound to a term
 //! persisted 3 | unreachable 2 | entries 5 | hasten 800
 //! applied 5 4=accepted | durable 5 | trimmed | floor 5
 //! intake closed | intake open | free-space 1000
 //! snapshot from=2 at=9 spool=1 [term=1] [wanted] | installed
 //! taken to=2 at=9 | sent to=2 arrived
-//! time 500                                 advances the clock by so many milliseconds
+//! time 500                                 advances the clock by 500 ms
 //! status                                   prints the node's status
 //! ```
 //!
-//! Effects and answers of the scripted consensus machine:
+//! These commands set the effects and results of the mock consensus:
 //!
 //! ```text
 //! leader 2 term=3                          a leader is elected or lost
 //! hands-out 7 term=3 [bytes=n] [7=add-4]   entries up to 7 are committed
 //! hands-out 7 term=3 7=c1                  entry 7 contains the command with ticket 1
-//! unreported-term 3                        a follower's term that no effect has reported yet
-//! answers NoLeader | answers Ok            the answer to every later request
-//! takes 3                                  the most commands in one call
-//! lags 6000                                so many committed entries are not applied
-//! matches 2=5 3=9                          the peers' logs match up to these entries
+//! unreported-term 3                        becomes a follower in term 3, without an effect
+//! answers NoLeader | answers Ok            the result of every later request
+//! takes 3                                  the maximum number of commands per call
+//! lags 6000                                6000 committed entries are not applied
+//! matches 2=5 3=9                          the match index of each peer
 //! reads-ready q1 at=7 | reads-lost q1
 //! appends w3 [entries=n] | sends to=2 body | wants-snapshot 2 | reads-log 5
 //! ```
@@ -91,8 +91,7 @@ impl Driver {
         Self { now: Time::ZERO, node, script, trims: Vec::new(), installs: Vec::new() }
     }
 
-    /// Queues an effect of consensus. The node takes it at once, because the scripted deadline has
-    /// passed.
+    /// Queues an effect in the mock consensus, and wakes the node so that it handles the effect.
     fn emit_consensus_effect(&mut self, effect: consensus::Effect) {
         self.script.lock().effects.push_back(effect);
         self.node.handle_timeout(self.now);
@@ -102,8 +101,8 @@ impl Driver {
         self.node.handle(self.now, event);
     }
 
-    /// Polls the node until it has no effects. Returns the calls of consensus and the effects, in
-    /// order.
+    /// Polls the node until it has no more effects. Returns its calls to consensus and its effects
+    /// as text, in order.
     fn poll(&mut self) -> String {
         let mut lines = Vec::new();
         loop {
@@ -148,7 +147,7 @@ impl Driver {
         Ok(true)
     }
 
-    /// The event of a command that stands for exactly one event.
+    /// Parses a command that maps to exactly one event. Returns `None` for any other command.
     fn event(
         &mut self,
         name: &str,
@@ -213,7 +212,7 @@ impl Driver {
         }))
     }
 
-    /// Delivers a leader's heartbeat, without showing that consensus receives it.
+    /// Delivers a leader's heartbeat, and omits the resulting call to consensus from the output.
     fn deliver_offer(&mut self, args: &mut ArgumentConsumer<'_>) -> ScriptResult<()> {
         let (from, term) = (NodeId(key(args, "from")?), Some(Term(key(args, "term")?)));
         let body = Body::Heartbeat { commit: Index(0), context: Bytes::new() };
@@ -268,7 +267,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Changes how the scripted consensus behaves.
+    /// Runs a command that configures the mock consensus. Returns whether the command is one of
+    /// those.
     fn configure_consensus(
         &mut self,
         name: &str,
@@ -301,7 +301,8 @@ impl Driver {
         Ok(true)
     }
 
-    /// Queues an effect of the scripted consensus.
+    /// Runs a command that makes the mock consensus emit an effect. Returns whether the command is
+    /// one of those.
     fn run_consensus(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> ScriptResult<bool> {
         match name {
             "leader" => {
@@ -435,7 +436,7 @@ impl Runner for Driver {
     }
 }
 
-/// Shortens long runs of refusals to the first and the last one.
+/// Shortens each long run of rejections to its first and last line.
 fn fold_rejections(lines: &[String]) -> String {
     let mut text = String::new();
     for run in lines.chunk_by(|a, b| a.starts_with("Refused") && b.starts_with("Refused")) {
@@ -544,7 +545,7 @@ fn parse_result(name: &str) -> ScriptResult<Result<(), Refused>> {
     })
 }
 
-/// A marker in term 1, with members 1, 2 and 3.
+/// Returns a marker in term 1, with members 1, 2 and 3.
 fn marker(index: u64) -> Marker {
     let voters = [1, 2, 3].map(NodeId).to_vec();
     Marker {
@@ -590,7 +591,8 @@ fn body(args: &mut ArgumentConsumer<'_>) -> ScriptResult<Body> {
         // An entry of the sender's own term.
         "append-new" => append(vec![entry(2, 9, 3)]),
         "append-nothing" => append(vec![]),
-        // An entry of an earlier term, and then an empty and a full one of the sender's own term.
+        // An entry from an earlier term, then an empty entry and a command from the sender's own
+        // term.
         "append-opening" => append(vec![entry(2, 2, 3), entry(3, 9, 0), entry(4, 9, 3)]),
         "accepted" => Body::AppendAccepted { matched: Index(2) },
         "rejected" => Body::AppendRejected { refused: Index(2), hint: last },

@@ -1,5 +1,5 @@
-//! Tests of the node: golden scripts with a scripted consensus machine (`tests/scripts`), and small
-//! clusters with real ones.
+//! Tests of the node: golden scripts against a mock consensus (`tests/scripts`), and small clusters
+//! with real consensus implementations.
 
 mod cluster;
 mod driver;
@@ -10,7 +10,7 @@ use std::path::Path;
 
 use driver::Driver;
 
-/// Runs every script of a topic, each with a new node.
+/// Runs every script in the topic's directory, each with a new node.
 fn run(topic: &str) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(topic);
     let mut scripts: Vec<_> = fs::read_dir(&directory)

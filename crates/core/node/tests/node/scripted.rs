@@ -1,4 +1,4 @@
-//! A consensus machine that is controlled by a script.
+//! A mock consensus implementation, controlled by the golden scripts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,25 +12,25 @@ use consensus::{
 use parking_lot::Mutex;
 use units::{ConfChangeKind, ConfState, Entry, EntryKind, Index, NodeId, Position, Term, Time};
 
-/// The state that the script and the machine share.
+/// The state that the script driver and the mock share.
 pub(crate) struct MockState {
     /// The calls since the last poll, one line each.
     pub(crate) calls: Vec<String>,
-    /// The machine's next effects.
+    /// The effects that the mock emits next.
     pub(crate) effects: VecDeque<Effect>,
-    /// The answer to every request.
+    /// The result of every request.
     pub(crate) result: Result<(), Refused>,
-    /// The machine refuses proposals of more commands than this.
+    /// The mock rejects a batch with more commands than this.
     pub(crate) commands_max: usize,
-    /// The machine's status.
+    /// The status that the mock reports.
     pub(crate) status: Status,
-    /// The last index handed out.
+    /// The last index delivered for applying.
     pub(crate) delivered: Index,
-    /// The timers that the machine reports.
+    /// The timing that the mock reports.
     pub(crate) timing: Option<FailoverTiming>,
 }
 
-/// The machine with the state that a script controls.
+/// The mock, as a handle to the state that a script controls.
 pub(crate) struct MockConsensus(pub(crate) Arc<Mutex<MockState>>);
 
 impl MockConsensus {
@@ -181,7 +181,7 @@ impl Consensus for MockConsensus {
         self.record_call(format!("hasten_election by {by:?}"));
     }
 
-    /// The deadline has passed whenever the script has queued effects.
+    /// Reports an expired deadline whenever the script has queued effects.
     fn deadline(&self) -> Option<Time> {
         (!self.0.lock().effects.is_empty()).then_some(Time::ZERO)
     }

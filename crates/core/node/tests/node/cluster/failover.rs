@@ -1,8 +1,8 @@
-//! Clusters that lose their leader.
+//! Tests of leader failover.
 
 use super::*;
 
-/// Three members that have applied one command, their leader, and a follower.
+/// Starts three members and commits one command. Returns the cluster, its leader and a follower.
 fn running_cluster() -> (TestCluster, NodeId, NodeId) {
     let mut world = TestCluster::new(raft, 3);
     let leader = world.elect();
