@@ -1,4 +1,4 @@
-//! The owner of the state machine.
+//! The pipeline stage that owns the state machine, and applies committed entries to it.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -12,23 +12,23 @@ use crate::environment::Environment;
 use crate::order;
 use crate::queue::{Owner, OwnerQueue, take_selected};
 
-/// The orderer's thread applies at most this many bytes of commands itself. That takes a fraction
-/// of a millisecond.
+/// The maximum size of the commands that the orderer's thread applies inline. Applying this much
+/// takes a fraction of a millisecond.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
-/// A group of entries ends at this many bytes, so that urgent requests wait only a few
-/// milliseconds. That is more than 1,000 small puts have, whose groups should stay large.
+/// The size at which a group of entries is split, so that urgent requests wait only a few
+/// milliseconds. It is more than 1,000 small puts, which should still be applied in large groups.
 const GROUP_BYTES_MAX: usize = 512 << 10;
 
-/// During a long entry, an urgent request is compared with at most so many waiting entries. That
-/// takes a fraction of a millisecond.
+/// While a slow entry is being applied, an urgent request is checked for conflicts with at most
+/// this many pending entries. That takes a fraction of a millisecond.
 const CONFLICT_CHECKS_MAX: usize = 256;
 
-/// Gives committed entries, snapshots and requests to the state machine.
+/// Passes committed entries, snapshots and requests to the state machine.
 pub struct Applier<M> {
-    /// Boxed, because each thread that takes this owner moves it.
+    /// Boxed, because the applier is moved whenever a thread takes it from its queue.
     machine: Box<M>,
-    /// The floor that was last reported to the node.
+    /// The [replication floor](StateMachine::floor) that was last reported to the node.
     floor: Option<Position>,
 }
 
@@ -43,7 +43,7 @@ pub enum StateWork<R> {
     Install {
         /// The snapshot.
         spool: SpoolTicket,
-        /// Where it ends.
+        /// The snapshot's last position and configuration.
         marker: Marker,
     },
     /// This member leads the term, and has applied all entries of earlier terms.
@@ -61,7 +61,7 @@ pub enum StateWork<R> {
 }
 
 impl<R> StateWork<R> {
-    /// Whether all this work is short enough for the orderer's thread.
+    /// Returns whether all this work is short enough to run on the orderer's thread.
     pub(crate) fn can_run_inline(all: &[Self]) -> bool {
         let bytes = all.iter().map(|work| match work {
             Self::Entries(entries) => Some(entries.iter().map(|one| one.data.len()).sum::<usize>()),
@@ -73,24 +73,25 @@ impl<R> StateWork<R> {
 }
 
 impl<M: StateMachine> Applier<M> {
-    /// The owner of a newly opened state machine.
+    /// Creates the applier for a newly opened state machine.
     #[must_use]
     pub fn new(machine: M) -> Self {
         Self { machine: Box::new(machine), floor: None }
     }
 
-    /// The state machine.
+    /// Returns the state machine.
     #[must_use]
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// The state machine, for a change that the node need not learn about.
+    /// Returns the state machine, for changes that the node does not need to know about.
     pub fn machine_mut(&mut self) -> &mut M {
         &mut self.machine
     }
 
-    /// Does the work, and applies adjacent entries together. Returns reports for the node.
+    /// Does the work, merging adjacent batches of entries. Returns the completion reports for the
+    /// node.
     pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -107,7 +108,7 @@ impl<M: StateMachine> Applier<M> {
         Ok(reports)
     }
 
-    /// Handles timers and does one step of the background work.
+    /// Handles the state machine's timers, and does one step of its background work.
     pub(crate) fn run_background_step<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -115,8 +116,9 @@ impl<M: StateMachine> Applier<M> {
         self.machine.handle_timeout(environment.machine_context()).map_err(E::machine_failed)
     }
 
-    /// The report of the machine's floor, if that has changed. It must directly follow the report
-    /// of the applied entries, because any other report can make the node send entries.
+    /// Returns a report of the state machine's replication floor, if the floor has changed. The
+    /// report must directly follow that of the applied entries, because any other report could make
+    /// the node replicate entries below the new floor.
     fn floor_report(&mut self) -> Option<order::OrderWork> {
         let position = self.machine.floor().filter(|floor| self.floor != Some(*floor))?;
         self.floor = Some(position);
@@ -153,8 +155,8 @@ impl<M: StateMachine> Applier<M> {
         done.map(|()| None).map_err(E::machine_failed)
     }
 
-    /// Applies entries in as many groups as the state machine chooses. There is one report for all,
-    /// because consensus accepts none for a part of the entries that it has handed out together.
+    /// Applies entries, in as many groups as the state machine chooses. Returns a single report for
+    /// all of them, because consensus does not accept a report for only some entries of a batch.
     fn apply<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -165,7 +167,8 @@ impl<M: StateMachine> Applier<M> {
         let (context, mut changes) = (environment.machine_context(), Verdicts::new());
         let is_one_group = pending.is_empty() && first_group(entries).len() == entries.len();
         while let Some(first) = entries.first() {
-            // A small group is of no use to a request that cannot overtake the next one.
+            // Split off a small group only if an urgent request could then overtake the remaining
+            // entries.
             let should_split =
                 !is_one_group && self.handle_urgent(environment, entries, pending)?;
             let offered = if should_split { first_group(entries) } else { entries };
@@ -182,8 +185,9 @@ impl<M: StateMachine> Applier<M> {
         Ok(Some(order::OrderWork::Event(Event::Applied { index, changes })))
     }
 
-    /// Handles the urgent requests that can overtake all work before them: `entries`, then `pending`,
-    /// then the queue. Returns whether the next urgent request could do that, too.
+    /// Handles the urgent requests that can overtake all work ahead of them: `entries`, then
+    /// `pending`, then the queue. Returns whether an urgent request that arrives next could do so
+    /// too.
     fn handle_urgent<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -198,8 +202,10 @@ impl<M: StateMachine> Applier<M> {
         Ok(is_unblocked)
     }
 
-    /// Removes those requests. Each is compared with up to `conflicts_max` entries that not every
-    /// urgent request can overtake.
+    /// Removes and returns the urgent requests that can overtake all work ahead of them, and
+    /// whether a later request could too. Some entries can be overtaken only by certain requests.
+    /// Each request is checked against at most `conflicts_max` such entries, and is blocked if
+    /// there are more.
     fn take_urgent<E: Environment<Machine = M>>(
         environment: &E,
         entries: &[Entry],
@@ -239,7 +245,7 @@ impl<M: StateMachine> Applier<M> {
         (requests.collect(), is_unblocked)
     }
 
-    /// Durably replaces the state with a snapshot and continues from there.
+    /// Durably replaces the state with a received snapshot, and publishes the new state.
     fn install<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -266,7 +272,7 @@ impl<M: StateMachine> Owner for Applier<M> {
     }
 }
 
-/// The entries up to the one with which they reach [`GROUP_BYTES_MAX`].
+/// Returns the leading entries, up to and including the one that reaches [`GROUP_BYTES_MAX`].
 fn first_group(entries: &[Entry]) -> &[Entry] {
     let mut bytes = 0;
     let last = entries.iter().position(|entry| {

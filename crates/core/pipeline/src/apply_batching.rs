@@ -1,27 +1,31 @@
-//! Lets a follower apply a steady flow of entries in groups, which cost less than single entries.
+//! Lets a follower apply a sustained stream of committed entries in batches, which is cheaper than
+//! applying them one by one.
 //!
-//! Its serializable reads are then older by up to [`PERIOD`]. A client that writes some keys and
-//! then reads from a follower must not notice that, so only a flow that has lasted is gathered.
+//! Batching makes the follower's serializable reads up to [`PERIOD`] more stale. A client that
+//! writes a few keys and then reads from a follower must not notice that, so batching starts only
+//! after entries have been arriving for a while.
 
 use core::time::Duration;
 
 use units::Time;
 
-/// A follower that gathers applies entries at most this often: about as long as a commit takes.
+/// While batching, a follower applies entries at most once in this period. It is about the latency
+/// of a commit.
 const PERIOD: Duration = Duration::from_millis(2);
 
-/// A longer time without entries ends a flow. A slow sync of the log takes less.
+/// A longer gap between entries ends the stream. Even a slow fsync of the log takes less.
 const GAP_MAX: Duration = Duration::from_millis(50);
 
-/// Decides whether committed entries are kept back.
+/// Decides whether to delay committed entries, in order to apply them in larger batches.
 #[derive(Debug)]
 pub(crate) struct ApplyBatcher {
-    /// How long a flow must have lasted; `None` if entries are never kept back.
+    /// How long a stream must last before batching starts. `None` disables batching.
     warm_up: Option<Duration>,
     streaming_since: Time,
     applied_at: Time,
-    /// Whether entries are kept back, or were in the period before. The timer then stays set,
-    /// because setting it for each period would wake the orderer's thread once more.
+    /// Whether entries are delayed now, or were in the previous period. The timer stays armed
+    /// between periods, because rearming it each time would cost an extra wakeup of the orderer's
+    /// thread.
     is_timer_armed: bool,
 }
 
@@ -30,7 +34,8 @@ impl ApplyBatcher {
         Self { warm_up, streaming_since: Time::ZERO, applied_at: Time::ZERO, is_timer_armed: false }
     }
 
-    /// Whether to keep back entries for which no client waits. If not, they count as applied.
+    /// Returns whether to delay entries that no client is waiting for. If not, the caller must
+    /// apply them now.
     pub(crate) fn should_delay(&mut self, now: Time) -> bool {
         if now > self.applied_at + GAP_MAX {
             self.streaming_since = now;
@@ -46,17 +51,17 @@ impl ApplyBatcher {
         should_delay
     }
 
-    /// Records that work was passed on because it could not wait. That ends the flow.
+    /// Records that work was passed on immediately because it could not wait. This ends the stream.
     pub(crate) fn interrupt(&mut self, now: Time) {
         (self.streaming_since, self.applied_at, self.is_timer_armed) = (now, now, false);
     }
 
-    /// Records that no entries wait.
+    /// Records that no entries are pending.
     pub(crate) fn idle(&mut self, now: Time) {
         self.is_timer_armed &= now < self.applied_at + PERIOD;
     }
 
-    /// When to decide again.
+    /// Returns when to call [`should_delay`](Self::should_delay) again.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.is_timer_armed.then(|| self.applied_at + PERIOD)
     }

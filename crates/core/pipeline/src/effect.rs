@@ -8,14 +8,14 @@ use machine::Snapshot;
 use node::{JournalEffect, Lane, Leadership, Marker, SpoolTicket, Ticket};
 use units::{Index, NodeId, Term, Time};
 
-/// Something that the environment must do. It carries out effects in the order in which it receives
-/// them.
+/// An action that the environment must perform. It performs effects in the order in which it
+/// receives them.
 pub enum Effect<'a> {
-    /// Send this answer to the request with the ticket, if the request is still waiting.
+    /// Complete the request with this ticket, if it is still waiting.
     Respond {
         /// The request.
         ticket: Ticket,
-        /// Its answer.
+        /// The response.
         response: NodeResponse,
     },
     /// Delete a received snapshot.
@@ -23,38 +23,43 @@ pub enum Effect<'a> {
         /// The snapshot.
         spool: SpoolTicket,
     },
-    /// As [`node::Effect::HandingOver`]: report that the log's disk stalls.
+    /// Report a leadership transfer that a stalled disk has caused, see
+    /// [`node::Effect::HandingOver`].
     HandingOver {
         /// The voter that should become leader.
         to: NodeId,
         /// How long an entry has waited for this member's disk.
         lag: Duration,
     },
-    /// Carry out the effect without blocking, and pass its result to the node as
-    /// [`OrderWork::Journal`](crate::OrderWork::Journal). Only a node with a journal requests this.
+    /// Start a call to the journal (the log in an external database) without blocking, and pass its
+    /// result to the node as [`OrderWork::Journal`](crate::OrderWork::Journal). Only a node that
+    /// uses a journal requests this.
     Journal(JournalEffect),
-    /// The leader has changed, or this member's role in the election.
+    /// The leader or this member's Raft role has changed.
     Leadership(Leadership),
     /// This member leads the term and has applied all entries of earlier terms.
     LeaderReady {
         /// The term.
         term: Term,
     },
-    /// As [`node::Effect::ForeignHistory`]: the member must stop.
+    /// Stop the member, because the leader's log conflicts with a committed entry. See
+    /// [`node::Effect::ForeignHistory`].
     ForeignHistory {
         /// The leader.
         leader: NodeId,
-        /// The position that this member has committed.
+        /// This member's last committed position.
         committed: units::Position,
-        /// A position in the leader's log.
+        /// The conflicting position in the leader's log.
         seen: units::Position,
     },
-    /// As [`node::Effect::RivalLeader`]: the member must stop.
+    /// Stop the member, because it is the sole voter but another leader exists. See
+    /// [`node::Effect::RivalLeader`].
     RivalLeader {
-        /// The other leader, or a learner that has its entries.
+        /// The other leader, or a learner that has received that leader's entries.
         leader: NodeId,
     },
-    /// As [`node::Effect::Outdated`]: the member must stop.
+    /// Stop the member, because it has lost entries that it acknowledged. See
+    /// [`node::Effect::Outdated`].
     Outdated {
         /// The leader that has received the acknowledgement.
         leader: NodeId,
@@ -79,29 +84,29 @@ pub enum Effect<'a> {
     Send {
         /// The peer.
         to: NodeId,
-        /// The frame's priority.
+        /// The frame's traffic class.
         lane: Lane,
-        /// The frame.
+        /// The encoded Raft message.
         frame: Bytes,
     },
     /// Send a snapshot to a peer, and then report [`node::Event::SnapshotSent`].
     SendSnapshot {
         /// The peer.
         to: NodeId,
-        /// The node's message that precedes the records.
+        /// The encoded Raft message that precedes the records.
         header: Bytes,
-        /// The records.
+        /// The snapshot's content.
         records: Snapshot,
     },
-    /// The engine and the log hold the received snapshot durably. Delete the received copy and the
-    /// note that it was being installed.
+    /// The received snapshot is durable in both the engine and the log. Delete the received copy,
+    /// and the record that its installation is in progress.
     SnapshotInstalled {
-        /// Where the snapshot ends.
+        /// The snapshot's last position and configuration.
         marker: &'a Marker,
     },
-    /// The answer to [`OrderWork::ReportStatus`](crate::OrderWork::ReportStatus).
+    /// The response to [`OrderWork::ReportStatus`](crate::OrderWork::ReportStatus).
     StatusReported {
-        /// The id of that work.
+        /// The ID given in that request.
         id: u64,
         /// The state of consensus.
         status: &'a consensus::Status,
@@ -110,10 +115,10 @@ pub enum Effect<'a> {
     TimersHandled(Time),
 }
 
-/// The node's answer to a request.
+/// The node's response to a request.
 #[derive(Debug)]
 pub enum NodeResponse {
-    /// A linearizable read can use the published state.
+    /// The linearizable read can be served from the published state.
     Readable,
     /// The node has rejected the request.
     Rejected(node::NodeRejection),

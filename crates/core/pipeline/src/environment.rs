@@ -1,4 +1,4 @@
-//! The interface between the pipeline and the program that runs it.
+//! The interface between the pipeline and its runtime: the real server (`host`) or the simulator.
 
 use machine::{Snapshot, StateMachine};
 use node::{Marker, SpoolTicket, Ticket};
@@ -19,64 +19,64 @@ pub trait Environment {
     /// The queue through which an owner receives work.
     type Queue<O: Owner>: OwnerQueue<O>;
 
-    /// The queue of the node's owner.
+    /// Returns the queue of the [`Orderer`], which owns the node.
     fn orderer(&self) -> &Self::Queue<Orderer<Self::Machine>>;
 
-    /// The queue of the log's owner.
+    /// Returns the queue of the [`LogWriter`], which owns the Raft log.
     fn log_writer(&self) -> &Self::Queue<LogWriter>;
 
-    /// The queue of the state machine's owner.
+    /// Returns the queue of the [`Applier`], which owns the state machine.
     fn applier(&self) -> &Self::Queue<Applier<Self::Machine>>;
 
-    /// The context in which the state machine runs.
+    /// Returns the context in which the state machine runs.
     fn machine_context(&self) -> &<Self::Machine as StateMachine>::Context;
 
-    /// The reason to stop after an error of the state machine.
+    /// Converts a state machine error into a stop reason.
     fn machine_failed(error: <Self::Machine as StateMachine>::Error) -> Self::StopReason;
 
-    /// The time by this member's clock.
+    /// Returns the current time on this member's clock.
     fn now(&self) -> Time;
 
-    /// Which work the orderer's thread may do inline.
+    /// Returns which work the orderer's thread may do inline.
     fn inline(&self) -> Inline;
 
-    /// The number of requests in flight from this member's own clients. Requests that peers forward
-    /// do not count, because a leader without clients handles them one by one. Reads that share a
-    /// ticket count once.
+    /// Returns the number of in-flight requests from this member's own clients. Requests forwarded
+    /// by peers do not count, because a leader without clients handles them one at a time. Reads
+    /// that share a ticket count once.
     fn requests_in_flight(&self) -> usize;
 
-    /// Whether a client of this member waits for new entries: for an answer, or as a watcher.
+    /// Returns whether any client of this member is waiting for new entries, either for a response
+    /// or as a watcher.
     fn has_waiting_clients(&self) -> bool {
         self.requests_in_flight() > 0
     }
 
-    /// Whether the state machine applies this entry in microseconds, in any state. In a
-    /// cluster with several voters, other entries are never applied inline, because the messages of
-    /// peers would wait for them.
+    /// Returns whether the state machine applies this entry within microseconds, regardless of its
+    /// state. In a cluster with several voters, only such entries are applied inline, because peer
+    /// messages wait in the meantime.
     fn is_quick_to_apply(&self, _entry: &Entry) -> bool {
         true
     }
 
-    /// Whether applying this entry can take seconds. Even the only voter does not apply it inline,
-    /// because its timers and the clients of that thread would wait.
+    /// Returns whether applying this entry can take seconds. Not even a sole voter applies such an
+    /// entry inline, because that would block its timers and the other clients of the thread.
     fn may_take_long(&self, _entry: &Entry) -> bool {
         false
     }
 
-    /// Carries out the effect. Must not block, because that would delay all other work of this
-    /// member.
+    /// Performs the effect. Must not block, because that would delay all other work of this member.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn perform(&self, effect: Effect<'_>) -> Result<(), Self::StopReason>;
 
-    /// Gives [`Answer::Readable`] to all these requests. An environment can wake their threads
-    /// once for all of them.
+    /// Responds to all these reads with [`NodeResponse::Readable`]. An environment can override
+    /// this to wake their threads once for the whole batch.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn release_reads(&self, tickets: &[Ticket]) -> Result<(), Self::StopReason> {
         for &ticket in tickets {
             self.perform(Effect::Respond { ticket, response: NodeResponse::Readable })?;
@@ -84,12 +84,12 @@ pub trait Environment {
         Ok(())
     }
 
-    /// Persists that a received snapshot is being installed, and returns its records. The state
-    /// machine installs them next, and the log later.
+    /// Durably records that a received snapshot is being installed, and returns its records. The
+    /// snapshot is then installed in the state machine first, and in the log afterwards.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn open_snapshot(
         &self,
         spool: SpoolTicket,
@@ -97,18 +97,18 @@ pub trait Environment {
     ) -> Result<Snapshot, Self::StopReason>;
 }
 
-/// Which work the orderer's thread may do inline, instead of waking the owner's thread. At low load
-/// this saves a context switch.
+/// Which work the orderer's thread may do inline, instead of waking the thread of the responsible
+/// stage. At low load, this saves a context switch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inline {
-    /// Applying entries.
+    /// Whether it may apply entries.
     pub apply: bool,
-    /// Writing the log, unless this member leads other voters: they must not wait for the leader's
-    /// disk.
+    /// Whether it may write the log. This is ignored while the member leads other voters, because
+    /// they must not wait for the leader's disk.
     pub keep: bool,
 }
 
 impl Inline {
-    /// All work is left to the owners' threads.
+    /// Nothing runs inline: each stage's work is left to its own thread.
     pub const NOTHING: Self = Self { apply: false, keep: false };
 }

@@ -1,4 +1,5 @@
-//! How a member works: it orders requests, writes the log, and applies committed entries.
+//! A member's write pipeline: it orders requests, writes the Raft log, and applies committed
+//! entries.
 //!
 //! ```text
 //!   events ──► Orderer (owns Node) ──┬─► LogWriter (owns RaftLog) ──┐
@@ -6,29 +7,30 @@
 //!                  └───────────────── reports ──────────────────────┘
 //! ```
 //!
-//! Each of the three machines has one owner and a [queue](WorkQueue) of work. The owners decide in
-//! which order the work is done. They request everything outside the crate from the
+//! Each of the three stages is an [`Owner`]: it has exclusive access to its component, and takes
+//! its work from a [queue](WorkQueue). Any thread may run an owner, but only one at a time. The
+//! owners decide in which order work is done, and request everything outside this crate from the
 //! [`Environment`], as an [`Effect`]. `host` implements the environment with threads, clocks and
 //! sockets, and `sim` with a seeded simulation, so the simulator runs the code that ships.
 //!
 //! The other deterministic crates return effects from `poll`. This crate calls its environment
-//! instead, because the owners run on different threads. Otherwise `host` and `sim` would
-//! each need their own copy of the loop that connects the owners.
+//! instead, because the owners run on different threads. Otherwise `host` and `sim` would each need
+//! their own copy of the loop that connects the owners.
 //!
 //! # Invariants
 //!
 //! - The node receives `Persisted` only after the log has synced the entries.
 //! - The node receives `Applied` only after the state machine has published the entries.
-//! - The engine holds a snapshot durably before the log discards the entries that the snapshot
-//!   replaces.
-//! - The node receives reports in the order in which the work was done, even if different threads
-//!   did it.
-//! - Only an urgent request overtakes other work for the state machine. It never overtakes a change
-//!   of leadership, the installation of a snapshot, or an entry that can change its answer.
+//! - A snapshot is durable in the engine before the log discards the entries that it replaces.
+//! - The node receives completion reports in the order in which the work was done, even if
+//!   different threads did it.
+//! - Only an urgent request overtakes other work for the state machine. It never overtakes a
+//!   leadership change, a snapshot installation, or an entry that can change its result.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Threads, clocks, sockets, and which state machine, log and consensus the member uses.
+//! This crate does not know about threads, clocks or sockets, or which state machine, log and
+//! consensus implementations the member uses.
 //!
 //! # Where to start
 //!

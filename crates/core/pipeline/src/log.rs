@@ -1,4 +1,4 @@
-//! The owner of the raft log.
+//! The pipeline stage that owns the Raft log, and writes it with group commit.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,20 +9,20 @@ use units::{Entry, HardState, Time, planted};
 
 use crate::queue::Owner;
 
-/// Writes the log. All waiting work goes into one write and one sync (group commit). More work can
-/// gather during the sync.
+/// Writes the Raft log. All queued work shares one write and one fsync (group commit), and more
+/// work accumulates during that fsync.
 pub struct LogWriter {
     log: Box<dyn RaftLog>,
     /// The newest write that is not synced yet.
     unsynced: Option<WriteTicket>,
-    /// Whether the node waits until `unsynced` is durable.
+    /// Whether the node is waiting for `unsynced` to become durable.
     is_sync_requested: bool,
 }
 
 /// Work for the log.
 #[derive(Debug)]
 pub enum LogWork {
-    /// As [`node::Effect::Append`].
+    /// Append entries and hard state, see [`node::Effect::Append`].
     Append {
         /// Identifies the write.
         ticket: WriteTicket,
@@ -33,41 +33,42 @@ pub enum LogWork {
         /// Whether the node waits for this write to be durable.
         sync: bool,
     },
-    /// The member stops: sync everything that was written.
+    /// Sync all writes, because the member is stopping.
     Finish,
-    /// The engine holds the snapshot durably. The log continues after the marker.
+    /// Reset the log to continue after a snapshot that is already durable in the engine.
     Install {
-        /// Where the snapshot ends.
+        /// The snapshot's last position and configuration.
         marker: Marker,
     },
-    /// As [`node::Effect::Trim`].
+    /// Discard the start of the log, see [`node::Effect::Trim`].
     Trim {
-        /// The log's new beginning.
+        /// The last position to discard, and the configuration at that position.
         marker: Marker,
     },
 }
 
 impl LogWork {
-    /// Whether the node does not need this soon, so that it can be written together with later
-    /// work.
+    /// Returns whether the node does not need this work soon, so that it can be deferred to a later
+    /// write.
     pub(crate) fn can_wait(&self) -> bool {
         matches!(self, Self::Append { entries, sync: false, .. } if entries.is_empty())
     }
 }
 
 impl LogWriter {
-    /// The owner of a log that was just opened.
+    /// Creates the writer for a newly opened log.
     #[must_use]
     pub fn new(log: Box<dyn RaftLog>) -> Self {
         Self { log, unsynced: None, is_sync_requested: false }
     }
 
-    /// Does the work without a final sync, and returns the events for the node in order. Call
+    /// Does the work without the final fsync, and returns the events for the node in order. Call
     /// [`sync`](Self::sync) afterwards.
     ///
     /// # Errors
     ///
-    /// A disk fault. Drop all events, because nothing is known to be durable. The member must stop.
+    /// Fails on a disk fault. No events are returned, because nothing is known to be durable, and
+    /// the member must stop.
     pub fn write(&mut self, work: impl IntoIterator<Item = LogWork>) -> Result<Vec<Event>, Fault> {
         let mut events = Vec::new();
         for one in work {
@@ -100,17 +101,17 @@ impl LogWriter {
         Ok(events)
     }
 
-    /// Whether the node waits for a sync.
+    /// Returns whether the node is waiting for an fsync.
     #[must_use]
     pub fn needs_sync(&self) -> bool {
         self.is_sync_requested
     }
 
-    /// Syncs the written entries if the node waits for them, and returns the event for the node.
+    /// Syncs the log if the node is waiting for that, and returns the event for the node.
     ///
     /// # Errors
     ///
-    /// A fault of the disk, as for [`write`](Self::write).
+    /// Fails on a disk fault, like [`write`](Self::write).
     pub fn sync(&mut self) -> Result<Option<Event>, Fault> {
         if !self.is_sync_requested {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! The owner of the node.
+//! The pipeline stage that owns the [`Node`]. It feeds events to the node, and routes the node's
+//! effects.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -17,18 +18,18 @@ use crate::{apply, log};
 
 /// Runs the node and distributes its effects to the log, the state machine and the environment.
 pub struct Orderer<M: StateMachine> {
-    /// Boxed, because each thread that takes this owner moves it.
+    /// Boxed, because the orderer is moved whenever a thread takes it from its queue.
     node: Box<Node>,
-    /// Work for the log and the state machine, gathered while the node is polled.
+    /// Work for the log and the state machine, collected while the node is polled.
     log_work: Vec<log::LogWork>,
     state_work: Vec<apply::StateWork<M::Request>>,
-    /// Reads that are done, gathered in the same way.
+    /// Reads that can be served, collected in the same way.
     ready_reads: Vec<Ticket>,
     batcher: ApplyBatcher,
-    /// Snapshots that are ready but not sent yet. The node limits their number.
+    /// Snapshots that were taken for peers but not sent yet. The node limits their number.
     snapshots: BTreeMap<NodeId, Snapshot>,
-    /// While a repair needs the log: the newest index that the engine has reported as durable. The
-    /// node does not learn it, and so does not trim the log.
+    /// Set while a repair needs the log to stay untrimmed. Holds the engine's latest durable index,
+    /// which is withheld from the node so that it does not trim.
     withheld_durable: Option<Index>,
 }
 
@@ -38,24 +39,24 @@ pub enum OrderWork {
     Event(Event),
     /// Do not trim the log until [`ReleaseLog`](Self::ReleaseLog).
     HoldLog,
-    /// The engine holds a snapshot durably. The log must install it next.
+    /// A received snapshot is durable in the engine. The log must be reset to it next.
     SnapshotInEngine {
-        /// Where the snapshot ends.
+        /// The snapshot's last position and configuration.
         marker: Marker,
     },
     /// The result of an [`Effect::Journal`].
     Journal(JournalEvent),
     /// The log may be trimmed again.
     ReleaseLog,
-    /// Report the state of consensus with this id, as [`Effect::StatusReported`].
+    /// Report the status of consensus as [`Effect::StatusReported`], with this request ID.
     ReportStatus(u64),
     /// A snapshot for a peer is ready.
     SnapshotTaken {
         /// The peer.
         to: NodeId,
-        /// Where the snapshot ends.
+        /// The snapshot's last position and configuration.
         marker: Marker,
-        /// Its records.
+        /// The snapshot's content.
         records: Snapshot,
     },
     /// A request for the node's status.
@@ -66,7 +67,7 @@ pub enum OrderWork {
 }
 
 impl<M: StateMachine> Orderer<M> {
-    /// The owner of a newly created node.
+    /// Creates the orderer for a newly created node.
     #[must_use]
     pub fn new(node: Node) -> Self {
         let (log_work, state_work) = (Vec::new(), Vec::new());
@@ -81,22 +82,21 @@ impl<M: StateMachine> Orderer<M> {
         }
     }
 
-    /// Lets a follower apply entries in larger groups, once they have flowed for this time without
-    /// a client that [waits](Environment::has_waiting_clients) for them.
+    /// Lets a follower apply entries in larger batches, once entries have been arriving for this
+    /// long with no client [waiting](Environment::has_waiting_clients) for them.
     #[must_use]
     pub fn batch_applies_after(self, after: Duration) -> Self {
         Self { batcher: ApplyBatcher::new(Some(after)), ..self }
     }
 
-    /// The node.
+    /// Returns the node.
     #[must_use]
     pub fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Does the work and everything that follows from it. Work for the log and the state machine
-    /// runs here if `inline` allows it and their owners are idle. Otherwise it goes to their
-    /// queues.
+    /// Does the work, and all work that results from it. Log writes and applies run on this thread
+    /// if `inline` allows it and their stages are idle. Otherwise they are queued for those stages.
     pub(crate) fn run<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
@@ -106,7 +106,7 @@ impl<M: StateMachine> Orderer<M> {
         for one in work {
             self.process(environment, one)?;
         }
-        // Timers come after messages, so that a heartbeat in the queue prevents an election.
+        // Handle timers after messages, so that a queued heartbeat prevents a needless election.
         let now = environment.now();
         self.node.handle_timeout(now);
         environment.perform(Effect::TimersHandled(now))?;
@@ -114,7 +114,8 @@ impl<M: StateMachine> Orderer<M> {
             while let Some(effect) = self.node.poll() {
                 self.dispatch(environment, effect)?;
             }
-            // The journal stores the next batch while the state machine applies the last one.
+            // Start journal calls before applying, so that the journal (an external log) stores the
+            // next batch while the state machine applies the previous one.
             while let Some(effect) = self.node.poll_journal() {
                 environment.perform(Effect::Journal(effect))?;
             }
@@ -221,8 +222,8 @@ impl<M: StateMachine> Orderer<M> {
                 Effect::LeaderReady { term }
             }
             NodeEffect::Leadership(leadership) => {
-                // A new leader's state machine waits for `LeaderReady`, because it must first apply
-                // the entries of earlier terms.
+                // A new leader's state machine is notified only at `LeaderReady`, because it must
+                // first apply the entries of earlier terms.
                 if leadership.role != Role::Leader {
                     self.state_work.push(apply::StateWork::StopLeading);
                 }
@@ -256,18 +257,19 @@ impl<M: StateMachine> Orderer<M> {
         environment.perform(external)
     }
 
-    /// Writes the log inline if `inline` allows it and the log's owner is idle. Otherwise adds the
-    /// work to the owner's queue. Returns whether the node received events.
+    /// Writes the log inline if `inline` allows it and the log writer is idle. Otherwise queues the
+    /// work for the log writer. Returns whether the node received new events.
     fn write_log<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,
         inline: Inline,
     ) -> Result<bool, E::StopReason> {
-        // A thread is not woken for work that can wait for the next write.
+        // Do not wake a thread for work that can be deferred to the next write.
         if !self.log_work.iter().any(|work| inline.keep || !work.can_wait()) {
             return Ok(false);
         }
-        // If followers wait for this leader's messages, its disk must not delay them.
+        // A leader with followers never writes inline, because its fsync would delay their
+        // messages.
         let leads_others =
             self.node.leadership().role == Role::Leader && self.node.conf_state().voters.len() > 1;
         let writer = if inline.keep && !leads_others {
@@ -281,8 +283,8 @@ impl<M: StateMachine> Orderer<M> {
         };
         let mut events = writer.write(self.log_work.drain(..))?;
         events.extend(writer.sync()?);
-        // Another thread may take the writer from here on. Its reports wait in this owner's queue,
-        // so they cannot overtake these events.
+        // Another thread may take the writer from here on. Its reports go through the orderer's
+        // queue, so they cannot overtake these events.
         environment.log_writer().put_back(writer);
         let has_events = !events.is_empty();
         for event in events {
@@ -291,7 +293,8 @@ impl<M: StateMachine> Orderer<M> {
         Ok(has_events)
     }
 
-    /// Whether this member follows, and all work for the state machine consists of short commands.
+    /// Returns whether this member is a follower, and the pending work for the state machine is
+    /// only a small batch of commands.
     fn can_delay_apply(&self) -> bool {
         let is_commands_only = |work: &apply::StateWork<M::Request>| match work {
             apply::StateWork::Entries(entries) => {
@@ -304,7 +307,8 @@ impl<M: StateMachine> Orderer<M> {
             && apply::StateWork::can_run_inline(&self.state_work)
     }
 
-    /// Whether the node can wait until all work for the state machine is done.
+    /// Returns whether the pending work for the state machine is quick enough to block the node
+    /// for.
     fn may_apply_inline<E: Environment<Machine = M>>(&self, environment: &E) -> bool {
         let is_alone = self.node.conf_state().voters.len() <= 1;
         let is_quick = |work: &apply::StateWork<M::Request>| match work {
@@ -319,7 +323,8 @@ impl<M: StateMachine> Orderer<M> {
         apply::StateWork::can_run_inline(&self.state_work) && self.state_work.iter().all(is_quick)
     }
 
-    /// Applies entries inline, or adds the work to the queue, as `write_log` does for the log.
+    /// Applies entries inline or queues the work, like `write_log`. A follower may also delay the
+    /// work, to batch it. Returns whether the node received new events.
     fn apply<E: Environment<Machine = M>>(
         &mut self,
         environment: &E,

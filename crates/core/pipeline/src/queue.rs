@@ -1,4 +1,8 @@
-//! Work that waits for the owner of a machine.
+//! Work queues for the pipeline's stages.
+//!
+//! A stage's state is a value, its [`Owner`], which is stored in the queue while the stage is idle.
+//! A thread takes the owner out to run it, and puts it back afterwards. So the stage needs no lock
+//! while it runs, and another thread can run an idle stage inline instead of waking its thread.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -6,42 +10,43 @@ use core::mem;
 
 use units::{Time, planted};
 
-/// The owner of a machine. At most one thread at a time holds it.
+/// A pipeline stage, with exclusive access to the node, the log or the state machine. At most one
+/// thread holds it at a time.
 pub trait Owner {
-    /// A piece of work for this owner.
+    /// A work item for this owner.
     type Work;
 
-    /// When the owner must run even if its queue is empty.
+    /// Returns when the owner must run even if its queue is empty.
     fn deadline(&self) -> Option<Time>;
 }
 
-/// An owner and its queue, as the other owners use them.
+/// A shared handle to an owner and its queue, as used by the other owners.
 pub trait OwnerQueue<O: Owner> {
-    /// Adds work. There is no limit here, because each piece follows from work that was limited
-    /// before.
+    /// Adds work. This never applies backpressure, because each item results from a request that
+    /// has already passed a limit.
     fn push_all(&self, work: &mut Vec<O::Work>);
 
-    /// Whether work waits.
+    /// Returns whether any work is queued.
     fn has_work(&self) -> bool;
 
-    /// Shows all waiting work to `select` in its order, and takes the work that it selects. Only
-    /// the thread that holds the owner may call this. By default, all work keeps its place.
+    /// Calls `select` on each queued item in order, and removes and returns the selected ones. Only
+    /// the thread that holds the owner may call this. The default implementation removes nothing.
     fn take_selected(&self, _select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
         Vec::new()
     }
 
-    /// Takes the owner if it is here and its queue is empty. [`put_back`](Self::put_back) returns
-    /// it.
+    /// Takes the owner, if no thread holds it and its queue is empty. Return it with
+    /// [`put_back`](Self::put_back).
     fn take_idle(&self) -> Option<O>;
 
-    /// Returns the owner.
+    /// Returns an owner that was taken to its queue.
     fn put_back(&self, owner: O);
 
-    /// Takes the owner if it is idle and the queue `reports`, to which it reports, is empty. An
-    /// owner reports before it is put back. So if `reports` is still empty after the owner was
-    /// taken, its next report cannot overtake an earlier one.
+    /// Takes the owner if it is idle and `reports`, the queue to which it reports, is empty. An
+    /// owner always reports before it is put back. So if `reports` is still empty after the owner
+    /// was taken, its next report cannot overtake an earlier one.
     fn take_idle_after<R: Owner>(&self, reports: &impl OwnerQueue<R>) -> Option<O> {
-        // This check is redundant, but cheaper than taking the owner when there is much to do.
+        // This first check is only an optimization: under load, it avoids taking the owner.
         if reports.has_work() {
             return None;
         }
@@ -54,19 +59,18 @@ pub trait OwnerQueue<O: Owner> {
     }
 }
 
-/// An owner and the work that waits for it. This type decides what may happen next. The program
-/// that uses it blocks and wakes the threads.
+/// An owner and its queued work. This type only decides what happens next; its user provides the
+/// locking, and blocks and wakes the threads.
 ///
 /// Invariants:
-/// - A thread that takes the owner holds it alone until it puts the owner back.
-/// - Work is taken in the order in which it was added, unless its owner
-///   [selects](Self::take_selected) it earlier.
+/// - A thread that takes the owner has exclusive access until it puts the owner back.
+/// - Work is taken in FIFO order, unless the owner [selects](Self::take_selected) it earlier.
 #[derive(Debug)]
 pub struct WorkQueue<O: Owner> {
     owner: Option<O>,
     work: VecDeque<O::Work>,
     is_closed: bool,
-    /// Whether the member is broken, so that an owner that was taken will not be used again.
+    /// Whether the member has failed, in which case a taken owner is never used again.
     is_aborted: bool,
 }
 
@@ -75,49 +79,49 @@ pub struct WorkQueue<O: Owner> {
 pub enum RejectedWork<W> {
     /// The queue is closed.
     Closed(W),
-    /// Too much work waits already.
+    /// The queue is full.
     Full(W),
 }
 
 /// What the owner's thread does next.
 #[derive(Debug)]
 pub enum NextAction<O> {
-    /// Run: the thread has the owner, and all the work that waited.
+    /// Run the owner. The thread now holds it, along with all queued work.
     Run(O),
-    /// End the thread. Drop the owner, if there is one, without holding a lock, because that may
-    /// take time.
+    /// Exit the thread. Drop the owner, if there is one, outside any lock, because that may be
+    /// slow.
     Exit(Option<O>),
-    /// Wait for work, at most until this time.
+    /// Wait for work, or until this deadline.
     Wait(Option<Time>),
 }
 
 impl<O: Owner> WorkQueue<O> {
-    /// An empty queue with its owner.
+    /// Creates an empty queue with its owner.
     pub fn new(owner: O) -> Self {
         Self { owner: Some(owner), work: VecDeque::new(), is_closed: false, is_aborted: false }
     }
 
-    /// The owner, unless a thread has taken it.
+    /// Returns the owner, unless a thread has taken it.
     pub fn owner(&self) -> Option<&O> {
         self.owner.as_ref()
     }
 
-    /// The work that waits.
+    /// Returns the queued work.
     pub fn work(&self) -> impl Iterator<Item = &O::Work> {
         self.work.iter()
     }
 
-    /// Whether no more work is accepted.
+    /// Returns whether the queue rejects new work.
     pub fn is_closed(&self) -> bool {
         self.is_closed
     }
 
-    /// Whether [`abort`](Self::abort) was called.
+    /// Returns whether [`abort`](Self::abort) was called.
     pub fn is_aborted(&self) -> bool {
         self.is_aborted
     }
 
-    /// Whether work waits.
+    /// Returns whether any work is queued.
     pub fn has_work(&self) -> bool {
         !self.work.is_empty()
     }
@@ -129,7 +133,7 @@ impl<O: Owner> WorkQueue<O> {
         }
     }
 
-    /// Adds work unless `waiting_max` pieces or more are waiting.
+    /// Adds work, unless the queue is closed or already has `waiting_max` items.
     ///
     /// # Errors
     ///
@@ -149,23 +153,23 @@ impl<O: Owner> WorkQueue<O> {
         Ok(())
     }
 
-    /// As [`OwnerQueue::take_selected`].
+    /// See [`OwnerQueue::take_selected`].
     pub fn take_selected(&mut self, select: &mut dyn FnMut(&O::Work) -> bool) -> Vec<O::Work> {
         take_selected(&mut self.work, select)
     }
 
-    /// As [`OwnerQueue::take_idle`].
+    /// See [`OwnerQueue::take_idle`].
     pub fn take_idle(&mut self) -> Option<O> {
         let has_work = self.has_work() && !planted!(WorkOvertaken);
         if self.is_closed || has_work { None } else { self.owner.take() }
     }
 
-    /// Puts the owner back. If [`abort`](Self::abort) was called in the meantime, this returns the
-    /// owner, and the caller drops it.
+    /// Puts the owner back. If [`abort`](Self::abort) was called in the meantime, returns the owner
+    /// instead, for the caller to drop.
     ///
     /// # Panics
     ///
-    /// If the owner was not taken.
+    /// Panics if the owner was not taken.
     pub fn put_back(&mut self, owner: O) -> Option<O> {
         assert!(self.owner.is_none(), "an owner was put back into a queue that already has one");
         if self.is_aborted {
@@ -175,12 +179,12 @@ impl<O: Owner> WorkQueue<O> {
         None
     }
 
-    /// Decides what the owner's thread does next. For [`NextAction::Run`], moves all waiting work to
-    /// `work`.
+    /// Decides what the owner's thread does next. For [`NextAction::Run`], moves all queued work
+    /// into `work`.
     ///
     /// # Panics
     ///
-    /// If `work` is not empty.
+    /// Panics if `work` is not empty.
     pub fn next(&mut self, now: Time, work: &mut VecDeque<O::Work>) -> NextAction<O> {
         assert!(work.is_empty(), "the thread must finish its work before it takes more");
         let Some(owner) = self.owner.take() else {
@@ -201,12 +205,12 @@ impl<O: Owner> WorkQueue<O> {
         NextAction::Wait(deadline)
     }
 
-    /// Rejects further work. Work that is already waiting is still done.
+    /// Rejects further work. Work that is already queued is still done.
     pub fn close(&mut self) {
         self.is_closed = true;
     }
 
-    /// Closes the queue and drops the waiting work, because an owner has failed and the member must
+    /// Closes the queue and drops the queued work, because a stage has failed and the member must
     /// stop.
     pub fn abort(&mut self) {
         (self.is_closed, self.is_aborted) = (true, true);
@@ -214,7 +218,8 @@ impl<O: Owner> WorkQueue<O> {
     }
 }
 
-/// Removes the work that `select` selects. Both parts keep their order.
+/// Removes and returns the items that `select` selects. Both the removed and the remaining items
+/// keep their order.
 pub(crate) fn take_selected<W>(
     work: &mut VecDeque<W>,
     select: &mut dyn FnMut(&W) -> bool,

@@ -1,13 +1,14 @@
-//! The entry points of the owners' threads, and when another thread does their work inline.
+//! The entry points for the threads of the three pipeline stages (orderer, log writer and applier),
+//! and the rules for running a stage inline on another thread.
 //!
-//! A single request needs the node, the log and the state machine, on several members, and waking a
-//! thread takes longer than the work itself. So a thread that has work for an idle owner does it
-//! inline. With many requests in flight this is slower, because queued work is done in batches.
-//! Then all work is left to the owners' threads.
+//! A single request passes through the node, the log and the state machine on several members, and
+//! waking a thread takes longer than each of these steps. So a thread that has work for an idle
+//! stage does that work inline. With many requests in flight, queueing is faster because it batches
+//! the work, so all work is then left to the stages' own threads.
 //!
-//! Work that waits for a disk is not done on the thread of a socket. That would save one more
-//! switch, but took 60 threads and twice the memory in a trial. If the thread of peers synced or
-//! applied, a stalled disk would also end all connections to peers.
+//! Work that waits for a disk never runs on a thread that serves sockets. That would save one more
+//! context switch, but needed 60 threads and twice the memory in an experiment. And if the thread
+//! for peer connections synced or applied entries, a stalled disk would break all peer connections.
 
 use alloc::vec::Vec;
 
@@ -20,32 +21,32 @@ use crate::log::{LogWork, LogWriter};
 use crate::order::{OrderWork, Orderer};
 use crate::queue::OwnerQueue;
 
-/// Ordering runs inline while at most this many requests are in flight.
+/// The orderer runs inline only while at most this many requests are in flight.
 const INLINE_REQUESTS_MAX: usize = 4;
 
-/// Gives work to the node from a thread that serves sockets. That thread must not wait for a disk,
-/// so the log and the state machine are left to their own threads. Returns the work if the caller
-/// must add it to the orderer's queue.
+/// Submits work to the node from a thread that serves sockets. That thread must not wait for a
+/// disk, so log writes and applies are left to their own threads. If the orderer cannot run inline,
+/// returns the work, which the caller must then add to the orderer's queue.
 ///
 /// # Errors
 ///
-/// When the member must stop.
+/// Returns an error if the member must stop.
 pub fn submit<E: Environment>(
     environment: &E,
     work: OrderWork,
 ) -> Result<Option<OrderWork>, E::StopReason> {
     let Some(mut orderer) = idle_orderer(environment) else { return Ok(Some(work)) };
-    // After an error, the owner is not put back, because the member must stop.
+    // After an error, the orderer is not put back, because the member must stop.
     orderer.run(environment, [work], Inline::NOTHING)?;
     environment.orderer().put_back(orderer);
     Ok(None)
 }
 
-/// Runs on the orderer's thread. Does the queued work, and handles timers.
+/// Does the orderer's queued work, and handles timers. Runs on the orderer's thread.
 ///
 /// # Errors
 ///
-/// When the member must stop.
+/// Returns an error if the member must stop.
 pub fn run_orderer<E: Environment>(
     environment: &E,
     orderer: &mut Orderer<E::Machine>,
@@ -54,11 +55,11 @@ pub fn run_orderer<E: Environment>(
     orderer.run(environment, work, environment.inline())
 }
 
-/// Runs on the log's thread. Writes and syncs the queued work.
+/// Writes and syncs the log writer's queued work. Runs on the log's thread.
 ///
 /// # Errors
 ///
-/// When the member must stop.
+/// Returns an error if the member must stop.
 pub fn run_log_writer<E: Environment>(
     environment: &E,
     writer: &mut LogWriter,
@@ -69,26 +70,27 @@ pub fn run_log_writer<E: Environment>(
     report_written(environment, events)
 }
 
-/// Reports finished writes to the node. Call this before putting back the log's owner, so that a
+/// Reports completed writes to the node. Call this before putting the log writer back, so that a
 /// later report cannot overtake this one.
 ///
 /// # Errors
 ///
-/// When the member must stop.
+/// Returns an error if the member must stop.
 pub fn report_written<E: Environment>(
     environment: &E,
     events: Vec<Event>,
 ) -> Result<(), E::StopReason> {
-    // This thread still holds the log's owner, so nothing can be written inline.
+    // This thread still holds the log writer, so nothing can be written inline.
     let inline = Inline { keep: false, ..environment.inline() };
     report(environment, events.into_iter().map(OrderWork::Event).collect(), inline)
 }
 
-/// Runs on the journal's thread. Reports the result of a call to the node.
+/// Reports the result of a call to the journal (the log in an external database) to the node. Runs
+/// on the journal's thread.
 ///
 /// # Errors
 ///
-/// When the member must stop.
+/// Returns an error if the member must stop.
 pub fn report_journal<E: Environment>(
     environment: &E,
     event: JournalEvent,
@@ -96,12 +98,12 @@ pub fn report_journal<E: Environment>(
     report(environment, Vec::from([OrderWork::Journal(event)]), environment.inline())
 }
 
-/// Runs on the state machine's thread. Does the queued work, and then one step of the background
-/// work.
+/// Does the applier's queued work, and then one step of the state machine's background work. Runs
+/// on the state machine's thread.
 ///
 /// # Errors
 ///
-/// When the member must stop.
+/// Returns an error if the member must stop.
 pub fn run_applier<E: Environment>(
     environment: &E,
     applier: &mut Applier<E::Machine>,
@@ -113,7 +115,8 @@ pub fn run_applier<E: Environment>(
     applier.run_background_step(environment)
 }
 
-/// Reports to the node for another owner. That owner must not be put back before this.
+/// Delivers another stage's reports to the node, inline if possible. That stage must not be put
+/// back until this returns.
 fn report<E: Environment>(
     environment: &E,
     mut reports: Vec<OrderWork>,
@@ -131,7 +134,7 @@ fn report<E: Environment>(
     Ok(())
 }
 
-/// Takes the node's owner if it is idle and few enough requests are in flight to run inline.
+/// Takes the orderer, if it is idle and few enough requests are in flight to run it inline.
 fn idle_orderer<E: Environment>(environment: &E) -> Option<Orderer<E::Machine>> {
     let is_low_load = environment.requests_in_flight() <= INLINE_REQUESTS_MAX;
     is_low_load.then(|| environment.orderer().take_idle()).flatten()

@@ -1,4 +1,5 @@
-//! Prepares the log when a member starts: for a new cluster, for its engine, or for a copy.
+//! Prepares the Raft log at startup: bootstraps a new cluster, reconciles the log with the storage
+//! engine, or resets it after a repair has replaced the engine with a copy from a peer.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,12 +9,12 @@ use node::Marker;
 use raftlog::{Fault, Opened, TermRun};
 use units::{Entry, HardState, Index, Position, Term};
 
-/// Writes the first entries of a new cluster into the log, and commits them. They have term 1, and
-/// are the same on every founding member. The log must be empty, or hold only the first of them.
+/// Writes the initial entries of a new cluster to the log, and commits them. They have term 1, and
+/// are the same on every bootstrap member. The log must be empty, or hold a prefix of them.
 ///
 /// # Errors
 ///
-/// A fault of the log.
+/// Fails if the log cannot be written.
 pub fn bootstrap(opened: &mut Opened, entries: &[Entry]) -> Result<(), Fault> {
     let Some(last) = entries.last() else { return Ok(()) };
     let hard_state = HardState { term: Term(1), vote: None, commit: last.index };
@@ -28,18 +29,18 @@ pub fn bootstrap(opened: &mut Opened, entries: &[Entry]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Makes the log match the engine. Returns the state from which consensus starts, or the reason why
-/// the log and the engine do not match.
+/// Makes the log consistent with the engine. Returns the state from which consensus starts, or the
+/// reason why the two do not match.
 ///
-/// The engine applies only entries that the log holds durably, and the log is trimmed only up to
-/// the engine's durable state. So the engine is ahead of the log only after a crash during the
-/// installation of a snapshot: the engine had installed it, the log had not. `installing` is the
-/// index of that snapshot, persisted before the installation began. In that case, this function
-/// installs the snapshot's marker in the log.
+/// The engine applies only entries that are durable in the log, and the log is trimmed only up to
+/// the engine's durable state. So the engine can be ahead of the log only after a crash during a
+/// snapshot installation, between the engine's step and the log's. `installing` is the index of
+/// that snapshot, which was persisted before the installation began. In that case, this function
+/// completes the installation in the log.
 ///
 /// # Errors
 ///
-/// A fault of the log.
+/// Fails if the log cannot be written.
 pub fn reconcile(
     opened: &mut Opened,
     engine: &Marker,
@@ -50,7 +51,7 @@ pub fn reconcile(
         result => return Ok(result),
     }
     opened.log.install(engine)?;
-    // The other fields describe the log as it was before `install`, so they must follow.
+    // The other fields still describe the log before `install`, so update them.
     opened.hard_state = HardState { commit: engine.position.index, ..opened.hard_state };
     opened.runs.clear();
     opened.last = engine.position;
@@ -58,8 +59,9 @@ pub fn reconcile(
     Ok(Start::of(opened, engine))
 }
 
-/// The evidence that a copy belongs to another history than this log, if it cannot contain the
-/// log's committed entries. The copy must have been taken after the log was last written.
+/// Checks whether a peer's copy of the state can contain this log's committed entries. If it
+/// cannot, the copy belongs to another history, and this returns a description of the conflict. The
+/// copy must have been taken after the log was last written.
 #[must_use]
 pub fn find_history_conflict(log: &Opened, copy: &Marker) -> Option<String> {
     let commit = log.hard_state.commit;
@@ -74,20 +76,22 @@ pub fn find_history_conflict(log: &Opened, copy: &Marker) -> Option<String> {
     })
 }
 
-/// Makes the log continue after a copy at this position, as after a snapshot from the leader. The
-/// copy must have been taken after the log was last written.
+/// Resets the log to continue after a peer's copy of the state, as it would after a snapshot from
+/// the leader. The copy must have been taken after the log was last written.
 ///
 /// # Errors
 ///
-/// A fault of the log.
+/// Fails if the log cannot be written.
 pub fn reset_log_to_copy(opened: &mut Opened, copy: &Marker) -> Result<(), Fault> {
     let HardState { term, commit, .. } = opened.hard_state;
     let position = copy.position;
-    // A member's term is never below that of its last entry. It has not voted in a later term.
+    // A member's term must not be below that of its last entry. The vote is cleared, because the
+    // member has not voted in the new term.
     if term < position.term {
         opened.log.append(&[], Some(HardState { term: position.term, vote: None, commit }))?;
         opened.log.sync()?;
     }
-    // Each entry of this log is either in the copy, or can never be committed.
+    // Discarding the log is safe: each of its entries is either in the copy, or can never be
+    // committed.
     opened.log.install(copy)
 }

@@ -18,7 +18,7 @@ fn writer(disk: &Disk) -> LogWriter {
     LogWriter::new(open(disk).log)
 }
 
-/// Does the same as the log's thread.
+/// Writes and syncs, as the log's thread does.
 fn write_and_sync(
     writer: &mut LogWriter,
     work: impl IntoIterator<Item = LogWork>,
