@@ -10,21 +10,21 @@ use crate::leading::RoleState;
 use crate::quorum::{self, VoteResult};
 use crate::raft::Raft;
 
-/// The votes of a campaign or of its pre-votes.
+/// The votes or pre-votes received in one campaign.
 #[derive(Clone, Debug)]
 pub(crate) struct VoteTally {
     votes: BTreeMap<NodeId, bool>,
-    /// The write that makes this member's vote for itself durable. The vote does not count before
-    /// that.
+    /// The write that makes this member's vote for itself durable. The vote counts only after that
+    /// write.
     own_vote_write: Option<WriteTicket>,
 }
 
 impl Raft {
-    /// Handles an election timeout: campaigns if this member may, after asking for pre-votes if
-    /// configured.
+    /// Handles an election timeout: campaigns if this member is eligible, starting with pre-votes
+    /// if they are enabled.
     pub(crate) fn campaign_at_timeout(&mut self) {
-        // The timer restarts even if this member may not campaign. Otherwise the deadline would
-        // stay in the past, and the owner would call again at once.
+        // Restart the timer even if this member may not campaign. Otherwise the deadline would stay
+        // in the past, and the caller would spin.
         self.randomize_election_timeout();
         if !self.may_campaign() {
             return;
@@ -48,10 +48,11 @@ impl Raft {
         true
     }
 
-    /// Asks for pre-votes without restarting the election timer, so that an attempt without answers
-    /// does not delay the ordinary election. A candidate gives up its current campaign.
+    /// Requests pre-votes without restarting the election timer, so that an attempt that gets no
+    /// responses does not delay the normal election. A candidate abandons its current campaign.
     pub(crate) fn campaign_before_timeout(&mut self) {
-        // This excludes a leader, because it ignores candidates if `check_quorum` is set.
+        // This also excludes a leader, because with `check_quorum` a leader always ignores
+        // candidates.
         if may_campaign_early(&self.config) && !self.ignores_candidates() && self.may_campaign() {
             self.request_pre_votes();
         }
@@ -66,9 +67,9 @@ impl Raft {
         }
     }
 
-    /// Whether this member may campaign. It must know its voters, so it may not campaign if it is
-    /// no voter itself, if it installs a snapshot, or if a committed configuration change is not
-    /// applied yet.
+    /// Returns whether this member may campaign. It must be a voter, and must know the current
+    /// voters. It does not know them while it installs a snapshot, or while a committed
+    /// configuration change is unapplied.
     fn may_campaign(&self) -> bool {
         let applied = self.applying.applied();
         quorum::is_voter(&self.conf, self.config.id)
@@ -81,7 +82,7 @@ impl Raft {
     fn request_pre_votes(&mut self) {
         let me = self.config.id;
         self.leader = None;
-        // A pre-vote promises nothing, so this member's own one counts before any write.
+        // A pre-vote is not a promise, so this member's own counts without a write.
         self.role = RoleState::PreCandidate(VoteTally {
             votes: BTreeMap::from([(me, true)]),
             own_vote_write: None,
@@ -92,13 +93,13 @@ impl Raft {
             let body = Body::PreVote { last, transfer: false, committed };
             self.outbox.send(voter, Some(term), body);
         }
-        // If this member is the only voter, no answer will arrive.
+        // A sole voter gets no responses, so check the result now.
         self.check_vote_result();
     }
 
-    /// Starts a new term and asks for votes. The requests are sent once term, vote and log are
-    /// durable. Otherwise a member could crash and ask for votes twice in one term, with two
-    /// different logs.
+    /// Starts a new term and requests votes. The requests are sent only once the term, the vote and
+    /// the log are durable. Otherwise a member could crash, and then campaign again in the same
+    /// term with a different log.
     fn campaign(&mut self, transfer: bool) {
         let me = self.config.id;
         let state = self.state;
@@ -131,8 +132,8 @@ impl Raft {
         self.randomize_election_timeout();
     }
 
-    /// Handles a message from the leader of this term. Returns false if `leader` cannot be that
-    /// leader.
+    /// Handles a message from the leader of the current term, and resets the election timer.
+    /// Returns false if `leader` cannot be that leader.
     pub(crate) fn accept_leader(&mut self, leader: NodeId) -> bool {
         match (&self.role, self.leader) {
             (RoleState::Follower, Some(known)) if known == leader => {}
@@ -146,19 +147,20 @@ impl Raft {
         true
     }
 
-    /// Whether this member ignores candidates (§4.2.3), because it leads or because its leader is
-    /// alive.
+    /// Returns whether this member ignores candidates (§4.2.3), because it is the leader or has
+    /// recently heard from one.
     pub(crate) fn ignores_candidates(&self) -> bool {
         let has_leader = self.role.is_leader() || self.now < self.timer.ignore_candidates_until;
         self.config.check_quorum && has_leader
     }
 
     pub(crate) fn receive_pre_vote(&mut self, from: NodeId, term: Term, last: Position) {
-        // A vote binds this member only in its own term, so it does not rule out a later campaign.
+        // A vote is binding only in its own term, so it does not rule out a pre-vote for a later
+        // term.
         let is_free = term > self.state.term || self.may_vote_for(from);
         let granted = is_free && (last >= self.log.last() || planted!(ShortLogElected));
         // A granted pre-vote carries the term of the future campaign. A rejection carries this
-        // member's term, so that the candidate learns it.
+        // member's term, so that the candidate can catch up.
         let (response_term, committed) = if granted {
             (term, Position::default())
         } else {
@@ -167,9 +169,9 @@ impl Raft {
         self.outbox.send(from, Some(response_term), Body::PreVoteAnswer { granted, committed });
     }
 
-    /// Votes for one candidate in a term, and only if its log contains every entry that may be
-    /// committed (§3.6.1). Learners vote too, because they may have become voters without knowing
-    /// it.
+    /// Handles a vote request. A member votes for at most one candidate per term, and only if the
+    /// candidate's log contains every entry that may be committed (§3.6.1). Learners vote too,
+    /// because they may have been promoted without knowing it.
     pub(crate) fn receive_vote(&mut self, from: NodeId, last: Position) {
         let term = self.state.term;
         let is_behind = last < self.log.last() && !planted!(ShortLogElected);
@@ -178,35 +180,35 @@ impl Raft {
             return self.outbox.send(from, Some(term), body);
         }
         self.state.vote = Some(from);
-        // The candidate gets time to win before this member campaigns (§3.4).
+        // Give the candidate time to win before this member campaigns (§3.4).
         self.reset_election_timer();
         let body = Body::VoteAnswer { granted: true, committed: Position::default() };
         self.outbox.send_after(self.barrier(), from, term, body);
     }
 
     fn may_vote_for(&self, candidate: NodeId) -> bool {
-        // A member can know the leader of a term in which it has not voted. Such a term needs no
-        // other candidate.
+        // A member may know the leader of a term in which it has not voted. That term is already
+        // decided, so no other candidate gets a vote.
         let is_free = self.state.vote.map_or(self.leader.is_none(), |voted| voted == candidate);
         is_free || planted!(DoubleVote)
     }
 
-    /// The last entry that this member knows to be committed, or entry 0 if it does not know that
-    /// entry's term.
+    /// Returns the position of the last entry that this member knows to be committed, or position 0
+    /// if that entry's term is unknown.
     pub(crate) fn committed_position(&self) -> Position {
         let index = self.safe_commit();
         self.log.term(index).map_or(Position::default(), |term| Position { term, index })
     }
 
-    /// Handles the committed position in a vote request or in a rejection.
+    /// Advances the commit index to the committed position in a vote request or a vote rejection.
     ///
-    /// Without it, elections among two voters could fail for ever after a crash:
+    /// Without this, a cluster of two voters could be unable to elect a leader after a crash:
     ///
     /// - One of two voters was removed, and only the removed one knows it. Its log is longer, so it
-    ///   rejects the other one's requests. The other one does not know that its own vote is enough.
-    /// - The only voter added a second one and then lost the end of its log in a crash. The second
-    ///   one's log is longer, so it rejects the first one's requests. It does not campaign, because
-    ///   it does not know that it is a voter.
+    ///   rejects the other's vote requests. The other does not know that its own vote is enough.
+    /// - The sole voter added a second one, and then lost the end of its log in a crash. The second
+    ///   voter's log is longer, so it rejects the first one's vote requests. It does not campaign
+    ///   itself, because it does not know that it is a voter.
     ///
     /// A candidate that learns of a committed configuration change ends its campaign, because its
     /// voters are about to change.
@@ -255,7 +257,7 @@ impl Raft {
         }
     }
 
-    /// Ends the campaign if the votes decide it.
+    /// Ends the campaign if it is won or lost.
     fn check_vote_result(&mut self) {
         match &self.role {
             RoleState::PreCandidate(tally) => match quorum::vote_result(&self.conf, &tally.votes) {
@@ -272,8 +274,8 @@ impl Raft {
         }
     }
 
-    /// Handles a transfer of leadership to this member (§3.10): it campaigns at once, without
-    /// pre-votes, and voters ignore their leader's lease.
+    /// Handles a leadership transfer to this member (§3.10). It campaigns immediately, without
+    /// pre-votes, and voters respond even if they have a live leader.
     pub(crate) fn receive_timeout_now(&mut self, from: NodeId) {
         let is_from_leader = self.leader.is_none_or(|leader| leader == from);
         if matches!(self.role, RoleState::Follower) && is_from_leader && self.may_campaign() {

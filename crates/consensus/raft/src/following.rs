@@ -9,8 +9,8 @@ use units::{Entry, Index, NodeId, Position, planted};
 use crate::raft::Raft;
 
 impl Raft {
-    /// Handles entries from the leader. [`is_plausible`](consensus::kit::is_plausible) has checked
-    /// that they are contiguous.
+    /// Handles an append from the leader. [`is_plausible`](consensus::kit::is_plausible) has
+    /// already checked that the entries are contiguous.
     pub(crate) fn receive_entries(
         &mut self,
         from: NodeId,
@@ -18,12 +18,12 @@ impl Raft {
         mut entries: Vec<Entry>,
         commit: Index,
     ) {
-        // `follow` runs first, because the leader is alive even if this member cannot take its
+        // Record the leader first, because it is alive even if this member cannot accept its
         // entries.
         if !self.accept_leader(from) || self.installing.is_some() {
             return;
         }
-        // Committed entries match already. The answer tells the leader from where to continue.
+        // Committed entries are known to match. The response tells the leader where to continue.
         if previous.index < self.state.commit {
             return self.acknowledge(from, self.state.commit);
         }
@@ -33,8 +33,8 @@ impl Raft {
             return self.outbox.send(from, Some(self.state.term), body);
         }
         let last_new = Index(previous.index.0 + entries.len() as u64);
-        // Only an entry that differs truncates the log. A delayed message can end before entries
-        // that this member has already acknowledged.
+        // Truncate only at a conflicting entry, never just because the message ends. A delayed
+        // message can end before entries that this member has already acknowledged.
         let first_new =
             entries.iter().position(|entry| self.log.term(entry.index) != Some(entry.term));
         if let Some(first_new) = first_new {
@@ -46,23 +46,24 @@ impl Raft {
                 self.push_entry(entry);
             }
         }
-        // After the last entry of this message, the log may contain entries that the leader does
-        // not have.
+        // Do not commit beyond this message, because later entries in the log may differ from the
+        // leader's.
         let commit = commit.min(last_new);
         let ack = Position { term: self.state.term, index: last_new };
         let is_commit_only = previous.index == last_new && self.state.commit < commit;
         self.commit_to(commit);
-        // The leader already knows what the answer to a new commit index alone would say. If the
-        // leader missed the earlier answer, it sends another empty message, and that one contains
-        // no new commit index.
+        // A message that only advances the commit index needs no response if the same
+        // acknowledgement was already sent. If the leader missed that one, it sends another empty
+        // message, which has no new commit index and is therefore acknowledged.
         if !is_commit_only || self.last_ack < ack {
             self.acknowledge(from, last_new);
         }
     }
 
-    /// Handles a heartbeat. No leader sends a commit index beyond this member's log, so such an
-    /// index is ignored. So is one of an entry that may differ from the leader's: the leader counts
-    /// on earlier acknowledgements, but the log may be an old copy. The next append compares it.
+    /// Handles a heartbeat. Its commit index is ignored if it is beyond this member's log, which no
+    /// correct leader causes. It is also ignored if the entry at that index may differ from the
+    /// leader's: the leader relies on earlier acknowledgements, but this log may have been restored
+    /// from an old copy. The next append compares the logs.
     pub(crate) fn receive_heartbeat(&mut self, from: NodeId, commit: Index, context: Bytes) {
         if !self.accept_leader(from) {
             return;
@@ -75,7 +76,7 @@ impl Raft {
         self.outbox.send(from, Some(self.state.term), Body::HeartbeatAnswer { context });
     }
 
-    /// Tells the leader that the logs match up to `matched`, once these entries are durable.
+    /// Tells the leader that the logs match up to `matched`, as soon as those entries are durable.
     pub(crate) fn acknowledge(&mut self, leader: NodeId, matched: Index) {
         self.last_ack = self.last_ack.max(Position { term: self.state.term, index: matched });
         assert!(matched <= self.log.last().index, "acknowledging {matched} beyond the log's end");

@@ -1,5 +1,5 @@
-//! What a leader does by itself: accept proposals, commit entries, send heartbeats, and step down
-//! without a quorum.
+//! The leader's role: accepting proposals, committing entries, sending heartbeats, and stepping
+//! down when it loses its quorum.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -49,11 +49,11 @@ pub(crate) struct LeaderState {
     pub(crate) peers: BTreeMap<NodeId, Progress>,
     pub(crate) reads: ReadIndexQueue,
     pub(crate) transfer: Option<LeaderTransfer>,
-    /// The index of the empty entry that opened the term. When it is committed, all earlier entries
-    /// are committed too (§3.6.2), and the leader knows the commit index.
+    /// The index of the empty entry that starts the term. Once it is committed, all earlier entries
+    /// are committed too (§3.6.2), and the leader knows the true commit index.
     pub(crate) term_start: Index,
-    /// Configuration changes are accepted only after this entry is applied, so that at most one
-    /// change is unapplied.
+    /// A configuration change is accepted only after the entry at this index is applied, so that at
+    /// most one change is unapplied.
     pending_change: Index,
     uncommitted_bytes: usize,
     heartbeat_at: Time,
@@ -61,7 +61,7 @@ pub(crate) struct LeaderState {
 }
 
 impl LeaderState {
-    /// When the leader must act next; `None` if it has no peers.
+    /// Returns when the leader must act next, or `None` if it has no peers.
     pub(crate) fn deadline(&self, check_quorum: bool) -> Option<Time> {
         if self.peers.is_empty() {
             return None;
@@ -71,12 +71,11 @@ impl LeaderState {
         [Some(self.heartbeat_at), check, transfer_deadline].into_iter().flatten().min()
     }
 
-    /// Entries were committed. Those of this term no longer count against the limit of uncommitted
-    /// bytes.
+    /// Subtracts the newly committed entries of this term from `uncommitted_bytes`.
     pub(crate) fn release_committed(&mut self, log: &Log, first: Index, last: Index) {
         let first = first.max(self.term_start);
         if first <= last {
-            // These entries are in memory, because only committed entries are evicted.
+            // These entries are still cached, because only committed entries are evicted.
             self.uncommitted_bytes -= log.cached(first, last).map(weight).sum::<usize>();
         }
     }
@@ -90,8 +89,8 @@ impl Raft {
         }
     }
 
-    /// Starts to lead after a won election (§3.4). The term opens with an empty entry, because a
-    /// leader cannot commit entries of older terms by counting their replicas (§3.6.2).
+    /// Becomes the leader after winning an election (§3.4). The term starts with an empty entry,
+    /// because a leader cannot commit entries from older terms by counting their replicas (§3.6.2).
     pub(crate) fn become_leader(&mut self) {
         let last = self.log.last().index;
         let me = self.config.id;
@@ -104,8 +103,8 @@ impl Raft {
             reads: ReadIndexQueue::new(self.config.reads == ReadPolicy::Lease),
             transfer: None,
             term_start: last.next(),
-            // Any entry of an earlier term may contain an unapplied change. As in etcd, the leader
-            // waits until all of them are applied and does not search its log.
+            // Any entry from an earlier term may be an unapplied change. As in etcd, the leader
+            // waits until all of them are applied, instead of searching its log.
             pending_change: last,
             uncommitted_bytes: 0,
             heartbeat_at: self.now + self.config.heartbeat,
@@ -135,8 +134,8 @@ impl Raft {
         if leading.uncommitted_bytes > 0 && leading.uncommitted_bytes + bytes > limit {
             return Err(Refused::TooMuchUncommitted);
         }
-        // Followers can commit without the leader's disk, and entries stay in memory until they are
-        // durable here.
+        // Followers can commit entries without the leader's disk, but entries stay in memory until
+        // they are durable here. So a slow local disk needs its own backpressure.
         let memory_max = limit.saturating_add(self.config.limits.cached_bytes_max);
         if self.writes.persisted() < self.state.commit && self.log.cached_bytes() > memory_max {
             return Err(Refused::TooMuchUncommitted);
@@ -154,19 +153,19 @@ impl Raft {
 
     /// Handles forwarded proposals. Proposals that cannot be accepted are dropped, as in etcd.
     pub(crate) fn receive_proposals(&mut self, from: NodeId, entries: Vec<(EntryKind, Bytes)>) {
-        // A proposal from this member's own leader would only be forwarded back to it.
+        // A proposal from this member's own leader would only be forwarded back to it, in a loop.
         if !entries.is_empty() && self.leader.is_some_and(|leader| leader != from) {
             self.propose_entries(entries).ok();
         }
     }
 
-    /// Whether the leader may append this configuration change. The previous change must be
-    /// applied.
+    /// Returns whether the leader may append this configuration change. The previous change must
+    /// have been applied.
     ///
-    /// In a joint configuration, only a change without steps is valid, and otherwise only one with
-    /// steps. The encoded change is opaque here, so this check is coarse: it recognizes a change
-    /// without steps only if it has the kind `ConfChangeV2` and no data. Members ignore an invalid
-    /// change that passes, see [`membership::apply_change`].
+    /// In a joint configuration, only a change without steps (which leaves it) is valid, and
+    /// otherwise only a change with steps. The encoded change is opaque here, so this check is
+    /// coarse: it recognizes a change without steps only as a `ConfChangeV2` with no data. If an
+    /// invalid change gets through, all members ignore it, see [`membership::apply_change`].
     fn may_change(&self, kind: EntryKind, data: &Bytes) -> bool {
         let RoleState::Leader(leading) = &self.role else { return false };
         let is_leave = kind == EntryKind::ConfChangeV2 && data.is_empty();
@@ -189,7 +188,7 @@ impl Raft {
         self.push_entry(entry);
     }
 
-    /// Commits the entries that a quorum holds durably, if the last of them is of this term
+    /// Commits the entries that are durable on a quorum, if the last of them is from this term
     /// (§3.6.2).
     pub(crate) fn advance_commit(&mut self) {
         let RoleState::Leader(leading) = &self.role else { return };
@@ -235,8 +234,8 @@ impl Raft {
         }
     }
 
-    /// Whether the leader has received a message from a quorum since the last check (§6.2). A
-    /// leader that is cut off steps down, so that its clients connect to other members.
+    /// Returns whether the leader has heard from a quorum since the last check (§6.2), and starts
+    /// the next period. A partitioned leader steps down, so that its clients move to other members.
     fn check_quorum_active(&mut self) -> bool {
         let me = self.config.id;
         let RoleState::Leader(leading) = &mut self.role else { return false };
@@ -250,8 +249,8 @@ impl Raft {
         is_active
     }
 
-    /// Sends a heartbeat to every peer. It contains the newest round of reads, and the commit index
-    /// limited to the entries that the peer holds.
+    /// Sends a heartbeat to every peer. It carries the latest read round (see `reads.rs`), and the
+    /// commit index, capped at the peer's match index.
     pub(crate) fn send_heartbeats(&mut self) {
         let safe_commit = self.safe_commit();
         let RoleState::Leader(leading) = &mut self.role else { return };
@@ -266,7 +265,7 @@ impl Raft {
         }
     }
 
-    /// Makes a new configuration take effect.
+    /// Switches to a new configuration.
     pub(crate) fn reconfigure(&mut self, conf: ConfState) {
         let me = self.config.id;
         let was_voter = quorum::is_voter(&self.conf, me);
@@ -274,17 +273,17 @@ impl Raft {
         let is_voter = quorum::is_voter(&self.conf, me);
         let RoleState::Leader(leading) = &mut self.role else {
             return match (was_voter, is_voter) {
-                // The timer of a learner may have expired long ago, and the new voter would
-                // campaign at once.
+                // A learner's election timer may have expired long ago, so the new voter would
+                // campaign immediately.
                 (false, true) => self.randomize_election_timeout(),
-                // A candidate that has lost its vote must end its campaign.
+                // A candidate that is no longer a voter must end its campaign.
                 (true, false) => self.become_follower(self.state.term, self.leader),
                 _ => {}
             };
         };
-        // A removed leader continues to lead until its node stops, so that the other members learn
-        // that the removal is committed. A leader that became a learner is not stopped, so it steps
-        // down (§4.2.2).
+        // A removed leader keeps leading until its node stops, so that the other members learn that
+        // the removal is committed. A leader that was demoted to a learner is not stopped, so it
+        // must step down (§4.2.2).
         if !is_voter && self.conf.contains(me) {
             return self.become_follower(self.state.term, None);
         }
@@ -292,15 +291,15 @@ impl Raft {
         leading.peers.retain(|id, _| members.binary_search(id).is_ok());
         for id in members.into_iter().filter(|id| *id != me) {
             let last = self.log.last().index;
-            // A new peer counts as active until the next quorum check, because it had no time to
-            // answer.
+            // A new peer counts as active until the next quorum check, because it has had no time
+            // to respond.
             leading.peers.entry(id).or_insert_with(|| Progress::new(last, true));
         }
         let conf = &self.conf;
         leading.transfer.take_if(|transfer| conf.voters.binary_search(&transfer.to).is_err());
         leading.reads.expire_lease();
-        // A smaller quorum may already hold more entries or have confirmed more reads, and no
-        // further message would report that.
+        // A smaller quorum may already have more entries or have confirmed more reads, and no
+        // further message would trigger these checks.
         self.advance_commit();
         self.complete_reads();
     }
@@ -309,7 +308,7 @@ impl Raft {
     pub(crate) fn leave_joint(&mut self) {
         let RoleState::Leader(leading) = &self.role else { return };
         let is_applied = leading.pending_change <= self.applying.applied();
-        // `append` sets `pending_change`, so the entry that leaves is appended only once.
+        // `append` sets `pending_change`, so this entry is appended only once.
         if self.conf.is_joint() && self.conf.auto_leave && is_applied {
             self.append(EntryKind::ConfChangeV2, Bytes::new());
         }

@@ -5,28 +5,29 @@
 //!   step ──► raft (by term and kind) ──┬──► election: votes, the leader
 //!                                      ├──► following: entries, heartbeats   snapshot   transfer
 //!                                      └──► leading: proposals, commit   replication   reads
-//!   poll ──► gather ──► Changed · Send · Append · Apply · ReadLog · …
+//!   poll ──► collect_effects ──► Changed · Send · Append · Apply · ReadLog · …
 //! ```
 //!
-//! This crate is the default part of the contract [`consensus`], with the semantics and messages of
-//! etcd's raft. Each § in this crate refers to Ongaro's dissertation.
+//! This crate is the default implementation of the [`consensus`] contract, with the semantics and
+//! messages of etcd's Raft. Each § in this crate refers to Ongaro's dissertation.
 //!
-//! A call changes the state in memory. The first [`poll`](consensus::Consensus::poll) after some
-//! calls gathers the effects of all of them, so that they share one write and one message for each
-//! peer.
+//! A call only changes the state in memory. The next [`poll`](consensus::Consensus::poll) collects
+//! the effects of all calls since the previous one, so that they share one log write and one
+//! message per peer.
 //!
-//! The log is written while messages are sent (§10.2.1). Some promises depend on a write: a vote,
-//! an acknowledgement, the candidate's vote for itself, and the leader's own entries in a quorum.
-//! The machine holds each of these back until the write's ticket is reported as durable.
+//! Log writes run in parallel with sending messages (§10.2.1). Some actions are safe only after a
+//! write: granting a vote, acknowledging entries, counting a candidate's own vote, and counting the
+//! leader's own entries toward a quorum. Each of these is deferred until that write is reported as
+//! durable.
 //!
-//! Two details differ from etcd. In etcd, a change between one and two voters followed by a crash
-//! at the wrong moment can leave a cluster that never elects a leader. To prevent that, a leader
-//! announces the commit of a configuration change only after the commit index is durable on the
-//! leader, and vote requests and rejections contain the sender's last committed entry.
+//! Two details differ from etcd. In etcd, a change between one and two voters, followed by a crash
+//! at the wrong moment, can leave a cluster that never elects a leader. To prevent that, a leader
+//! announces that a configuration change is committed only after its own commit index is durable.
+//! In addition, vote requests and rejections carry the sender's last committed position.
 //!
 //! # Intended use
 //!
-//! Clusters of up to seven members. The machine stores nothing itself: its state is as durable as
+//! Clusters of up to seven members. This crate stores nothing itself: its state is as durable as
 //! the log to which its effects are written.
 //!
 //! # Invariants
@@ -38,21 +39,21 @@
 //!
 //! # Known limits
 //!
-//! - The machine detects the failure of a peer only by its silence, so the election timeout must be
-//!   longer than the longest pause of a member. An owner that knows more can call
+//! - A peer's failure is detected only by its silence, so the election timeout must be longer than
+//!   the longest pause of a member. A caller with better information can call
 //!   [`forget_leader`](consensus::Consensus::forget_leader).
-//! - Reads by lease avoid the round of heartbeats, but they are correct only if all members' clocks
-//!   run at about the same speed. They are off by default.
+//! - Lease-based reads avoid the heartbeat round, but are correct only if all members' clocks run
+//!   at about the same speed. They are off by default.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The meaning of entries, the disk, sockets, the clock (time is an argument) and the source of
-//! randomness (the configuration contains a seed).
+//! This crate does not interpret entries, and has no access to disks, sockets, a clock (time is an
+//! argument) or a source of randomness (the configuration contains a seed).
 //!
 //! # Where to start
 //!
-//! [`Raft`] with its methods `step` and `gather`; then the modules `election`, `following`,
-//! `leading` and `replication`.
+//! [`Raft`] with its methods `step` and `collect_effects`; then the modules `election`,
+//! `following`, `leading` and `replication`.
 
 #![no_std]
 

@@ -1,12 +1,12 @@
-//! The configuration and how it changes (§4).
+//! Computes the cluster configuration that results from a membership change (§4).
 
 use alloc::vec::Vec;
 
 use consensus::{Change, ChangeStep, Transition};
 use units::{ConfChangeKind, ConfState, NodeId};
 
-/// The configuration after the change. An invalid change leaves it as it is: a change with steps in
-/// a joint configuration, a change that leaves no voter, and a change without steps in a simple
+/// Returns the configuration after the change. An invalid change has no effect: one with steps in a
+/// joint configuration, one that would remove the last voter, or one without steps in a simple
 /// configuration. All members apply the same changes in the same order, so they agree on the
 /// result.
 pub(crate) fn apply_change(conf: &ConfState, change: &Change) -> ConfState {
@@ -18,9 +18,10 @@ pub(crate) fn apply_change(conf: &ConfState, change: &Change) -> ConfState {
     next.unwrap_or_else(|| conf.clone())
 }
 
-/// The configuration after a change with steps; `None` if it has no voter. If at most one voter
-/// changes, every two majorities of the old and the new configuration overlap (§4.1). Other changes
-/// need a joint configuration, in which decisions need a majority of both (§4.3).
+/// Returns the configuration after a change with steps, or `None` if no voter would remain. If at
+/// most one voter changes, every majority of the old configuration overlaps every majority of the
+/// new one (§4.1). Other changes need a joint configuration, in which decisions need a majority of
+/// both (§4.3).
 fn apply_steps(conf: &ConfState, change: &Change) -> Option<ConfState> {
     let mut simple = conf.clone();
     for step in &change.steps {
@@ -33,12 +34,13 @@ fn apply_steps(conf: &ConfState, change: &Change) -> Option<ConfState> {
     }
     joint.auto_leave = change.transition != Transition::JointExplicit;
     let is_simple = change.transition == Transition::Auto && voter_difference(conf, &simple) <= 1;
-    // The first voters have no former ones with which they would have to agree.
+    // During bootstrap there are no old voters, so no joint configuration is needed.
     let next = if is_simple || conf.voters.is_empty() { simple } else { joint };
     (!next.voters.is_empty()).then_some(next)
 }
 
-/// The simple configuration after a joint one. Outgoing voters in `learners_next` become learners.
+/// Returns the simple configuration that follows a joint one. Outgoing voters in `learners_next`
+/// become learners.
 fn leave_joint(conf: &ConfState) -> ConfState {
     let mut next = conf.clone();
     for learner in core::mem::take(&mut next.learners_next) {
@@ -49,7 +51,8 @@ fn leave_joint(conf: &ConfState) -> ConfState {
     next
 }
 
-/// The configuration with its learners as voters. Only the planted bug `LearnerCounted` uses it.
+/// Returns the configuration with its learners as voters. Only the deliberate test bug
+/// `LearnerCounted` uses this.
 pub(crate) fn with_learners_as_voters(conf: &ConfState) -> ConfState {
     let mut all = conf.clone();
     for learner in core::mem::take(&mut all.learners) {
@@ -82,7 +85,7 @@ fn apply_step(conf: &mut ConfState, step: ChangeStep) {
     }
 }
 
-/// The number of voters that only one of the two configurations has.
+/// Returns the number of voters that are in only one of the two configurations.
 fn voter_difference(a: &ConfState, b: &ConfState) -> usize {
     let missing = |from: &ConfState, voters: &[NodeId]| {
         voters.iter().filter(|voter| from.voters.binary_search(voter).is_err()).count()
@@ -102,7 +105,7 @@ fn remove(nodes: &mut Vec<NodeId>, node: NodeId) {
     }
 }
 
-/// Every member of the configuration, sorted and without duplicates.
+/// Returns every member of the configuration, sorted and without duplicates.
 pub(crate) fn members(conf: &ConfState) -> Vec<NodeId> {
     let mut members = Vec::new();
     for role in [&conf.voters, &conf.voters_outgoing, &conf.learners, &conf.learners_next] {

@@ -1,4 +1,4 @@
-//! The queue of effects, and messages that wait for a write.
+//! The queue of outgoing effects, and of messages that must wait for a log write.
 
 use alloc::collections::VecDeque;
 
@@ -12,12 +12,12 @@ use units::{Index, NodeId, Term};
 pub(crate) struct EffectOutbox {
     from: NodeId,
     ready: VecDeque<Effect>,
-    /// Each message with the write for which it waits. Tickets ascend.
+    /// The deferred messages, each with the write that it waits for, in ticket order.
     deferred: VecDeque<(WriteTicket, Message)>,
 }
 
 impl EffectOutbox {
-    /// An empty outbox.
+    /// Creates an empty outbox.
     pub(crate) fn new(from: NodeId) -> Self {
         Self { from, ready: VecDeque::new(), deferred: VecDeque::new() }
     }
@@ -32,7 +32,7 @@ impl EffectOutbox {
         self.ready.pop_front()
     }
 
-    /// Whether no effect is ready.
+    /// Returns whether no effect is ready.
     pub(crate) fn is_empty(&self) -> bool {
         self.ready.is_empty()
     }
@@ -42,8 +42,9 @@ impl EffectOutbox {
         self.push(Effect::Send(Message { from: self.from, to, term, body }));
     }
 
-    /// Sends a message once the write is durable. If several acknowledgements wait for the same
-    /// write, only the one with the highest index is sent, because it covers the others.
+    /// Sends a message once `write` is durable, or immediately if it is `None`. Consecutive
+    /// acknowledgements that wait for the same write are merged, because the highest index covers
+    /// the others.
     pub(crate) fn send_after(
         &mut self,
         write: Option<WriteTicket>,
@@ -79,8 +80,8 @@ impl EffectOutbox {
         }
     }
 
-    /// Removes waiting acknowledgements of entries after `last`, because these entries were
-    /// replaced. They were meant for a leader of an older term.
+    /// Drops the deferred acknowledgements of entries after `last`, because those entries were
+    /// replaced. The acknowledgements were meant for the leader of an older term.
     pub(crate) fn drop_acks_after(&mut self, last: Index) {
         self.deferred.retain(|(_, message)| match message.body {
             Body::AppendAccepted { matched } => matched <= last,
@@ -88,7 +89,7 @@ impl EffectOutbox {
         });
     }
 
-    /// Removes the vote requests of the previous campaign, because a new one starts.
+    /// Drops the deferred vote requests of the previous campaign, when a new one starts.
     pub(crate) fn drop_vote_requests(&mut self) {
         self.deferred.retain(|(_, message)| !matches!(message.body, Body::Vote { .. }));
     }

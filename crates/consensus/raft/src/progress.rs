@@ -1,17 +1,18 @@
-//! What a leader knows of a peer's log, and what it may send to the peer.
+//! The leader's replication progress and flow control for one peer.
 
 use alloc::collections::VecDeque;
 
 use consensus::{Limits, PeerState};
 use units::{Index, Position};
 
-/// A probe waits one more heartbeat for each so many bytes before it is repeated. A 5 Mbit/s link
-/// carries them in the default interval, and would otherwise fill up with copies of the probe.
+/// A probe is retried one heartbeat later for each this many bytes that it carries. A 5 Mbit/s link
+/// transfers this much in the default heartbeat interval, and would otherwise fill up with copies
+/// of the probe.
 const PROBE_BYTES_PER_HEARTBEAT: usize = 64 << 10;
 
-/// The window with which replication begins. It grows by a quarter of the acknowledged bytes.
-/// Encoding a whole window for a peer that returns would delay writes by tens of milliseconds, and
-/// on a slow link it would crowd out the connections that the peer is still opening.
+/// The initial flow control window. It grows by a quarter of the acknowledged bytes. Encoding a
+/// full window for a peer that reconnects would delay writes by tens of milliseconds, and on a slow
+/// link it would starve the connections that the peer is still opening.
 const FIRST_WINDOW_BYTES: usize = 2 << 20;
 
 /// The leader's view of a peer's log (nextIndex and matchIndex in §3.5).
@@ -19,65 +20,67 @@ const FIRST_WINDOW_BYTES: usize = 2 << 20;
 /// # Invariants
 ///
 /// - `matched < next`.
-/// - In [`ReplicationState::Replicate`], `next` is ahead of the acknowledged entries by those in `inflight`.
-///   In the other states `inflight` is empty.
-/// - In [`ReplicationState::Installing`], `next` follows the position at which the snapshot was taken.
+/// - In [`ReplicationState::Replicate`], the entries between `matched` and `next` are those in
+///   `inflight`. In the other states, `inflight` is empty.
+/// - In [`ReplicationState::Installing`], `next` is the index after the snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     /// The index up to which the peer's log is known to match durably.
     pub(crate) matched: Index,
     /// The index of the next entry to send.
     pub(crate) next: Index,
-    /// What the leader may send.
+    /// Determines what the leader may send.
     pub(crate) mode: ReplicationState,
-    /// The messages that were sent and not acknowledged.
+    /// The appends that were sent but not acknowledged.
     pub(crate) inflight: Inflights,
     /// Whether the leader has received a message from the peer since the last quorum check.
     pub(crate) active: bool,
-    /// The commit index that the peer knows, unless a message was lost.
+    /// The commit index that the peer knows, assuming that no message was lost.
     pub(crate) commit_sent: Index,
-    /// Whether to send a message even if there is nothing new, because the peer may have missed
+    /// Whether to send an append even if there is nothing new, because the peer may have missed
     /// one.
     pub(crate) force_send: bool,
-    /// Whether a round of reads has repeated a probe since the heartbeat timer last expired.
+    /// Whether a read round has already triggered a probe retry in this heartbeat interval. A read
+    /// round is an extra heartbeat that confirms leadership for linearizable reads.
     pub(crate) probed_by_read: bool,
-    /// Whether a round of reads has caused an empty message since that timer last expired.
+    /// Whether a read round has already triggered an empty append in this heartbeat interval.
     pub(crate) forced_by_read: bool,
-    /// The first index of a read of the log whose entries are for this peer.
+    /// The first index of a pending log read that fetches entries for this peer.
     pub(crate) log_read: Option<Index>,
-    /// The newest round of reads that the peer has confirmed.
+    /// The latest read round that the peer has confirmed.
     pub(crate) read_round: u64,
-    /// The heartbeats that pass before the last probe may be repeated.
+    /// The number of heartbeats to wait before retrying the last probe.
     probe_delay: usize,
 }
 
-/// What a leader may send to a peer.
+/// The replication state of a peer, which determines what the leader may send to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicationState {
-    /// The end of the peer's log is unknown. The leader sends one message and then waits until it
-    /// receives a message from the peer.
+    /// The end of the peer's log is unknown. The leader sends one append, and then waits for a
+    /// response.
     Probe {
-        /// Whether that message was sent.
+        /// Whether that append was sent.
         waiting: bool,
     },
-    /// The leader sends entries without waiting for acknowledgements (§10.2.2).
+    /// The leader pipelines appends without waiting for acknowledgements (§10.2.2).
     Replicate,
-    /// The peer needs a snapshot. The position is that of the snapshot that is being sent; `None`
-    /// before its transfer starts.
+    /// The peer needs a snapshot. Holds the position of the snapshot that is being sent, or `None`
+    /// before the transfer starts.
     Snapshot(Option<Position>),
-    /// The peer has received the snapshot. It may install it for a long time and not answer
-    /// meanwhile. The leader sends empty messages that ask whether the peer's log continues after
-    /// the snapshot. Until the peer accepts or rejects one, another snapshot would be useless.
+    /// The peer has received the snapshot. Installing it may take long, and the peer may not
+    /// respond in the meantime. The leader sends empty appends to find out whether the peer's log
+    /// continues after the snapshot. Until the peer accepts or rejects one, another snapshot would
+    /// be useless.
     Installing {
         /// The position at which the snapshot was taken.
         at: Position,
-        /// Whether such a message was sent.
+        /// Whether such an append was sent.
         waiting: bool,
     },
 }
 
 impl Progress {
-    /// A peer whose log is unknown.
+    /// Creates the progress of a peer whose log is unknown.
     pub(crate) fn new(next: Index, active: bool) -> Self {
         Self {
             matched: Index(0),
@@ -101,9 +104,10 @@ impl Progress {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(matched.next());
         match self.mode {
-            // An index below `matched` answers an older message and says nothing about the probe.
+            // An index below `matched` responds to an older append, and says nothing about the
+            // probe.
             ReplicationState::Probe { .. } if matched >= self.matched => self.become_replicate(),
-            // The peer's log now reaches the leader's log, with or without the snapshot, so entries
+            // The peer's log now connects to the leader's, with or without the snapshot, so appends
             // are enough from here on.
             ReplicationState::Snapshot(_) if has_advanced && self.matched >= log_head => {
                 self.become_replicate()
@@ -117,11 +121,11 @@ impl Progress {
         has_advanced
     }
 
-    /// Handles a rejection: the peer does not hold the entry at `refused`, and the logs may match
-    /// up to `hint`. Answers to old messages are ignored.
+    /// Handles a rejection: the peer does not have the entry at `refused`, and the logs may match
+    /// up to `hint`. Rejections of old appends are ignored.
     pub(crate) fn handle_rejected(&mut self, refused: Index, hint: Index) {
-        // The answer is old, or the peer has lost entries. It would reject the same message again
-        // at once, so the next one waits for a heartbeat.
+        // Either the rejection is stale, or the peer has lost entries. It would immediately reject
+        // the same append again, so wait for the next heartbeat.
         if refused <= self.matched {
             return;
         }
@@ -131,7 +135,8 @@ impl Progress {
                 // and needs no hint.
                 self.become_probe(self.matched.next());
             }
-            // A peer rejects the position of its snapshot if it restarted without the snapshot.
+            // A peer rejects the snapshot's position if it has restarted without installing the
+            // snapshot.
             ReplicationState::Probe { .. } | ReplicationState::Installing { .. }
                 if refused == self.next.previous() =>
             {
@@ -144,12 +149,12 @@ impl Progress {
         }
     }
 
-    /// Handles an answer to a heartbeat. A peer that did not answer an earlier message can be sent
-    /// another one. `round` is the round of reads that the answer confirms.
+    /// Handles a heartbeat response, which allows retrying an append that got no response. `round`
+    /// is the read round that the response confirms.
     pub(crate) fn handle_heartbeat_response(&mut self, last: Index, round: Option<u64>) {
         match &mut self.mode {
-            // A peer whose disk stalls answers every round of reads, but no probe. A probe can be a
-            // full message of entries, so reads repeat it only once in a heartbeat interval.
+            // A peer with a stalled disk responds to every read round, but to no probe. A probe can
+            // be a full-sized append, so read rounds retry it only once per heartbeat interval.
             ReplicationState::Probe { waiting } if *waiting && round.is_some() => {
                 *waiting = core::mem::replace(&mut self.probed_by_read, true);
             }
@@ -162,8 +167,8 @@ impl Progress {
             self.mode = ReplicationState::Probe { waiting: true };
             self.probe_delay -= 1;
         }
-        // While clients write, some entries are unacknowledged in nearly every round of reads. One
-        // empty message in a heartbeat interval is enough to find out whether they were lost.
+        // Under write load, nearly every read round finds unacknowledged entries. One empty append
+        // per heartbeat interval is enough to detect whether they were lost.
         let is_behind = self.matched < last;
         let is_throttled =
             is_behind && round.is_some() && core::mem::replace(&mut self.forced_by_read, true);
@@ -173,7 +178,7 @@ impl Progress {
         self.force_send |= matches!(self.mode, ReplicationState::Probe { .. });
     }
 
-    /// Handles a lost message. The leader must find the end of the peer's log again.
+    /// Handles a lost message. The leader must probe for the end of the peer's log again.
     pub(crate) fn handle_unreachable(&mut self) {
         self.probe_delay = 0;
         if self.mode == ReplicationState::Replicate {
@@ -181,8 +186,8 @@ impl Progress {
         }
     }
 
-    /// Handles the end of a snapshot's transfer. In both cases the leader waits for a message from
-    /// the peer before it sends anything.
+    /// Handles the end of a snapshot transfer. Whether or not it succeeded, the leader waits for a
+    /// message from the peer before it sends more.
     pub(crate) fn snapshot_ended(&mut self, arrived: bool) {
         let ReplicationState::Snapshot(taken_at) = self.mode else { return };
         let arrived_at = taken_at.filter(|at| arrived && at.index > self.matched);
@@ -193,13 +198,13 @@ impl Progress {
         };
     }
 
-    /// The log does not contain the entries that the peer needs, so the peer needs a snapshot.
+    /// Records that the peer needs a snapshot, because the entries that it lacks were trimmed.
     pub(crate) fn need_snapshot(&mut self) {
         self.reset();
         self.mode = ReplicationState::Snapshot(None);
     }
 
-    /// Records that a message with `entries` entries and the commit index was sent.
+    /// Records that an append with `entries` entries and this commit index was sent.
     pub(crate) fn record_sent(&mut self, entries: usize, bytes: usize, commit: Index) {
         debug_assert!(
             self.matched < self.next,
@@ -221,7 +226,7 @@ impl Progress {
                 unreachable!("no entries are sent while a snapshot is sent")
             }
         }
-        // A follower commits no entry after the last one of the message.
+        // A follower never commits beyond the last entry of the append.
         self.commit_sent = self.commit_sent.max(commit.min(last));
         debug_assert!(
             self.mode == ReplicationState::Replicate || self.inflight.messages.is_empty(),
@@ -231,12 +236,12 @@ impl Progress {
         self.force_send = false;
     }
 
-    /// Whether an empty message would tell the peer a newer commit index.
+    /// Returns whether an empty append would advance the peer's commit index.
     pub(crate) fn needs_commit_update(&self, commit: Index) -> bool {
         self.commit_sent < commit.min(self.next.previous())
     }
 
-    /// The state for [`Status`](consensus::Status).
+    /// Returns the state to report in [`Status`](consensus::Status).
     pub(crate) fn state(&self) -> PeerState {
         match self.mode {
             ReplicationState::Probe { .. } => PeerState::Probe,
@@ -268,17 +273,17 @@ impl Progress {
     }
 }
 
-/// The messages with entries that the peer has not acknowledged.
+/// The non-empty appends that the peer has not acknowledged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inflights {
-    /// The last index and the bytes of each message.
+    /// The last index and the size of each append.
     messages: VecDeque<(Index, usize)>,
     bytes: usize,
     acknowledged_bytes: usize,
 }
 
 impl Inflights {
-    /// Whether to send no more entries for now. One message is always allowed.
+    /// Returns whether the flow control window is full. One append is always allowed.
     pub(crate) fn is_full(&self, limits: &Limits) -> bool {
         let window_bytes = FIRST_WINDOW_BYTES + self.acknowledged_bytes / 4;
         !self.messages.is_empty()

@@ -13,17 +13,18 @@ pub(crate) enum VoteResult {
     Won,
 }
 
-/// The largest number that a quorum has reached. `value_of` returns the number that a voter has reached.
+/// Returns the highest value that a quorum has reached, such as a match index. `value_of` returns
+/// each voter's value.
 pub(crate) fn quorum_value(conf: &ConfState, value_of: impl Fn(NodeId) -> u64) -> u64 {
     majority_value(&conf.voters, &value_of).min(majority_value(&conf.voters_outgoing, &value_of))
 }
 
-/// Whether the voters for which `predicate` returns true are a quorum.
+/// Returns whether the voters that satisfy the predicate form a quorum.
 pub(crate) fn is_quorum(conf: &ConfState, predicate: impl Fn(NodeId) -> bool) -> bool {
     quorum_value(conf, |voter| u64::from(predicate(voter))) > 0
 }
 
-/// What the votes decide.
+/// Returns the result of an election with these votes.
 pub(crate) fn vote_result(conf: &ConfState, votes: &BTreeMap<NodeId, bool>) -> VoteResult {
     if is_quorum(conf, |voter| votes.get(&voter) == Some(&true)) {
         VoteResult::Won
@@ -35,24 +36,25 @@ pub(crate) fn vote_result(conf: &ConfState, votes: &BTreeMap<NodeId, bool>) -> V
     }
 }
 
-/// The voters of both halves, without duplicates.
+/// Returns the voters of both halves, without duplicates.
 pub(crate) fn voters(conf: &ConfState) -> impl Iterator<Item = NodeId> {
     let incoming = &conf.voters;
     let only_outgoing = |voter: &&NodeId| incoming.binary_search(voter).is_err();
     incoming.iter().chain(conf.voters_outgoing.iter().filter(only_outgoing)).copied()
 }
 
-/// Whether the member is a voter in one of the halves.
+/// Returns whether the member is a voter in either half.
 pub(crate) fn is_voter(conf: &ConfState, node: NodeId) -> bool {
     conf.voters.binary_search(&node).is_ok() || conf.voters_outgoing.binary_search(&node).is_ok()
 }
 
-/// The largest number that a majority has reached. An empty half does not restrict the result.
+/// Returns the highest value that a majority of `voters` has reached. An empty half of a
+/// configuration does not restrict the result.
 fn majority_value(voters: &[NodeId], value_of: impl Fn(NodeId) -> u64) -> u64 {
     match voters {
         [] => u64::MAX,
         [only] => value_of(*only),
-        // The median of the usual cluster needs no allocation.
+        // Three voters are the common case, and their median needs no allocation.
         &[first, second, third] => {
             let (first, second) = (value_of(first), value_of(second));
             value_of(third).clamp(first.min(second), first.max(second))

@@ -1,4 +1,5 @@
-//! The machine. It dispatches messages by their term and kind, and gathers effects.
+//! The [`Raft`] state machine: dispatches messages by term and type, and collects the resulting
+//! effects.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -18,24 +19,24 @@ use crate::quorum;
 use crate::reads::ReadIndexRequest;
 use crate::replication::PendingReplicationIo;
 
-/// Entries that nothing waits for stay in memory up to this size, so that a new leader can send the
-/// latest ones without reading its log.
+/// Entries that are no longer needed stay cached up to this size, so that a new leader can send
+/// recent entries without reading its log.
 const SPARE_CACHED_BYTES: usize = 1 << 20;
 
-/// A member of a cluster. See the [crate]'s documentation and [`Consensus`].
+/// The Raft state of one member. See the [crate] documentation and [`Consensus`].
 ///
 /// # Invariants
 ///
-/// - `applied <= handed out <= commit <= last`. Entries that are handed out are durable on this
-///   member.
-/// - Term, commit index and applied index never decrease. A member votes for one candidate in a
-///   term.
+/// - `applied <= delivered to the state machine <= commit <= last`. Delivered entries are durable
+///   on this member.
+/// - The term, the commit index and the applied index never decrease. A member votes for at most
+///   one candidate per term.
 /// - Entries up to `commit` never change.
 /// - While a snapshot is being installed, the log does not grow and the member does not campaign.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(crate) config: Config,
-    /// The latest time that was passed to a call.
+    /// The latest time passed to any call, so that time never goes backwards.
     pub(crate) now: Time,
     pub(crate) state: HardState,
     pub(crate) leader: Option<NodeId>,
@@ -50,7 +51,8 @@ pub struct Raft {
     pub(crate) installing: Option<Marker>,
     pub(crate) pending_io: PendingReplicationIo,
     pub(crate) timer: ElectionTimer,
-    /// The last acknowledgement to the leader of a term, sent or waiting for its write.
+    /// The highest acknowledgement to a leader, as its term and the index. It may still be waiting
+    /// for its write.
     pub(crate) last_ack: Position,
     /// The leadership that the last [`Effect::Changed`] reported.
     reported: Leadership,
@@ -60,31 +62,29 @@ pub struct Raft {
 #[derive(Clone, Debug)]
 pub(crate) struct ElectionTimer {
     random: Random,
-    /// The election timeout. It is drawn anew from one to two configured timeouts whenever the role
-    /// changes, so that split votes are rare (§3.4).
+    /// The randomized election timeout, between one and two configured timeouts. It is chosen again
+    /// on each role change, so that split votes are rare (§3.4).
     timeout: Duration,
     pub(crate) deadline: Time,
-    /// Candidates are ignored until then (§4.2.3): an election timeout after the leader's last
-    /// message.
+    /// Candidates are ignored until one election timeout after the leader's last message (§4.2.3).
     pub(crate) ignore_candidates_until: Time,
 }
 
 impl Raft {
-    /// Creates a member that starts with the state of its log and engine. If it is the only voter,
-    /// it campaigns at once.
+    /// Creates a member from the state of its log and engine. A sole voter campaigns immediately.
     ///
     /// # Panics
     ///
-    /// If the start or the configuration contradicts itself.
+    /// Panics if `start` or `config` is inconsistent.
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start) -> Self {
         let state = first_state(&config, &start);
         let (head, last) = (start.marker.position, start.last);
         let by_lease = config.reads == ReadPolicy::Lease;
-        // Members that are given the same seed still draw different timeouts.
+        // Mix in the ID, so that members with the same seed still choose different timeouts.
         let random = Random::new(config.seed ^ config.id.0);
-        // After a restart, the member may have confirmed a leader's lease, so it must not vote
-        // before the lease ends.
+        // The member may have confirmed a leader's lease just before it restarted, so it must not
+        // vote until that lease has expired.
         let ignore_candidates_until = if by_lease { now + config.election_timeout } else { now };
         let mut raft = Self {
             now,
@@ -127,15 +127,15 @@ impl Raft {
         self.timer.deadline = self.now + self.timer.timeout;
     }
 
-    /// Appends an entry to the log in memory. The next effects write it to disk.
+    /// Appends an entry to the in-memory log. The next poll writes it to disk.
     pub(crate) fn push_entry(&mut self, entry: Entry) {
         assert_eq!(self.installing, None, "the log grew during a snapshot installation");
         self.unapplied.pushed(&entry);
         self.log.push(entry);
     }
 
-    /// Removes the entries after `last`, because the leader's log does not contain them.
-    /// Acknowledgements that wait for them are removed too.
+    /// Removes the entries after `last`, which conflict with the leader's log, along with any
+    /// deferred acknowledgements of them.
     pub(crate) fn truncate(&mut self, last: Index) {
         let commit = self.state.commit;
         assert!(last >= commit, "truncating to {last}, but {commit} is committed");
@@ -146,7 +146,8 @@ impl Raft {
         self.outbox.drop_acks_after(last);
     }
 
-    /// The write after which this member's current state is durable; `None` if it already is.
+    /// Returns the write that will make this member's current state durable, or `None` if it
+    /// already is.
     pub(crate) fn barrier(&self) -> Option<WriteTicket> {
         self.writes.barrier(&self.state, self.log.last().index)
     }
@@ -164,8 +165,8 @@ impl Raft {
         self.state.commit = index;
     }
 
-    /// Writes what has changed. A committed configuration change makes the write urgent, because
-    /// members act on the change only after its commit index is durable.
+    /// Emits a write for all unwritten changes. A committed configuration change forces an fsync,
+    /// because a member acts on the change only after its commit index is durable.
     pub(crate) fn write_log(&mut self) {
         let change = self.unapplied.first_after(self.writes.commit());
         let urgent = change.is_some_and(|change| change <= self.state.commit);
@@ -174,16 +175,15 @@ impl Raft {
         }
     }
 
-    /// Creates the effects of all changes since the last call. It runs when the previous effects
-    /// were taken, so all calls since then share one write and one message for each peer.
+    /// Creates the effects of all changes since the last call. It runs only after the previous
+    /// effects were taken, so all calls since then share one write and one message per peer.
     fn collect_effects(&mut self) {
         let leadership = self.leadership();
         if leadership != self.reported {
             self.reported = leadership;
             self.outbox.push(Effect::Changed(leadership));
         }
-        // Messages come before the write, so that the network and the disk work at the same time
-        // (§10.2.1).
+        // Send before writing, so that the network and the disk work in parallel (§10.2.1).
         self.replicate();
         self.write_log();
         if self.installing.is_none() {
@@ -201,31 +201,33 @@ impl Raft {
         );
         let bytes_max = self.config.limits.cached_bytes_max;
         if self.log.cached_bytes() > bytes_max.min(SPARE_CACHED_BYTES) {
-            // Entries leave the memory only after they are committed and durable.
+            // Entries may be evicted only when they are both committed and durable.
             let evictable = self.state.commit.min(self.writes.persisted());
             self.log.evict(evictable, bytes_max);
-            // An eighth more is freed, so that most calls have nothing to do.
+            // Evict to an eighth below the threshold, so that most calls have nothing to do.
             self.log.evict(evictable.min(self.delivered()), SPARE_CACHED_BYTES / 8 * 7);
         }
     }
 
-    /// The last entry that the state machine has received, and on a leader also every peer.
+    /// Returns the last index that has reached the state machine and, on a leader, every peer.
     fn delivered(&self) -> Index {
         let handed = self.applying.handed();
         let RoleState::Leader(leading) = &self.role else { return handed };
         leading.peers.values().fold(handed, |lowest, peer| lowest.min(peer.matched))
     }
 
-    /// The index up to which the state machine may apply: committed and durable on this member.
+    /// Returns the index up to which entries may be applied: they are committed, and durable on
+    /// this member.
     fn apply_limit(&self) -> Index {
         self.safe_commit().min(self.writes.persisted())
     }
 
-    /// The commit index up to which this member may act and inform its peers. It ends before the
-    /// first committed configuration change whose commit index is not durable on this member.
+    /// Returns the commit index that this member may act on and announce to peers. It stops before
+    /// the first committed configuration change, until a commit index that covers that change is
+    /// durable here.
     ///
-    /// Without this limit, a member could act on the change and then forget in a crash that it is
-    /// committed. It would then need votes from members that have left because of this change.
+    /// Without this limit, a member could act on the change, crash, and forget that the change is
+    /// committed. It would then need votes from members that the change has removed.
     pub(crate) fn safe_commit(&self) -> Index {
         let commit = self.state.commit;
         match self.unapplied.first_after(self.writes.commit()) {
@@ -234,12 +236,12 @@ impl Raft {
         }
     }
 
-    /// Handles the newer term of a message. The message usually ends this member's term (§3.3).
-    /// Returns whether to process the message further.
+    /// Handles a message with a newer term, which usually makes this member a follower in that term
+    /// (§3.3). Returns whether to process the message further.
     fn handle_newer_term(&mut self, from: NodeId, term: Term, body: &Body) -> bool {
         match body {
             // A member with a live leader ignores candidates and does not adopt their term
-            // (§4.2.3), unless the leader requested the campaign.
+            // (§4.2.3), unless the campaign is a leadership transfer.
             Body::Vote { transfer: false, .. } | Body::PreVote { transfer: false, .. }
                 if self.ignores_candidates() =>
             {
@@ -255,15 +257,16 @@ impl Raft {
         true
     }
 
-    /// Answers a message of an older term, so that its sender learns of the newer one (figure 3.1).
+    /// Responds to a message from an older term, so that its sender learns the current one (figure
+    /// 3.1).
     ///
-    /// etcd omits some of these answers. A member can then stay behind for ever, if the candidates
-    /// do not know it or if it campaigns as often as they do.
+    /// etcd omits some of these responses. A member can then stay in an old term forever, if the
+    /// candidates do not know it or if it campaigns as often as they do.
     fn handle_older_term(&mut self, from: NodeId, body: &Body) {
         let response = match body {
             Body::Append { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. } => {
-                // Only the term of this answer matters. Index 0 claims nothing about this member's
-                // log.
+                // Only the term of this response matters. Index 0 claims nothing about this
+                // member's log.
                 Body::AppendAccepted { matched: Index(0) }
             }
             Body::PreVote { .. } => {
@@ -277,7 +280,7 @@ impl Raft {
         self.outbox.send(from, Some(self.state.term), response);
     }
 
-    /// Processes a message of the current term, or one whose term does not matter.
+    /// Dispatches a message of the current term, or one whose term does not matter.
     fn dispatch(&mut self, from: NodeId, term: Term, body: Body) {
         match body {
             Body::Append { previous, entries, commit } => {
@@ -317,8 +320,7 @@ impl Raft {
     }
 
     fn receive_read_index(&mut self, from: NodeId, ticket: ReadTicket) {
-        // The contract allows a forwarded request to be lost, so a member that does not lead drops
-        // it.
+        // The contract allows a forwarded read request to be lost, so a non-leader drops it.
         if self.role.is_leader() {
             self.handle_read_index(ReadIndexRequest { ticket, peer: Some(from) });
         }
@@ -332,7 +334,7 @@ impl Consensus for Raft {
             return;
         }
         let Message { from, term, body, .. } = message;
-        // Forwarded requests contain no term. A term in one of them is ignored.
+        // Forwarded requests carry no term. If one does, the term is ignored.
         let has_no_term = matches!(body, Body::Propose { .. } | Body::ReadIndex { .. });
         let term = match term {
             _ if has_no_term => self.state.term,
@@ -402,7 +404,7 @@ impl Consensus for Raft {
         self.applying.done(index);
         self.unapplied.applied(self.applying.applied());
         self.leave_joint();
-        // The only voter may have waited for a committed configuration change to be applied.
+        // A sole voter may have been waiting for a committed configuration change to be applied.
         self.campaign_if_alone();
     }
 
@@ -439,8 +441,8 @@ impl Consensus for Raft {
     fn hasten_election(&mut self, now: Time, by: Duration) {
         self.advance_clock(now);
         if self.leader.is_none() {
-            // The timeout is drawn from one to two configured ones, so it is shortened in
-            // proportion.
+            // The randomized timeout is one to two times the configured one, so scale the reduction
+            // by the same factor.
             let timeout = self.config.election_timeout.as_nanos();
             let sooner = by.as_nanos() * self.timer.timeout.as_nanos() / timeout;
             let sooner = u64::try_from(sooner).map_or(Duration::MAX, Duration::from_nanos);

@@ -1,22 +1,23 @@
-//! Linearizable reads without the log (§6.4).
+//! Linearizable reads that bypass the log: the read index protocol (§6.4).
 //!
-//! A leader records its commit index, makes sure that it still leads, and then answers with this
-//! index. To make sure, it sends a round of heartbeats with the round's number. When a quorum has
-//! returned the number, the leader answers every request that was received before the round. All
-//! requests since the last round share the next one.
+//! The leader records its commit index, confirms that it is still the leader, and then responds
+//! with that index. To confirm, it sends a *read round*: heartbeats that carry a round number. Once
+//! a quorum has echoed the number, the leader completes every request that arrived before the
+//! round. All requests since the last round share the next one.
 //!
-//! A forwarded request needs no round if the leader and the follower are a quorum together, as with
-//! three voters. The leader is in its term when it answers, and the follower ignores the answer
-//! unless it is still in that term or an earlier one. So neither had voted in a later term when the
-//! read began, and no later leader existed then. The answer's term is checked by every program.
+//! A forwarded request needs no round if the leader and the follower together form a quorum, as
+//! they do with three voters. The leader is still in its term when it responds, and the follower
+//! ignores the response unless it is in that term or an earlier one. So neither had voted in a
+//! later term when the read began, and no later leader existed then. Every implementation that the
+//! follower may run checks the response's term.
 //!
-//! A weaker method is a lease (§6.4.1). A quorum that has answered a round does not elect another
-//! leader for an election timeout after the round was sent, so the leader need not ask again before
-//! that. This is correct only if no member's clock runs much slower than the others'.
+//! A leader lease (§6.4.1) is a weaker alternative. A quorum that has confirmed a round elects no
+//! other leader for one election timeout after the round was sent, so the leader needs no further
+//! round until then. This is correct only if no member's clock runs much slower than the others'.
 //!
-//! The lease starts when the round is sent. A leader gives it up for good when it tells another
-//! member to campaign. A member that restarts ignores candidates for an election timeout, because
-//! it may have confirmed a lease before.
+//! The lease starts when the round is sent. A leader gives it up for the rest of its term when it
+//! tells another member to campaign. A member that restarts ignores candidates for one election
+//! timeout, because it may have confirmed a lease before the restart.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -31,29 +32,30 @@ use crate::outbox::EffectOutbox;
 use crate::quorum;
 use crate::raft::Raft;
 
-/// The number of requests that may wait on a leader. A node sends few requests, because many reads
-/// share one. This limit is reached only if no quorum answers or if a peer sends too many.
+/// The maximum number of pending requests on a leader. Nodes send few requests, because many reads
+/// share one. The limit is reached only if no quorum responds, or if a peer sends too many.
 const WAITING_MAX: usize = 65_536;
 
-/// A read request. `peer` is the member that forwarded it, or `None` if it came from this node.
+/// A read index request. `peer` is the member that forwarded it, or `None` if it came from the
+/// local node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadIndexRequest {
     pub(crate) ticket: ReadTicket,
     pub(crate) peer: Option<NodeId>,
 }
 
-/// The read requests that a leader has not answered.
+/// A leader's pending read index requests.
 ///
 /// # Invariants
 ///
-/// - Rounds and indexes in `waiting` ascend. No round there is above `round + 1`.
-/// - `early` is empty once an entry of the term is committed.
+/// - The rounds and indexes in `waiting` never decrease. No round there is above `round + 1`.
+/// - `early` is empty once an entry of the current term is committed.
 #[derive(Clone, Debug)]
 pub(crate) struct ReadIndexQueue {
     /// Requests received before an entry of the term was committed. Until then the leader does not
     /// know the commit index (§6.4, step 1).
     early: Vec<ReadIndexRequest>,
-    /// Each request with the round that confirms it and the commit index at its arrival.
+    /// Each request, with the round that must confirm it and the commit index at its arrival.
     waiting: VecDeque<(u64, Index, ReadIndexRequest)>,
     /// The newest round that was sent.
     round: u64,
@@ -69,26 +71,26 @@ struct LeaderLease {
 }
 
 impl ReadIndexQueue {
-    /// No request waits.
+    /// Creates an empty queue. `by_lease` enables lease-based reads.
     pub(crate) fn new(by_lease: bool) -> Self {
         let lease = by_lease.then(LeaderLease::default);
         Self { early: Vec::new(), waiting: VecDeque::new(), round: 0, lease }
     }
 
-    /// Whether a request waits for a round that was not sent yet.
+    /// Returns whether a request is waiting for a round that has not been sent yet.
     pub(crate) fn needs_round(&self) -> bool {
         self.waiting.back().is_some_and(|(round, ..)| *round > self.round)
     }
 
-    /// The context of the next heartbeats: the number of the newest round. Starts a new round if a
-    /// request waits for it. With a lease, every heartbeat starts a round.
+    /// Returns the context for the next heartbeats, which is the latest round number. Starts a new
+    /// round if a request is waiting for one. With a lease, every heartbeat starts a round.
     pub(crate) fn begin_round(&mut self, now: Time, lease_duration: Duration) -> Bytes {
         if self.needs_round() || self.lease.is_some() {
             self.round += 1;
         }
         if let Some(lease) = &mut self.lease {
             lease.rounds_sent.push_back((self.round, now));
-            // If such an old round were confirmed, its lease would already be over.
+            // Forget rounds that are so old that their lease would already have expired.
             while lease.rounds_sent.front().is_some_and(|(_, at)| now.since(*at) >= lease_duration)
             {
                 lease.rounds_sent.pop_front();
@@ -100,21 +102,21 @@ impl ReadIndexQueue {
         Bytes::copy_from_slice(&self.round.to_le_bytes())
     }
 
-    /// The round in the context of an answer; `None` if no such round was sent.
+    /// Returns the round in a heartbeat response's context, or `None` if no such round was sent.
     pub(crate) fn parse_round(&self, context: &[u8]) -> Option<u64> {
         let round = u64::from_le_bytes(context.try_into().ok()?);
         (round <= self.round).then_some(round)
     }
 
-    /// Gives up the lease for the rest of the term, because another member was told to campaign and
-    /// voters ignore the lease then.
+    /// Gives up the lease for the rest of the term. A member that was told to campaign gets votes
+    /// regardless of the lease.
     pub(crate) fn revoke_lease(&mut self) {
         if let Some(lease) = &mut self.lease {
             lease.is_revoked = true;
         }
     }
 
-    /// Ends the lease until it is confirmed again, because the voters changed and those that
+    /// Expires the lease until it is confirmed again. After the voters have changed, those that
     /// confirmed it may not be a quorum.
     pub(crate) fn expire_lease(&mut self) {
         if let Some(lease) = &mut self.lease {
@@ -122,8 +124,8 @@ impl ReadIndexQueue {
         }
     }
 
-    /// Reports the requests of this node as lost when the leader steps down. Requests from peers
-    /// are dropped; their nodes repeat them.
+    /// Reports the local node's requests as lost, when the leader steps down. Requests from peers
+    /// are dropped, and their nodes retry them.
     pub(crate) fn report_lost(self, outbox: &mut EffectOutbox) {
         let waiting = self.waiting.into_iter().map(|(_, _, request)| request);
         for request in self.early.into_iter().chain(waiting) {
@@ -142,8 +144,8 @@ impl ReadIndexQueue {
             while lease.rounds_sent.front().is_some_and(|(sent_round, _)| *sent_round <= round) {
                 let (_, at) =
                     lease.rounds_sent.pop_front().expect("the loop has checked the front");
-                // The lease counts from the sending of the round. Followers ignore candidates from
-                // its arrival on, so they do that for longer than the lease lasts.
+                // The lease counts from when the round was sent. Followers ignore candidates from
+                // when it arrived, so they keep doing that until after the lease has expired.
                 lease.until = at + lease_duration;
             }
         }
@@ -157,7 +159,7 @@ impl ReadIndexQueue {
 }
 
 impl Raft {
-    /// Handles a read request on the leader.
+    /// Handles a read index request on the leader.
     pub(crate) fn handle_read_index(&mut self, request: ReadIndexRequest) {
         let RoleState::Leader(leading) = &mut self.role else { return };
         let reads = &mut leading.reads;
@@ -181,14 +183,14 @@ impl Raft {
         {
             self.complete_read(request, commit);
         } else {
-            // Peers may have answered the current round before this request arrived, so it does not
-            // prove that this member still leads.
+            // Wait for the next round. Peers may have confirmed the current one before this request
+            // arrived, so it does not prove that this member is still the leader.
             reads.waiting.push_back((reads.round + 1, commit, request));
         }
     }
 
-    /// Answers the requests that can be answered. Called after an entry of the term was committed,
-    /// a peer has confirmed a round, or the voters have changed.
+    /// Completes the requests whose round is confirmed. Called when an entry of the term commits, a
+    /// peer confirms a round, or the voters change.
     pub(crate) fn complete_reads(&mut self) {
         let me = self.config.id;
         let lease_duration = self.config.election_timeout;

@@ -13,7 +13,7 @@ use crate::raft::Raft;
 
 type PeerProgressIter<'a> = btree_map::IterMut<'a, NodeId, Progress>;
 
-/// The fields of [`Raft`] that sending entries to a peer needs.
+/// The fields of [`Raft`] that are needed to send appends, borrowed separately from the peers.
 struct AppendSender<'a> {
     term: Term,
     commit: Index,
@@ -23,18 +23,18 @@ struct AppendSender<'a> {
     pending_io: &'a mut PendingReplicationIo,
 }
 
-/// Requests to the node that are not answered yet. They belong to the member and not to its term as
-/// leader, because answers also arrive after it has stepped down.
+/// The log reads and snapshots that were requested for peers and have not completed. They are not
+/// part of the leader state, because their results can arrive after the leader has stepped down.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingReplicationIo {
-    /// The first index of each read of the log for a peer.
+    /// The first index of each pending log read.
     log_reads: BTreeSet<Index>,
     pub(crate) snapshots: BTreeSet<NodeId>,
 }
 
 impl Raft {
-    /// Sends each peer the entries that it lacks and may receive, and starts a round of reads if a
-    /// request waits for one.
+    /// Sends each peer the entries that it lacks, as far as flow control allows. Also starts a read
+    /// round if a read index request is waiting for one.
     pub(crate) fn replicate(&mut self) {
         let RoleState::Leader(leading) = &self.role else { return };
         if leading.reads.needs_round() {
@@ -47,8 +47,8 @@ impl Raft {
         });
     }
 
-    /// Sends entries that were read from the log to the peers that wait for them. If there are
-    /// none, the log no longer contains them, and the peers need a snapshot.
+    /// Sends entries that were read from the log to the peers that are waiting for them. An empty
+    /// result means that the entries were trimmed, so those peers need a snapshot.
     pub(crate) fn send_read_entries(&mut self, first: Index, entries: &[Entry]) {
         self.pending_io.log_reads.remove(&first);
         self.with_peers(|peers, sender| {
@@ -56,7 +56,7 @@ impl Raft {
             for (id, peer) in peers.filter(|(_, peer)| peer.log_read == Some(first)) {
                 peer.log_read = None;
                 // If the log was trimmed during the read, the term of the entry before `first` is
-                // unknown. The peer could not check whether the entries follow its log.
+                // unknown, and the peer could not check that the entries follow its log.
                 if entries.is_empty() || sender.previous(peer).is_none() {
                     sender.request_snapshot(*id, peer);
                 } else if peer.next == first && sender.may_send(peer) && !current.is_empty() {
@@ -85,7 +85,7 @@ impl Raft {
         let last = self.log.last().index;
         let head = self.log.head().index;
         let Some(peer) = self.peer_mut(from) else { return };
-        // No peer matches entries that this leader does not have, so the message is invalid.
+        // A peer cannot match entries that this leader does not have, so the message is invalid.
         if matched > last {
             return;
         }
@@ -96,7 +96,7 @@ impl Raft {
         self.maybe_send_timeout_now(from);
     }
 
-    /// Handles a rejection: the peer does not hold the entry before the sent ones.
+    /// Handles a rejected append: the peer does not have the entry that precedes the sent ones.
     pub(crate) fn receive_append_rejected(&mut self, from: NodeId, refused: Index, hint: Position) {
         let common = self.log.not_above(hint);
         let Some(peer) = self.peer_mut(from) else { return };
@@ -104,7 +104,7 @@ impl Raft {
         peer.handle_rejected(refused, common.index.min(hint.index));
     }
 
-    /// Handles an answer to a heartbeat. It may confirm a round of reads.
+    /// Handles a heartbeat response, which may confirm a read round.
     pub(crate) fn receive_heartbeat_response(&mut self, from: NodeId, context: &[u8]) {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.role else { return };
@@ -116,7 +116,7 @@ impl Raft {
             peer.read_round = peer.read_round.max(round);
             self.complete_reads();
         }
-        // A successor ignores `TimeoutNow` while it may not campaign, so the leader repeats it.
+        // A transferee ignores `TimeoutNow` while it may not campaign, so the leader resends it.
         self.maybe_send_timeout_now(from);
     }
 }
@@ -130,8 +130,8 @@ impl AppendSender<'_> {
         }
     }
 
-    /// Sends the peer as many entries as it may receive. They come from memory or from the log on
-    /// disk. If the log was trimmed, the peer needs a snapshot.
+    /// Sends the peer as many entries as flow control allows, from the cache or from the log on
+    /// disk. Requests a snapshot if the entries were trimmed.
     fn send_entries(&mut self, id: NodeId, peer: &mut Progress) {
         while self.may_send(peer) && peer.log_read.is_none() && peer.next <= self.log.last().index {
             if peer.next <= self.log.head().index {
@@ -145,9 +145,9 @@ impl AppendSender<'_> {
         self.maybe_send_empty(id, peer);
     }
 
-    /// Sends an empty message if it is useful. It tells the peer the commit index, finds the end of
-    /// its log, asks whether it has installed its snapshot, or finds out that all messages in
-    /// flight were lost.
+    /// Sends an empty append if it serves a purpose: to announce the commit index, to probe for the
+    /// end of the peer's log, to check whether the peer has installed its snapshot, or to detect
+    /// that all appends in flight were lost.
     fn maybe_send_empty(&mut self, id: NodeId, peer: &mut Progress) {
         let all_sent = peer.next > self.log.last().index;
         let should_send = match peer.mode {
@@ -165,7 +165,7 @@ impl AppendSender<'_> {
         }
     }
 
-    /// The position after which the next message continues, if its term is known.
+    /// Returns the position that precedes the next append's entries, if its term is known.
     fn previous(&self, peer: &Progress) -> Option<Position> {
         let index = peer.next.previous();
         match peer.mode {
@@ -201,8 +201,8 @@ impl AppendSender<'_> {
         }
     }
 
-    /// Requests a snapshot for the peer, because the log does not contain the entries that it
-    /// needs. An inactive peer gets none, because it could not receive it.
+    /// Requests a snapshot for a peer that needs trimmed entries. An inactive peer gets none,
+    /// because it could not receive it.
     fn request_snapshot(&mut self, id: NodeId, peer: &mut Progress) {
         if !peer.active {
             return;

@@ -1,4 +1,4 @@
-//! Snapshots for peers that need trimmed entries (§5).
+//! Sends and installs snapshots, for peers that need entries that were trimmed from the log (§5).
 
 use consensus::kit::{ApplyProgress, Unapplied};
 use consensus::{Body, Effect, Marker};
@@ -32,10 +32,10 @@ impl Raft {
         if is_newer && self.log.matches(position) && !planted!(SnapshotOverNewerLog) {
             self.commit_to(position.index);
         } else if is_newer && marker.conf_state.contains(self.config.id) {
-            // The changes so far must be written before the log is replaced.
+            // Emit the pending writes first, because they must reach the log before it is replaced.
             self.write_log();
-            // An unfinished read of the log must not hand out entries while the snapshot is
-            // installed.
+            // A pending log read must not deliver entries to the state machine during the
+            // installation.
             self.applying.stop();
             self.installing = Some(marker.clone());
             return self.outbox.push(Effect::InstallSnapshot { marker });
@@ -43,7 +43,7 @@ impl Raft {
         self.acknowledge(from, self.state.commit);
     }
 
-    /// Continues the log after an installed snapshot.
+    /// Resets the log and the commit state after a snapshot was installed.
     pub(crate) fn finish_snapshot_install(&mut self, marker: &Marker) {
         if self.installing.take_if(|installing| installing == marker).is_none() {
             return;
@@ -54,7 +54,7 @@ impl Raft {
         self.state.commit = index;
         self.log.reset(marker.position);
         self.writes.reset(index);
-        // The waiting acknowledgements refer to the replaced log.
+        // The deferred acknowledgements refer to the replaced log.
         self.outbox.drop_acks_after(Index(0));
         self.applying = ApplyProgress::new(index);
         self.unapplied = Unapplied::new(index);

@@ -1,4 +1,4 @@
-//! Transfer of leadership (§3.10).
+//! Leadership transfer (§3.10).
 
 use consensus::{Body, Refused};
 use units::{NodeId, Time};
@@ -6,12 +6,12 @@ use units::{NodeId, Time};
 use crate::leading::RoleState;
 use crate::raft::Raft;
 
-/// A transfer in progress. The leader rejects proposals meanwhile, so that the successor's log can
-/// catch up.
+/// A leadership transfer in progress. The leader rejects proposals in the meantime, so that the
+/// transferee's log can catch up.
 #[derive(Clone, Debug)]
 pub(crate) struct LeaderTransfer {
     pub(crate) to: NodeId,
-    /// When the leader gives up. A live successor needs less than an election timeout.
+    /// When the leader aborts the transfer. A live transferee needs less than an election timeout.
     pub(crate) deadline: Time,
 }
 
@@ -36,8 +36,8 @@ impl Raft {
         if leading.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
             leading.transfer = Some(LeaderTransfer { to, deadline });
             if let Some(peer) = leading.peers.get_mut(&to) {
-                // An earlier message may have been lost, and waiting for a heartbeat would take
-                // longer.
+                // Send an append now. An earlier one may have been lost, and waiting for a
+                // heartbeat to detect that would take longer.
                 peer.force_send = peer.matched < self.log.last().index;
             }
             self.maybe_send_timeout_now(to);
@@ -47,14 +47,14 @@ impl Raft {
 
     /// Handles a forwarded request to transfer leadership.
     pub(crate) fn receive_transfer(&mut self, from: NodeId, to: NodeId) {
-        // A request from this member's own leader would only be forwarded back to it.
+        // A request from this member's own leader would only be forwarded back to it, in a loop.
         if self.leader.is_some_and(|leader| leader != from) {
             self.transfer_leadership(to).ok();
         }
     }
 
-    /// Tells the successor to campaign once it holds all entries. Voters ignore leases in this
-    /// campaign, so the leader's lease becomes void.
+    /// Tells the transferee to campaign once it has all entries. Voters ignore the leader's lease
+    /// in that campaign, so the lease is revoked.
     pub(crate) fn maybe_send_timeout_now(&mut self, from: NodeId) {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.role else { return };

@@ -20,7 +20,7 @@ const KINDS: [ConfChangeKind; 4] = [
     ConfChangeKind::UpdateNode,
 ];
 
-/// Every simple configuration of up to four members with at least one voter.
+/// Returns every simple configuration of up to four members with at least one voter.
 fn simple_configurations() -> Vec<ConfState> {
     let mut all = Vec::new();
     for roles in 0..3_u64.pow(NODES as u32) {
@@ -42,7 +42,7 @@ fn steps() -> Vec<ChangeStep> {
     nodes.flat_map(|node| KINDS.map(|kind| ChangeStep { kind, node })).collect()
 }
 
-/// Every change of up to two steps.
+/// Returns every change of up to two steps.
 fn changes() -> Vec<Change> {
     let mut all = Vec::new();
     for transition in [Transition::Auto, Transition::JointImplicit, Transition::JointExplicit] {
@@ -56,7 +56,7 @@ fn changes() -> Vec<Change> {
     all
 }
 
-/// Whether every quorum of `a` and every quorum of `b` have a common member.
+/// Returns whether every quorum of `a` shares a member with every quorum of `b`.
 fn quorums_overlap(a: &ConfState, b: &ConfState) -> bool {
     let groups = 0..1_u64 << NODES;
     let is_quorum = |conf: &ConfState, group: u64| {
@@ -64,7 +64,8 @@ fn quorums_overlap(a: &ConfState, b: &ConfState) -> bool {
     };
     groups.clone().filter(|group| is_quorum(a, *group)).all(|group| {
         let complement = !group & ((1 << NODES) - 1);
-        // If any group outside this one is a quorum, then so are all members outside it.
+        // Checking the complement is enough: if any subset of it is a quorum, then so is the
+        // complement itself.
         !is_quorum(b, complement)
     })
 }

@@ -1,4 +1,4 @@
-//! Compares decisions by majorities with a direct count.
+//! Checks the quorum calculations against a naive count.
 
 extern crate std;
 
@@ -14,7 +14,7 @@ fn conf(voters: &[u64], outgoing: &[u64]) -> ConfState {
     ConfState { voters: nodes(voters), voters_outgoing: nodes(outgoing), ..ConfState::default() }
 }
 
-/// Every assignment of 0 to 2 to five members, in simple and joint configurations.
+/// Tries every assignment of the values 0 to 2 to five members, in simple and joint configurations.
 #[test]
 fn the_quorum_index_is_the_highest_that_a_majority_has() {
     let confs = [

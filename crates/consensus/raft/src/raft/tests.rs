@@ -1,10 +1,10 @@
-//! Explores every order in which a few events can happen to three real machines.
+//! Model checks three real Raft instances, by exploring every interleaving of a few events.
 //!
-//! A [`ClusterState`] consists of three machines with their disks, and of the messages between them. The
-//! test tries every possible next event in every world until it finds no new one. An event delivers
-//! a message, delivers a copy of it, finishes a write, fires a timer, proposes a command, or
-//! crashes a member. A lost message is one that is never delivered. Every event but the delivery of
-//! a message and the end of a write may happen a limited number of times.
+//! A [`ClusterState`] consists of the three instances, their disks, and the messages in flight. The
+//! test tries every possible next event in every state, until it finds no new state. An event
+//! delivers a message, delivers a duplicate, completes a write, fires a timer, proposes a command,
+//! or crashes a member. A lost message is one that is never delivered. Apart from deliveries and
+//! write completions, each kind of event may happen only a limited number of times.
 
 extern crate std;
 
@@ -22,14 +22,14 @@ use units::{ConfState, Entry, HardState, Index, NodeId, Term, Time};
 use super::{Raft, SPARE_CACHED_BYTES};
 use crate::leading::RoleState;
 
-/// How often each kind of event may happen.
+/// How many more times each kind of event may happen.
 #[derive(Clone, Copy)]
 struct EventBudget {
     timeouts: usize,
     proposals: usize,
     crashes: usize,
     duplicates: usize,
-    /// Whether a write can finish at any later moment. Otherwise it finishes at once.
+    /// Whether a write can complete at any later step. Otherwise it completes immediately.
     slow_disks: bool,
 }
 
@@ -38,7 +38,7 @@ struct ModelMember {
     machine: Raft,
     disk: Image,
     writes: VecDeque<(WriteTicket, Vec<Entry>, Option<HardState>)>,
-    /// A hash of everything that determines the member's future.
+    /// A hash of all state that affects the member's future behavior.
     fingerprint: u64,
 }
 
@@ -57,7 +57,7 @@ fn ids() -> [NodeId; 3] {
     [1, 2, 3].map(NodeId)
 }
 
-/// A machine that starts with this content of its disk.
+/// Starts a Raft instance from this disk image.
 fn machine(id: NodeId, disk: &Image) -> Raft {
     let mut config = Config { pre_vote: false, check_quorum: false, seed: 1, ..suite::config(id) };
     config.limits.inflight_messages_max = 8;
@@ -86,7 +86,7 @@ impl ClusterState {
         Rc::make_mut(&mut self.members[slot])
     }
 
-    /// Calls `visit` with every world that one more event can produce.
+    /// Calls `visit` with every state that one more event can produce.
     fn successors(&self, mut visit: impl FnMut(Self)) {
         for slot in 0..self.network.len() {
             let mut next = self.clone();
@@ -105,7 +105,7 @@ impl ClusterState {
                 next.finish_write(slot);
                 visit(next.run_effects(slot));
             }
-            // All members are equal before the first event, so trying it on member 1 is enough.
+            // The members are symmetric before the first event, so trying it on member 1 is enough.
             let first = self.network.is_empty() && self.leaders.is_empty();
             if self.budget.timeouts > 0 && !leads && (slot == 0 || !first) {
                 let mut next = self.clone();
@@ -148,7 +148,7 @@ impl ClusterState {
         member.machine.persisted(member.machine.now, ticket);
     }
 
-    /// Carries out the machine's effects and checks Raft's safety properties.
+    /// Performs the member's effects, and checks Raft's safety properties.
     fn run_effects(mut self, slot: usize) -> Self {
         while let Some(effect) = self.member(slot).machine.poll() {
             let slow_disks = self.budget.slow_disks;
@@ -227,7 +227,7 @@ impl ClusterState {
 }
 
 impl ModelMember {
-    /// Hashes the member without its time, because a test fires timers explicitly.
+    /// Hashes the member's state without its clock, because the test fires timers explicitly.
     fn hash_state(&self) -> u64 {
         let Self { machine, disk, writes, .. } = self;
         let role = match &machine.role {
@@ -247,7 +247,8 @@ fn hash(what: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Explores all worlds. Returns their number and the largest number of committed entries.
+/// Explores all reachable states. Returns their number, and the largest number of committed
+/// entries.
 fn explore(budget: EventBudget) -> (usize, usize) {
     let mut known = HashSet::new();
     let mut waiting = Vec::from([ClusterState::new(budget)]);
@@ -263,7 +264,7 @@ fn explore(budget: EventBudget) -> (usize, usize) {
     (known.len(), committed)
 }
 
-/// These families are small enough for a complete search. `RAFT_EXHAUSTIVE=1` adds larger ones.
+/// These scenarios are small enough for an exhaustive search. `RAFT_EXHAUSTIVE=1` adds larger ones.
 #[test]
 fn every_interleaving_of_a_few_events_is_safe() {
     const MINIMAL: EventBudget =
@@ -296,8 +297,8 @@ fn every_interleaving_of_a_few_events_is_safe() {
     }
 }
 
-/// The leader of term 2 has replaced the second entry, and this member has acknowledged that. Then
-/// the member starts on an older copy of its log.
+/// The leader of term 2 has replaced the second entry, and this member has acknowledged the
+/// replacement. The member then restarts from an older copy of its log.
 #[test]
 fn a_heartbeat_commits_no_entry_that_the_leader_may_have_replaced() {
     let [leader, me, _] = ids();

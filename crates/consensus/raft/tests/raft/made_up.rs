@@ -1,4 +1,4 @@
-//! Sends invalid messages to the members of a running cluster.
+//! Fuzzes the members of a running cluster with random, mostly invalid Raft messages.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::random::Dice;
 const SEEDS: u64 = 400;
 const STEPS: usize = 1_500;
 
-/// No message makes a member panic. This test does not check what an invalid message changes.
+/// Checks that no message makes a member panic. It does not check how an invalid message affects
+/// the state.
 pub(crate) fn no_message_panics(make: Make) {
     for seed in 0..SEEDS {
         let run = std::panic::AssertUnwindSafe(|| MessageFuzzer::new(make, seed).run());
@@ -94,7 +95,8 @@ impl MessageFuzzer {
         self.cluster.network.truncate(50);
     }
 
-    /// A random message for the member. Its numbers are close to those that the member knows.
+    /// Returns a random message for the member. Its terms and indexes are close to the member's
+    /// own.
     fn message(&mut self, to: NodeId) -> Message {
         let from = NodeId(self.rng.roll(6) as u64);
         let status = self.cluster.member(to).status().expect("no member of this test stops");
@@ -131,7 +133,7 @@ impl MessageFuzzer {
         Message { from, to, term, body }
     }
 
-    /// This number, one near it, or an extreme one.
+    /// Returns this number, one near it, or an extreme value.
     fn near(&mut self, number: u64) -> u64 {
         match self.rng.roll(20) {
             0 => 0,

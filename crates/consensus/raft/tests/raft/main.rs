@@ -1,4 +1,4 @@
-//! Tests with many machines in one process. The tests control the clock, the disks and the network.
+//! Tests that run many Raft instances in one process, with simulated clocks, disks and network.
 
 mod made_up;
 mod oracle;
@@ -24,7 +24,7 @@ fn no_message_panics() {
     made_up::no_message_panics(make);
 }
 
-/// Defines a test for each folder in `tests/scripts`, and a test that no folder is missing.
+/// Defines a test for each directory in `tests/scripts`, and a test that no directory is missing.
 macro_rules! topics {
     ($($topic:ident),* $(,)?) => {
         $(#[test]
@@ -66,7 +66,7 @@ topics! {
     transfer,
 }
 
-/// Raft passes the suite of its contract.
+/// Runs the conformance suite of the `Consensus` contract.
 mod suite {
     use crate::make;
 

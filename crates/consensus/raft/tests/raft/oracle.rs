@@ -1,4 +1,4 @@
-//! The safety properties that hold in every cluster (figure 3.2, §4, §6.4).
+//! Checks Raft's safety properties while a simulated cluster runs (figure 3.2, §4, §6.4).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ struct CommittedEntry {
     in_term: Term,
 }
 
-/// Counts events, so that a reader notices if the test no longer covers something.
+/// Counts events, so that the test output shows whether every kind is still exercised.
 #[derive(Debug, Default)]
 pub(crate) struct CoverageCounts {
     pub(crate) elections: usize,
@@ -29,7 +29,7 @@ pub(crate) struct CoverageCounts {
     pub(crate) stuck: usize,
 }
 
-/// Checks every event against the earlier ones.
+/// Checks every event for consistency with all earlier ones.
 #[derive(Default)]
 pub(crate) struct Oracle {
     leaders: BTreeMap<Term, NodeId>,
@@ -40,15 +40,15 @@ pub(crate) struct Oracle {
     progress: BTreeMap<NodeId, (Term, Index)>,
     /// The last entry that each member has written.
     written: BTreeMap<NodeId, Index>,
-    /// The highest applied index of any member. Clients have received answers up to here.
+    /// The highest applied index of any member. Clients may have seen results up to this index.
     applied_max: Index,
-    /// The lowest valid index of each read.
+    /// The lowest valid read index for each read ticket.
     reads: BTreeMap<u64, Index>,
     pub(crate) tally: CoverageCounts,
 }
 
 impl Oracle {
-    /// The last entry that is known to be committed.
+    /// Returns the last index that is known to be committed.
     pub(crate) fn committed(&self) -> Index {
         Index(self.committed.len() as u64)
     }
@@ -65,7 +65,7 @@ impl Oracle {
         self.reads.insert(ticket, self.applied_max);
     }
 
-    /// Checks the events since the last call, and the member at which they happened.
+    /// Checks the effects since the last call, and the state of the member `id`.
     pub(crate) fn check(&mut self, cluster: &mut Cluster, id: NodeId) {
         let status = cluster.member(id).status();
         if let Some(status) = &status {
@@ -144,7 +144,8 @@ impl Oracle {
         }
     }
 
-    /// A term has one leader, and the leader holds every entry that was committed in earlier terms.
+    /// Checks that a term has one leader, and that the leader has every entry committed in earlier
+    /// terms.
     fn check_election(&mut self, member: &Member, term: Term) {
         let id = *self.leaders.entry(term).or_insert(member.id());
         assert_eq!(id, member.id(), "two leaders in term {term}");
@@ -157,13 +158,13 @@ impl Oracle {
         }
     }
 
-    /// A message promises only what is durable.
+    /// Checks that a message promises only what is durable.
     fn check_message(&mut self, member: &Member, message: &Message) {
         let Message { from, to, term, body } = message;
         let state = member.disk.state;
         let term = term.unwrap_or_default();
         match body {
-            // An answer to a leader of an older term accepts nothing.
+            // A response to the leader of an older term has index 0, and acknowledges nothing.
             Body::AppendAccepted { matched } if matched.0 > 0 => {
                 let has_entry =
                     member.disk.term(*matched).is_some() || *matched < member.disk.head.index;
@@ -184,7 +185,7 @@ impl Oracle {
         assert_eq!(vote, candidate, "{} voted twice in term {term}", member.id());
     }
 
-    /// A committed entry is durable on a quorum and never changes.
+    /// Checks that each newly committed entry is durable on a quorum, and records it.
     fn check_commits(&mut self, cluster: &Cluster, status: &Status) {
         let leader = &cluster.members[&status.id];
         while self.committed() < status.commit {
@@ -218,7 +219,7 @@ impl Oracle {
         );
     }
 
-    /// If two logs have the same entry, they are equal up to it.
+    /// Checks that two logs with a common entry are identical up to that entry.
     pub(crate) fn check_log_matching(&self, cluster: &Cluster) {
         let logs: Vec<_> = cluster.members.values().map(|member| &member.given).collect();
         for (n, a) in logs.iter().enumerate() {

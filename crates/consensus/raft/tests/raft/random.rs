@@ -1,4 +1,4 @@
-//! Random clusters with random faults, checked by the [`Oracle`].
+//! Runs random Raft clusters with random faults, and checks them with the [`Oracle`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::show;
 /// The seeds of a normal test run; `RAFT_SEEDS=from..to` selects others.
 const SEEDS: std::ops::Range<u64> = 0..400;
 
-/// Steps with faults in each cluster. After them the faults end, and the cluster must recover.
+/// The number of steps with faults in each cluster. After them, the cluster must recover.
 const STEPS: usize = 2_000;
 
 /// A random number generator with the same results on every platform.
@@ -29,7 +29,7 @@ impl Dice {
         self.0.u64(..sides.max(1) as u64) as usize
     }
 
-    /// True with this probability, in thousandths.
+    /// Returns true with this probability, in thousandths.
     pub(crate) fn chance(&mut self, per_mille: usize) -> bool {
         self.roll(1000) < per_mille
     }
@@ -53,7 +53,7 @@ struct FaultRates {
     suspect: usize,
     trim: usize,
     slow_disk: usize,
-    /// The most milliseconds that may pass at once.
+    /// The largest step by which the clock advances, in milliseconds.
     step_ms_max: usize,
 }
 
@@ -64,7 +64,8 @@ struct RandomCluster {
     faults: FaultRates,
     template: Config,
     paused: BTreeSet<NodeId>,
-    /// Removed members. They are stopped, as an operator would do it.
+    /// Members that were removed from the cluster. They are stopped, as an operator would stop
+    /// them.
     retired: BTreeSet<NodeId>,
     next_id: u64,
     next_ticket: u64,
@@ -165,7 +166,7 @@ impl RandomCluster {
                 self.check(to);
             }
         }
-        // Messages that wait for a long time are lost.
+        // Drop the oldest messages when too many are in flight.
         while self.cluster.network.len() > 400 {
             let message = self.cluster.network.pop_front().expect("the queue is not empty");
             self.cluster.lose(message);
@@ -223,8 +224,8 @@ impl RandomCluster {
             let status = self.cluster.members[id].status();
             status.is_some_and(|status| status.role == Role::Leader)
         };
-        // A leader, or a member that still believes that it leads, is the most likely to break a
-        // property.
+        // Prefer members that believe they are the leader, because they are the most likely to
+        // violate a property.
         let leaders: Vec<_> = up.iter().copied().filter(leads).collect();
         let targets = if self.dice.chance(600) { &leaders } else { &up };
         let Some(id) = self.dice.pick(targets) else { return };
@@ -241,7 +242,7 @@ impl RandomCluster {
         self.check(id);
     }
 
-    /// A command that differs from all others.
+    /// Returns a unique command.
     fn command(&mut self) -> Bytes {
         self.proposed += 1;
         Bytes::from(format!("{:>width$}", self.proposed, width = self.dice.roll(40)))
@@ -250,7 +251,7 @@ impl RandomCluster {
     fn inject_faults(&mut self) {
         let ids = self.cluster.ids();
         let any = self.dice.pick(&ids).expect("a cluster has members");
-        // Faults at a leader reveal the most errors.
+        // Faults on a leader reveal the most bugs.
         let id = self.cluster.leader().filter(|_| self.dice.chance(300)).unwrap_or(any);
         let running = self.cluster.member(id).machine.is_some();
         if self.dice.chance(self.faults.crash) && running {
@@ -289,13 +290,15 @@ impl RandomCluster {
         self.retire(id, id);
     }
 
-    /// Makes most members forget their leader, whether it runs or not, and some campaign early.
+    /// Makes most members forget their leader, whether or not it is alive, and makes some campaign
+    /// early.
     fn force_early_elections(&mut self) {
         let timing = FailoverTiming::new(self.template.heartbeat, self.template.election_timeout);
         for id in self.running() {
             let (forgets, campaigns) = (self.dice.chance(700), self.dice.chance(400));
             self.cluster.call(id, |machine, now| {
-                // The suite's tests of these calls check nothing on a part without timing.
+                // The contract suite's tests for these calls are skipped unless the implementation
+                // reports its timing, so check that it does.
                 assert_eq!(machine.failover_timing(), Some(timing));
                 if forgets && machine.forget_leader(now) {
                     assert_eq!(machine.leadership().leader, None);
@@ -310,7 +313,7 @@ impl RandomCluster {
         }
     }
 
-    /// Cuts the member off from one other member or from all, in one direction or in both.
+    /// Partitions the member from one other member or from all, in one direction or in both.
     fn partition(&mut self, id: NodeId) {
         let alone = self.dice.chance(500);
         let only = self.dice.pick(&self.cluster.ids());
@@ -333,7 +336,7 @@ impl RandomCluster {
         self.check(id);
     }
 
-    /// Stops a member for good if it was removed according to `observer`'s configuration.
+    /// Stops a member permanently if it was removed according to `observer`'s configuration.
     fn retire(&mut self, id: NodeId, observer: NodeId) {
         let observer = self.cluster.member(observer);
         let index = observer.applied.index;
@@ -344,8 +347,8 @@ impl RandomCluster {
         }
     }
 
-    /// Restarts stopped members that the running ones still need, because these do not know of the
-    /// removal.
+    /// Restarts removed members that the running ones still need, because those have not learned of
+    /// the removal.
     fn restart_needed_members(&mut self) {
         let needed = |id: &NodeId| match self.cluster.leader() {
             Some(leader) => self.conf(leader).contains(*id),
@@ -358,7 +361,7 @@ impl RandomCluster {
         }
     }
 
-    /// Whether a running member could win an election.
+    /// Returns whether any running member could win an election.
     ///
     /// A configuration change takes effect when it is applied. If a leader is removed and fails
     /// before the other members learn that this is committed, there may be no such member: members
@@ -476,7 +479,7 @@ impl RandomCluster {
     }
 }
 
-/// Small limits, so that rare paths are frequent.
+/// Returns a random configuration, often with small limits, so that rare code paths run frequently.
 fn config(dice: &mut Dice, seed: u64) -> Config {
     let mut small = |usual: usize, least: usize, most: usize| {
         if dice.chance(400) { least + dice.roll(most - least) } else { usual }
@@ -501,7 +504,7 @@ fn config(dice: &mut Dice, seed: u64) -> Config {
     }
 }
 
-/// No sequence of faults loses a committed entry.
+/// Checks that no sequence of faults loses a committed entry.
 pub(crate) fn nothing_committed_is_lost(make: Make) {
     let range = std::env::var("RAFT_SEEDS").ok().map(|words| {
         let (from, to) = words.split_once("..").expect("RAFT_SEEDS is from..to");

@@ -1,4 +1,4 @@
-//! The commands of the scripts in `tests/scripts`.
+//! Interprets the golden scripts in `tests/scripts`, which drive a simulated Raft cluster.
 //!
 //! | command | effect |
 //! |---|---|
@@ -7,30 +7,30 @@
 //! | `run` | delivers all messages and finishes all work; no time passes |
 //! | `timeout 1` | advances member 1's clock to its next deadline |
 //! | `elect 1` | repeats `timeout 1` and `run` until member 1 leads |
-//! | `hasten 1 500` | shortens member 1's wait for its first election by so many ms |
-//! | `elapse 500 [1 2]` | advances the clocks (of these) by so many ms, `run` after each timer |
-//! | `skip 500 [1 2]` | advances the clocks without calling the machines |
-//! | `deliver [from=1] [to=2] [max=1]` | delivers these messages and does nothing else |
-//! | `deliver together=true …` | delivers them before any machine is polled |
-//! | `drop [from=1] [to=2]` | loses these messages |
-//! | `keep [from=1] [to=2]` | copies these messages for `replay` |
-//! | `replay` | sends the copied messages again |
-//! | `cut 1 2`, `isolate 1` | cuts the connection between two members, or all connections of one |
-//! | `heal` | restores all connections |
-//! | `hold disk\|apply 1`, `free disk\|apply 1` | lets writes, entries wait for `sync`, `apply` |
-//! | `hold snapshots`, `free snapshots` | lets snapshots wait for `snapshot` and `ended` |
-//! | `sync 1 [2]` | finishes the (2) oldest writes of member 1 |
-//! | `apply 1` | applies the oldest group of entries that member 1 has handed out |
+//! | `hasten 1 500` | shortens member 1's first election timeout by 500 ms |
+//! | `elapse 500 [1 2]` | advances all (or these) clocks by 500 ms, with `run` after each timer |
+//! | `skip 500 [1 2]` | advances the clocks without firing timers |
+//! | `deliver [from=1] [to=2] [max=1]` | delivers the matching messages and does nothing else |
+//! | `deliver together=true …` | delivers them before any member is polled |
+//! | `drop [from=1] [to=2]` | drops the matching messages |
+//! | `keep [from=1] [to=2]` | saves copies of the matching messages for `replay` |
+//! | `replay` | sends the saved messages again |
+//! | `cut 1 2`, `isolate 1` | partitions two members from each other, or one from all |
+//! | `heal` | removes all partitions |
+//! | `hold disk\|apply 1`, `free disk\|apply 1` | pauses or resumes automatic syncs or applies |
+//! | `hold snapshots`, `free snapshots` | pauses or resumes automatic snapshot transfers |
+//! | `sync 1 [2]` | completes all (or the 2 oldest) writes of member 1 |
+//! | `apply 1` | applies the oldest pending batch of entries on member 1 |
 //! | `propose 1 a b` | proposes these commands at member 1 |
-//! | `fill 1 100 bytes=8` | proposes 100 commands of so many bytes, one by one |
+//! | `fill 1 100 bytes=8` | proposes 100 commands of 8 bytes, one by one |
 //! | `change 1 "add 4"`, `change2 1 "implicit: …"` | proposes a configuration change |
-//! | `read 1 [7]` | requests one (7) read indexes |
+//! | `read 1 [7]` | makes one (or 7) read index requests |
 //! | `transfer 1 2` | asks member 1 to transfer leadership to member 2 |
 //! | `crash 1 [keep=1]`, `restart 1` | stops member 1 and loses unsynced writes; starts it |
 //! | `trim 1 5` | makes the engine of member 1 durable and trims its log up to entry 5 |
 //! | `snapshot 1 2`, `ended 1 2 arrived\|lost` | starts and ends a snapshot that was requested |
 //! | `unreachable 1 2` | reports to member 1 that a message to member 2 was lost |
-//! | `message from=1 to=2 …` | delivers an invented message, see `forged` (`by=3`: to 3) |
+//! | `message from=1 to=2 … [by=3]` | injects a message (into member 3), see `parse_message` |
 //! | `status [1]`, `log 1` | prints the state of members, or a log |
 
 use std::collections::BTreeSet;
@@ -281,7 +281,7 @@ impl ScriptRunner {
         Ok(())
     }
 
-    /// Takes the matching messages out of the network.
+    /// Removes and returns the in-flight messages that match `from` and `to`.
     fn take_matching(
         &mut self,
         args: &mut ArgumentConsumer<'_>,
@@ -399,15 +399,15 @@ impl ScriptRunner {
         Ok(text)
     }
 
-    /// The given members, or all.
+    /// Parses a list of member IDs. An empty list means all members.
     fn nodes(&self, args: &mut ArgumentConsumer<'_>) -> Result<Vec<NodeId>, Box<dyn Error>> {
         let named = from_fn(|| args.next_pos()).map(id).collect::<Result<Vec<_>, _>>()?;
         Ok(if named.is_empty() { self.cluster.ids() } else { named })
     }
 }
 
-/// The options of `cluster`: `pre_vote=false`, `check_quorum=false`, `reads=lease`, and limits by
-/// name.
+/// Parses the options of `cluster`: `pre_vote=false`, `check_quorum=false`, `reads=lease`, and
+/// limits by name.
 fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
     let mut limit = |name: &str, default: usize| -> Result<usize, Box<dyn Error>> {
         Ok(args.take_key(name).map_or(Ok(default), str::parse)?)
@@ -436,7 +436,7 @@ fn config(args: &mut ArgumentConsumer<'_>) -> Result<Config, Box<dyn Error>> {
     })
 }
 
-/// Reads the message of the command `message`:
+/// Parses the arguments of the `message` command:
 ///
 /// `append previous=1@1 entries="2@1,3@1" commit=1`, `accepted matched=3`, `rejected refused=3
 /// hint=1@1`, `heartbeat commit=3`, `vote last=3@1`, `pre-vote last=3@1`, `granted`, `pre-granted`,

@@ -1,4 +1,4 @@
-//! Prints events and states for scripts.
+//! Formats effects, messages and member state as the expected output of the golden scripts.
 
 use consensus::suite::Seen;
 use consensus::{Body, Effect, Marker, Message, PeerState, PeerStatus, Role, Status};
@@ -116,7 +116,7 @@ fn round_suffix(context: &[u8]) -> String {
     }
 }
 
-/// Prints a position as `index@term`.
+/// Formats a position as `index@term`.
 pub(crate) fn position(position: &Position) -> String {
     format!("{}@{}", position.index, position.term)
 }
