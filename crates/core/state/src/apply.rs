@@ -1,4 +1,5 @@
-//! What each command does to the state. `entries.rs` passes each command to `command.rs`.
+//! Applies commands to the state. Start at `entries.rs`, which decodes each log entry and passes
+//! its command to `command.rs`.
 
 pub(crate) mod chunks;
 pub(crate) mod command;

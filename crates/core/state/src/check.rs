@@ -1,4 +1,5 @@
-//! Checks of requests before they are executed: those of etcd's API, in the same order.
+//! Validates client requests before they are executed. These are the checks of etcd's API, in the
+//! same order.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
 
-// A released name, which programs may still use.
+// An alias that keeps the released name working.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::InvalidRequest as Invalid;
 
@@ -19,10 +20,10 @@ pub enum InvalidRequest {
     /// The key is missing.
     #[error("the key is missing")]
     EmptyKey,
-    /// An operation of a transaction is empty. etcd answers "key not found".
+    /// An operation of a transaction is empty. etcd reports this as "key not found".
     #[error("an operation is empty")]
     EmptyOperation,
-    /// The request contains a lease and asks to ignore it.
+    /// The request contains a lease, but sets `ignore_lease`.
     #[error("the request contains a lease and asks to ignore it")]
     LeaseProvided,
     /// The sort order or the sort target is unknown.
@@ -31,16 +32,16 @@ pub enum InvalidRequest {
     /// A transaction has too many comparisons or operations.
     #[error("the transaction has too many comparisons or operations")]
     TooManyOperations,
-    /// The request contains a value and asks to ignore it.
+    /// The request contains a value, but sets `ignore_value`.
     #[error("the request contains a value and asks to ignore it")]
     ValueProvided,
 }
 
-/// Checks a range.
+/// Validates a range request.
 ///
 /// # Errors
 ///
-/// The key is missing, or the order is unknown.
+/// Fails if the key is missing, or the sort order or target is unknown.
 pub fn range(request: &RangeRequest) -> Result<(), InvalidRequest> {
     if request.key.is_empty() {
         return Err(InvalidRequest::EmptyKey);
@@ -50,11 +51,12 @@ pub fn range(request: &RangeRequest) -> Result<(), InvalidRequest> {
     if known { Ok(()) } else { Err(InvalidRequest::SortOption) }
 }
 
-/// Checks a put.
+/// Validates a put request.
 ///
 /// # Errors
 ///
-/// The key is missing, or the request contains a value or a lease and asks to ignore it.
+/// Fails if the key is missing, or the request contains a value or a lease that it also asks to
+/// ignore.
 pub fn put(request: &PutRequest) -> Result<(), InvalidRequest> {
     if request.key.is_empty() {
         Err(InvalidRequest::EmptyKey)
@@ -67,22 +69,22 @@ pub fn put(request: &PutRequest) -> Result<(), InvalidRequest> {
     }
 }
 
-/// Checks a deletion.
+/// Validates a delete request.
 ///
 /// # Errors
 ///
-/// The key is missing.
+/// Fails if the key is missing.
 pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), InvalidRequest> {
     if request.key.is_empty() { Err(InvalidRequest::EmptyKey) } else { Ok(()) }
 }
 
-/// Checks a transaction with both branches, and the transactions nested in it. `operations_max`
-/// limits the longest of its lists. A nested transaction may use what the enclosing one leaves of
-/// this limit.
+/// Validates both branches of a transaction, including nested transactions. `operations_max` limits
+/// the longest of its three lists: comparisons, success operations and failure operations. A nested
+/// transaction may use the remainder of that limit.
 ///
 /// # Errors
 ///
-/// The first problem in etcd's order of checks.
+/// Returns the first problem, in etcd's order of checks.
 pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
     check_operations(request, operations_max)?;
     check_duplicates(&request.success)?;
@@ -90,7 +92,7 @@ pub fn txn(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidReq
     Ok(())
 }
 
-/// Checks the number of operations and each operation by itself.
+/// Checks the number of operations, and validates each one on its own.
 fn check_operations(request: &TxnRequest, operations_max: usize) -> Result<(), InvalidRequest> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let remaining = operations_max.checked_sub(longest).ok_or(InvalidRequest::TooManyOperations)?;
@@ -116,8 +118,8 @@ struct BranchWrites<'a> {
     deletes: DeletedKeys<'a>,
 }
 
-/// Searches for keys that a branch changes twice, by etcd's rules. A deletion in the branch itself
-/// conflicts with every put in the branch, also in nested transactions. A deletion in a nested
+/// Fails if a branch changes a key twice, by etcd's rules. A delete in the branch itself conflicts
+/// with every put in the branch, including those in nested transactions. A delete in a nested
 /// transaction conflicts with the puts of the branch itself and of later nested transactions, but
 /// not with those of earlier ones.
 fn check_duplicates(ops: &[RequestOp]) -> Result<BranchWrites<'_>, InvalidRequest> {
@@ -161,16 +163,16 @@ impl<'a> BranchWrites<'a> {
     }
 }
 
-/// Deleted intervals.
+/// A set of deleted keys and key ranges.
 #[derive(Default)]
 struct DeletedKeys<'a> {
     keys: BTreeSet<&'a [u8]>,
-    /// The start and the end of each range. Ranges neither overlap nor touch.
+    /// Maps the start of each range to its end. Ranges neither overlap nor touch.
     ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
 impl<'a> DeletedKeys<'a> {
-    /// Adds a deletion. A `range_end` of one zero byte is taken literally, so a deletion to the end
+    /// Adds a delete. A `range_end` of one zero byte is taken literally, so a delete up to the end
     /// of the keyspace covers no key here. etcd does the same.
     fn add(&mut self, start: &'a [u8], range_end: &'a [u8]) {
         if range_end.is_empty() {
@@ -181,6 +183,7 @@ impl<'a> DeletedKeys<'a> {
             return;
         }
         let (mut start, mut end) = (start, range_end);
+        // Absorb every range that overlaps or touches the new one.
         while let Some((&from, &to)) = self.ranges.range(..=end).next_back()
             && to >= start
         {

@@ -1,5 +1,6 @@
-//! The encodings of commands. Released versions and etcd read them, so they never change.
-//! All other modules ask for a command's [`CommandOp`](operation::CommandOp).
+//! Encodes and decodes the commands in log entries. etcd and earlier etcdd releases read these
+//! encodings, so they never change. Other modules do not inspect a command's fields, but match on
+//! its [`CommandOp`](operation::CommandOp).
 
 pub(crate) mod entry;
 pub(crate) mod etcd_v2;

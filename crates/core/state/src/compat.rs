@@ -1,4 +1,5 @@
-//! Released types, and their conversions from their successors.
+//! Released types that are kept for API compatibility, and conversions to them from the types that
+//! replace them.
 
 use alloc::sync::Arc;
 
@@ -13,38 +14,40 @@ use crate::records::members::Members;
 use crate::refusal::Refusal;
 use crate::verdict::Verdict;
 
-/// The response to a command, with only the revision in its header. Its successor is [`Verdict`].
+/// The response to a command, with only the revision in its header. [`Verdict`] supersedes this
+/// type.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// The response to an alarm request: the alarms that it lists or changes.
     Alarm(AlarmResponse),
     /// The response to a login, with the token.
     Authenticate(AuthenticateResponse),
-    /// The response to a compaction. The compaction is scheduled at this point. It has finished
-    /// when the published store's `finished` has reached its revision.
+    /// The response to a compaction. At this point the compaction is only scheduled. It is complete
+    /// once the published store's `finished` revision reaches it.
     Compact(CompactionResponse),
-    /// The response to a deletion.
+    /// The response to a delete.
     DeleteRange(DeleteRangeResponse),
-    /// The command has succeeded and has no response, or one that exceeds
+    /// The command succeeded, and either has no response or one that exceeds
     /// [`RESPONSE_BYTES_MAX`](crate::RESPONSE_BYTES_MAX).
     Done,
-    /// The response to the grant of a lease.
+    /// The response to a lease grant.
     LeaseGrant(LeaseGrantResponse),
-    /// The response to the revocation of a lease.
+    /// The response to a lease revocation.
     LeaseRevoke(LeaseRevokeResponse),
     /// The members after a membership change.
     Members(Arc<Members>),
     /// The response to a put.
     Put(PutResponse),
-    /// The response to a range that went through the log.
+    /// The response to a range that went through the Raft log.
     Range(RangeResponse),
     /// The response to a transaction.
     Txn(TxnResponse),
 }
 
 impl Outcome {
-    /// Always `None`: a command that exceeds a quota has no outcome, but is refused with
-    /// [`Refusal::NoSpace`]. [`Verdict::OverQuota`] names the quota.
+    /// Always returns `None`. A command that exceeds a prefix quota has no `Outcome`, and is
+    /// refused with [`Refusal::NoSpace`]. Use [`Verdict::OverQuota`] to find out which quota it
+    /// exceeded.
     #[must_use]
     pub fn exceeded_quota(&self) -> Option<PrefixQuota> {
         None

@@ -1,4 +1,4 @@
-//! The options of a machine.
+//! The configuration of the state machine.
 
 use core::time::Duration;
 
@@ -9,29 +9,31 @@ use crate::level::Level;
 use crate::records::quota::StorageQuota;
 use crate::retention::Retention;
 
-/// The options of a machine. `node`, `quota_bytes` and `retention` can differ between members. All
-/// others must be the same on every member.
+/// The configuration of the state machine. `node`, `quota_bytes` and `retention` can differ between
+/// members. All other fields must be the same on every member.
 #[derive(Clone, Copy, Debug)]
 pub struct Config {
-    /// The id of this member. The machine proposes an alarm for it when the quota is reached.
+    /// This member's ID. The NOSPACE alarm is raised for this ID when the quota is reached.
     pub node: NodeId,
-    /// The options for leases.
+    /// The lease configuration.
     pub lease: lease::Config,
-    /// The [size](crate::Published::size) above which commands that take space are answered with a
-    /// refusal; `None` for no limit.
+    /// The storage quota: the [size](crate::Published::size) above which commands that consume
+    /// space get a refusal. `None` means no limit.
     pub quota_bytes: Option<u64>,
     /// The maximum number of learners.
     pub learners_max: usize,
-    /// Whether checkpoints of leases are stored even if the cluster has members older than 3.6.
+    /// Whether lease checkpoints are persisted even if the cluster has members older than 3.6.
     pub store_checkpoints: bool,
-    /// How much history is kept if this member leads; `None` disables automatic compaction.
+    /// How much history to retain while this member is the leader. `None` disables automatic
+    /// compaction.
     pub retention: Option<Retention>,
-    /// The highest [`Level`] that this program knows.
+    /// The highest command [`Level`] that this release supports.
     pub level: Level,
 }
 
 impl Config {
-    /// These options, overridden by the cluster's shared settings.
+    /// Returns this configuration, overridden by the cluster-wide settings that are stored in
+    /// `registry`.
     #[must_use]
     pub fn or_shared(self, registry: &Registry) -> Self {
         let retention = match (registry.retention_ns, registry.retention_revisions) {

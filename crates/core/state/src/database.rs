@@ -1,18 +1,19 @@
-//! The state as the buckets of etcd's database file, which is also the format of snapshot files.
+//! Maps the state to the buckets of etcd's bbolt database file, which is also the format of
+//! snapshot files.
 //!
-//! [`dump`] lists the buckets and records of a state, and [`load()`] fills an engine from them.
-//! This module does not know the pages of the file.
+//! [`dump`] lists the buckets and records of a state, and [`load()`] fills a storage engine from
+//! them. This module does not deal with bbolt's page layout.
 //!
-//! One file must suit every etcd from 3.4 to 3.7, and etcd refuses data of a newer version. So a
-//! dump has no cluster version, which etcd then determines again, and the storage version 3.6,
-//! which has the same buckets as 3.7.
+//! The same file must work with every etcd from 3.4 to 3.7, and etcd refuses data from a newer
+//! version. So a dump has no cluster version, which etcd then determines again. Its storage version
+//! is 3.6, which has the same buckets as 3.7.
 //!
-//! If the store of the v2 API is used, it is in a further bucket, which etcd ignores. The storage
-//! version is then followed by a level: `3.6.0+6`. etcd ignores that, too. Versions of this program
-//! that would drop the bucket cannot parse it, and refuse the file.
-//! The same holds for the bucket of the limits for tenants, with the version `3.6.0+8`.
+//! If the v2 store is in use, it goes into an extra bucket, which etcd ignores. The storage version
+//! then has a command [`Level`] as a suffix, `3.6.0+6`, which etcd also ignores. etcdd releases
+//! that would silently drop the bucket cannot parse that version, and refuse the file. The bucket
+//! for prefix quotas and per-user rate limits works the same way, with the version `3.6.0+8`.
 //!
-//! Members of an open cluster exchange files that keep their versions: see `database/open.rs`.
+//! Members of a mixed cluster exchange files that do keep their versions: see `database/open.rs`.
 
 mod loading;
 mod open;
@@ -45,32 +46,33 @@ pub use mvcc::Stored;
 /// The records of a bucket, in ascending order.
 pub type BucketRecords<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), Fault>> + 'a>;
 
-/// The bucket of the cluster's version.
+/// The bucket that holds the cluster version.
 pub const CLUSTER: &str = "cluster";
-/// The bucket of all versions of all keys.
+/// The bucket that holds all versions of all keys.
 pub const KEY: &str = "key";
-/// The bucket of the quotas of prefixes and the limits of users.
+/// The bucket that holds prefix quotas and per-user rate limits.
 pub const LIMITS: &str = proto::limits::BUCKET;
-/// The bucket of the applied index, the compactions and the storage version.
+/// The bucket that holds the applied index, the compaction revisions and the storage version.
 pub const META: &str = "meta";
-/// The bucket of the registry of the autopilot.
+/// The bucket that holds the registry, which is the autopilot's replicated state.
 pub const REGISTRY: &str = "etcdd_registry";
-/// The bucket of the timeline. etcd and releases up to 0.1.3 ignore it.
+/// The bucket that holds the timeline, which identifies the cluster's history. etcd and releases up
+/// to 0.1.3 ignore it.
 pub const TIMELINE: &str = "etcdd_timeline";
-/// The bucket of the v2 store. The keys of its table can be too long for a bucket, so the records
-/// are numbered: number u64 BE → length of the key u32 BE · key · value.
+/// The bucket that holds the v2 store. Its keys can be too long for bbolt, so the records are
+/// numbered: number u64 BE → key length u32 BE · key · value.
 pub const V2: &str = "etcdd_v2";
 const AUTH_BUCKET: &str = "auth";
 const MEMBERS: &str = "members";
 const MEMBERS_REMOVED: &str = "members_removed";
 
-/// In [`CLUSTER`]: the version that all members have.
+/// The key in [`CLUSTER`] for the version that all members support.
 pub const CLUSTER_VERSION: &[u8] = crate::tables::CLUSTER_VERSION;
-/// In [`META`]: the index of the last applied entry.
+/// The key in [`META`] for the index of the last applied entry.
 pub const CONSISTENT_INDEX: &[u8] = b"consistent_index";
-/// In [`META`], from etcd 3.6 on: the version of the file's schema.
+/// The key in [`META`] for the file's schema version, from etcd 3.6 on.
 pub const STORAGE_VERSION: &[u8] = b"storageVersion";
-/// In [`META`], from etcd 3.5 on: the term of the last applied entry.
+/// The key in [`META`] for the term of the last applied entry, from etcd 3.5 on.
 pub const TERM: &[u8] = b"term";
 const CONF_STATE: &[u8] = b"confState";
 const FINISHED_COMPACT_REV: &[u8] = b"finishedCompactRev";
@@ -79,15 +81,15 @@ const SCHEDULED_COMPACT_REV: &[u8] = b"scheduledCompactRev";
 /// Where the records of a bucket come from.
 #[derive(Clone, Copy)]
 enum BucketSource {
-    /// A table that has the same records.
+    /// An engine table with identical records.
     Table(Table),
-    /// The keyspace.
+    /// All versions of all keys.
     Versions,
-    /// The table of the v2 store. A dump has no such bucket if the table is empty.
+    /// The v2 store's table. A dump omits the bucket if the table is empty.
     V2,
-    /// The limits for tenants. A dump has no such bucket if there are none.
+    /// The prefix quotas and per-user rate limits. A dump omits the bucket if there are none.
     Limits,
-    /// What a restored cluster keeps of the registry, if it keeps anything.
+    /// The subset of the registry that survives a restore. A dump omits the bucket if nothing does.
     Registry,
     /// A few records that describe the cluster and the file.
     Computed(fn(&Published) -> KeyValuePairs),
@@ -116,7 +118,7 @@ const BUCKETS: [(&str, BucketSource); 14] = [
 /// An element of a [`dump`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DumpItem<'a> {
-    /// The bucket with this name begins.
+    /// The start of the bucket with this name.
     BucketRecords(&'static str),
     /// The key and the value of a record in the current bucket.
     Record(&'a [u8], &'a [u8]),
@@ -126,7 +128,8 @@ pub enum DumpItem<'a> {
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is the visitor's first one, which ends the dump.
+/// Fails if the storage engine does. The inner error is the visitor's first error, which stops the
+/// dump.
 pub fn dump<E>(
     published: &Published,
     visit: &mut dyn FnMut(DumpItem<'_>) -> Result<(), E>,
@@ -155,12 +158,13 @@ pub fn dump<E>(
     Ok(Ok(()))
 }
 
-/// The level to which a cluster must be raised after its state was [loaded](load()), so that older
-/// versions of this program refuse its members; [the first](Level::FIRST) if it needs none.
+/// Returns the level to which a cluster must be raised after its state was [loaded](load()), so
+/// that older etcdd releases refuse its members. Returns [`Level::FIRST`] if the data needs no
+/// level.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn needed_level(view: &dyn View) -> Result<Level, Fault> {
     if registry::open(view)?.version > 0 {
         return Ok(Level::REGISTRY);
@@ -224,7 +228,8 @@ impl BucketSource {
     }
 }
 
-/// The key of a member in etcd's buckets. Unlike the keys of the tables, it has no leading zeros.
+/// Returns a member's key in etcd's buckets. Unlike the key in the engine's tables, it has no
+/// leading zeros.
 fn member_key(id: NodeId) -> Vec<u8> {
     format!("{:x}", id.0).into_bytes()
 }

@@ -1,7 +1,7 @@
-//! Describes requests in log messages, for example those about slow requests. Descriptions contain
-//! the size of a value instead of the value.
+//! Formats requests for log messages, such as slow request warnings. A description contains the
+//! size of a value instead of the value itself.
 //!
-//! The format is the one of etcd's log messages.
+//! The format matches etcd's log messages.
 
 use alloc::format;
 use alloc::string::String;

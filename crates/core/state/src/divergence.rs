@@ -1,16 +1,20 @@
-//! Entries about whose effect releases of etcd disagree.
+//! Reports of log entries that different etcd releases apply differently. In a mixed cluster of
+//! etcd and etcdd, such an entry can make the members diverge.
 
 use proto::ApplyRule;
 use units::Index;
 
-/// An entry that this member has refused only because of a rule. A release of etcd without that
-/// rule has applied the entry, so its state differs from this member's. For
-/// [`ApplyRule::PermissionOrder`], both have applied the entry, and the effects can differ. For
-/// [`ApplyRule::RangesInTransactions`], this member has applied it, and some etcd has not.
+/// An entry that may have had a different effect on an etcd member than on this one.
+///
+/// Usually, this member refused the entry only because of `rule`, and an etcd release without that
+/// rule applied it. There are two exceptions:
+/// - With [`ApplyRule::PermissionOrder`], both applied the entry, but the effects can differ.
+/// - With [`ApplyRule::RangesInTransactions`], this member applied it, and an etcd member may not
+///   have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DivergenceRisk {
     /// The index of the entry.
     pub index: Index,
-    /// The rule that has decided it.
+    /// The rule that determined the entry's effect.
     pub rule: ApplyRule,
 }

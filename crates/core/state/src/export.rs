@@ -1,4 +1,4 @@
-//! Reading the whole state, for a snapshot that is sent to a peer or saved.
+//! Reads the whole state, for a snapshot that is sent to a peer or saved to a file.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -12,11 +12,11 @@ use units::planted;
 use crate::published::Published;
 use crate::tables::{LEASE_KEYS, STATE_TABLES};
 
-/// All tables, sorted by id. An export contains them in this order.
+/// All tables, sorted by ID. An export contains them in this order.
 pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
     let mut tables = [KEY_TABLES[0]; KEY_TABLES.len() + STATE_TABLES.len()];
     let mut at = 0;
-    // An insertion sort, because `sort` cannot run in a constant.
+    // An insertion sort, because `sort` is not available in a const context.
     while at < tables.len() {
         tables[at] = if at < KEY_TABLES.len() {
             KEY_TABLES[at]
@@ -36,19 +36,21 @@ pub const TABLES: [Table; KEY_TABLES.len() + STATE_TABLES.len()] = {
 /// Bytes to read ahead. This is small, so that several exports can run at once.
 const READ_AHEAD_BYTES: usize = 256 << 10;
 
-/// All records of all tables in one published state, table by table and in the order of keys.
-/// [`Backend::replace`](backend::Backend::replace) accepts them at the receiver.
+/// Yields every record of a published state, table by table and in key order. The receiver passes
+/// them to [`Backend::replace`](backend::Backend::replace).
 pub struct StateExport {
     view: Arc<dyn View>,
-    /// Records that are read, but not yet returned.
+    /// Records that have been read, but not yet returned.
     buffer: VecDeque<(Table, Bytes, Bytes)>,
-    /// The tables that are not read completely. The first one continues after the key `after`.
+    /// The tables that have not been fully read. The scan of the first one resumes after
+    /// `last_key`.
     tables: &'static [Table],
     last_key: Option<Bytes>,
 }
 
 impl StateExport {
-    /// Exports the published state. The export keeps its view until it is dropped.
+    /// Starts an export of the published state. It holds the state's engine view until it is
+    /// dropped.
     #[must_use]
     pub fn new(published: &Published) -> Self {
         Self::of_view(published.snapshot.view().clone())
@@ -58,7 +60,8 @@ impl StateExport {
         Self { view, buffer: VecDeque::new(), tables: &TABLES, last_key: None }
     }
 
-    /// Reads the next records of the table. Adds none if the table has ended.
+    /// Refills the empty buffer with the next records of `table`. Adds none at the end of the
+    /// table.
     fn read_ahead(&mut self, table: Table) -> Result<(), Fault> {
         assert!(self.buffer.is_empty(), "{} records are still buffered", self.buffer.len());
         let mut arena = Arena::new();

@@ -1,4 +1,4 @@
-//! Why a machine must stop.
+//! The fatal errors of the state machine.
 
 use alloc::string::String;
 
@@ -7,24 +7,24 @@ use units::Index;
 
 use crate::level::Level;
 
-/// Why a machine must stop.
+/// A fatal error of the state machine, after which the member must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Halt {
-    /// The engine cannot be trusted, or an entry is malformed.
+    /// The storage engine cannot be trusted, or a log entry is malformed.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// The cluster uses commands or rules that this program does not know.
+    /// The cluster uses commands or rules that this release does not support.
     #[error(
         "this version of etcdd is too old for its cluster: the cluster uses command level \
          {level}, and this version knows levels up to {known}; install a newer version"
     )]
     TooOld {
-        /// The cluster's level.
+        /// The cluster's command level.
         level: Level,
-        /// The highest level that this program knows.
+        /// The highest command level that this release supports.
         known: Level,
     },
-    /// An entry of etcd would not have the same effect on this member.
+    /// An entry proposed by etcd would not have the same effect on this member as in etcd.
     #[error(
         "etcdd cannot apply entry {index} as etcd does: {why}; remove this member from the \
          cluster and add one that runs etcd, then see `etcdctl migrate check`"
@@ -32,12 +32,12 @@ pub enum Halt {
     Incompatible {
         /// The index of the entry. It has not taken effect.
         index: Index,
-        /// What the entry does.
+        /// A description of what the entry does that etcdd cannot.
         why: String,
     },
 }
 
-/// Fails if this program does not know the level.
+/// Fails if `level` is above `known`, the highest level that this release supports.
 pub(crate) fn check_level(level: Level, known: Level) -> Result<(), Halt> {
     if level > known { Err(Halt::TooOld { level, known }) } else { Ok(()) }
 }

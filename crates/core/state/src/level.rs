@@ -1,36 +1,36 @@
-//! Command levels: which commands and rules a cluster may use while its members run different
-//! versions of this program.
+//! Command levels: which commands and rules a cluster may use while its members run different etcdd
+//! releases.
 //!
 //! An entry must have the same effect on every member, so a member must not use a command that
-//! another one does not know. Every command and rule that was added after the first release
-//! therefore belongs to a level. The level is raised through the log once every member knows
-//! the next one: at once in a [new](crate::Published::is_new) cluster, otherwise by an operator.
+//! another member does not support. Every command and rule added after the first release therefore
+//! belongs to a level. The level is raised through the Raft log once every member supports the new
+//! one: automatically in a [new](crate::Published::is_new) cluster, and otherwise by an operator.
 //!
 //! ```text
-//!   0   the first release: skips commands that it does not know, and does not know levels;
-//!       also every cluster in which etcd may be a member (`open.rs`)
+//!   0   the first release, which skips unknown commands and knows nothing about levels;
+//!       also every mixed cluster, in which etcd may be a member (`open.rs`)
 //!   1   levels, and `downgrade_version_test`
 //!   2   users and roles
 //!   3   downgrades
 //!   4   keys of any length
-//!   5   the file `member/snap/db` in every data directory; etcd's rules for permissions with an
-//!       empty key, and for keys that name a missing lease (`apply/imported.rs`)
+//!   5   a `member/snap/db` placeholder in every data directory; etcd's rules for permissions with
+//!       an empty key, and for keys that refer to a missing lease (`apply/imported.rs`)
 //!   6   the v2 API
-//!   7   the commands that close a cluster for etcd, and open it again
-//!   8   quotas of prefixes, and limits of users (`records/limits.rs`)
-//!   9   etcd's rules for reversed ranges and for hashes; one limit of learners for all members;
-//!       the version of etcd from which the cluster came
-//!  10   the registry of the autopilot (`records/registry.rs`)
-//!  11   timelines (`records/timeline.rs`)
+//!   7   the commands that switch between a mixed and an etcdd-only cluster
+//!   8   prefix quotas and per-user rate limits (`records/limits.rs`)
+//!   9   etcd's rules for reversed ranges and for hashes; the learner limit is checked only by the
+//!       proposer; the etcd version that the cluster migrated from
+//!  10   the registry, which is the autopilot's replicated state (`records/registry.rs`)
+//!  11   timelines, which tell cluster histories apart (`records/timeline.rs`)
 //!  12   shared settings and CA rotation in the registry; deleting a user revokes its certificates
-//!  13   the identities of backups, and the corruptions that end a chain (`records/backups.rs`);
+//!  13   the ledger of backup identities and corruptions (`records/backups.rs`);
 //!       a machine that has missed a CA rotation needs a token
 //! ```
 //!
-//! The level is sent and stored together with the cluster's version: `3.7.0+1`. The first release
-//! cannot parse such a version. It cannot parse an entry that needs a level either, because that
-//! begins with a mark (`codec/entry.rs`). So it stops, instead of getting a state that differs from
-//! the other members'. For etcd's own programs both are valid.
+//! The level is sent and stored as a suffix of the cluster version: `3.7.0+1`. The first release
+//! cannot parse such a version. Nor can it parse an entry that needs a level, because that entry
+//! starts with a marker (`codec/entry.rs`). So it stops instead of diverging from the other
+//! members. etcd's own binaries accept both.
 
 use alloc::string::ToString;
 use core::fmt;
@@ -38,7 +38,7 @@ use core::str::FromStr;
 
 use crate::Command;
 
-/// The version of a cluster as long as the members' versions are not known, as in etcd.
+/// The cluster version until the members' versions are known, as in etcd.
 pub(crate) const INITIAL_VERSION: Version = Version { major: 3, minor: 0, patch: 0 };
 
 /// A set of commands and rules. Each level includes all lower ones.
@@ -46,50 +46,52 @@ pub(crate) const INITIAL_VERSION: Version = Version { major: 3, minor: 0, patch:
 pub struct Level(pub u16);
 
 impl Level {
-    /// The level that every program knows.
+    /// The level that every release supports, and the level of a mixed cluster.
     pub const FIRST: Self = Self(0);
 
-    /// The highest level that this program knows.
+    /// The highest level that this release supports.
     pub const NEWEST: Self = Self(13);
 
-    /// The level from which data directories have a file that makes etcd refuse them. Programs
-    /// that do not know this level would take such a directory for etcd's.
+    /// The level from which data directories contain a placeholder file that makes etcd refuse
+    /// them. Releases without this level would mistake such a directory for etcd's.
     pub const PLACEHOLDER: Self = Self(5);
 
-    /// The level from which the store of the v2 API can be changed.
+    /// The level from which the v2 store can be written.
     pub const V2: Self = Self(6);
 
-    /// The level that a cluster has when it is closed for etcd, and needs to be opened again.
+    /// The level that a cluster gets when its migration from etcd finishes, and the minimum for
+    /// reopening it for etcd.
     pub const MIGRATION: Self = Self(7);
 
-    /// The level from which prefixes can have quotas, and users can have limits.
+    /// The level from which prefix quotas and per-user rate limits can be set.
     pub const LIMITS: Self = Self(8);
 
-    /// The level from which the corrections of release 0.1.3 hold.
+    /// The level from which the behavior fixes of release 0.1.3 apply.
     pub const CORRECTED: Self = Self(9);
 
-    /// The level from which the registry of the autopilot can be changed.
+    /// The level from which the autopilot's registry can be changed.
     pub const REGISTRY: Self = Self(10);
 
     /// The level from which the cluster has a timeline.
     pub const TIMELINES: Self = Self(11);
 
-    /// The level from which the registry has shared settings and the state of the CAs.
+    /// The level from which the registry holds shared settings and the state of the CAs.
     pub const SHARED_SETTINGS: Self = Self(12);
 
-    /// The level from which the cluster knows its own backups.
+    /// The level from which the cluster keeps a ledger of its own backups.
     #[doc(hidden)]
     pub const BACKUPS: Self = Self(13);
 
-    /// The level from which a machine that has missed a CA rotation needs a token.
+    /// The level from which a host that has missed a CA rotation is locked out until it presents a
+    /// token.
     #[doc(hidden)]
     pub const KEY_PROOFS: Self = Self(13);
 
-    /// The level of a state that is restored or converted from etcd. It is the lowest that has
-    /// users.
+    /// The level of a state that was restored or converted from etcd. It is the lowest that
+    /// supports users.
     pub(crate) const LOADED: Self = Self(2);
 
-    /// What the levels above this one add, in words for an operator.
+    /// Lists the features that the higher levels add, as text for an operator.
     pub fn later_features(self) -> impl Iterator<Item = &'static str> {
         const FEATURES: [(u16, &str); 13] = [
             (2, "users and roles"),
@@ -116,17 +118,17 @@ impl fmt::Display for Level {
     }
 }
 
-/// The version and the level that all members of a cluster know.
+/// The version and the command level that all members of a cluster support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommonVersion {
-    /// The lowest version of a member.
+    /// The lowest version of any member.
     pub version: Version,
-    /// The highest level that all members know.
+    /// The highest level that all members support.
     pub level: Level,
 }
 
 impl CommonVersion {
-    /// The command that sets this in the whole cluster.
+    /// Builds the command that sets this version and level for the whole cluster.
     #[must_use]
     pub fn command(self) -> Command {
         let mut command = Command::default();
@@ -134,16 +136,17 @@ impl CommonVersion {
         command
     }
 
-    /// Like [`command`](Self::command), for the leader of a cluster at the level `current`. If that
-    /// is opened for etcd first, a level above [`Level::MIGRATION`] does not close it again.
+    /// Like [`command`](Self::command), for the leader of a cluster whose level is `current`. If
+    /// the cluster is reopened for etcd before the command is applied, a level above
+    /// [`Level::MIGRATION`] is refused, so that it does not lock etcd out again.
     #[must_use]
     pub fn command_at(self, current: Level) -> Command {
-        // Members that know no higher level would ignore the id.
+        // Members that support no level above `MIGRATION` would ignore the ID.
         let is_etcdd_only = current >= Level::MIGRATION && self.level > Level::MIGRATION;
         Command { id: if is_etcdd_only { ETCDD_ONLY_ID } else { 0 }, ..self.command() }
     }
 
-    /// Parses the format in which version and level are sent and stored.
+    /// Parses the format in which the version and level are sent and stored, such as `3.7.0+1`.
     #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let (version, level) = match text.split_once('+') {
@@ -163,34 +166,35 @@ impl fmt::Display for CommonVersion {
     }
 }
 
-/// The field `ID` of a command that has no effect if the cluster is opened for etcd before it is
-/// applied. It sets a level, or stores checkpoints and relies on every leader to remove them.
+/// The value of a command's `ID` field that marks it as valid only in an etcdd-only cluster. Such a
+/// command has no effect if the cluster is reopened for etcd before it is applied. It either raises
+/// the level, or stores lease checkpoints that every future leader must remove.
 pub(crate) const ETCDD_ONLY_ID: u64 = b'C' as u64;
 
-/// A version as etcd writes it: three numbers and two dots.
+/// A version in etcd's format: `major.minor.patch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// The first number.
+    /// The major version.
     pub major: u16,
-    /// The second.
+    /// The minor version.
     pub minor: u16,
-    /// The third; 0 in a cluster's version.
+    /// The patch version; always 0 in a cluster version.
     pub patch: u16,
 }
 
 impl Version {
-    /// The version of a cluster of etcd 3 with this minor version.
+    /// Returns the cluster version `3.minor.0`.
     pub(crate) const fn etcd(minor: u16) -> Self {
         Self { major: 3, minor, patch: 0 }
     }
 
-    /// The version of a cluster whose members have this version.
+    /// Returns the cluster version for members that run this version.
     #[must_use]
     pub fn without_patch(self) -> Self {
         Self { patch: 0, ..self }
     }
 
-    /// The only version to which a cluster can be downgraded from this one.
+    /// Returns the previous minor version, which is the only valid downgrade target.
     #[must_use]
     pub fn previous(self) -> Option<Self> {
         Some(Self { major: self.major, minor: self.minor.checked_sub(1)?, patch: 0 })

@@ -1,40 +1,42 @@
-//! The replicated state machine: it applies commands, and writes one atomic batch for each group of
-//! them.
+//! etcd's replicated state machine. It applies committed log entries in groups, and writes each
+//! group to the storage engine as one atomic batch.
 //!
 //! ```text
 //!   committed entries ──► Machine::apply ──► engine ──► Published ──► read::range, read::txn, …
 //!                             │                                       (any thread)
 //!                             ├──► completions     the result of each command
 //!                             ├──► events          for watchers
-//!                             └──► changes         which membership changes take effect
+//!                             └──► conf_changes    which membership changes take effect
 //! ```
 //!
-//! The input is the log's entries in order. Every member applies the same entries and gets the same
-//! state. Keys are in `mvcc`, deadlines in `lease`, users in `auth`, and the data of the v2 API in
-//! `v2store`. This crate defines what a command does to them, and stores members, alarms,
-//! versions and [`Limits`] itself. It also decides when the leader compacts history.
+//! The input is the entries of the Raft log, in order. Every member applies the same entries and
+//! reaches the same state. Keys live in the `mvcc` crate, lease deadlines in `lease`, users in
+//! `auth`, and the v2 API's data in `v2store`. This crate defines what a command does to them, and
+//! itself stores members, alarms, versions and [`Limits`]. It also decides when the leader compacts
+//! history.
 //!
 //! # Invariants
 //!
-//! - The applied position is written in the batch that contains the effects of the entries, and for
-//!   every entry: also for an empty one, a refused one and a membership change. So a crash neither
-//!   skips an entry nor applies it twice. The effects of a large entry take several batches, each
-//!   of which stores what remains to be done (`apply/pieces.rs`).
-//! - Applying an entry takes bounded memory. Records for an answer are read only if a caller waits
-//!   for it, and only up to [`RESPONSE_BYTES_MAX`].
+//! - The applied position is written in the same batch as the effects of the entries. It advances
+//!   for every entry, including empty entries, refused commands and membership changes. So a crash
+//!   neither skips an entry nor applies it twice. A large entry is written in several batches, each
+//!   of which records the work that remains (`apply/chunks.rs`).
+//! - Applying an entry takes bounded memory. The records for a response are read only if a caller
+//!   is waiting for it, and only up to [`RESPONSE_BYTES_MAX`].
 //! - The effect of an entry depends only on the entries before it: not on clocks, sizes or the
 //!   member that applies it.
-//! - A command that is refused changes nothing, with one exception: see [`Refusal::NoSpace`].
-//! - At the first [`Level`], an entry of etcd has the effect that it has in etcd: see [`open`].
+//! - A refused command changes nothing, with one exception: see [`Refusal::NoSpace`].
+//! - At the first command [`Level`], an entry proposed by etcd has the same effect as in etcd, so
+//!   that etcd and etcdd can form a mixed cluster: see [`open`].
 //!
 //! # What it does not know
 //!
-//! Peers, and how entries were ordered.
+//! It knows nothing about peers, or about how the entries were ordered.
 //!
 //! # Where to start
 //!
-//! [`Machine`], then [`read`]. `codec` says what a command means, and `apply` executes it.
-//! `records` has what is stored besides keys, and `queries` reads keys.
+//! Read [`Machine`], then [`read`]. `codec` decodes commands, and `apply` executes them. `records`
+//! holds everything that is stored other than keys, and `queries` reads keys.
 
 #![no_std]
 
@@ -102,15 +104,15 @@ pub use retention::Retention;
 pub use tables::applied_position;
 pub use verdict::{Completion, Verdict};
 
-/// A command, as a log entry holds it. [`CommandOp::of`] says what it means.
+/// A command as it is stored in a log entry. [`CommandOp::of`] identifies what it does.
 pub use proto::etcdserverpb::InternalRaftRequest as Command;
 
-// Re-exported because the machine's methods and the published state use them.
+// Re-exported because they appear in the API of `Machine` and `Published`.
 pub use auth::{self, Auth};
 pub use lease::{Config as LeaseConfig, RemainingTtl, RenewalOutcome};
 pub use mvcc::{Budget, Snapshot};
 
-// Released names, which programs may still use.
+// Aliases that keep released names working.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{
     AuthCommandReport as Managed, CommandKind as Kind, CommonVersion as Common,

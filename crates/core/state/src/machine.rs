@@ -1,4 +1,4 @@
-//! The state machine, which owns the engine's writes and the deadlines of leases.
+//! The state machine, which owns all writes to the storage engine, and the lease deadlines.
 
 mod applying;
 mod leases;

@@ -1,32 +1,35 @@
-//! Open clusters: those in which etcd may be a member.
+//! Mixed clusters, in which etcd may be a member alongside etcdd. Names in the code, and command
+//! output, call such a cluster *open*, and an etcdd-only cluster *closed*.
 //!
 //! ```text
-//!                     finish
-//!   open, level 0  ───────────►  closed, level 7 or higher
-//!                  ◄───────────
-//!                     reopen
+//!                       finish
+//!   mixed, level 0  ───────────►  etcdd-only, level 7 or higher
+//!                   ◄───────────
+//!                       reopen
 //! ```
 //!
-//! **Applying** follows from the level, the cluster's version and the bytes of an entry. At
-//! [`Level::FIRST`](crate::Level::FIRST), every entry has the effect that it has in etcd of the
-//! cluster's version (`rules.rs`). If this program cannot do that, a member goes [`OutOfService`],
-//! and a conversion [halts](crate::Halt::Incompatible) before the entry. A
-//! cluster of the first release cannot tell, because its log has no entry for which that matters.
+//! **Applying** an entry depends on the command level, the cluster version and the entry's bytes.
+//! At [`Level::FIRST`](crate::Level::FIRST), every entry has the effect that it has in etcd of the
+//! cluster version (`rules.rs`). If etcdd cannot reproduce that effect, a running member goes
+//! [`OutOfService`], and the conversion of a data directory [halts](crate::Halt::Incompatible)
+//! before the entry. A cluster of the first etcdd release is at this level too, but its log has no
+//! entries that these rules affect.
 //!
-//! **Proposing** follows from a record in the engine, the
-//! [open version](crate::Published::open_version). While it exists, a member proposes only what
-//! etcd of that version knows (`limits.rs`), and checks some commands first (`patches.rs`). The
-//! record is written by [`seed`], by [`stream_from_etcd`](crate::database::stream_from_etcd) and by
-//! [`reopen`]. It is removed by [`finish`], and by every other entry that raises the level.
+//! **Proposing** depends on a record in the engine, the [open
+//! version](crate::Published::open_version): the etcd version that the cluster is open for. While
+//! that record exists, a member proposes only what that etcd version understands (`proposals.rs`),
+//! and checks some commands before proposing them (`patch_releases.rs`). The record is written by
+//! [`seed`], [`stream_from_etcd`](crate::database::stream_from_etcd) and [`reopen`]. It is removed
+//! by [`finish`], and by any other entry that raises the level.
 //!
-//! Writes of the v2 API need that record, too, because only an open member follows the index of
-//! etcd's v2 store (`v2.rs`).
+//! Applying etcd's v2 API writes also needs that record, because only a member of a mixed cluster
+//! tracks the index of etcd's v2 store (`v2.rs`).
 //!
-//! Patch releases of etcd have added rules. This program follows the newest ones, and reports a
-//! [`DivergenceRisk`] for each entry that an older patch applies differently.
+//! etcd's patch releases have added rules for refusing entries. etcdd follows the newest rules, and
+//! reports a [`DivergenceRisk`] for each entry that an older patch release applies differently.
 //!
-//! The open version is stored, because the version `3.7.0` without a level could be etcd or the
-//! first release.
+//! The open version has to be stored, because the cluster version `3.7.0` without a level could
+//! come from either etcd or the first etcdd release.
 
 mod passwords;
 mod patch_releases;

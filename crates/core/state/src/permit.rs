@@ -1,9 +1,9 @@
-//! Whether a caller may make a request. The order of the checks is etcd's, because it decides which
-//! error a caller gets.
+//! Permission checks for reads and commands. They run in etcd's order, because the order determines
+//! which error a caller gets.
 //!
-//! Commands are checked when they are applied, so that all members decide alike. Reads are checked
-//! on the published state that they use. If that state permits a read, the caller could read these
-//! keys at that time.
+//! Commands are checked when they are applied, so that all members make the same decision. Reads
+//! are checked against the same published state that they read. If that state permits a read, the
+//! caller was allowed to read those keys at that point in time.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -22,14 +22,15 @@ use crate::published::Published;
 use crate::refusal::Refusal;
 use crate::tables::for_each_attached_key;
 
-/// The result of a check. The outer error is a fault of the engine.
+/// The result of a permission check. The outer error is a storage fault, and the inner error is a
+/// denial.
 type PermissionResult = Result<Result<(), Refusal>, Fault>;
 
-/// Checks a range.
+/// Checks that the caller may read a range.
 ///
 /// # Errors
 ///
-/// When the caller may not read all of its keys.
+/// Fails if the caller may not read all keys in the range.
 pub fn range(
     published: &Published,
     caller: Caller<'_>,
@@ -39,11 +40,13 @@ pub fn range(
     Ok(published.auth.check_as_etcd(caller, Access::Read, keys, TreeOrder::ByKeyAndEnd)?)
 }
 
-/// Checks a transaction: the comparisons, and the operations of both branches.
+/// Checks that the caller may run a transaction: its comparisons, and the operations of both
+/// branches.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error means that the caller may not do one of them.
+/// Fails if the storage engine does. The inner error means that the caller lacks permission for a
+/// comparison or an operation.
 pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> PermissionResult {
     let (view, mut writers) = (published.snapshot.view(), LeaseWriterCache::default());
     split_failure(
@@ -51,11 +54,12 @@ pub fn txn(published: &Published, caller: Caller<'_>, request: &TxnRequest) -> P
     )
 }
 
-/// Checks that a caller can access all keys that are attached to a lease.
+/// Checks that the caller may access all keys that are attached to a lease.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error means that the caller may not access one of them.
+/// Fails if the storage engine does. The inner error means that the caller may not access one of
+/// the keys.
 pub fn lease(
     published: &Published,
     caller: Caller<'_>,
@@ -71,24 +75,24 @@ pub fn lease(
     Ok(checked.map(|()| LeasePermit { id, revision, applied: published.applied.index }))
 }
 
-/// The result of a check of a lease's keys that has passed. It lets the same user access them again
-/// without another look at each key, until the lease gets a key or users or roles change.
+/// Proof that a user may access all keys of a lease. It saves checking each key again, until the
+/// lease gains a key, or users or roles change.
 #[derive(Clone, Copy, Debug)]
 pub struct LeasePermit {
     id: LeaseId,
-    /// The revision of users and roles; `None` if authentication was disabled.
+    /// The auth revision at the time of the check; `None` if authentication was disabled.
     revision: Option<u64>,
-    /// The last entry before the check.
+    /// The applied index at the time of the check.
     applied: Index,
 }
 
 impl LeasePermit {
-    /// Whether the check need not be repeated on this state, which must not be older than that of
-    /// the check. `caller` must have the same name as then.
+    /// Returns whether the permit is still valid in `published`, which must not be older than the
+    /// state that was checked. `caller` must be the same user.
     #[must_use]
     pub fn is_valid(&self, published: &Published, caller: Caller<'_>) -> bool {
-        // Authentication can be enabled without a new revision. A permit from before, when nothing
-        // was checked, has no revision.
+        // Enabling authentication does not always change the auth revision. So a permit that was
+        // issued while it was disabled has no revision, and never matches.
         let revision = published.auth.revision();
         self.revision == Some(revision)
             && caller.revision >= revision
@@ -96,13 +100,13 @@ impl LeasePermit {
     }
 }
 
-/// For each lease, the user that has last used it for a put. This user can write all keys of the
-/// lease, so its next put with the lease needs no look at these keys. There may be many.
+/// Caches, for each lease, the last user that put a key with it. That user may write all keys of
+/// the lease, so its next put with the lease can skip checking them. A lease can have many keys.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseWriterCache(BTreeMap<LeaseId, LeaseWriter>);
 
 impl LeaseWriterCache {
-    /// Forgets the user of a lease that gets a key without a check.
+    /// Invalidates the entry of a lease that gains a key without a permission check.
     pub(crate) fn forget(&mut self, id: LeaseId) {
         self.0.remove(&id);
     }
@@ -111,27 +115,29 @@ impl LeaseWriterCache {
 #[derive(Debug)]
 struct LeaseWriter {
     user: String,
-    /// The revision of users and roles at which this was checked.
+    /// The auth revision at which the user was checked.
     revision: u64,
 }
 
-/// The most leases for which the last user is known. They take less than 10 MB. If there are more,
-/// the keys of all leases are checked again.
+/// The maximum number of cached leases, which take less than 10 MB. When the cache is full it is
+/// cleared, and the keys of every lease are checked again.
 const LEASE_WRITERS_MAX: usize = 1 << 16;
 
-/// The rules by which permissions are checked.
+/// The variant of the permission rules in use. It depends on the command level, because all members
+/// must make the same decisions as the oldest release among them.
 #[derive(Clone, Copy)]
 pub(crate) enum PermissionRules {
-    /// A permission with an empty key begins at the lowest key.
+    /// An older etcdd rule: a permission with an empty key starts at the lowest key.
     FromEmptyKey,
-    /// A reversed range needs only the permission for its key.
+    /// An older etcdd rule: a range whose end precedes its key needs permission only for that key.
     KeyOfReversedRange,
-    /// etcd's.
+    /// etcd's rules.
     Etcd(TreeOrder),
 }
 
 impl PermissionRules {
-    /// The rules of a cluster with this level and this open version.
+    /// Returns the rules for a cluster at this level. `open_version` is the etcd version of a mixed
+    /// cluster.
     pub(crate) fn of(level: Level, open_version: Option<Version>) -> Self {
         match open_version {
             Some(version) if version < Version::etcd(7) => Self::Etcd(TreeOrder::ByKey),
@@ -142,7 +148,7 @@ impl PermissionRules {
     }
 }
 
-/// Checks a command, for the caller that its header names.
+/// Checks a command for the user that is named in its header.
 pub(crate) fn command(
     auth: &Auth,
     rules: PermissionRules,
@@ -158,7 +164,7 @@ pub(crate) fn command(
     split_failure(PermissionChecker { rules, ..check }.check_command(command))
 }
 
-/// Why a check ends early.
+/// Why a check did not pass. One error type lets the checks use `?`.
 enum CheckFailure {
     Fault(Fault),
     Refused(Refusal),
@@ -184,13 +190,13 @@ fn split_failure(checked: Result<(), CheckFailure>) -> PermissionResult {
     }
 }
 
-/// A caller, and the state on which its request is checked.
+/// Checks one caller's request against one state.
 struct PermissionChecker<'a> {
     auth: &'a Auth,
     caller: Caller<'a>,
     view: &'a dyn View,
     writers: RefCell<&'a mut LeaseWriterCache>,
-    /// Reads use the newest rules, because no other member repeats their checks.
+    /// Reads always use the newest rules, because no other member has to reach the same decision.
     rules: PermissionRules,
 }
 
@@ -225,7 +231,8 @@ impl<'a> PermissionChecker<'a> {
             CommandOp::ChangeLimits(_) | CommandOp::ChangeUsers(_) => {
                 Ok(self.auth.check_root(self.caller.user)?)
             }
-            // The member that received the request has checked it, or the command is a member's.
+            // Either the member that received the request has already checked it, or a member
+            // issued the command itself.
             _ => Ok(()),
         }
     }
@@ -234,8 +241,8 @@ impl<'a> PermissionChecker<'a> {
         for compare in &request.compare {
             self.check_keys(Access::Read, &compare.key, &compare.range_end)?;
         }
-        // Both branches are checked, so that the answer does not depend on what the comparisons
-        // find.
+        // Both branches are checked, so that the decision does not depend on the result of the
+        // comparisons.
         self.check_ops(&request.success)?;
         if planted!(FailureBranchUnchecked) { Ok(()) } else { self.check_ops(&request.failure) }
     }
@@ -261,8 +268,9 @@ impl<'a> PermissionChecker<'a> {
         if request.prev_kv { self.check_keys(Access::Read, &request.key, &[]) } else { Ok(()) }
     }
 
-    /// Checks that the caller can write all keys of a lease that is to get another one. Otherwise
-    /// the lease could be revoked only by a user that can write this key, too.
+    /// Checks that the caller may write all keys of a lease before attaching another key to it.
+    /// Otherwise the caller could keep the lease's owner from revoking it, because a revocation
+    /// needs write access to the new key too.
     fn check_attach(&self, id: LeaseId) -> Result<(), CheckFailure> {
         if id == LeaseId::NONE {
             return Ok(());
@@ -278,12 +286,12 @@ impl<'a> PermissionChecker<'a> {
         if writers.len() >= LEASE_WRITERS_MAX {
             writers.clear();
         }
-        // The lease may now get keys that the former user cannot write.
+        // Replace the previous user, because the lease may now gain keys that it cannot write.
         writers.insert(id, LeaseWriter { user: user.into(), revision });
         Ok(())
     }
 
-    /// Checks that the caller can read the deleted keys, if it wants to have them.
+    /// Checks that the caller may read the deleted keys, if it requests them with `prev_kv`.
     fn check_prev_kv(&self, request: &DeleteRangeRequest) -> Result<(), CheckFailure> {
         if request.prev_kv {
             self.check_keys(Access::Read, &request.key, &request.range_end)
@@ -293,7 +301,7 @@ impl<'a> PermissionChecker<'a> {
     }
 
     fn check_lease(&self, access: Access, id: LeaseId) -> Result<(), CheckFailure> {
-        // This also ends the check if authentication is disabled.
+        // `check_root` also succeeds if authentication is disabled.
         if id == LeaseId::NONE || self.auth.check_root(self.caller.user).is_ok() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! The published state, which readers use.
+//! The immutable state that the state machine publishes to readers after each group of entries.
 
 use alloc::format;
 use alloc::string::String;
@@ -25,11 +25,11 @@ use crate::records::members::{Member, Members};
 use crate::records::out_of_service::OutOfService;
 use crate::records::{backups, quota};
 
-/// The state after a group of entries. Any number of readers can use it on any thread. It does not
-/// change for as long as they hold it.
+/// The state after a group of entries. Any number of readers can use it, on any thread, and it
+/// never changes.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// The keyspace, with the view from which all other tables can be read.
+    /// The keyspace, with the engine view from which all other tables can be read.
     pub snapshot: Snapshot,
     /// The last applied entry.
     pub applied: Position,
@@ -41,15 +41,15 @@ pub struct Published {
     pub alarms: Arc<Alarms>,
     /// The users and roles.
     pub auth: Arc<Auth>,
-    /// The cluster's version; `None` until the leader has set it.
+    /// The cluster version; `None` until the leader has set it.
     pub cluster_version: Option<Version>,
-    /// The target of the downgrade that is enabled.
+    /// The target version, if a downgrade is enabled.
     pub downgrade: Option<Version>,
-    /// The cluster's level: the commands and rules that are in use.
+    /// The command level: the set of commands and rules that the cluster uses.
     pub level: Level,
     /// The number of leases.
     pub leases: usize,
-    /// When leases have last got a key.
+    /// The index at which each lease last gained a key.
     pub(crate) last_attached: Arc<LastAttached>,
     pub(crate) limits: Arc<Limits>,
     pub(crate) registry: Arc<Registry>,
@@ -61,7 +61,7 @@ pub struct Published {
 }
 
 impl Published {
-    /// Whether a revision begins with the deletion of a key that had this lease.
+    /// Returns whether the first change in `revision` deletes a key that was attached to `lease`.
     #[doc(hidden)]
     pub fn deletes_leased_key(&self, revision: Revision, lease: LeaseId) -> Result<bool, Fault> {
         let (reader, first, mut key) = (self.snapshot.reader(), RevisionKey::first(revision), None);
@@ -76,18 +76,20 @@ impl Published {
             && reader.get(&key, revision)?.is_none())
     }
 
-    /// Whether the cluster was just founded, restored, converted or closed for etcd, so that its
-    /// leader may raise the level unasked. No release has one of these levels as its newest.
+    /// Returns whether the cluster was just bootstrapped, restored, converted or migrated from
+    /// etcd. Its leader may then raise the level without an operator. The levels of such clusters
+    /// identify them, because no release has one of them as its highest.
     ///
-    /// A restored cluster with limits is not recognized.
+    /// A restored cluster that has prefix quotas or rate limits is not recognized as new.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.cluster_version <= Some(INITIAL_VERSION)
             || [Level::LOADED, Level::V2, Level::MIGRATION].contains(&self.level)
     }
 
-    /// Whether this closed cluster is so new that etcd can still be one of its founders: no leader
-    /// has learned the versions of all members, so no entry has needed a level.
+    /// Returns whether the cluster is so new that one of its bootstrap members could still turn out
+    /// to run etcd. It is not marked as mixed, and no leader has seen the versions of all members
+    /// yet, so no entry has needed a level.
     #[must_use]
     pub fn is_undecided(&self) -> bool {
         self.open_version.is_none()
@@ -95,7 +97,7 @@ impl Published {
             && self.cluster_version <= Some(INITIAL_VERSION)
     }
 
-    /// Whether clients have stored anything: keys, leases, users, roles or limits.
+    /// Returns whether clients have stored anything: keys, leases, users, roles or limits.
     #[must_use]
     pub fn has_client_data(&self) -> bool {
         self.snapshot.revision().0 > 1
@@ -105,21 +107,23 @@ impl Published {
             || !self.limits.is_empty()
     }
 
-    /// Whether the keyspace is hashed as by releases up to 0.1.2, because they may be members.
-    /// Beside etcd, its hash matters more.
+    /// Returns whether the keyspace is hashed as in releases up to 0.1.2, because they may be
+    /// members. At the first level, matching etcd's hash takes priority.
     pub(crate) fn uses_legacy_hash(&self) -> bool {
         (Level(1)..Level::CORRECTED).contains(&self.level) && !self.is_new()
     }
 
-    /// The version and the level that the cluster should have, given what each member knows; `None`
-    /// stands for a member that does not answer. Returns `None` if nothing has to change. Only a
-    /// downgrade lowers the version. The level is never lowered. An open cluster keeps both.
+    /// Computes the version and level that the cluster should have. `known` lists what each member
+    /// supports, with `None` for a member that did not respond. Returns `None` if nothing has to
+    /// change, which is always so in a mixed cluster. Only a downgrade lowers the version, and the
+    /// level is never lowered.
     #[must_use]
     pub fn agreed(&self, known: &[Option<CommonVersion>]) -> Option<CommonVersion> {
         if self.open_version.is_some() {
             return None;
         }
-        // A member that does not answer may know only the current level, so nothing is raised then.
+        // A member that did not respond may support only the current level, so nothing is raised
+        // then.
         let all_responded = known.iter().all(Option::is_some) || planted!(LevelUnasked);
         let known = || known.iter().flatten().filter(|_| all_responded);
         let lowest = known().map(|one| one.version).min();
@@ -135,21 +139,22 @@ impl Published {
         (has_changed || lacks_timeline).then_some(CommonVersion { version, level })
     }
 
-    /// The version that this member reports to etcd if the cluster is [open](crate::open); `None`
-    /// if it is closed. This does not read the engine.
+    /// Returns the version that this member reports to etcd in a [mixed cluster](crate::open), or
+    /// `None` in an etcdd-only cluster. This does not read the engine.
     #[must_use]
     pub fn open_version(&self) -> Option<Version> {
         self.open_version
     }
 
-    /// Why the keys, leases and users of this state must not be served; `None` if they are right.
-    /// This does not read the engine.
+    /// Returns the reason why this state's keys, leases and users must not be served, or `None` if
+    /// they can be trusted. This does not read the engine.
     #[must_use]
     pub fn out_of_service(&self) -> Option<&OutOfService> {
         self.out_of_service.as_deref()
     }
 
-    /// The same for an operator, with the command that replaces the member `node`.
+    /// Formats [`out_of_service`](Self::out_of_service) as a message for the operator, including
+    /// the command to replace the member `node`.
     #[must_use]
     pub fn out_of_service_notice(&self, node: NodeId) -> Option<String> {
         let reason = self.out_of_service()?;
@@ -163,67 +168,73 @@ impl Published {
         ))
     }
 
-    /// The entry that has last closed or opened the cluster. A peer that lacks it must get a
-    /// snapshot, because it may not be able to apply older entries. This does not read the engine.
+    /// Returns the log floor: the last entry that switched between a mixed and an etcdd-only
+    /// cluster, or forked the timeline. A peer that lacks this entry must get a snapshot, because
+    /// it may not be able to apply older entries. This does not read the engine.
     #[must_use]
     pub fn floor(&self) -> Option<Position> {
         self.floor
     }
 
-    /// Whether only entries have led from an earlier state to this one, and no snapshot or repair.
+    /// Returns whether this state was reached from `earlier` only by applying entries, without a
+    /// snapshot or a repair.
     #[doc(hidden)]
     #[must_use]
     pub fn descends_from(&self, earlier: &Self) -> bool {
+        // All states that one `Machine` publishes share this allocation.
         Arc::ptr_eq(&self.last_attached, &earlier.last_attached)
     }
 
-    /// What the cluster knows about its backups.
+    /// Reads the cluster's replicated record of its backups.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     #[doc(hidden)]
     pub fn backup_ledger(&self) -> Result<BackupLedger, Fault> {
         backups::read(&**self.snapshot.view())
     }
 
-    /// The replicated state of the autopilot. States share it until it changes.
+    /// Returns the registry: the replicated state of the autopilot, which manages members,
+    /// certificates and shared settings. Published states share the `Arc` until it changes.
     #[must_use]
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }
 
-    /// The cluster's timeline. States share it while it does not change.
+    /// Returns the timeline, which identifies the cluster's history since its last bootstrap,
+    /// restore or forced start. Published states share the `Arc` until it changes.
     #[must_use]
     pub fn timeline(&self) -> &Arc<Timeline> {
         &self.timeline
     }
 
-    /// The timeline for snapshots and backups. A provisional one may still be dropped, so it counts
-    /// only if it shows that the cluster is a fork.
+    /// Returns the timeline to store in snapshots and backups. A provisional timeline may still be
+    /// dropped, so it is stored only if it shows that the cluster is a fork.
     #[must_use]
     pub fn saved_timeline(&self) -> Option<&Timeline> {
         let is_saved = self.level >= Level::TIMELINES || !self.timeline.ancestors.is_empty();
         is_saved.then_some(&self.timeline)
     }
 
-    /// The timeline to which a member restricts its peers. A member that replays the entries from
-    /// before it was added has none, because the cluster may have dropped that timeline since.
+    /// Returns the timeline that the peers of `node` must be on. A member that is still replaying
+    /// entries from before it was added enforces none, because the cluster may have dropped that
+    /// timeline since.
     #[must_use]
     pub fn enforced_timeline(&self, node: NodeId) -> Option<&Arc<Timeline>> {
         let is_binding = self.level >= Level::TIMELINES || self.members.current.contains_key(&node);
         is_binding.then_some(&self.timeline)
     }
 
-    /// The quotas of prefixes with their usage, and the limits of users. This does not read the
-    /// engine.
+    /// Returns the prefix quotas with their usage, and the per-user rate limits. This does not read
+    /// the engine.
     #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// Whether [`read::usage`](crate::read::usage) answers the request from the counts of a quota,
-    /// without reading the engine.
+    /// Returns whether [`read::usage`](crate::read::usage) can serve the request from the counters
+    /// of a prefix quota, without reading the engine.
     #[must_use]
     pub fn is_counted(&self, request: &UsageRequest) -> bool {
         let interval = Interval::new(request.key.clone(), request.range_end.clone());
@@ -231,49 +242,50 @@ impl Published {
         is_newest && self.limits.usage(&interval).is_some()
     }
 
-    /// The same state, read through another view of the engine.
+    /// Returns the same state, read through another view of the engine.
     #[must_use]
     pub fn with_view(&self, view: Arc<dyn View>) -> Self {
         let snapshot = Snapshot::new(view, Arc::clone(self.snapshot.store()));
         Self { snapshot, ..self.clone() }
     }
 
-    /// Whether a compaction has not finished yet.
+    /// Returns whether a compaction is still in progress.
     #[must_use]
     pub fn is_compacting(&self) -> bool {
         let store = self.snapshot.store();
         store.finished < store.compacted
     }
 
-    /// The size of live data, history, leases and v2 nodes in bytes, to which the quota applies. It
-    /// is the same on every member whose compactions have made the same progress.
+    /// Returns the size to which the storage quota applies: live data, history, leases and v2
+    /// nodes, in bytes. It is the same on all members whose compactions have made the same
+    /// progress.
     #[must_use]
     pub fn size(&self) -> u64 {
         quota::size(self.snapshot.store(), self.leases, self.v2)
     }
 
-    /// The index and the size of the store of the v2 API. This does not read the engine.
+    /// Returns the index and size of the v2 store. This does not read the engine.
     #[must_use]
     pub fn v2_summary(&self) -> Summary {
         self.v2
     }
 
-    /// The store of the v2 API.
+    /// Opens the v2 store for reading.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn v2(&self) -> Result<v2store::Store<'_>, Fault> {
         v2store::Store::open(&**self.snapshot.view())
     }
 }
 
-/// The view of an engine that is closed.
+/// A stand-in view for a closed engine, on which every read fails.
 struct ClosedView;
 
 impl Published {
-    /// The same state without its view of the engine, because a view may keep the engine's files
-    /// open. Reading from the engine then fails.
+    /// Returns the same state without its engine view, because a view may keep the engine's files
+    /// open. Any read that needs the engine then fails.
     #[must_use]
     pub fn closed(&self) -> Self {
         self.with_view(Arc::new(ClosedView))

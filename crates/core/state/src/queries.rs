@@ -1,4 +1,5 @@
-//! Answering ranges and comparisons, for readers and for commands.
+//! Evaluates range requests and transaction comparisons, both for readers and for commands that are
+//! being applied.
 
 pub(crate) mod compare;
 pub(crate) mod range;

@@ -1,4 +1,4 @@
-//! Reads of the published state, on any thread.
+//! Read operations on the published state. They can run on any thread.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -22,11 +22,12 @@ use crate::tables::{
     self, APPLIED, CLUSTER, FLOOR, META, OPEN, STATE_TABLES, TABLES_AFTER_FIRST_RELEASE, V2_INDEX,
 };
 
-/// Answers a range that has passed [`check::range`](crate::check::range).
+/// Executes a range request that has passed [`check::range`](crate::check::range).
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that the revision is compacted or in the
+/// future.
 pub fn range(
     published: &Published,
     request: &RangeRequest,
@@ -34,11 +35,12 @@ pub fn range(
     crate::queries::range::range(&published.snapshot.reader(), request)
 }
 
-/// Measures an interval of keys.
+/// Returns the number of keys in a key range, and their total size.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that the revision is compacted or in the
+/// future.
 pub fn usage(
     published: &Published,
     request: &UsageRequest,
@@ -55,12 +57,14 @@ pub fn usage(
     Ok(Ok(UsageResponse { header: header(reader.newest()), keys, bytes, estimated }))
 }
 
-/// Answers a transaction that [only reads](crate::is_read_only) and has passed
-/// [`check::txn`](crate::check::txn). Returns `None` if the answer exceeds [`RESPONSE_BYTES_MAX`].
+/// Executes a [read-only](crate::is_read_only) transaction that has passed
+/// [`check::txn`](crate::check::txn). Returns `None` if the response would exceed
+/// [`RESPONSE_BYTES_MAX`].
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that a revision is compacted or in the
+/// future.
 pub fn txn(
     published: &Published,
     request: &TxnRequest,
@@ -68,11 +72,12 @@ pub fn txn(
     txn_within(published, request, ReadBudget::new(None, RESPONSE_BYTES_MAX))
 }
 
-/// Like [`txn`]. Also returns `None` if the transaction needs more than the allowance.
+/// Like [`txn`], but also returns `None` if the transaction exceeds the budget.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that a revision is compacted or in the
+/// future.
 pub fn txn_within(
     published: &Published,
     request: &TxnRequest,
@@ -85,19 +90,21 @@ pub fn txn_within(
     crate::apply::txn::execute_read_only(&reader, request, budget.bytes)
 }
 
-/// An upper bound for the bytes with which the operations on many keys answer. This reads nothing.
+/// Returns an upper bound on the response size of a transaction's multi-key operations. This does
+/// not read the engine.
 #[must_use]
 pub fn response_bytes_max(published: &Published, request: &TxnRequest) -> u64 {
     published.snapshot.size().saturating_mul(crate::apply::txn::response_size_factor(request))
 }
 
-/// About how many bytes of records the answer to a transaction that writes would have in this
-/// state. This reads no values, and ends at the first deletion, or above [`RESPONSE_BYTES_MAX`].
-/// Returns `None` if the transaction visits more keys than the allowance.
+/// Estimates the size of the records in the response to a write transaction, if it ran on this
+/// state. The estimate reads no values, and stops at the first delete or once it exceeds
+/// [`RESPONSE_BYTES_MAX`]. Returns `None` if the transaction visits more keys than the budget
+/// allows.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn estimate_response_bytes(
     published: &Published,
     request: &TxnRequest,
@@ -116,7 +123,7 @@ fn is_within_budget(
     budget.keys.map_or(Ok(true), |threshold| Ok(visited_keys(reader, txn, threshold)? <= threshold))
 }
 
-/// About how many keys the comparisons and all branches of a transaction visit.
+/// Estimates how many keys a transaction visits in its comparisons and all of its branches.
 fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, threshold: u64) -> Result<u64, Fault> {
     let count_keys = |key: &Bytes, range_end: &Bytes| {
         if range_end.is_empty() {
@@ -136,30 +143,32 @@ fn visited_keys(reader: &Reader<'_>, txn: &TxnRequest, threshold: u64) -> Result
     compared.chain(read).sum()
 }
 
-/// Whether [`is_response_too_large`] can be true for these operations. This reads nothing.
+/// Returns whether [`is_response_too_large`] could be true for this transaction. This does not read
+/// the engine.
 #[must_use]
 pub fn may_exceed_response_limit(published: &Published, request: &TxnRequest) -> bool {
     response_bytes_max(published, request) > RESPONSE_BYTES_MAX as u64
 }
 
-/// Whether the answer to a transaction that writes would exceed [`RESPONSE_BYTES_MAX`] in this state.
-/// The transaction can then be refused before it takes effect. This reads no values, and does not
-/// find every such transaction.
+/// Returns whether the response to a write transaction would exceed [`RESPONSE_BYTES_MAX`] in this
+/// state, so that it can be rejected before it takes effect. This reads no values, and does not
+/// detect every such transaction.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn is_response_too_large(published: &Published, request: &TxnRequest) -> Result<bool, Fault> {
     Ok(crate::apply::txn::estimate_response_bytes(&published.snapshot.reader(), request)?
         > RESPONSE_BYTES_MAX)
 }
 
-/// Hashes the keyspace up to a revision, for comparing members. Reads the whole keyspace.
-/// [`V2_PROBE_REVISION`] asks for the index of the v2 store instead.
+/// Hashes the keyspace up to a revision, for comparing members. This reads the whole keyspace. The
+/// special revision [`V2_PROBE_REVISION`] returns the index of the v2 store instead.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that the revision is compacted or in the
+/// future.
 pub fn hash_kv(
     published: &Published,
     revision: Revision,
@@ -181,25 +190,27 @@ pub fn hash_kv(
 ///
 /// # Errors
 ///
-/// As [`hash_kv`].
+/// Fails like [`hash_kv`].
 pub fn cached_hash_kv(
     published: &Published,
     revision: Revision,
     cache: &mut HashCache,
 ) -> Result<Result<HashKvResponse, Refusal>, Fault> {
-    // The cache declines the revisions at which the rules of older releases differ.
+    // The cache returns `None` for revisions that older releases hash differently.
     match cache.hash(&published.snapshot.reader(), revision)? {
         Some(hash) => Ok(hash_response(published, Ok(hash))),
         None => hash_kv(published, revision),
     }
 }
 
-/// Like [`hash_kv`], by the rules of releases up to 0.1.2. Members use these rules for the checks
-/// among themselves, so that the result does not depend on their releases or on the level.
+/// Like [`hash_kv`], but always uses the algorithm of releases up to 0.1.2. Members use it for
+/// their own consistency checks, so that the result depends neither on their releases nor on the
+/// command level.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that the revision is compacted or in the
+/// future.
 pub fn legacy_hash_kv(
     published: &Published,
     revision: Revision,
@@ -210,7 +221,7 @@ pub fn legacy_hash_kv(
     ))
 }
 
-/// [`hash_kv`] or [`legacy_hash_kv`].
+/// The signature of [`hash_kv`] and [`legacy_hash_kv`].
 pub type HashKvFn = fn(&Published, Revision) -> Result<Result<HashKvResponse, Refusal>, Fault>;
 
 fn hash_response(
@@ -225,15 +236,17 @@ fn hash_response(
     })
 }
 
-/// Hashes everything that is stored: the keyspace and its compacted revision, leases, members,
-/// alarms, versions, users, roles and the v2 store. Members that have applied the same entries have
-/// the same hash. The applied position is left out, as in etcd, because an entry that changes
-/// nothing moves it. So are the floor, the open version and etcd's index of the v2 store, because
-/// they depend on how a member has joined. Reads everything.
+/// Hashes the entire stored state: the keyspace and its compacted revision, leases, members,
+/// alarms, versions, users, roles and the v2 store. Members that have applied the same entries get
+/// the same hash.
+///
+/// The applied position is excluded, as in etcd, because even an entry that changes nothing
+/// advances it. The log floor, the open version and etcd's v2 index are excluded because they
+/// depend on how a member joined.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a refusal to read the newest revision.
+/// Fails if the storage engine does. The inner error means that the newest revision cannot be read.
 pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
     let keyspace =
         match published.snapshot.reader().former_hash(HashScope::Revision(Revision(0)))? {
@@ -244,8 +257,8 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
     crc.update(&keyspace.hash.to_be_bytes());
     crc.update(&published.snapshot.compacted().0.to_be_bytes());
     for table in STATE_TABLES {
-        // An older member does not have these tables, and must get the same hash as long as they
-        // are empty.
+        // Older releases lack the later tables, and must get the same hash while those are empty.
+        // So the name of such a table is hashed only with its first record.
         let mut is_name_pending = TABLES_AFTER_FIRST_RELEASE.contains(&table);
         if !is_name_pending {
             crc.update(table.name.as_bytes());
@@ -265,17 +278,17 @@ pub fn hash_all(published: &Published) -> Result<Result<u32, Refusal>, Fault> {
     Ok(Ok(crc.finish()))
 }
 
-/// Hashes the keyspace up to the revision of a new compaction, in the state before the compaction.
-/// Members compare this hash, because all of them compact at the same place in the log.
+/// Hashes the keyspace up to the revision of a new compaction, as it was before that compaction.
+/// Members can compare this hash, because they all compact at the same log position.
 ///
-/// `published` must be the state that came with [`AppliedGroup::compacted`](crate::AppliedGroup::compacted);
-/// it can be hashed at any later time. `previous` is
-/// [`AppliedGroup::compacted_before`](crate::AppliedGroup::compacted_before): the result means nothing if
-/// that compaction had not finished. Reads the whole keyspace.
+/// `published` must be the state that came with
+/// [`AppliedGroup::compacted`](crate::AppliedGroup::compacted); it can be hashed at any later time.
+/// `previous` is [`AppliedGroup::compacted_before`](crate::AppliedGroup::compacted_before): the
+/// result is meaningless if that compaction had not finished. This reads the whole keyspace.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is a revision that cannot be read.
+/// Fails if the storage engine does. The inner error means that a revision cannot be read.
 pub fn hash_compaction(
     published: &Published,
     previous: Revision,
@@ -287,11 +300,11 @@ pub fn hash_compaction(
     ))
 }
 
-/// The keys that are attached to a lease, in ascending order.
+/// Returns the keys that are attached to a lease, in ascending order.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn lease_keys(published: &Published, id: LeaseId) -> Result<Vec<Bytes>, Fault> {
     let mut keys = Vec::new();
     tables::for_each_attached_key(published.snapshot.view().as_ref(), id, &[], &mut |key| {

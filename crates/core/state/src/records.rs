@@ -1,4 +1,5 @@
-//! What the state has besides keys, each with its stored form and its rules.
+//! The replicated state other than keys. Each module defines one kind of record, its stored form,
+//! and the rules for changing it.
 
 pub(crate) mod alarm;
 pub(crate) mod attached;

@@ -1,4 +1,4 @@
-//! Why the state machine refuses a command or a read.
+//! The reasons for which the state machine refuses a command or a read.
 
 use proto::etcdserverpb::ResponseHeader;
 use units::Revision;
@@ -10,28 +10,28 @@ pub enum Refusal {
     /// The alarm request has an unknown action.
     #[error("the alarm request has an unknown action")]
     AlarmAction,
-    /// The caller has no permission, or a change of users or roles is refused.
+    /// The caller lacks permission, or a change to users or roles is invalid.
     #[error(transparent)]
     Auth(#[from] auth::AuthRefusal),
     /// The revision has been compacted.
     #[error("the revision has been compacted")]
     Compacted,
-    /// An alarm says that the cluster's data is corrupt.
+    /// The CORRUPT alarm is active.
     #[error("an alarm says that the cluster's data is corrupt")]
     Corrupt,
-    /// The revision is higher than the newest.
+    /// The revision is higher than the current revision.
     #[error("the revision is higher than the newest")]
     Future,
     /// The key is empty.
     #[error("the key is empty")]
     KeyLength,
-    /// The key whose value or lease is to be kept does not exist.
+    /// The put sets `ignore_value` or `ignore_lease`, but the key does not exist.
     #[error("the key does not exist")]
     KeyNotFound,
     /// The last voter cannot be removed, because the cluster would have no quorum.
     #[error("the last voter cannot be removed")]
     LastVoter,
-    /// The lease's id is in use.
+    /// The lease ID is already in use.
     #[error("the lease already exists")]
     LeaseExists,
     /// There is no such lease.
@@ -49,9 +49,9 @@ pub enum Refusal {
     /// The member to promote is not a learner.
     #[error("the member is not a learner")]
     MemberNotLearner,
-    /// The stored data has reached the quota, or would exceed it with this command. If an alarm
-    /// refused the command, it changed nothing. If this member found the quota exceeded while it
-    /// applied the command, the command's changes are kept.
+    /// The stored data has reached the quota, or would exceed it with this command. If the NOSPACE
+    /// alarm refused the command, it changed nothing. If this member found the quota exceeded while
+    /// applying the command, the command's changes still take effect.
     #[error("the stored data has reached its quota")]
     NoSpace,
     /// A peer URL belongs to another member.
@@ -60,7 +60,7 @@ pub enum Refusal {
     /// The cluster would have too many learners.
     #[error("the cluster would have too many learners")]
     TooManyLearners,
-    /// The command is unknown, or the cluster's level does not include it yet.
+    /// The command is unknown, or the cluster's command level does not include it yet.
     #[error("the command is not supported")]
     Unsupported,
 }
@@ -84,7 +84,7 @@ impl From<lease::LeaseRefusal> for Refusal {
     }
 }
 
-/// A response header that contains only the revision.
+/// Returns a response header that contains only the revision.
 pub(crate) fn header(revision: Revision) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision: revision.0, ..ResponseHeader::default() })
 }

@@ -1,4 +1,4 @@
-//! Automatic compaction: how much history is kept, and when the leader compacts the rest.
+//! Automatic compaction: how much history to retain, and when the leader compacts the rest.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -9,12 +9,12 @@ use units::{Revision, Time, planted};
 
 use crate::Command;
 
-/// How much history automatic compaction keeps. The modes are etcd's.
+/// How much history automatic compaction retains. The modes are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// Every state of this period can still be read. etcd calls this mode `periodic`.
+    /// Retains every revision from this period of time. etcd calls this mode `periodic`.
     Period(Duration),
-    /// A number of revisions. etcd calls this mode `revision`.
+    /// Retains a number of revisions. etcd calls this mode `revision`.
     Revisions {
         /// How many revisions before the newest one can still be read.
         kept: i64,
@@ -23,26 +23,26 @@ pub enum Retention {
     },
 }
 
-/// The longest time between two compactions if the retention is a period. A longer period is
-/// compacted in parts. etcd's value.
+/// The longest time between two compactions in periodic mode, as in etcd. With a longer retention
+/// period, compaction still runs this often.
 const COMPACT_EVERY_MAX: Duration = Duration::from_secs(3_600);
 
-/// How many revisions are recorded between two compactions. etcd's value.
+/// How often the current revision is sampled between two compactions, as in etcd.
 const SAMPLES_PER_COMPACTION: u32 = 10;
 
-/// The shortest time between two decisions. Only periods below 0.1 s would need a shorter one, and
-/// it would keep the state machine busy.
+/// The shortest time between two checks. Only periods below 0.1 s would need a shorter one, and
+/// that would keep the state machine busy.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 impl Retention {
-    /// Keeps this many revisions, and compacts every five minutes, as etcd does.
+    /// Retains `kept` revisions, and compacts every five minutes, as etcd does.
     #[must_use]
     pub fn revisions(kept: i64) -> Self {
         Self::Revisions { kept, every: Duration::from_secs(300) }
     }
 
-    /// The time after which the leader decides again whether to compact, also after a compaction
-    /// that has failed.
+    /// Returns how often the leader checks whether to compact. A failed compaction is also retried
+    /// at such a check.
     #[must_use]
     pub fn interval(self) -> Duration {
         let interval = match self {
@@ -55,24 +55,24 @@ impl Retention {
 
 /// Decides when the leader compacts, and to which revision.
 ///
-/// All members record the revisions of the past, so that a new leader can continue at once. The
-/// record is lost when a member restarts or installs a snapshot. It then keeps more history for one
+/// All members sample the current revision, so that a new leader can continue at once. The samples
+/// are lost when a member restarts or installs a snapshot. It then retains extra history for one
 /// period.
 #[derive(Debug)]
 pub(crate) struct AutoCompactor {
     pub(crate) retention: Retention,
-    /// How long to wait before a compaction that was proposed counts as lost.
+    /// How long to wait before a proposed compaction counts as lost.
     retry: Duration,
-    /// The time of the next decision.
+    /// The time of the next check.
     due: Time,
-    /// The newest revision at the time of each recent decision, oldest first. Empty unless the
-    /// retention is a period.
+    /// The current revision at each recent check, oldest first. Used only in periodic mode.
     revisions: VecDeque<Revision>,
-    /// The time of the last successful compaction, or of the first decision. `None` before that.
+    /// The time of the last successful compaction, or else of the first check. `None` before the
+    /// first check.
     since: Option<Time>,
-    /// The least time between `since` and the next compaction.
+    /// The minimum time between `since` and the next compaction.
     wait: Duration,
-    /// The compaction that was proposed and is not applied yet.
+    /// The proposal time and revision of the compaction that is in flight.
     proposed: Option<(Time, Revision)>,
     /// The revision of the last successful compaction.
     last: Revision,
@@ -96,12 +96,13 @@ impl AutoCompactor {
         }
     }
 
-    /// The time of the next decision.
+    /// Returns the time of the next check.
     pub(crate) fn deadline(&self) -> Time {
         self.due
     }
 
-    /// The automatic compaction that this member must propose now. Only a leader has one.
+    /// Returns the automatic compaction that this member must propose at `now`, if any. Only the
+    /// leader gets one.
     pub(crate) fn due(&mut self, now: Time, keys: &Snapshot, is_leader: bool) -> Option<Command> {
         if now < self.due {
             return None;
@@ -113,7 +114,7 @@ impl AutoCompactor {
         Some(Command { compaction, ..Command::default() })
     }
 
-    /// The revision to which the leader must compact now, if it must.
+    /// Returns the revision to which the leader must compact, or `None` if no compaction is due.
     fn target_revision(
         &mut self,
         now: Time,
@@ -138,17 +139,18 @@ impl AutoCompactor {
         if to <= Revision(0) || to == self.last {
             return None;
         }
+        // Only the first compaction waits for a whole retention period.
         self.wait = self.wait.min(COMPACT_EVERY_MAX);
         self.proposed = Some((now, to));
         Some(to)
     }
 
-    /// Records the newest revision, and schedules the next decision.
+    /// Samples the current revision, and schedules the next check.
     fn sample(&mut self, now: Time, newest: Revision) {
         let interval = self.retention.interval();
         if let Retention::Period(period) = self.retention {
             self.revisions.push_back(newest);
-            // The oldest revision was the newest one a whole period before the next decision.
+            // Keep just enough samples that the oldest is a whole period old at the next check.
             let samples_max = period.as_nanos() / interval.as_nanos() + 1;
             if self.revisions.len() as u128 > samples_max {
                 self.revisions.pop_front();

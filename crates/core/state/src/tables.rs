@@ -1,30 +1,31 @@
-//! The tables besides those of the keyspace, and the format of their keys and values.
+//! The engine tables other than those of the keyspace, and the format of their keys and values.
+//! `BE` means big-endian, and `·` concatenation.
 //!
 //! ```text
-//!   meta             "applied"      → term u64 BE · index u64 BE
-//!                                     after a piece: · changes u32 BE · the rest of the command
+//!   meta             "applied"      → term u64 BE · index u64 BE; while a command is partly
+//!                                     written: · changes u32 BE · its continuation
 //!                    "conf-state"   → raftpb.ConfState
-//!   leases           id u64 BE      → leasepb.Lease, as in etcd's file
-//!   lease-keys       id u64 BE · key → empty; long keys are folded
+//!   leases           ID u64 BE      → leasepb.Lease, as in etcd's file
+//!   lease-keys       ID u64 BE · key → empty; `mvcc` shortens long keys with a hash
 //!   alarms           etcdserverpb.AlarmMember → empty, as in etcd's file
 //!   cluster          "clusterVersion" → text, as in etcd's file
 //!                    "downgrade"    → JSON, as in etcd's file
-//!                    "open"         → the version that is reported to etcd, as text; see also
-//!                                     `out_of_service.rs`
-//!                    "origin"       → the version of etcd from which the cluster came, as text
-//!                    "floor"        → term u64 BE · index u64 BE
-//!                    "v2Index"      → u64 BE, the index of etcd's v2 store, while open
+//!                    "open"         → in a mixed cluster, the version that is reported to etcd,
+//!                                     as text; see also `out_of_service.rs`
+//!                    "origin"       → the etcd version that the cluster migrated from, as text
+//!                    "floor"        → term u64 BE · index u64 BE; see `Published::floor`
+//!                    "v2Index"      → in a mixed cluster, the index of etcd's v2 store, u64 BE
 //!                    "quota/" · prefix → proto::limits::PrefixQuota, with its usage
 //!                    "user/" · name → proto::limits::UserLimit
 //!                    "registry"     → proto::autopilotpb::Registry
 //!                    "backups"      → recovery::ledger::BackupLedger
 //!                    "timeline"     → the text form of recovery::Timeline
-//!   members          id, 16 hexadecimal digits → JSON, as in etcd's file
-//!   members-removed  id, 16 hexadecimal digits → "removed", as in etcd's file
+//!   members          ID, 16 hexadecimal digits → JSON, as in etcd's file
+//!   members-removed  ID, 16 hexadecimal digits → "removed", as in etcd's file
 //!   auth             "authEnabled" → one byte, "authRevision" → u64 BE, as in etcd's file
 //!   authRoles        name → authpb.Role, as in etcd's file
 //!   authUsers        name → authpb.User, as in etcd's file
-//!   v2               see the crate `v2store`
+//!   v2               see the `v2store` crate
 //! ```
 
 use alloc::format;
@@ -82,13 +83,14 @@ pub(crate) const REGISTRY: &[u8] = b"registry";
 pub(crate) const TIMELINE: &[u8] = b"timeline";
 pub(crate) const USER_LIMIT: &[u8] = b"user/";
 
-/// Whether a record has the revision of users and roles before their first change. etcd stores it,
-/// and this program does not. An open state lacks it, so that it is equal after a snapshot of etcd.
+/// Returns whether a record is the initial auth revision, from before any change to users or roles.
+/// etcd stores that record, and etcdd does not. A member of a mixed cluster drops it, so that its
+/// state is the same whether or not it has loaded a snapshot from etcd.
 pub(crate) fn is_first_auth_revision(table: Table, key: &[u8], value: &[u8]) -> bool {
     table == AUTH && key == AUTH_REVISION && value == 1_u64.to_be_bytes()
 }
 
-/// The fault for a malformed record.
+/// Builds the fault for a malformed record.
 pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
     Fault::Corrupt { file: format!("table {}", table.name), what: format!("{what}") }
 }
@@ -96,7 +98,7 @@ pub(crate) fn damaged(table: Table, what: impl core::fmt::Display) -> Fault {
 /// Called with the key and the value of each record.
 pub(crate) type TableVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<(), Fault>;
 
-/// Passes every record of a table to the visitor. The first fault of the visitor ends the scan.
+/// Passes every record of a table to the visitor. The visitor's first error stops the scan.
 pub(crate) fn for_each_record(
     view: &dyn View,
     table: Table,
@@ -120,18 +122,18 @@ pub(crate) fn encode_position(position: Position) -> Vec<u8> {
     [position.term.0.to_be_bytes(), position.index.0.to_be_bytes()].concat()
 }
 
-/// The last entry that an engine has applied. This reads nothing else of the state.
+/// Reads the position of the last applied entry from an engine, without loading any other state.
 ///
 /// # Errors
 ///
-/// When the engine fails, or the record is damaged.
+/// Fails if the storage engine does, or the record is malformed.
 #[doc(hidden)]
 pub fn applied_position(view: &dyn View) -> Result<Position, Fault> {
     Ok(read_position(view)?.0)
 }
 
-/// Reads the position of the last applied entry; the default if no entry was applied. Also returns
-/// the bytes that follow it if only pieces of that entry are written.
+/// Reads the position of the last applied entry, or the default if none was applied. If that entry
+/// is only partly written, also returns its encoded progress (see `apply/chunks.rs`).
 pub(crate) fn read_position(view: &dyn View) -> Result<(Position, Bytes), Fault> {
     let Some(bytes) = view.get(META, APPLIED)? else {
         return Ok((Position::default(), Bytes::new()));
@@ -141,7 +143,7 @@ pub(crate) fn read_position(view: &dyn View) -> Result<(Position, Bytes), Fault>
     Ok((position, bytes.slice(2 * size_of::<u64>()..)))
 }
 
-/// Reads the position of the entry that has last closed or opened the cluster.
+/// Reads the log floor: a peer that lacks the entry at this position needs a snapshot.
 pub(crate) fn read_floor(view: &dyn View) -> Result<Option<Position>, Fault> {
     let Some(bytes) = view.get(CLUSTER, FLOOR)? else { return Ok(None) };
     decode_position(&bytes).map(Some).ok_or_else(|| damaged(CLUSTER, "the floor is malformed"))
@@ -165,7 +167,7 @@ pub(crate) fn encode_conf_state(state: &ConfState) -> Vec<u8> {
     state.encode_to_vec()
 }
 
-/// Reads the raft configuration; it is empty if no member was ever added.
+/// Reads the Raft configuration. It is empty if no member was ever added.
 pub(crate) fn read_conf_state(view: &dyn View) -> Result<ConfState, Fault> {
     let Some(bytes) = view.get(META, CONF_STATE)? else {
         return Ok(ConfState::default());
@@ -182,7 +184,8 @@ pub(crate) fn read_conf_state(view: &dyn View) -> Result<ConfState, Fault> {
     })
 }
 
-/// The key of a lease. Negative ids sort after positive ones, but nothing depends on their order.
+/// Returns a lease's key in the `leases` table. Negative IDs sort after positive ones, but nothing
+/// depends on their order.
 pub(crate) fn lease_key(id: LeaseId) -> Bytes {
     Bytes::copy_from_slice(&id.0.to_be_bytes())
 }
@@ -191,19 +194,19 @@ pub(crate) fn lease_exists(view: &dyn View, id: LeaseId) -> Result<bool, Fault> 
     Ok(view.get(LEASES, &lease_key(id))?.is_some())
 }
 
-/// The key in `lease-keys` for a key that is attached to a lease.
+/// Returns the `lease-keys` key that records that `key` is attached to a lease.
 pub(crate) fn attachment_key(id: LeaseId, key: &[u8]) -> Vec<u8> {
     [&id.0.to_be_bytes()[..], key].concat()
 }
 
-/// The lease in a key of `lease-keys`.
+/// Extracts the lease ID from a `lease-keys` key.
 pub(crate) fn attachment_lease_id(key: &[u8]) -> LeaseId {
     let id = key.first_chunk().expect("the table's keys begin with a lease");
     LeaseId(i64::from_be_bytes(*id))
 }
 
-/// Passes the keys that are attached to a lease to the visitor in ascending order, from the key
-/// `first` on.
+/// Passes the keys that are attached to a lease to the visitor, in ascending order, starting at
+/// `first`.
 pub(crate) fn for_each_attached_key(
     view: &dyn View,
     id: LeaseId,
@@ -219,18 +222,18 @@ pub(crate) fn for_each_attached_key(
     })
 }
 
-/// The first key of `lease-keys` after those of a lease. As an unsigned number, the id −1 is the
-/// highest, so its keys extend to the end of the table.
+/// Returns the exclusive upper bound of a lease's keys in `lease-keys`. Returns `None` for ID −1,
+/// which is the highest as an unsigned number, so its keys extend to the end of the table.
 pub(crate) fn attachments_end(id: LeaseId) -> Option<Vec<u8>> {
     id.0.cast_unsigned().checked_add(1).map(|next| next.to_be_bytes().to_vec())
 }
 
-/// The key of a member.
+/// Returns a member's key in the `members` and `members-removed` tables.
 pub(crate) fn member_key(id: NodeId) -> Bytes {
     format!("{:016x}", id.0).into()
 }
 
-/// The member that a key names, with or without leading zeros.
+/// Parses a member ID from a key, with or without leading zeros.
 pub(crate) fn read_member_key(key: &[u8]) -> Option<NodeId> {
     u64::from_str_radix(str::from_utf8(key).ok()?, 16).ok().map(NodeId)
 }

@@ -1,4 +1,4 @@
-//! Tests of the whole crate, with the in-memory engine.
+//! Tests of the whole crate, on the in-memory engine.
 
 mod admission;
 mod alarms;

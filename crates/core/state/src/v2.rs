@@ -1,16 +1,16 @@
-//! The v2 API in the state machine. The store itself is the crate `v2store`.
+//! The state machine's interface for etcd's v2 API. The store itself is in the `v2store` crate.
 //!
 //! ```text
 //!   Request ──► command ──► log ──► Verdict::V2
 //!   Published::v2 ──► Store::get, Watch::poll
 //! ```
 //!
-//! A request makes no revision and no event for watchers of the v3 API. Nodes expire when a
-//! [sync](Request::sync) is applied. The machine has no calendar time, so its owner proposes that,
-//! at [`Store::next_expiry_ns`].
+//! A v2 request creates no revision, and no event for v3 watchers. Nodes expire when a
+//! [sync](Request::sync) request is applied. The state machine has no wall clock, so its owner must
+//! propose that request at [`Store::next_expiry_ns`].
 //!
-//! A request travels in a range with an empty key, and its answer in the previous value of a put,
-//! because `Command` and `Outcome` are released and get no field or variant.
+//! A request is encoded as a range with an empty key, because `Command` is a released type and
+//! cannot get new fields. Its response is a [`Verdict::V2`](crate::Verdict::V2).
 
 use auth::Auth;
 use backend::{Fault, View};
@@ -23,15 +23,15 @@ pub use crate::codec::operation::{v2_command as command, v2_request as request};
 use crate::published::Published;
 use crate::refusal::Refusal;
 
-/// Checks that the authentication of the v3 API does not forbid a use of the v2 store. `user` is a
-/// user of the v3 API, or empty. Writes are checked again when they are applied.
+/// Checks that v3 authentication lets `user` access the v2 store. `user` is a v3 user, or empty.
+/// Writes are checked again when they are applied.
 ///
-/// While that authentication is enabled, only its root users can use the store, until one of them
-/// enables the authentication of the v2 API. The front end checks the users of the v2 API.
+/// While v3 authentication is enabled, only users with the `root` role can use the store, until one
+/// of them enables v2 authentication. The v2 front end then checks the v2 users.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error means that the user has no permission.
+/// Fails if the storage engine does. The inner error means that the user lacks permission.
 pub fn permit(published: &Published, user: &str) -> Result<Result<(), Refusal>, Fault> {
     check_user(&published.auth, &**published.snapshot.view(), user)
 }

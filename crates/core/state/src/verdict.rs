@@ -1,4 +1,4 @@
-//! The results of commands.
+//! The results of applied commands.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -14,20 +14,20 @@ use units::Index;
 use crate::records::members::Members;
 use crate::refusal::Refusal;
 
-/// The result of a command, for the caller that waits for it.
+/// The result of a command, for the caller that is waiting for it.
 #[derive(Clone, Debug)]
 pub struct Completion {
     /// The index of the command's entry.
     pub index: Index,
-    /// The request id of the command. It is never 0, because no caller waits for a command without
-    /// an id.
+    /// The command's request ID. It is never 0, because no caller waits for a command without an
+    /// ID.
     pub request: u64,
     /// The result.
     pub result: Result<Verdict, Refusal>,
 }
 
-/// What the state machine answers to a command. A header contains only the revision, and the API
-/// layer adds the other fields.
+/// The state machine's response to a command. A response header contains only the revision; the API
+/// layer fills in the other fields.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Verdict {
@@ -35,29 +35,29 @@ pub enum Verdict {
     Alarm(AlarmResponse),
     /// The response to a login, with the token.
     Authenticate(AuthenticateResponse),
-    /// The response to a compaction. The compaction is scheduled at this point. It has finished
-    /// when the published store's `finished` has reached its revision.
+    /// The response to a compaction. At this point the compaction is only scheduled. It is complete
+    /// once the published store's `finished` revision reaches it.
     Compact(CompactionResponse),
-    /// The response to a deletion.
+    /// The response to a delete.
     DeleteRange(DeleteRangeResponse),
-    /// The command has succeeded and has no response, or one that exceeds
+    /// The command succeeded, and either has no response or one that exceeds
     /// [`RESPONSE_BYTES_MAX`](crate::RESPONSE_BYTES_MAX).
     Done,
-    /// The response to the grant of a lease.
+    /// The response to a lease grant.
     LeaseGrant(LeaseGrantResponse),
-    /// The response to the revocation of a lease.
+    /// The response to a lease revocation.
     LeaseRevoke(LeaseRevokeResponse),
     /// The members after a membership change.
     Members(Arc<Members>),
-    /// The put or transaction has changed nothing, because it would exceed this quota of a prefix.
-    /// The quota has the usage that the command would have caused.
+    /// The put or transaction changed nothing, because it would exceed this prefix quota. The quota
+    /// shows the usage that the command would have caused.
     OverQuota(Box<PrefixQuota>),
     /// The response to a put.
     Put(PutResponse),
-    /// The response to a range that went through the log.
+    /// The response to a range that went through the Raft log.
     Range(RangeResponse),
     /// The response to a transaction.
     Txn(TxnResponse),
-    /// The answer to a write of the v2 API.
+    /// The response to a v2 API write.
     V2(Box<Result<v2store::Event, v2store::Rejection>>),
 }

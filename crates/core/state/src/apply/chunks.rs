@@ -1,13 +1,13 @@
-//! Commands whose changes do not fit into one batch.
+//! Writes a command in several chunks if its changes do not fit into one batch.
 //!
 //! A short entry can delete or rewrite the whole keyspace. Its changes are therefore written in
-//! pieces of bounded size, and published after the last one. Where pieces end has no effect on the
-//! state, so members need not agree on it.
+//! chunks of bounded size, and published to readers only after the last chunk. Chunk boundaries
+//! have no effect on the resulting state, so members need not agree on them.
 //!
-//! Each piece stores the entry's position as applied, followed by a command that makes the
-//! remaining changes. After a crash, [`Machine::open`](crate::Machine::open) runs that command
-//! before anything reads the state. The entry is committed, so this needs no log. Versions of this
-//! program that do not know pieces cannot parse such a position, and stop.
+//! Each chunk stores the entry's position as the applied position, followed by a *continuation*: a
+//! command that makes the remaining changes. After a crash, [`Machine::open`](crate::Machine::open)
+//! runs the continuation before anything reads the state. The entry is already committed, so this
+//! does not need the Raft log. Releases without chunking cannot parse such a position, and stop.
 
 use backend::Fault;
 use bytes::{Buf, Bytes};
@@ -18,17 +18,18 @@ use crate::apply::context::ApplyContext;
 use crate::codec::operation::{CommandOp, v2_request};
 use crate::tables::{APPLIED, LEASE_KEYS, META, attachment_lease_id, damaged, encode_position};
 
-/// The memory of changes after which a group ends, and after which a command is written in pieces.
-/// These are about 14,000 short keys, so the cost of a further batch does not matter.
+/// The memory that pending changes may use before a group ends, or a single command is split into
+/// chunks. It holds about 14,000 short keys, so the overhead of another batch is negligible.
 pub(crate) const BATCH_BYTES_MAX: usize = 16 << 20;
 
-/// Only a command without pieces keeps its events. After the first piece, a smaller size is faster,
-/// because it fits into the processor's cache.
+/// The size of every chunk after the first. The first limit is large because only a command that is
+/// not split keeps its watch events in memory. Once a command is split, smaller chunks are faster,
+/// because they fit into the CPU cache.
 const LATER_CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// What remains of a command after one of its pieces.
+/// The progress of a partly written command, as stored with each chunk.
 pub(crate) struct UnfinishedCommand {
-    /// The number of changes that the command has made.
+    /// The number of changes that the command has made so far.
     pub(crate) changes: u32,
     /// A command that makes the remaining changes.
     pub(crate) continuation: Command,
@@ -45,14 +46,14 @@ impl UnfinishedCommand {
 }
 
 impl ApplyContext<'_> {
-    /// The memory of the current command after which a piece is written.
+    /// Returns how much memory the current command may use before a chunk is written.
     pub(crate) fn chunk_bytes_max(&self) -> usize {
         let limit = self.batch_bytes_max;
         if self.group.has_pieces() { limit.min(LATER_CHUNK_BYTES_MAX) } else { limit }
     }
 
-    /// Writes a piece if the current command takes too much memory. Call this before each change.
-    /// `continuation` returns a command that makes this change and all later ones.
+    /// Writes a chunk if the current command has reached its memory limit. Call this before each
+    /// change. `continuation` builds a command that makes that change and all later ones.
     pub(crate) fn write_chunk_if_full(
         &mut self,
         continuation: &dyn Fn() -> Command,
@@ -63,7 +64,7 @@ impl ApplyContext<'_> {
         self.write_chunk(&continuation())
     }
 
-    /// Writes the changes so far. `continuation` makes the remaining ones.
+    /// Writes the changes so far as a chunk. `continuation` must make the remaining changes.
     pub(crate) fn write_chunk(&mut self, continuation: &Command) -> Result<(), Fault> {
         self.mark_applied(
             &[&self.group.changes().to_be_bytes()[..], &continuation.encode_to_vec()].concat(),
@@ -74,8 +75,8 @@ impl ApplyContext<'_> {
         self.group.write_piece(self.backend)
     }
 
-    /// Adds the position of the current entry to the batch, followed by these bytes, and notes
-    /// which leases get keys in it.
+    /// Adds the position of the current entry to the batch as the applied position, followed by the
+    /// `unfinished` bytes. Also records which leases gain keys in this batch.
     pub(crate) fn mark_applied(&mut self, unfinished: &[u8]) {
         for key in self.group.tables().written(LEASE_KEYS) {
             self.last_attached.record(attachment_lease_id(key), self.position.index);
@@ -85,7 +86,8 @@ impl ApplyContext<'_> {
         self.group.tables_mut().put(META, APPLIED, applied);
     }
 
-    /// Makes the remaining changes of a command. It has passed all checks before its first piece.
+    /// Runs the continuation of an interrupted command. Alarms, permissions and quotas are not
+    /// checked again, because the command passed them before its first chunk.
     pub(crate) fn finish_command(&mut self, continuation: &Command) -> Result<(), Fault> {
         if let Some(request) = &continuation.txn {
             self.finish_txn(request)?;

@@ -1,4 +1,8 @@
-//! Applying one command.
+//! Applies a single command: checks alarms, permissions and the storage quota, and then dispatches
+//! on the operation.
+//!
+//! A command that was added after the first release is refused until the cluster has reached its
+//! command [`Level`].
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -32,7 +36,7 @@ use crate::tables::{CLUSTER, CLUSTER_VERSION, FLOOR, OPEN, TIMELINE, V2_INDEX, e
 use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
-    /// Applies one command, and counts it. `data` is the content of its entry.
+    /// Applies one command, and counts it for metrics. `data` is the payload of its log entry.
     pub(crate) fn apply_command(
         &mut self,
         command: &Command,
@@ -42,8 +46,8 @@ impl ApplyContext<'_> {
         let result = if self.level == Level::FIRST {
             self.apply_as_etcd(command, data)?
         } else if introduced_at(CommandOp::of(command)) > self.level {
-            // Older members skip commands that they do not know. Until the cluster reaches the
-            // command's level, all members must do the same.
+            // Members of older releases skip commands that they do not know. Until the cluster
+            // reaches the command's level, all members must do the same.
             Err(Refusal::Unsupported)
         } else {
             self.check_and_execute(command)?
@@ -62,8 +66,8 @@ impl ApplyContext<'_> {
         Ok(result)
     }
 
-    /// Checks alarms, then permissions, then the quota, and then runs the command, in the order of
-    /// etcd's chain of appliers.
+    /// Checks alarms, then permissions, then the storage quota, and then executes the command. This
+    /// is the order of etcd's chain of appliers.
     pub(crate) fn check_and_execute(
         &mut self,
         command: &Command,
@@ -92,7 +96,8 @@ impl ApplyContext<'_> {
         let fits = self.fits_quota(cost(command));
         // The quota may differ between members, so it must not decide whether the command runs.
         let result = self.execute(command, operation)?;
-        // This also ends a refused command. It has changed nothing, so it makes no revision.
+        // This runs for a refused command too. Such a command changed nothing, so it creates no
+        // revision.
         self.events.extend(self.group.end());
         if !fits && has_succeeded(&result) {
             self.quota_exceeded = true;
@@ -108,7 +113,8 @@ impl ApplyContext<'_> {
         quota.allows(quota::size(self.group.store(), self.lessor.count(), self.v2), cost)
     }
 
-    /// Executes a command that has passed the checks of [`check_and_execute`](Self::check_and_execute).
+    /// Executes a command that has passed the checks in
+    /// [`check_and_execute`](Self::check_and_execute).
     pub(crate) fn execute(
         &mut self,
         command: &Command,
@@ -161,8 +167,8 @@ impl ApplyContext<'_> {
             }
             // These have no effect in etcd either.
             CommandOp::ReadUsers(_) | CommandOp::TestDowngrade(_) => Ok(Verdict::Done),
-            // The first two have checks of their own, so `chain` does not pass them on.
-            // The cluster may have been opened for etcd since the command was proposed.
+            // Check the level again, because the cluster may have been reopened for etcd since the
+            // command was proposed.
             CommandOp::SetRegistry(next) if self.level >= Level::REGISTRY => {
                 self.set_registry(next)
             }
@@ -170,6 +176,7 @@ impl ApplyContext<'_> {
                 backups::change(self.group.tables_mut(), |it| it.add_identity(identity))?;
                 Ok(Verdict::Done)
             }
+            // `check_and_execute` handles `ChangeLimits` and `V2` itself, so they do not get here.
             CommandOp::ChangeLimits(_)
             | CommandOp::RecordBackup(_)
             | CommandOp::SetRegistry(_)
@@ -197,8 +204,8 @@ impl ApplyContext<'_> {
         alarm::apply(request, &mut self.alarms, tables, revision).map(Verdict::Alarm)
     }
 
-    /// Records a new CORRUPT alarm, and each request that clears one. A repair ends with such a
-    /// request, even if no alarm is active.
+    /// Records a new CORRUPT alarm, and every request to clear one, in the backup ledger. A repair
+    /// ends with such a request, even if no alarm is active.
     fn record_corruption(&mut self, request: &AlarmRequest) -> Result<(), Fault> {
         let (member, index) = (request.member_id, self.position.index.0);
         let should_record = match request.action() {
@@ -214,13 +221,15 @@ impl ApplyContext<'_> {
         backups::change(self.group.tables_mut(), |ledger| ledger.add_corruption(member, index))
     }
 
-    /// Applies a command that sets the cluster's version and level, which are in `text`.
+    /// Applies a command that sets the cluster version and the command level. `text` contains both,
+    /// as in `3.7.0+8`.
     fn apply_set_version(
         &mut self,
         command: &Command,
         text: &str,
     ) -> Result<Result<Verdict, Refusal>, Fault> {
-        // The cluster has been opened for etcd since its leader proposed this level.
+        // The cluster was reopened for etcd after its leader proposed this level. Raising the level
+        // now would lock etcd out again.
         if command.id == ETCDD_ONLY_ID
             && self.level < Level::MIGRATION
             && target_level(command) > Level::MIGRATION
@@ -232,7 +241,9 @@ impl ApplyContext<'_> {
         }
         let previous_level = self.level;
         let verdict = self.set_cluster_version(text).inspect(|_| self.adopt_timeline(command));
-        // Without authentication, the certificate of a deleted user still works and may be in use.
+        // From this level on, deleting a user revokes its certificates, so catch up on the users
+        // that were deleted earlier. Skip this while authentication is disabled, because a deleted
+        // user's certificate then still works and may be in use.
         if previous_level < Level::SHARED_SETTINGS
             && self.level >= Level::SHARED_SETTINGS
             && self.auth.is_enabled()
@@ -243,7 +254,8 @@ impl ApplyContext<'_> {
         Ok(verdict)
     }
 
-    /// Applies [`with_timeline`](crate::with_timeline).
+    /// Adopts the timeline that [`with_timeline`](crate::with_timeline) has attached to the
+    /// command. A command without one drops a provisional timeline.
     fn adopt_timeline(&mut self, command: &Command) {
         let proposed = timeline::proposed_by(command).filter(|_| self.open_version.is_none());
         let Some(proposed) = proposed else {
@@ -253,7 +265,8 @@ impl ApplyContext<'_> {
             return;
         };
         if self.timeline.compare(&proposed) == TimelineRelation::Ancestor {
-            // A new member that replayed the earlier entries would be on the parent's timeline.
+            // The proposed timeline is a fork of the current one. A new member that replayed the
+            // earlier entries would be on the parent timeline, so it must get a snapshot instead.
             self.set_floor();
         } else if self.timeline.id.is_some() {
             return;
@@ -262,7 +275,8 @@ impl ApplyContext<'_> {
         self.timeline = Arc::new(proposed);
     }
 
-    /// Drops the timeline, because etcd or an older release may be a member.
+    /// Drops the timeline, because a member may run etcd or an older release, and neither supports
+    /// timelines.
     pub(crate) fn drop_timeline(&mut self) {
         if !self.timeline.is_unknown() {
             self.group.tables_mut().delete(CLUSTER, TIMELINE);
@@ -270,19 +284,20 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Makes peers that lack this entry receive a snapshot.
+    /// Makes the current entry the log floor: a peer that lacks this entry gets a snapshot instead
+    /// of older entries.
     pub(crate) fn set_floor(&mut self) {
         self.floor = Some(self.position);
         self.group.tables_mut().put(CLUSTER, FLOOR, encode_position(self.position));
     }
 
-    /// Applies [`change_limits`](crate::change_limits).
+    /// Applies a command built by [`change_limits`](crate::change_limits).
     fn change_limits(
         &mut self,
         command: &Command,
         change: &[u8],
     ) -> Result<Result<Verdict, Refusal>, Fault> {
-        // The cluster may have been opened for etcd since the command was proposed.
+        // The cluster may have been reopened for etcd since the command was proposed.
         let change = LimitChange::from_bytes(change).filter(|_| self.level >= Level::LIMITS);
         let Some(change) = change else { return Ok(Err(Refusal::Unsupported)) };
         let user = command.header.as_ref().map_or("", |header| &header.username);
@@ -305,24 +320,28 @@ impl ApplyContext<'_> {
         let Store { compacted: before, finished, .. } = *self.group.store();
         self.group.compact(to)?;
         let is_first = self.compacted.replace(to).is_none();
+        // The compaction hash is valid only if this is the only compaction in the group, and the
+        // previous one has finished.
         self.compacted_before = (is_first && before == finished).then_some(before);
         Ok(CompactionResponse { header: header(current_revision(&self.group)) })
     }
 
-    /// Sets the cluster's version. Raises the level, but never lowers it. A raised level closes
-    /// the cluster, unless an entry has opened it.
+    /// Sets the cluster version. The command level can rise, but never falls. Raising the level
+    /// turns a mixed cluster into an etcdd-only cluster.
     fn set_cluster_version(&mut self, text: &str) -> Result<Verdict, Refusal> {
         let CommonVersion { version, level } =
             CommonVersion::read(text).ok_or(Refusal::Unsupported)?;
-        // A member that replays old versions must not report them: a leader that runs etcd 3.5
-        // would lower the cluster's version.
+        // Never lower the version that is reported to etcd. If a member reported the old versions
+        // that it replays from the log, a leader that runs etcd 3.5 would lower the cluster
+        // version.
         let open_version = self.open_version.filter(|_| level <= self.level);
         let open_version = open_version.map(|open| open.max(version));
         self.store_versions(CommonVersion { version, level: level.max(self.level) }, open_version);
         Ok(Verdict::Done)
     }
 
-    /// Sets the cluster's version and level, and whether it is open.
+    /// Stores the cluster version, the command level and the open version. `open_version` is `None`
+    /// for an etcdd-only cluster.
     pub(crate) fn store_versions(&mut self, common: CommonVersion, open_version: Option<Version>) {
         let tables = self.group.tables_mut();
         tables.put(CLUSTER, CLUSTER_VERSION, format!("{common}").into_bytes());
@@ -342,12 +361,12 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Whether a command has had its effect.
+/// Returns whether the command took effect.
 fn has_succeeded(result: &Result<Verdict, Refusal>) -> bool {
     !matches!(result, Err(_) | Ok(Verdict::OverQuota(_)))
 }
 
-/// Checks whether an alarm forbids the command.
+/// Refuses the command if an active alarm forbids it.
 pub(crate) fn check_alarms(alarms: &Alarms, operation: CommandOp<'_>) -> Result<(), Refusal> {
     use CommandOp::{ChangeLimits, Compact, DeleteRange, Grant, Put, Range, Revoke, Txn, V2};
     let touches_keys = matches!(
@@ -371,7 +390,7 @@ pub(crate) fn check_alarms(alarms: &Alarms, operation: CommandOp<'_>) -> Result<
     Ok(())
 }
 
-/// Whether the alarm NOSPACE forbids the command.
+/// Returns whether the command stores more data, in which case the NOSPACE alarm forbids it.
 pub(crate) fn consumes_space(operation: CommandOp<'_>) -> bool {
     match operation {
         CommandOp::Grant(_) | CommandOp::Put(_) => true,

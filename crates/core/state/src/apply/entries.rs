@@ -1,4 +1,8 @@
-//! Applying a group of log entries: decoding them, and choosing what applies each one.
+//! Applies a group of log entries: decodes each one, and dispatches it as a command, a membership
+//! change or a request of etcd's v2 API.
+//!
+//! In a mixed cluster, where etcd is also a member, the log can contain an entry that etcdd cannot
+//! apply as etcd does. The member then halts or goes [out of service](OutOfService).
 
 use alloc::format;
 use alloc::string::String;
@@ -30,24 +34,25 @@ use crate::records::out_of_service::OutOfService;
 use crate::refusal::Refusal;
 use crate::verdict::{Completion, Verdict};
 
-/// So many commands are decoded together, so that the processor can load their heads at once.
+/// The number of commands that are decoded together, so that the CPU can prefetch their keys' cache
+/// entries at once.
 const DECODE_AHEAD: usize = 16;
 
-/// What happens in an open cluster at an entry that cannot be applied as in etcd.
+/// What a member of a mixed cluster does with an entry that it cannot apply as etcd does.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnIncompatible {
     Halt,
     LeaveService,
 }
 
-/// The fields `completions` and `changes` of [`AppliedGroup`](crate::AppliedGroup).
+/// The `completions` and `conf_changes` fields of [`AppliedGroup`](crate::AppliedGroup).
 pub(crate) type GroupResults = (Vec<Completion>, Vec<(Index, bool)>);
 
-/// A request id, 0 if there is none, and the result of the request.
+/// A request ID (0 if there is none) and the result of that request.
 type RequestResult = (u64, Result<Verdict, Refusal>);
 
 impl ApplyContext<'_> {
-    /// Applies entries until the group is full.
+    /// Applies entries in order, until none are left or the group reaches its memory limit.
     pub(crate) fn apply_entries(
         &mut self,
         unapplied: &[Entry],
@@ -96,8 +101,8 @@ impl ApplyContext<'_> {
         Ok((completions, conf_changes))
     }
 
-    /// Applies one entry. Returns `None` for an empty one, and for a successful command without a
-    /// caller.
+    /// Applies one entry. Returns `None` if there is no result to report, as for an empty entry, or
+    /// a successful command that no caller is waiting for.
     fn apply_entry(
         &mut self,
         entry: &Entry,
@@ -127,8 +132,8 @@ impl ApplyContext<'_> {
                         }
                     },
                 };
-                // The member stops before the entry takes effect. A newer version can then apply
-                // it.
+                // Stop before an entry that raises the level beyond this release takes effect.
+                // After an upgrade, the member can then apply it.
                 check_level(target_level(command), self.config.level)?;
                 let header_id = command.header.as_ref().map_or(0, |header_id| header_id.id);
                 let request = if header_id == 0 { command.id } else { header_id };
@@ -146,17 +151,17 @@ impl ApplyContext<'_> {
                     .map_err(|error| malformed_entry(entry, &error))?;
                 Ok(Some((change.id(), self.apply_conf_change(&change)?)))
             }
-            // Members change one at a time, so no member proposes this kind of entry. If the log
-            // has one, every member refuses it.
+            // Members are changed one at a time, so no member proposes this kind of entry. If the
+            // log contains one anyway, every member refuses it.
             EntryKind::ConfChangeV2 => Ok(Some((0, Err(Refusal::Unsupported)))),
         }
     }
 
-    /// The effect of an entry that does not decode as a command. As in etcd, such an entry can be a
-    /// request of the v2 API.
+    /// Determines the effect of an entry that does not decode as a command. As in etcd, such an
+    /// entry can be a v2 API request.
     ///
-    /// This holds at every level, because a member can propose such a request just before the
-    /// cluster is closed.
+    /// This applies at every level, because a member can propose such a request just before the
+    /// cluster becomes etcdd-only.
     #[cold]
     fn interpret_undecodable(
         &self,
@@ -178,7 +183,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Marks an open state as out of service. The first reason stays.
+    /// Takes a member of a mixed cluster out of service. If it already is, the first reason is
+    /// kept.
     pub(crate) fn leave_service(&mut self, why: String) {
         let Some(version) = self.open_version.filter(|_| self.out_of_service.is_none()) else {
             return;
@@ -188,8 +194,9 @@ impl ApplyContext<'_> {
         self.out_of_service = Some(Arc::new(reason));
     }
 
-    /// Applies a normal entry while the state is out of service. It only notes the names of
-    /// members. A waiting caller gets no answer, because other members apply its command.
+    /// Applies a normal entry while the member is out of service. Only updates of member attributes
+    /// take effect. A waiting caller gets no result, because the other members do apply its
+    /// command.
     #[cold]
     fn apply_out_of_service(
         &mut self,
@@ -233,8 +240,11 @@ impl ApplyContext<'_> {
         Ok(Ok(Verdict::Members(self.members.clone())))
     }
 
+    /// Returns the commands that this member must propose after the group: a NOSPACE alarm, if a
+    /// command exceeded the storage quota.
     pub(crate) fn proposals(&self) -> Vec<Command> {
-        // An alarm of any member already makes all members refuse commands that take space.
+        // A NOSPACE alarm for any member already makes all members refuse commands that consume
+        // space.
         if !self.quota_exceeded || self.alarms.any(AlarmType::Nospace) {
             return Vec::new();
         }
@@ -247,8 +257,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// The members after an entry, given the members before it. Nothing is written. An entry that the
-/// state machine would refuse changes nothing.
+/// Returns the members after `entry`, given the `members` before it, without writing anything. An
+/// entry that the state machine would refuse leaves them unchanged.
 #[must_use]
 pub fn predict_members(
     published: &Published,
@@ -265,7 +275,7 @@ pub fn predict_members(
     members
 }
 
-/// The key whose head a command most likely reads.
+/// Returns the key that the command is most likely to look up, for prefetching.
 fn prefetch_key(command: &Command) -> Option<&[u8]> {
     match CommandOp::of(command) {
         CommandOp::Put(put) => Some(&put.key),
@@ -274,8 +284,8 @@ fn prefetch_key(command: &Command) -> Option<&[u8]> {
     }
 }
 
-/// The fault for a malformed committed entry. The member must stop, because it would otherwise
-/// differ from the others.
+/// Builds the fault for a malformed committed entry. The member must stop, because it would
+/// otherwise diverge from the others.
 fn malformed_entry(entry: &Entry, error: &prost::DecodeError) -> Fault {
     Fault::Corrupt { file: format!("log entry {}", entry.index), what: format!("{error}") }
 }

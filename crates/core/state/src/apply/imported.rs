@@ -1,12 +1,13 @@
-//! Records that only data from etcd contains: permissions with an empty key, and keys that name a
-//! lease that does not exist.
+//! Handles two oddities that occur only in data imported from etcd: permissions with an empty key,
+//! and keys that refer to a lease that does not exist.
 //!
-//! In etcd, such a permission permits nothing, and such a key is attached to no lease. Older
-//! versions of this program apply commands by other rules. So etcd's rules take effect at
-//! [`Level::IMPORTED`]. Below it, a member does not propose a command for which they matter.
+//! In etcd, such a permission grants nothing, and such a key is not attached to any lease. Older
+//! etcdd releases treat both differently, and all members must agree. So etcd's rules take effect
+//! only once the cluster reaches the command level [`Level::IMPORTED`]. Below that level, a member
+//! does not propose a command whose result depends on them.
 //!
-//! They also hold at [`Level::FIRST`], at which etcd may be a member. The first release cannot
-//! tell, because it has no such records.
+//! etcd's rules also apply at [`Level::FIRST`], where etcd may be a member. That makes no
+//! difference to the first etcdd release, whose data never contains such records.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -31,24 +32,24 @@ use crate::tables::{
 };
 
 impl Level {
-    /// The level from which a permission with an empty key permits nothing, and a key is not
+    /// The level from which a permission with an empty key grants nothing, and a key is not
     /// attached to a lease that does not exist.
     pub const IMPORTED: Self = Self(5);
 
-    /// Whether the rules of [`IMPORTED`](Self::IMPORTED) hold at this level.
+    /// Returns whether the rules of [`IMPORTED`](Self::IMPORTED) apply at this level.
     pub(crate) fn has_imported_rules(self) -> bool {
         self >= Self::IMPORTED || self == Self::FIRST
     }
 }
 
 impl Published {
-    /// The lowest level at which a command has the same result as in etcd. Ask this before the
-    /// command is proposed, if the cluster is below [`Level::IMPORTED`]. An open cluster needs no
-    /// level.
+    /// Returns the lowest level at which `command` has the same result as in etcd. Call this before
+    /// proposing the command, if the cluster is below [`Level::IMPORTED`]. In a mixed cluster, the
+    /// result is always the first level.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error means that the caller has no permission.
+    /// Fails if the storage engine does. The inner error means that the caller lacks permission.
     pub fn level_for(&self, command: &Command) -> Result<Result<Level, Refusal>, Fault> {
         if self.open_version.is_some() {
             return Ok(Ok(Level::FIRST));
@@ -68,6 +69,8 @@ impl Published {
             return Ok(Err(refusal));
         }
         let mut needed = required_level(command);
+        // Below `IMPORTED`, a new lease would adopt the keys that already refer to its ID. In etcd
+        // it does not.
         if let CommandOp::Grant(grant) = CommandOp::of(command)
             && !lease_exists(view, LeaseId(grant.id))?
         {
@@ -81,10 +84,11 @@ impl Published {
 }
 
 impl ApplyContext<'_> {
-    /// Detaches all keys from leases that do not exist. `command` raises the cluster to
-    /// [`Level::IMPORTED`], and repeats this after a crash.
+    /// Detaches all keys from leases that do not exist. `command` is the one that raises the
+    /// cluster to [`Level::IMPORTED`]. If a crash interrupts the work, that command runs again and
+    /// finishes it.
     pub(crate) fn detach_orphaned_keys(&mut self, command: &Command) -> Result<(), Fault> {
-        // These checks have followed the rules of a lower level.
+        // The cached permission checks were made under the rules of a lower level.
         *self.lease_writers = LeaseWriterCache::default();
         let mut first = Bytes::new();
         loop {
@@ -115,8 +119,9 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Attaches a key that is put with the lease that it already names, if the lease was granted
-    /// after the key had named it.
+    /// Attaches a key that is put again with the lease ID that it already has. This is needed if
+    /// the lease was granted after the key first referred to it, so that the key is not attached
+    /// yet.
     pub(crate) fn reattach(&mut self, key: &[u8], id: LeaseId) -> Result<(), Fault> {
         if self.level.has_imported_rules()
             && self.lessor.record(id).is_some()

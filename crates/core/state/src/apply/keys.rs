@@ -1,4 +1,4 @@
-//! Writing keys, and updating the keys that are attached to leases.
+//! Applies puts and range deletes, and maintains the index of the keys attached to each lease.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,7 +18,7 @@ use crate::records::limits::QuotaUsage;
 use crate::refusal::{Refusal, header};
 use crate::tables::{LEASE_KEYS, attachment_key, lease_exists};
 
-/// Checks whether a put is allowed. A put that passes cannot fail, except by a fault.
+/// Checks whether a put is allowed. A put that passes can only fail with a storage fault.
 pub(crate) fn check_put(
     reader: &Reader<'_>,
     lessor: &Lessor,
@@ -30,7 +30,7 @@ pub(crate) fn check_put(
     check_key_exists(reader, request)
 }
 
-/// Like [`check_put`], for a caller without the lessor.
+/// Like [`check_put`], but looks the lease up in `view`, for callers that have no lessor.
 pub(crate) fn check_put_in_view(
     reader: &Reader<'_>,
     view: &dyn View,
@@ -46,7 +46,8 @@ pub(crate) fn check_put_in_view(
     check_key_exists(reader, request)
 }
 
-/// Checks the length of the key again, because other members may propose a put without checking it.
+/// Rejects an empty key. The API checks this too, but another member may propose a put without
+/// checking it.
 fn check_key(request: &PutRequest) -> Result<(), Refusal> {
     if request.key.is_empty() { Err(Refusal::KeyLength) } else { Ok(()) }
 }
@@ -57,7 +58,7 @@ fn check_lease(lessor: &Lessor, request: &PutRequest) -> Result<(), Refusal> {
     if exists { Ok(()) } else { Err(Refusal::LeaseNotFound) }
 }
 
-/// Checks that the key exists, if the put keeps its value or its lease.
+/// Checks that the key exists if the put sets `ignore_value` or `ignore_lease`.
 fn check_key_exists(
     reader: &Reader<'_>,
     request: &PutRequest,
@@ -70,9 +71,9 @@ fn check_key_exists(
 }
 
 impl ApplyContext<'_> {
-    /// Executes a put that has passed [`check_put`]. An earlier operation of the same transaction
-    /// may have deleted the key whose value or lease is to be kept. The put then uses an empty
-    /// value and no lease. etcd panics in this case.
+    /// Executes a put that has passed [`check_put`]. With `ignore_value` or `ignore_lease`, an
+    /// earlier operation of the same transaction may have deleted the key. The put then uses an
+    /// empty value and no lease. etcd panics in this case.
     pub(crate) fn put(&mut self, request: &PutRequest) -> Result<PutResponse, Fault> {
         let (mut value, mut lease) = (request.value.clone(), LeaseId(request.lease));
         let reader = self.group.reader();
@@ -100,9 +101,10 @@ impl ApplyContext<'_> {
         Ok(PutResponse { header: header(current_revision(&self.group)), prev_kv })
     }
 
-    /// Executes a deletion, and detaches the keys from their leases. `continuation` returns a command that
-    /// begins with this deletion, and makes all later changes. After a crash, the deletion finds
-    /// only the keys that it has not deleted yet.
+    /// Deletes a range of keys, and detaches them from their leases. A large range is written in
+    /// chunks. `continuation` builds the command that resumes the work after a crash: this delete,
+    /// followed by all later changes. Running the delete again is safe, because it finds only the
+    /// keys that remain.
     pub(crate) fn delete_range(
         &mut self,
         request: &DeleteRangeRequest,
@@ -133,7 +135,7 @@ impl ApplyContext<'_> {
         Ok(DeleteRangeResponse { header, deleted: count_to_i64(deleted), prev_kvs })
     }
 
-    /// Counts the change of a key for the quotas of its prefixes.
+    /// Updates the usage of the prefix quotas that cover `key`.
     fn update_usage(&mut self, key: &[u8], before: QuotaUsage, after: QuotaUsage) {
         if before != after {
             Arc::make_mut(&mut self.limits).update_usage(
@@ -146,7 +148,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Moves a key from one lease to another. All changes of attached keys go through this function.
+/// Moves a key from one lease to another in the index of attached keys. Either lease can be
+/// [`LeaseId::NONE`]. Every put and delete updates the index through this function.
 pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseId) {
     if from == to {
         return;
@@ -159,7 +162,7 @@ pub(crate) fn attach(tables: &mut Overlay, key: &[u8], from: LeaseId, to: LeaseI
     }
 }
 
-/// The revision for the header of the current command's response.
+/// Returns the revision for the response header of the current command.
 pub(crate) fn current_revision(group: &Group) -> Revision {
     group.reader().newest()
 }

@@ -1,4 +1,4 @@
-//! The commands that change leases.
+//! Applies the lease commands: grant, revoke and checkpoint.
 
 use alloc::vec::Vec;
 
@@ -21,13 +21,13 @@ use crate::level::{ETCDD_ONLY_ID, Level, Version};
 use crate::refusal::{Refusal, header};
 use crate::tables::{LEASES, damaged, for_each_attached_key, for_each_record, lease_key};
 
-/// The first cluster version in which all members store checkpoints of leases.
+/// The first cluster version in which all members persist lease checkpoints.
 const CHECKPOINTS_PERSISTED_SINCE: Version = Version { major: 3, minor: 6, patch: 0 };
 
-/// The most bytes of a stored lease: three numbers with their tags.
+/// The maximum encoded size of a lease record: three integers with their protobuf tags.
 const RECORD_BYTES_MAX: usize = 33;
 
-/// Passes the stored leases to the lessor.
+/// Loads the stored leases into the lessor.
 pub(crate) fn restore(lessor: &mut Lessor, view: &dyn View) -> Result<(), Fault> {
     for_each_lease(view, &mut |record| lessor.restore(record))
 }
@@ -54,7 +54,7 @@ impl ApplyContext<'_> {
         request: &LeaseGrantRequest,
     ) -> Result<LeaseGrantResponse, Refusal> {
         let id = LeaseId(request.id);
-        // etcd refuses the id 0 with this error.
+        // etcd refuses lease ID 0 with this error.
         if id == LeaseId::NONE {
             return Err(Refusal::LeaseNotFound);
         }
@@ -69,7 +69,7 @@ impl ApplyContext<'_> {
         })
     }
 
-    /// Revokes a lease. Its keys are deleted in the order of keys and in one revision.
+    /// Revokes a lease, and deletes its keys in key order, all in one revision.
     pub(crate) fn revoke(
         &mut self,
         request: &LeaseRevokeRequest,
@@ -78,7 +78,7 @@ impl ApplyContext<'_> {
         if let Err(refusal) = self.lessor.revoke(id) {
             return Ok(Err(refusal.into()));
         }
-        // The lease's record is deleted last, so that the command can continue after a crash.
+        // The lease record is deleted last, so that the revoke can be resumed after a crash.
         let continuation = || Command { lease_revoke: Some(*request), ..Command::default() };
         let mut next = Some(Bytes::new());
         while let Some(first) = next.take() {
@@ -103,9 +103,10 @@ impl ApplyContext<'_> {
         Ok(Ok(LeaseRevokeResponse { header: header(current_revision(&self.group)) }))
     }
 
-    /// Stores or removes checkpoints. `command_id` is the field `ID` of the command.
+    /// Stores or removes lease checkpoints. `command_id` is the command's `ID` field.
     pub(crate) fn checkpoint(&mut self, command_id: u64, request: &LeaseCheckpointRequest) {
-        // For its proposer, this command is lost.
+        // The cluster was reopened for etcd after this command was proposed, so ignore the command.
+        // To its proposer, this looks like a lost proposal.
         if command_id == ETCDD_ONLY_ID && self.level < Level::MIGRATION {
             return;
         }
@@ -113,8 +114,8 @@ impl ApplyContext<'_> {
             self.cluster_version.is_some_and(|version| version >= CHECKPOINTS_PERSISTED_SINCE)
                 || self.config.store_checkpoints;
         for LeaseCheckpoint { id, remaining_ttl } in &request.checkpoints {
-            // The lessor keeps the time even if it is not stored, because this member may lead
-            // next.
+            // The lessor keeps the remaining TTL even if it is not persisted, because this member
+            // may be the next leader.
             let record = self.lessor.checkpoint(self.now, LeaseId(*id), *remaining_ttl);
             if let Some(record) = record.filter(|_| is_persisted) {
                 store_lease(self.group.tables_mut(), record);
@@ -122,12 +123,13 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Removes all checkpoints, because etcd renews a lease without removing its checkpoint. Call
-    /// this before the other changes of `command`, which runs again after a crash.
+    /// Removes all lease checkpoints, because etcd renews a lease without removing its checkpoint.
+    /// Call this before making any other change for `command`, because `command` runs again if a
+    /// crash interrupts the removal.
     pub(crate) fn remove_checkpoints(&mut self, command: &Command) -> Result<(), Fault> {
         self.lessor.remove_checkpoints(self.now);
-        // The table decides what is written, because it is equal on all members. Their lessors can
-        // have checkpoints that are not stored.
+        // Read the checkpoints from the table, which is identical on all members. The lessors may
+        // differ, because they can hold checkpoints that are not persisted.
         let mut cleared = Vec::new();
         for_each_lease(self.group.tables(), &mut |record| {
             if record.remaining_s != 0 {

@@ -1,4 +1,4 @@
-//! What a group of entries has done, in plain numbers for metrics.
+//! Counters that describe an applied group of entries, for metrics.
 
 use alloc::vec::Vec;
 
@@ -7,8 +7,8 @@ use mvcc::Operations;
 use crate::Command;
 use crate::codec::operation::CommandOp;
 
-/// Defines the kinds of commands, each with the field of [`Command`] that holds it. Frequent kinds
-/// come first, because that is the order in which the fields are checked.
+/// Defines [`CommandKind`] from pairs of a [`Command`] field and a variant name. The fields are
+/// checked in the order listed, so frequent kinds come first.
 macro_rules! kinds {
     ($($field:ident $kind:ident,)*) => {
         /// The kind of a command. The names are those in etcd's metrics.
@@ -18,19 +18,22 @@ macro_rules! kinds {
                 #[doc = concat!("A command with the field `", stringify!($field), "`.")]
                 $kind,
             )*
-            /// A request of the v2 API, a change of limits, or a command without a known field.
+            /// A command that etcdd encodes as a range (such as a v2 API request or a change of
+            /// limits), or a command without a known field.
             Unknown,
         }
 
         impl CommandKind {
-            /// All kinds. The position of a kind is `kind as usize`.
+            /// All kinds, indexed by `kind as usize`.
             pub const ALL: &[Self] = &[$(Self::$kind,)* Self::Unknown];
 
-            /// The kind of this command.
+            /// Returns the kind of `command`.
             #[must_use]
             pub fn of(command: &Command) -> Self {
                 $(
                     if command.$field.is_some() {
+                        // etcdd encodes some of its own commands as ranges. They do not count as
+                        // ranges.
                         let is_own = matches!(Self::$kind, Self::Range)
                             && !matches!(CommandOp::of(command), CommandOp::Range(_));
                         return if is_own { Self::Unknown } else { Self::$kind };
@@ -39,7 +42,7 @@ macro_rules! kinds {
                 Self::Unknown
             }
 
-            /// The name in etcd's metrics.
+            /// Returns the name that etcd's metrics use.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -84,24 +87,24 @@ kinds! {
     downgrade_version_test DowngradeVersionTest,
 }
 
-/// What a group of entries has done.
+/// Counters for one applied group of entries.
 #[derive(Clone, Debug, Default)]
 pub struct ApplyStats {
-    /// For each [`CommandKind`], how many commands were refused, and how many succeeded.
+    /// The numbers of refused and of successful commands, in that order, for each [`CommandKind`].
     pub commands: [[u32; 2]; CommandKind::ALL.len()],
-    /// The operations on keys, also those in transactions and of revoked leases.
+    /// The key operations, including those in transactions and lease revocations.
     pub operations: Operations,
-    /// The commands with more than one operation on keys.
+    /// The number of commands with more than one key operation.
     pub transactions: u64,
-    /// The TTLs of the leases that were granted, in seconds.
+    /// The TTLs of the granted leases, in seconds.
     pub granted_ttls_s: Vec<i64>,
-    /// The leases that were revoked.
+    /// The number of revoked leases.
     pub revoked_leases: u64,
 }
 
 impl ApplyStats {
-    /// Counts a command. `before` are the operations of the group before it, and `after` those with
-    /// it.
+    /// Counts a command. `before` and `after` are the group's operation counters before and after
+    /// the command.
     pub(crate) fn record(
         &mut self,
         kind: CommandKind,

@@ -1,5 +1,5 @@
-//! Transactions: choose the branches from the state before, check their operations, then execute
-//! them.
+//! Executes transactions in three steps: evaluate all comparisons to choose the branches, check the
+//! chosen operations, and then run them.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -24,19 +24,20 @@ use crate::records::limits::KeyChange;
 use crate::refusal::{Refusal, header};
 use crate::verdict::Verdict;
 
-/// A range with a limit up to this one counts as small when the size of an answer is estimated.
-/// Locks read such ranges with each request.
+/// A range with at most this limit is ignored when the size of a response is bounded. Lock clients
+/// read such ranges with every request.
 const SMALL_RANGE_LIMIT: i64 = 16;
 
-/// Whether a transaction only reads, so that it does not have to go through the log. A transaction
-/// that contains another one always goes through the log, as in etcd.
+/// Returns whether a transaction only reads, and so need not go through the Raft log. A transaction
+/// that contains a nested one always goes through the log, as in etcd.
 #[must_use]
 pub fn is_read_only(txn: &TxnRequest) -> bool {
     let mut ops = txn.success.iter().chain(&txn.failure);
     ops.all(|op| matches!(op.request, Some(Request::RequestRange(_))))
 }
 
-/// Whether a transaction that only reads accepts an old state: all of its ranges are serializable.
+/// Returns whether a read-only transaction accepts stale data, that is, all of its ranges are
+/// serializable.
 #[must_use]
 pub fn is_serializable(txn: &TxnRequest) -> bool {
     let mut ops = txn.success.iter().chain(&txn.failure);
@@ -64,15 +65,15 @@ impl ApplyContext<'_> {
         Ok(Ok(Verdict::Txn(response)))
     }
 
-    /// Executes the [rest](TxnPlan::continuation) of a transaction. It is not checked again, because the
-    /// earlier operations have changed the state.
+    /// Executes the [continuation](TxnPlan::continuation) of an interrupted transaction. It is not
+    /// checked again, because the earlier operations have already changed the state.
     pub(crate) fn finish_txn(&mut self, continuation: &TxnRequest) -> Result<(), Fault> {
         let plan = TxnPlan::choose(&self.group.reader(), continuation)?;
         plan.run(self, &plan, &mut 0).map(drop)
     }
 
-    /// Executes an operation that is not a transaction. `continuation` returns a command that makes its
-    /// changes and all later ones.
+    /// Executes one operation other than a nested transaction. `continuation` builds a command that
+    /// makes this operation's changes and all later ones.
     fn execute_op(
         &mut self,
         op: &RequestOp,
@@ -96,7 +97,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Executes a transaction that [only reads](is_read_only). `None` means too large an answer.
+/// Executes a [read-only](is_read_only) transaction. Returns `None` if the response would exceed
+/// `bytes_max`.
 pub(crate) fn execute_read_only(
     reader: &Reader<'_>,
     request: &TxnRequest,
@@ -122,8 +124,8 @@ pub(crate) fn execute_read_only(
     Ok(Ok(Some(TxnResponse { header, succeeded: plan.succeeded, responses })))
 }
 
-/// Checks a transaction without executing it. Returns the operations that would run, in their
-/// order. None of them is a transaction.
+/// Checks a transaction without executing it. Returns the operations that would run, in order, with
+/// nested transactions flattened.
 pub(crate) fn checked_operations<'a>(
     reader: &Reader<'_>,
     view: &dyn View,
@@ -143,8 +145,8 @@ pub(crate) fn checked_operations<'a>(
     Ok(Ok(ops))
 }
 
-/// How many times the store's size the operations in all branches can answer with. Operations that
-/// read few records do not count.
+/// Returns an upper bound on the size of the response, as a multiple of the store's size. It covers
+/// all branches, and ignores operations that read only a few records.
 pub(crate) fn response_size_factor(txn: &TxnRequest) -> u64 {
     let count = |op: &RequestOp| match &op.request {
         Some(Request::RequestDeleteRange(delete)) => {
@@ -182,7 +184,8 @@ pub(crate) fn estimate_response_bytes(
                     let (records, encoded, _) = measure(&range)?;
                     bytes += encoded + records * PREV_KV_OVERHEAD;
                 }
-                // Later operations may find fewer keys than this state has.
+                // Stop at the first delete: later operations may find fewer keys than this state
+                // has, so measuring them would overestimate.
                 break;
             }
             Some(Request::RequestPut(put)) if put.prev_kv => {
@@ -195,13 +198,12 @@ pub(crate) fn estimate_response_bytes(
     Ok(bytes)
 }
 
-/// The branches that a transaction takes: its own, and those of nested transactions. All
-/// comparisons use the state before the transaction, so the branches are known before its first
-/// operation.
+/// The branches that a transaction and its nested transactions take. All comparisons use the state
+/// before the transaction, so every branch is known before the first operation runs.
 struct TxnPlan<'a> {
     succeeded: bool,
     ops: &'a [RequestOp],
-    /// The branches of each nested transaction in `ops`, in order.
+    /// The plan of each nested transaction in `ops`, in order.
     nested: Vec<TxnPlan<'a>>,
 }
 
@@ -218,7 +220,7 @@ impl<'a> TxnPlan<'a> {
         Ok(Self { succeeded, ops, nested })
     }
 
-    /// Checks all operations, so that none of them fails after an earlier one has written.
+    /// Checks all operations up front, so that none can fail after an earlier one has written.
     fn check(
         &self,
         reader: &Reader<'_>,
@@ -243,7 +245,7 @@ impl<'a> TxnPlan<'a> {
         Ok(Ok(()))
     }
 
-    /// The operations of this and the nested branches, in the order in which they run.
+    /// Returns the operations of this branch and its nested branches, in execution order.
     fn flatten(&self) -> Vec<&'a RequestOp> {
         let (mut nested, mut flat) = (self.nested.iter(), Vec::new());
         for op in self.ops {
@@ -256,7 +258,7 @@ impl<'a> TxnPlan<'a> {
         flat
     }
 
-    /// The puts and deletions among the [operations](Self::flatten).
+    /// Returns the puts and deletes among the [flattened operations](Self::flatten).
     fn key_changes(&self) -> Vec<KeyChange<'a>> {
         let change = |op: &'a RequestOp| match op.request.as_ref()? {
             Request::RequestPut(put) => Some(KeyChange::Put(put)),
@@ -268,14 +270,16 @@ impl<'a> TxnPlan<'a> {
         self.flatten().into_iter().filter_map(change).collect()
     }
 
-    /// A command that makes the changes after so many [operations](Self::flatten).
+    /// Builds a command that makes the changes that remain after the first `done` [flattened
+    /// operations](Self::flatten).
     fn continuation(&self, done: usize) -> Command {
         let writes = |op: &&RequestOp| !matches!(op.request, Some(Request::RequestRange(_)));
         let success = self.flatten().into_iter().skip(done).filter(writes).cloned().collect();
         Command { txn: Some(TxnRequest { success, ..TxnRequest::default() }), ..Command::default() }
     }
 
-    /// Executes the operations. `done` counts the [operations](Self::flatten) of the outermost plan.
+    /// Executes the operations. `done` counts how many [flattened operations](Self::flatten) of the
+    /// `outermost` plan have run.
     fn run(
         &self,
         cx: &mut ApplyContext<'_>,
@@ -293,14 +297,15 @@ impl<'a> TxnPlan<'a> {
                 cx.execute_op(op, &|| outermost.continuation(before))?
             }));
         }
-        // Only the outermost transaction has a revision in its header, as in etcd. `txn` sets it.
+        // Only the outermost transaction has a revision in its header, as in etcd. `apply_txn` sets
+        // it.
         let header = Some(ResponseHeader::default());
         Ok(TxnResponse { header, succeeded: self.succeeded, responses })
     }
 }
 
-/// Checks whether the revision of a range can be read. Unlike in a plain range, a negative revision
-/// is taken literally, because etcd does the same.
+/// Checks that the revision of a range can be read. Unlike in a standalone range, a negative
+/// revision is taken literally, because etcd does the same.
 fn check_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<(), Refusal> {
     if request.revision == 0 {
         Ok(())
@@ -313,6 +318,7 @@ fn check_range(reader: &Reader<'_>, request: &RangeRequest) -> Result<(), Refusa
     }
 }
 
+/// Reads a range that has passed [`check_range`].
 fn checked_range(
     collector: &mut ResponseCollector,
     reader: &Reader<'_>,

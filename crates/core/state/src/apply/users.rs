@@ -1,4 +1,4 @@
-//! Commands about users and roles, and the tokens of users.
+//! Applies the authentication commands: changes to users and roles, and logins.
 
 use alloc::format;
 use alloc::string::String;
@@ -21,7 +21,7 @@ use crate::refusal::Refusal;
 use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
-    /// Runs a command that makes this change.
+    /// Applies a command that changes users or roles, and reports the tokens that it invalidates.
     pub(crate) fn apply_user_change(
         &mut self,
         command: &Command,
@@ -59,12 +59,13 @@ impl ApplyContext<'_> {
         Ok(Verdict::Done)
     }
 
-    /// Gives a user a token. The member that received the request has checked the password. The
-    /// token contains the index of the entry, so that another member can wait until it knows the
-    /// token.
+    /// Issues a token to a user. The member that received the request has already checked the
+    /// password. The token contains the entry's index, so that another member can wait until it has
+    /// applied that entry before it validates the token.
     ///
-    /// etcd uses the index of the entry before, or that of the entry up to version 3.5.2. So both
-    /// tokens are valid at the first level, and the user gets the one that a newer etcd knows.
+    /// etcd uses the index of the previous entry, except that versions up to 3.5.2 use the entry's
+    /// own index. So at the first level, where etcd may be a member, both tokens are valid, and the
+    /// user gets the one that a newer etcd accepts.
     pub(crate) fn log_in(
         &mut self,
         request: &InternalAuthenticateRequest,
@@ -87,7 +88,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Changes users or roles. Returns the records to store.
+/// Applies a change to the in-memory users and roles. Returns the records to persist.
 pub(crate) fn change(
     auth: &mut Auth,
     user_change: UserChange<'_>,
@@ -115,7 +116,7 @@ pub(crate) fn change(
     }
 }
 
-/// The roles of the user that is changed or deleted.
+/// Returns the roles of the user that is being changed or deleted, or none for any other change.
 fn affected_user_roles(auth: &Auth, user_change: UserChange<'_>) -> Vec<String> {
     let user = match user_change {
         UserChange::ChangePassword(request) => &request.name,
@@ -124,11 +125,11 @@ fn affected_user_roles(auth: &Auth, user_change: UserChange<'_>) -> Vec<String> 
         UserChange::RevokeRole(request) => &request.name,
         _ => return Vec::new(),
     };
-    // Each user can see its own roles.
+    // This cannot be denied, because every user may list its own roles.
     auth.roles_of(user, user).unwrap_or_default().to_vec()
 }
 
-/// Decodes the hash of a password. Members send it as base64, as in etcd.
+/// Decodes a password hash. Members send it as base64, as in etcd.
 fn decode_hash(text: &str) -> Option<Bytes> {
     STANDARD.decode(text).ok().map(Bytes::from)
 }

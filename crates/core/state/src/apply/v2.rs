@@ -1,4 +1,4 @@
-//! Applying a write of the v2 API.
+//! Applies writes of etcd's v2 API to the v2 store.
 
 use backend::Fault;
 use prost::Message;
@@ -15,7 +15,8 @@ use crate::v2::check_user;
 use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
-    /// Checks alarms, permissions and the quota as for other commands, and runs the request.
+    /// Checks alarms, permissions and the storage quota as for any other command, and then runs the
+    /// request.
     pub(crate) fn apply_v2(
         &mut self,
         command: &Command,
@@ -23,7 +24,8 @@ impl ApplyContext<'_> {
     ) -> Result<Result<Verdict, Refusal>, Fault> {
         let Some(request) = write.decode() else { return Ok(Err(Refusal::Unsupported)) };
         let cost = quota::cost(command);
-        // etcd has applied its requests regardless of alarms and of the users of the v3 API.
+        // A request imported from etcd's log skips the checks, because etcd applied it regardless
+        // of alarms and v3 users.
         let needs_checks = !write.is_imported();
         if needs_checks && self.alarms.any(AlarmType::Corrupt) {
             return Ok(Err(Refusal::Corrupt));
@@ -54,14 +56,15 @@ impl ApplyContext<'_> {
         Ok(Ok(Verdict::V2(response.into())))
     }
 
-    /// Applies a request that has passed all checks, in as many pieces as it needs.
+    /// Applies a request that has passed all checks, in several chunks if it is large.
     pub(crate) fn write_v2(
         &mut self,
         request: &Request,
     ) -> Result<Result<Option<Event>, Rejection>, Fault> {
         let bytes_max = self.batch_bytes_max;
         let first = v2store::apply(self.group.tables_mut(), request, bytes_max)?;
-        // The group does not count changes of other tables, but this number ends it, too.
+        // The group counts only the memory of keyspace changes. Adding the v2 changes here makes
+        // them count towards its limit too.
         self.response_bytes += first.memory_bytes;
         self.v2 = first.summary;
         self.track_v2_write(request, first.events);

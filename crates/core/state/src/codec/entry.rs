@@ -1,4 +1,9 @@
-//! A command as the content of a log entry, and the level that it needs.
+//! Converts between commands and log entry payloads, and determines the command level that a
+//! command needs.
+//!
+//! A command [`Level`] is a set of features that all members support. The first etcdd release knows
+//! nothing about levels, so an entry that needs one starts with a marker that makes that release
+//! stop instead of diverging.
 
 use bytes::Bytes;
 use prost::{DecodeError, Message};
@@ -9,13 +14,15 @@ use super::operation::CommandOp;
 use crate::Command;
 use crate::level::{CommonVersion, Level};
 
-/// One more than the number of nested protobuf groups that `prost` decodes.
+/// One more than the deepest nesting of protobuf groups that `prost` decodes.
 const MARKER_DEPTH: usize = 101;
 
-/// The first bytes of entries that need a level: groups of an unknown field, nested so deeply that
-/// the first release fails to decode them. Go's protobuf library skips them.
+/// The prefix of entries that need a level. It consists of protobuf groups in an unknown field,
+/// nested so deeply that the first release fails to decode them. Go's protobuf library skips them,
+/// so etcd accepts the entry.
 const LEVEL_MARKER: [u8; 2 * MARKER_DEPTH] = {
     const FIELD: u8 = 15 << 3;
+    // Wire types 3 and 4 start and end a group.
     let (begin, end) = (FIELD | 3, FIELD | 4);
     let mut marker = [end; 2 * MARKER_DEPTH];
     let mut depth = 0;
@@ -26,7 +33,7 @@ const LEVEL_MARKER: [u8; 2 * MARKER_DEPTH] = {
     marker
 };
 
-/// The lowest level at which the command can be used.
+/// Returns the lowest level at which the command may be proposed.
 #[must_use]
 pub fn required_level(command: &Command) -> Level {
     match CommandOp::of(command) {
@@ -49,9 +56,9 @@ fn puts_long_key(txn: &TxnRequest) -> bool {
     })
 }
 
-/// The level below which members skip the command. Long keys are never skipped: no member proposes
-/// one too early, and the log of a converted etcd can contain them at any level. The same holds
-/// for the requests of the v2 API in such a log.
+/// Returns the level below which members skip the command. A put with a long key is never skipped:
+/// no member proposes one too early, but a log converted from etcd can contain one at any level.
+/// The same applies to v2 API requests in such a log.
 #[inline]
 pub(crate) fn introduced_at(operation: CommandOp<'_>) -> Level {
     match operation {
@@ -66,8 +73,8 @@ pub(crate) fn introduced_at(operation: CommandOp<'_>) -> Level {
     }
 }
 
-/// The level to which the command raises the cluster; [the first](Level::FIRST) if it does not
-/// raise it.
+/// Returns the level to which the command raises the cluster, or [`Level::FIRST`] if it does not
+/// set one.
 pub(crate) fn target_level(command: &Command) -> Level {
     let common = command.cluster_version_set.as_ref().and_then(|set| CommonVersion::read(&set.ver));
     common.map_or(Level::FIRST, |common| common.level)
@@ -88,7 +95,7 @@ pub fn encode(command: &Command) -> Bytes {
 ///
 /// # Errors
 ///
-/// The entry does not contain a command.
+/// Fails if the entry does not contain a valid command.
 pub fn decode(mut entry: Bytes) -> Result<Command, DecodeError> {
     if has_level_marker(&entry) {
         entry = entry.slice(LEVEL_MARKER.len()..);
@@ -96,7 +103,7 @@ pub fn decode(mut entry: Bytes) -> Result<Command, DecodeError> {
     Command::decode(entry)
 }
 
-/// Whether an entry says that it needs a level. No entry of etcd does.
+/// Returns whether an entry starts with the level marker. etcd's entries never do.
 pub(crate) fn has_level_marker(entry: &[u8]) -> bool {
     entry.starts_with(&LEVEL_MARKER)
 }

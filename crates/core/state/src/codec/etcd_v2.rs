@@ -1,8 +1,9 @@
-//! etcd's requests of the v2 API in the log. etcd 3.4 and 3.5 also publish the names of members and
-//! the cluster's version with them.
+//! Decodes and encodes the v2 API requests that etcd writes to the Raft log. etcd 3.4 and 3.5 also
+//! use them to publish member attributes and the cluster version.
 //!
-//! Such an entry does not decode as a [`Command`]: its path begins with a slash, and that byte
-//! begins no field. A request without a path has a field 5 of another type instead.
+//! Such an entry never decodes as a [`Command`]: its path starts with a slash, and that byte is not
+//! a valid protobuf tag. A request without a path fails too, because its field 5 has a different
+//! wire type.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -20,38 +21,40 @@ use crate::Command;
 
 const VERSION_PATH: &str = "/0/version";
 
-/// What precedes and follows the hexadecimal id in the path of a member's attributes.
+/// The prefix and suffix around the hexadecimal member ID in the path of a member's attributes.
 const ATTRIBUTES_PATH: [&str; 2] = ["/0/members/", "/attributes"];
 
-/// The longest part of a request that an error shows. It is enough to recognize a key.
+/// The most bytes of a method or path that an error message includes. This is enough to recognize a
+/// key.
 const DISPLAYED_BYTES_MAX: usize = 256;
 
-/// etcd creates a node without a TTL if its time of expiry is before the year 2000. A very long TTL
+/// etcd creates a node without a TTL if its expiry time is before the year 2000. A very long TTL
 /// overflows to such a time.
 const EARLIEST_EXPIRY_NS: i64 = 946_684_800_000_000_000;
 
-/// The fields of etcd's request that decide its effect. Times are nanoseconds since 1970.
+/// The fields of etcd's v2 request that determine its effect. Times are nanoseconds since the Unix
+/// epoch.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct V2Request {
-    /// The id of the request.
+    /// The request ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// `PUT`, `POST`, `DELETE`, `QGET` or `SYNC`.
     #[prost(string, tag = "2")]
     pub method: String,
-    /// The path, with the name of its subtree.
+    /// The path, including the top-level subtree, such as `/1` for keys.
     #[prost(bytes = "bytes", tag = "3")]
     pub path: Bytes,
-    /// The value of a file.
+    /// The value to store.
     #[prost(bytes = "bytes", tag = "4")]
     pub value: Bytes,
     /// Whether a directory is created, or may be deleted.
     #[prost(bool, tag = "5")]
     pub is_directory: bool,
-    /// The value that the file must have, unless this is empty.
+    /// The value that the key must currently have; empty for no condition.
     #[prost(bytes = "bytes", tag = "6")]
     pub prev_value: Bytes,
-    /// The index of the file's last change, unless this is 0.
+    /// The modification index that the key must currently have; 0 for no condition.
     #[prost(uint64, tag = "7")]
     pub prev_index: u64,
     /// Whether the node must exist, or must not exist.
@@ -60,13 +63,13 @@ pub struct V2Request {
     /// When the node expires; 0 for never.
     #[prost(int64, tag = "9")]
     pub expiry_ns: i64,
-    /// Whether a directory is deleted with its content.
+    /// Whether a directory is deleted with its contents.
     #[prost(bool, tag = "12")]
     pub is_recursive: bool,
     /// For `SYNC`, the time up to which nodes expire.
     #[prost(int64, tag = "15")]
     pub time_ns: i64,
-    /// Whether only the expiry changes.
+    /// Whether only the expiry time changes.
     #[prost(bool, optional, tag = "17")]
     pub refresh: Option<bool>,
 }
@@ -80,13 +83,13 @@ pub(crate) enum UnsupportedV2Write {
     UnknownPath(String),
 }
 
-/// What a [`V2Request`] does.
+/// The effect of a [`V2Request`].
 pub(crate) enum V2Effect {
-    /// It has the effect of this command.
+    /// The request is equivalent to this command.
     Command(Box<Command>),
-    /// It changes nothing.
+    /// The request changes nothing.
     Read,
-    /// It changes keys, users or roles of the v2 API. The number is its id.
+    /// The request changes v2 keys, users or roles. The number is the request ID.
     Write(u64, Box<Request>),
 }
 
@@ -100,19 +103,21 @@ struct AttributesJson {
 }
 
 impl V2Request {
-    /// The request in an entry, if it has one. Commands have no field 2.
+    /// Returns the v2 request in an entry, if there is one. A command is never mistaken for one,
+    /// because commands have no field 2 (`method`).
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Self> {
         (entry.kind == EntryKind::Normal).then(|| Self::read(&entry.data))?
     }
 
-    /// Whether a member of an open cluster can apply the request as etcd does.
+    /// Returns whether etcdd can apply the request as etcd does, which a mixed cluster requires.
     #[must_use]
     pub fn is_applicable(&self) -> bool {
         self.effect().is_ok()
     }
 
-    /// The same request for the store; `None` for a read, and for a path of the cluster's own data.
+    /// Converts this into a request for the v2 store. Returns `None` for a read, and for a path
+    /// that holds cluster metadata.
     #[must_use]
     pub fn to_store_request(&self) -> Option<Request> {
         let method = match self.method.as_str() {
@@ -136,12 +141,12 @@ impl V2Request {
         Some(request)
     }
 
-    /// The request in the content of a normal entry, if it has one.
+    /// Decodes the v2 request in the payload of a normal entry, if there is one.
     pub(crate) fn read(data: &Bytes) -> Option<Self> {
         Self::decode(data.clone()).ok().filter(|request| !request.method.is_empty())
     }
 
-    /// The request with this id that sets the attributes of a member.
+    /// Builds the request that sets a member's attributes.
     pub(crate) fn set_attributes(id: u64, set: &ClusterMemberAttrSetRequest) -> Self {
         let Attributes { name, client_urls } = set.member_attributes.clone().unwrap_or_default();
         let json = AttributesJson { name, client_urls: Some(client_urls) };
@@ -155,19 +160,19 @@ impl V2Request {
         }
     }
 
-    /// The request with this id that sets the cluster's version.
+    /// Builds the request that sets the cluster version.
     pub(crate) fn set_version(id: u64, set: &ClusterVersionSetRequest) -> Self {
         let (path, value) = (VERSION_PATH.into(), set.ver.clone().into());
         Self { id, method: "PUT".into(), path, value, ..Self::default() }
     }
 
-    /// The request with this id that removes the nodes that expire up to this time.
+    /// Builds the request that removes the nodes that expire up to `time_ns`.
     pub(crate) fn sync(id: u64, time_ns: i64) -> Self {
         // etcd ignores the path. Without it, the entry would decode as a command.
         Self { id, method: "SYNC".into(), path: "/".into(), time_ns, ..Self::default() }
     }
 
-    /// The error says what the request does that this program cannot do.
+    /// Classifies the request. If etcdd cannot apply it, the error describes why.
     pub(crate) fn effect(&self) -> Result<V2Effect, UnsupportedV2Write> {
         let described = || {
             format!(
@@ -189,12 +194,13 @@ impl V2Request {
         }
     }
 
-    /// Returns `None` unless the request sets the cluster's version or the attributes of a member.
+    /// Converts a `PUT` of the cluster version or of a member's attributes into the equivalent
+    /// command. Returns `None` for any other path.
     fn to_command(&self) -> Option<Command> {
         let path = str::from_utf8(&self.path).ok()?;
         let mut command = Command { id: self.id, ..Command::default() };
         if path == VERSION_PATH {
-            // A version of etcd has no level.
+            // etcd's versions never have a `+level` suffix.
             let version = str::from_utf8(&self.value).ok().filter(|text| !text.contains('+'))?;
             command.cluster_version_set = Some(ClusterVersionSetRequest { ver: version.into() });
             return Some(command);
@@ -211,7 +217,8 @@ impl V2Request {
     }
 }
 
-/// Replaces each byte that is not UTF-8, as etcd does in its answers and in `.snap` files.
+/// Replaces each byte that is not valid UTF-8, as etcd's JSON encoder does in responses and in
+/// `.snap` files.
 fn replace_invalid_utf8(bytes: &[u8]) -> Bytes {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

@@ -1,19 +1,24 @@
-//! What a [`Command`] means, and the commands for meanings that etcd does not have.
+//! Classifies a [`Command`] as a [`CommandOp`], and builds the commands that only etcdd has.
 //!
-//! `Command` is etcd's message, and logs keep it. So these meanings use requests that no client can
-//! send, and that change nothing in a program that does not know them:
+//! `Command` is etcd's protobuf message, and existing logs contain it, so it cannot get new fields.
+//! etcdd's own commands are instead encoded as requests that no client can send, and that are
+//! no-ops for etcd and for releases that do not know them:
 //!
 //! ```text
-//!   a write of the v2 API    a range with an empty key
+//!   a v2 API write           a range with an empty key
 //!                              range_end      the encoded request
-//!                              limit          the bytes that it stores; 0 if it removes
-//!                              serializable   whether it comes from the log of etcd
+//!                              limit          the bytes that it stores; 0 for a removal
+//!                              serializable   whether it was imported from etcd's log
 //!   a change of limits       the key of a range with the sort target 'L'
-//!   the next registry        the key of a range with the sort target 'R'
+//!   a new registry           the key of a range with the sort target 'R'
 //!   a backup's identity      the key of a range with the sort target 'B', u64 BE
-//!   finish, reopen, origin   a request that lists alarms, with 'F', 'O' or 'V' in the field ID
-//!                              member_id      digest of the members u32 · major u16 · minor u16
+//!   finish, reopen, origin   a request that lists alarms, with 'F', 'O' or 'V' in the ID field
+//!                              member_id      members digest u32 · major u16 · minor u16
 //! ```
+//!
+//! The registry is the replicated state of the autopilot, which manages members, certificates and
+//! backups. Finish and reopen switch between a mixed cluster, which etcd can join, and an
+//! etcdd-only cluster: see [`open`](crate::open).
 
 use mvcc::Crc32c;
 use prost::Message;
@@ -47,25 +52,25 @@ const FINISH_ID: u64 = b'F' as u64;
 const REOPEN_ID: u64 = b'O' as u64;
 const ORIGIN_ID: u64 = b'V' as u64;
 
-/// The meaning of a command.
+/// The operation that a command performs, with a reference to its request.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub enum CommandOp<'a> {
     /// Lists, raises or clears alarms.
     Alarm(&'a AlarmRequest),
-    /// An encoded [`LimitChange`].
+    /// Changes a prefix quota or a per-user rate limit. Holds an encoded [`LimitChange`].
     ChangeLimits(&'a [u8]),
     /// Changes users or roles.
     ChangeUsers(UserChange<'a>),
-    /// Stores the remaining times of leases.
+    /// Stores the remaining TTLs of leases.
     Checkpoint(&'a LeaseCheckpointRequest),
-    /// Drops history.
+    /// Compacts the history of the keyspace.
     Compact(&'a CompactionRequest),
     /// Deletes keys.
     DeleteRange(&'a DeleteRangeRequest),
     /// Grants a lease.
     Grant(&'a LeaseGrantRequest),
-    /// Gives a token to a user whose password was checked.
+    /// Issues a token to a user whose password has been checked.
     LogIn(&'a InternalAuthenticateRequest),
     /// Writes a key.
     Put(&'a PutRequest),
@@ -76,53 +81,56 @@ pub enum CommandOp<'a> {
     /// Records the identity of a backup.
     #[doc(hidden)]
     RecordBackup(u64),
-    /// The version of etcd for which a closed cluster was open. Below the level that stores it, the
-    /// command lists alarms.
+    /// Records the etcd version that the cluster ran before it became etcdd-only. Below the level
+    /// that stores this, the command only lists alarms.
     RememberOrigin(Version, &'a AlarmRequest),
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease, and deletes its keys.
     Revoke(&'a LeaseRevokeRequest),
     /// Publishes a member's name and client URLs.
     SetAttributes(&'a ClusterMemberAttrSetRequest),
-    /// Begins or ends a downgrade.
+    /// Enables or cancels a downgrade.
     SetDowngrade(&'a DowngradeInfoSetRequest),
-    /// An encoded [`Registry`].
+    /// Replaces the autopilot's registry. Holds an encoded [`Registry`].
     SetRegistry(&'a [u8]),
-    /// Sets the cluster's version and level.
+    /// Sets the cluster version and the command level.
     SetVersion(&'a ClusterVersionSetRequest),
-    /// Has no effect. etcd's tests of downgrades use it.
+    /// Has no effect. etcd's downgrade tests use it.
     TestDowngrade(&'a DowngradeVersionTestRequest),
-    /// A transition, and the members for which it was proposed.
+    /// Switches between a mixed and an etcdd-only cluster. The digest identifies the members for
+    /// which this was proposed.
     Transition(ClusterTransition, MembersDigest),
     /// Runs a transaction.
     Txn(&'a TxnRequest),
-    /// The command has no field that this program knows.
+    /// The command has no field that this release knows.
     Unknown,
-    /// Writes to the store of the v2 API.
+    /// Writes to the v2 store.
     V2(V2Write<'a>),
 }
 
-/// A change between an open and a closed cluster.
+/// A switch between a mixed cluster and an etcdd-only cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterTransition {
-    /// The cluster is closed: only etcdd can be a member.
+    /// Finishes the migration: from then on, only etcdd can be a member.
     Finish,
-    /// The cluster is opened for etcd of this version.
+    /// Reopens the cluster, so that etcd of this version can be a member.
     Reopen(Version),
 }
 
-/// A checksum of the ids of all members.
+/// A checksum of all member IDs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct MembersDigest(u32);
 
-/// A request of the v2 API that is not decoded yet.
+/// A v2 API request that has not been decoded yet.
 #[derive(Clone, Copy)]
 pub struct V2Write<'a>(&'a RangeRequest);
 
 impl<'a> CommandOp<'a> {
-    /// If a command has several fields, the first one in this function decides, on every member.
+    /// Classifies a command. If several of its fields are set, a fixed order of precedence decides,
+    /// so that all members agree.
     #[inline]
     #[must_use]
     pub fn of(command: &'a Command) -> Self {
+        // Fast path for the most frequent commands. It must agree with the order in `of_slow_path`.
         match (&command.range, &command.put, &command.txn) {
             (None, Some(put), _) => Self::Put(put),
             (None, None, Some(txn)) => Self::Txn(txn),
@@ -154,6 +162,7 @@ impl<'a> CommandOp<'a> {
             .unwrap_or(Self::Unknown)
     }
 
+    /// Recognizes etcdd's commands that are encoded as a range.
     fn from_special_range(range: &'a RangeRequest) -> Option<Self> {
         if range.key.is_empty() {
             return Some(Self::V2(V2Write(range)));
@@ -168,6 +177,7 @@ impl<'a> CommandOp<'a> {
         }
     }
 
+    /// Recognizes etcdd's commands that are encoded as an alarm request.
     fn from_special_alarm(id: u64, request: &'a AlarmRequest) -> Option<Self> {
         let [digest @ .., major_high, major_low, minor_high, minor_low] =
             request.member_id.to_be_bytes();
@@ -186,7 +196,7 @@ impl<'a> CommandOp<'a> {
 }
 
 impl MembersDigest {
-    /// The digest of these ids, which are in ascending order.
+    /// Computes the digest of `ids`, which must be in ascending order.
     #[must_use]
     pub fn of<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> Self {
         let mut crc = Crc32c::new();
@@ -196,7 +206,7 @@ impl MembersDigest {
 }
 
 impl V2Write<'_> {
-    /// Returns `None` if the request removes.
+    /// Returns the number of bytes that the request stores, or `None` for a removal.
     pub(crate) fn stored_bytes(self) -> Option<u64> {
         (self.0.limit != 0).then_some(self.0.limit.unsigned_abs())
     }
@@ -209,13 +219,13 @@ impl V2Write<'_> {
         self.0.range_end.len()
     }
 
-    /// Returns `None` if the request is malformed.
+    /// Decodes the request. Returns `None` if it is malformed.
     pub(crate) fn decode(self) -> Option<v2store::Request> {
         v2store::Request::decode(self.0.range_end.clone()).ok()
     }
 }
 
-/// The command for a request of the v2 API.
+/// Builds the command for a v2 API request.
 #[must_use]
 pub fn v2_command(request: &v2store::Request) -> Command {
     let range = RangeRequest {
@@ -227,17 +237,18 @@ pub fn v2_command(request: &v2store::Request) -> Command {
     Command { range: Some(range), ..Command::default() }
 }
 
-/// The request of the v2 API in a command, if it has one.
+/// Returns the v2 API request in a command, if there is one.
 #[must_use]
 pub fn v2_request(command: &Command) -> Option<v2store::Request> {
     if let CommandOp::V2(write) = CommandOp::of(command) { write.decode() } else { None }
 }
 
-/// The command that stores a changed copy of the registry. Only members propose it, so it needs no
-/// permission.
+/// Builds the command that replaces the registry with a changed copy. Only members propose it, so
+/// it needs no permission.
 ///
-/// The refusal is [`Compacted`](crate::Refusal::Compacted) if another change has come first, and
-/// [`NoSpace`](crate::Refusal::NoSpace) if the registry is too large.
+/// The command is refused with [`Refusal::Compacted`](crate::Refusal::Compacted) if another change
+/// was applied first, and with [`Refusal::NoSpace`](crate::Refusal::NoSpace) if the registry is too
+/// large.
 #[must_use]
 pub fn set_registry(mut changed: Registry) -> Command {
     changed.version = changed.version.saturating_add(1);
@@ -248,8 +259,8 @@ pub fn set_registry(mut changed: Registry) -> Command {
     }
 }
 
-/// The command that records the identity of a backup. Only members propose it, so it needs no
-/// permission.
+/// Builds the command that records the identity of a backup. Only members propose it, so it needs
+/// no permission.
 #[doc(hidden)]
 #[must_use]
 pub fn record_backup(identity: u64) -> Command {
@@ -258,11 +269,11 @@ pub fn record_backup(identity: u64) -> Command {
     Command { range: Some(range), ..Command::default() }
 }
 
-/// The command that changes the [`Limits`](crate::Limits). It needs the role `root`.
+/// Builds the command that changes the [`Limits`](crate::Limits). It requires the `root` role.
 ///
-/// It is refused with [`KeyNotFound`](crate::Refusal::KeyNotFound) if the limit to delete does not
-/// exist, and with [`KeyLength`](crate::Refusal::KeyLength) if the change is not valid or there
-/// would be too many limits.
+/// The command is refused with [`KeyNotFound`](crate::Refusal::KeyNotFound) if the limit to delete
+/// does not exist, and with [`KeyLength`](crate::Refusal::KeyLength) if the change is invalid or
+/// there would be too many limits.
 #[must_use]
 pub fn change_limits(change: &LimitChange) -> Command {
     let key = change.to_bytes().into();
@@ -270,7 +281,7 @@ pub fn change_limits(change: &LimitChange) -> Command {
     Command { range: Some(range), ..Command::default() }
 }
 
-/// The command for a transition of a cluster with these members.
+/// Builds the command for a transition. It takes effect only if the members still match the digest.
 pub(crate) fn transition_command(transition: ClusterTransition, members: MembersDigest) -> Command {
     match transition {
         ClusterTransition::Finish => alarm_command(FINISH_ID, members, Version::etcd(7)),
@@ -278,15 +289,15 @@ pub(crate) fn transition_command(transition: ClusterTransition, members: Members
     }
 }
 
-/// The transition that a command asks for, if it does.
+/// Returns the transition that a command requests, if any.
 #[must_use]
 pub fn transition(command: &Command) -> Option<ClusterTransition> {
     let CommandOp::Transition(transition, _) = CommandOp::of(command) else { return None };
     Some(transition)
 }
 
-/// The command that stores the [origin](crate::Published::origin) of a cluster that was just
-/// closed. It has no effect below [`Level::CORRECTED`](crate::Level::CORRECTED).
+/// Builds the command that stores the [origin](crate::Published::origin) of a cluster that has just
+/// become etcdd-only. It has no effect below [`Level::CORRECTED`](crate::Level::CORRECTED).
 #[must_use]
 pub fn remember_origin(version: Version) -> Command {
     alarm_command(ORIGIN_ID, MembersDigest::of([]), version)

@@ -1,9 +1,10 @@
-//! Recognizes the most frequent commands without decoding them.
+//! Recognizes the most frequent commands from their protobuf tags, without fully decoding them.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 use units::{Entry, EntryKind};
 
-/// The low bits of the key of a field that contains a message.
+/// The wire type of a field that contains a message. It is in the low three bits of the field's
+/// tag.
 const LENGTH_DELIMITED: u8 = 2;
 
 /// A command that changes only keys and leases.
@@ -21,9 +22,9 @@ pub enum RoutineWrite {
 }
 
 impl RoutineWrite {
-    /// Reads the entry's first byte. Fields are encoded in the order of their numbers, so the
-    /// header follows the request. Returns `None` for all other commands, and for an entry that
-    /// begins with the mark of a level.
+    /// Classifies an entry by its first byte. This works because fields are encoded in the order of
+    /// their numbers, so the request comes before the header. Returns `None` for all other
+    /// commands, and for an entry that starts with the level marker.
     #[inline]
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Self> {
@@ -37,7 +38,8 @@ impl RoutineWrite {
         }
     }
 
-    /// Whether the entry revokes a lease, deletes a range, or has a nested transaction.
+    /// Returns whether the entry revokes a lease, deletes a range, or contains a nested
+    /// transaction.
     #[doc(hidden)]
     #[inline]
     #[must_use]
@@ -47,12 +49,14 @@ impl RoutineWrite {
 }
 
 fn deletes_many(command: &[u8]) -> bool {
-    // Field 2 of a deletion is `range_end`.
+    // Field 2 of a `DeleteRangeRequest` is `range_end`.
     let is_range = |delete: &[u8]| fields(delete).any(|(number, _)| number == 2);
+    // In a command, field 5 is a delete, 6 a transaction, and 9 a lease revocation.
     match fields(command).next() {
         Some((5, delete)) => is_range(delete),
         Some((6, txn)) => {
-            // Field 1 has the comparisons. Operation 3 is a deletion, and 4 a transaction.
+            // Field 1 of a transaction holds the comparisons. In an operation, field 3 is a delete,
+            // and 4 a nested transaction.
             let branches = fields(txn).filter(|(number, _)| *number != 1);
             let mut operations = branches.flat_map(|(_, operation)| fields(operation));
             operations.any(|(number, request)| number == 4 || number == 3 && is_range(request))
@@ -61,10 +65,11 @@ fn deletes_many(command: &[u8]) -> bool {
     }
 }
 
-/// The leading fields of a message that contain bytes or messages, with their numbers.
+/// Iterates over the leading length-delimited fields of a message, with their numbers. Stops at the
+/// first field of another wire type.
 fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     core::iter::from_fn(move || {
-        // Decoding at the end would allocate an error.
+        // Check for the end first, because a failed decode allocates an error.
         message.first()?;
         let (number, WireType::LengthDelimited) = decode_key(&mut message).ok()? else {
             return None;

@@ -1,8 +1,9 @@
-//! Commands of etcd that this program cannot decode.
+//! Classifies the commands in etcd's log that etcdd cannot decode.
 //!
-//! Up to 3.6, etcd accepts names that are not UTF-8, and any depth of transactions. It proposes a
-//! request before it checks the caller, so any client can put one into the log. Nearly all of them
-//! change nothing: a state that this program has opened contains no such name.
+//! Up to 3.6, etcd accepts names that are not valid UTF-8, and transactions nested to any depth. It
+//! proposes a request before it authorizes the caller, so any client can get such a command into
+//! the log. Nearly all of them change nothing, because a state that etcdd has loaded contains no
+//! such name.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -16,20 +17,22 @@ use proto::membershippb::{Attributes, ClusterMemberAttrSetRequest};
 
 use crate::Command;
 
-/// What such a command does in etcd.
+/// The effect that an undecodable command has in etcd.
 #[derive(Clone, Debug, PartialEq)]
 pub enum UndecodableCommand {
-    /// It reads, or names a user or a role that does not exist.
+    /// The command only reads, or refers to a user or role that does not exist.
     NoEffect,
-    /// It has the effect of this command.
+    /// The command has the same effect as this valid one.
     Equivalent(Box<Command>),
-    /// If this caller is an administrator, it stores a name or a password that is not UTF-8.
+    /// The command stores a name or password that is not valid UTF-8, if the caller in this header
+    /// has the `root` role.
     InvalidAccount(RequestHeader),
-    /// It is a transaction that is nested too deeply. Without a login, it may write nothing.
+    /// The command is a transaction that is nested too deeply. It cannot write if authentication is
+    /// enabled and its caller has not logged in.
     DeepTransaction(RequestHeader),
 }
 
-/// The fields of a command, with their content undecoded.
+/// The relevant fields of a command, with strings and transactions left as raw bytes.
 #[derive(Message)]
 struct RawCommand {
     #[prost(message, optional, tag = "100")]
@@ -51,7 +54,7 @@ struct RawCommand {
     attributes: Option<RawAttributeSet>,
 }
 
-/// The requests whose texts only name users and roles that must exist.
+/// The requests whose strings only refer to users and roles that must already exist.
 #[derive(prost::Oneof)]
 enum AuthReference {
     #[prost(message, tag = "1012")]
@@ -97,8 +100,8 @@ struct RawAttributes {
 }
 
 impl UndecodableCommand {
-    /// Classifies the content of a normal entry that does not decode as a command. Returns `None`
-    /// if its effect is not known.
+    /// Classifies the payload of a normal entry that does not decode as a command. Returns `None`
+    /// if its effect is unknown.
     #[must_use]
     pub fn read(data: &Bytes) -> Option<Self> {
         let outline = RawCommand::decode(data.clone()).ok()?;
@@ -113,7 +116,7 @@ impl UndecodableCommand {
         } else if outline.user_add.or(outline.change_password).or(outline.role_add).is_some() {
             Self::InvalidAccount(header)
         } else {
-            // etcd stores the attributes as JSON, which replaces such bytes, too.
+            // etcd stores the attributes as JSON, which also replaces invalid UTF-8.
             let RawAttributeSet { member_id, attributes } = outline.attributes?;
             let RawAttributes { name, client_urls } = attributes?;
             let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
@@ -127,7 +130,9 @@ impl UndecodableCommand {
         })
     }
 
-    /// What the command changes that this program cannot, if these are the users and roles.
+    /// Returns a description of the change that etcd makes for this command and etcdd cannot
+    /// reproduce, or `None` if there is none. `auth` determines whether etcd would let the caller
+    /// make the change.
     #[must_use]
     pub fn incompatibility(&self, auth: &Auth) -> Option<&'static str> {
         match self {

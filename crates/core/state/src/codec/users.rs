@@ -1,4 +1,4 @@
-//! The meanings of commands about users and roles.
+//! The operations that change or read users and roles.
 
 use alloc::string::String;
 
@@ -6,7 +6,7 @@ use proto::etcdserverpb as pb;
 
 use crate::Command;
 
-/// A change of users or roles. Only the administrator can make one.
+/// A change to users or roles. It requires the `root` role.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub enum UserChange<'a> {
@@ -24,17 +24,17 @@ pub enum UserChange<'a> {
     Disable,
     /// Enables authentication.
     Enable,
-    /// Gives a role access to keys.
+    /// Grants a role access to keys.
     GrantPermission(&'a pb::AuthRoleGrantPermissionRequest),
-    /// Gives a user a role.
+    /// Grants a role to a user.
     GrantRole(&'a pb::AuthUserGrantRoleRequest),
-    /// Takes access to keys from a role.
+    /// Revokes a role's access to keys.
     RevokePermission(&'a pb::AuthRoleRevokePermissionRequest),
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     RevokeRole(&'a pb::AuthUserRevokeRoleRequest),
 }
 
-/// A question about users or roles. etcd sends these through the log.
+/// A read of users or roles. etcd sends these reads through the Raft log.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub enum UserQuery<'a> {
@@ -65,8 +65,8 @@ impl<'a> UserChange<'a> {
             .or(command.auth_role_revoke_permission.as_ref().map(Self::RevokePermission))
     }
 
-    /// The password in plain text and its hash, if the change sets one. etcd ignores the password
-    /// of a user that is to have none.
+    /// Returns the plaintext password and its hash, if the change sets a password. etcd ignores the
+    /// password of a user that is added with `no_password`.
     #[must_use]
     pub fn password(self) -> Option<(&'a str, &'a str)> {
         match self {
@@ -89,7 +89,7 @@ impl<'a> UserQuery<'a> {
     }
 }
 
-/// Replaces the [password](UserChange::password) of a command with this hash.
+/// Replaces the plaintext [password](UserChange::password) of a command with `hash`.
 pub(crate) fn set_hash(command: &mut Command, hash: String) {
     if let Some(user) = &mut command.auth_user_add {
         (user.password, user.hashed_password) = (String::new(), hash);

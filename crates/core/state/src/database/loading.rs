@@ -1,13 +1,14 @@
-//! Fills an engine from the buckets of etcd's database file, in bounded memory.
+//! Loads the buckets of etcd's database file into a storage engine, in bounded memory.
 //!
 //! ```text
-//!   bucket `key` ──► Group::insert ──► versions, already in order ──────────┐
-//!                          └──► heads, history, keys of leases ──► scratch ──┴──► replace
+//!   `key` bucket ──► Group::insert ──► versions, already in order ──────────┐
+//!                          └──► heads, history, lease keys ─────► scratch ──┴──► replace
 //!   other buckets ───────────────────────────────────────────────────┘
 //! ```
 //!
-//! The file is sorted by revision, and most tables by key. A second engine sorts these. The
-//! versions, which contain the large values, bypass it and are written once.
+//! The file is sorted by revision, but most engine tables are sorted by key. Their records pass
+//! through a temporary scratch engine, which sorts them. The key versions, which contain the large
+//! values, bypass it and are written only once.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -37,34 +38,35 @@ use crate::records::timeline;
 use crate::tables::is_first_auth_revision;
 use crate::{CommonVersion, Level, Member, Members, StateExport, Version, tables};
 
-/// Limit of the records in one batch of the scratch engine, in bytes.
+/// The size at which a batch is written to the scratch engine, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// What a record adds to a batch besides its own bytes.
+/// The estimated overhead of a record in a batch, in addition to its own bytes.
 const RECORD_OVERHEAD: usize = 256;
 
-/// The version and the level of a loaded state. The level is the lowest that has users. It does not
-/// follow the newest level, because different versions of this program may load the members of one
-/// cluster.
+/// The cluster version and command level of a loaded state. The level is the lowest that supports
+/// users. It is fixed instead of following the newest level, because the members of one cluster may
+/// be loaded by different etcdd releases.
 const LOADED_VERSION: CommonVersion =
     CommonVersion { version: Version { major: 3, minor: 7, patch: 0 }, level: Level::LOADED };
 
-/// Why a file with the empty record of `--bump-revision` cannot be loaded beside etcd. etcd treats
-/// it as a key that cannot be deleted, so no compaction removes it from the hash.
+/// The reason why a mixed cluster cannot load a file with the empty record that `--bump-revision`
+/// leaves. etcd treats that record as a key that cannot be deleted, so no compaction removes it
+/// from etcd's hash.
 const BUMPED_REVISION_ERROR: &str = "it was restored with --bump-revision, which leaves a record that only etcd \
     hashes; stop all members and start them with etcdd together, or copy the keys to a new cluster";
 
 type OpenBucket<'a> = Box<dyn Fn(&str) -> Result<BucketRecords<'a>, Fault> + 'a>;
 
-/// A database file of etcd that can be read.
+/// An etcd database file that is open for reading.
 pub struct DatabaseFile<'a> {
-    /// The name of the file in errors.
+    /// The file's name, for error messages.
     pub name: String,
     /// Opens a bucket by its name. A missing bucket has no records.
     pub bucket: OpenBucket<'a>,
 }
 
-/// How far the history in a file is compacted; −1 stands for no compaction.
+/// The compaction revisions in a file; −1 means no compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionRevisions {
     /// Reads below this revision are refused.
@@ -74,7 +76,7 @@ pub struct CompactionRevisions {
 }
 
 impl DatabaseFile<'_> {
-    /// The fault for a record that cannot be used.
+    /// Builds the fault for a malformed record.
     pub fn damaged(&self, bucket: &str, key: &[u8], what: impl fmt::Display) -> Fault {
         let record = match RevisionKey::of_etcd_key(key).filter(|_| bucket == KEY) {
             Some((at, _)) => format!("revision {}", at.main),
@@ -84,12 +86,12 @@ impl DatabaseFile<'_> {
         Fault::Corrupt { file: self.name.clone(), what }
     }
 
-    /// The fault for a sound file that a member of an open cluster cannot use.
+    /// Builds the fault for an intact file that a member of a mixed cluster cannot use.
     pub(super) fn incompatible(&self, why: &str) -> Fault {
         Fault::Io { doing: self.load_description(), error: why.into() }
     }
 
-    /// Whether the fault is about the content of a file, so that another attempt would fail, too.
+    /// Returns whether the file's content caused the fault, so that a retry would fail too.
     #[must_use]
     pub fn is_permanent_fault(&self, fault: &Fault) -> bool {
         match fault {
@@ -102,11 +104,11 @@ impl DatabaseFile<'_> {
         format!("loading {} beside members of etcd", self.name)
     }
 
-    /// Parses a record of the bucket `key`.
+    /// Parses a record of the `key` bucket.
     ///
     /// # Errors
     ///
-    /// The record is malformed.
+    /// Fails if the record is malformed.
     pub fn parse_version(&self, key: &[u8], value: Bytes) -> Result<Stored, Fault> {
         Stored::read(key, value).map_err(|what| self.damaged(KEY, key, what))
     }
@@ -115,7 +117,7 @@ impl DatabaseFile<'_> {
     ///
     /// # Errors
     ///
-    /// The bucket cannot be read, or `parse` returns `None`.
+    /// Fails if the bucket cannot be read, or `parse` returns `None`.
     pub fn read_value<T>(
         &self,
         bucket: &str,
@@ -132,11 +134,11 @@ impl DatabaseFile<'_> {
         Ok(None)
     }
 
-    /// How far the history is compacted.
+    /// Reads the scheduled and finished compaction revisions.
     ///
     /// # Errors
     ///
-    /// The file is damaged.
+    /// Fails if the file is damaged.
     pub fn compactions(&self) -> Result<CompactionRevisions, Fault> {
         let read = |name| {
             let found = self.read_value(META, name, RevisionKey::of_etcd_key);
@@ -146,20 +148,21 @@ impl DatabaseFile<'_> {
         Ok(CompactionRevisions { scheduled: read(SCHEDULED_COMPACT_REV)?.max(finished), finished })
     }
 
-    /// The cluster's version; `None` if the file has none, like a saved snapshot of this program.
+    /// Reads the cluster version. Returns `None` if the file has none, as in a snapshot saved by
+    /// etcdd.
     ///
     /// # Errors
     ///
-    /// The file is damaged.
+    /// Fails if the file is damaged.
     pub fn cluster_version(&self) -> Result<Option<Version>, Fault> {
         self.read_value(CLUSTER, CLUSTER_VERSION, |text| str::from_utf8(text).ok()?.parse().ok())
     }
 
-    /// The members that the file lists.
+    /// Reads the current and removed members.
     ///
     /// # Errors
     ///
-    /// The file is damaged.
+    /// Fails if the file is damaged.
     pub fn members(&self) -> Result<Members, Fault> {
         let mut members = Members::default();
         for record in (self.bucket)(MEMBERS)? {
@@ -182,13 +185,13 @@ impl DatabaseFile<'_> {
     }
 }
 
-/// Replaces the content of `into` with the keys, leases, users, roles, alarms, limits and the v2
-/// store of a file. The new state has no members until [`set_members`] is called. `scratch` must be
-/// empty, and can be removed afterwards.
+/// Replaces the content of `into` with the keys, leases, users, roles, alarms, limits and v2 store
+/// of a file. The new state has no members until [`set_members`] is called. `scratch` must be
+/// empty, and can be deleted afterwards.
 ///
 /// # Errors
 ///
-/// A fault of an engine, or a record of the file that cannot be used.
+/// Fails if either engine does, or if the file has an unusable record.
 pub fn load(
     file: &DatabaseFile<'_>,
     scratch: &dyn Backend,
@@ -218,12 +221,12 @@ pub fn load(
     load_limits(file, into)
 }
 
-/// Adds the limits of a file to an engine that has its keys, and counts the usage of the quotas.
-/// [`load()`] does this, too.
+/// Adds a file's limits to an engine that already has its keys, and computes the usage of each
+/// prefix quota. [`load()`] includes this step.
 ///
 /// # Errors
 ///
-/// A fault of the engine, or limits that cannot be used.
+/// Fails if the storage engine does, or if the limits are invalid.
 pub fn load_limits(file: &DatabaseFile<'_>, into: &dyn Backend) -> Result<(), Fault> {
     let Some(list) = file.read_value(LIMITS, RECORD_KEY, LimitList::from_record)? else {
         return Ok(());
@@ -239,7 +242,7 @@ pub fn load_limits(file: &DatabaseFile<'_>, into: &dyn Backend) -> Result<(), Fa
     into.write(group.finish().0)
 }
 
-/// The key and the value in a record of the bucket [`V2`].
+/// Splits a record of the [`V2`] bucket into its key and value.
 fn split_v2(record: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = record.split_first_chunk()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
@@ -250,7 +253,7 @@ fn split_v2(record: &[u8]) -> Option<(&[u8], &[u8])> {
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn set_members(into: &dyn Backend, members: &Members, applied: Position) -> Result<(), Fault> {
     let mut overlay = Overlay::new(into.view());
     members.store(&mut overlay);
@@ -259,11 +262,12 @@ pub fn set_members(into: &dyn Backend, members: &Members, applied: Position) -> 
     into.write(overlay.into_batch())
 }
 
-/// Makes a loaded state leave the timeline of its file, if that has one. This precedes [`bump_revision`].
+/// Starts a new timeline that branches off the one in the loaded file, if the file had one. This
+/// lets members tell the restored cluster from the original. Call this before [`bump_revision`].
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn fork_timeline(backend: &dyn Backend, bump_amount: u64) -> Result<(), Fault> {
     let revision = Snapshot::open(backend.view())?.revision();
     let forked =
@@ -276,12 +280,12 @@ pub fn fork_timeline(backend: &dyn Backend, bump_amount: u64) -> Result<(), Faul
     backend.write(overlay.into_batch())
 }
 
-/// Raises the revision, and schedules the compaction of all older ones. Returns the new revision,
-/// or `None` if it would be too large.
+/// Raises the revision by `by`, and schedules the compaction of all older revisions. Returns the
+/// new revision, or `None` if it would be too large.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn bump_revision(backend: &dyn Backend, by: u64) -> Result<Option<Revision>, Fault> {
     let snapshot = Snapshot::open(backend.view())?;
     let to = Revision(snapshot.revision().0.saturating_add_unsigned(by));
@@ -294,17 +298,17 @@ pub fn bump_revision(backend: &dyn Backend, by: u64) -> Result<Option<Revision>,
     Ok(Some(to))
 }
 
-/// The cluster for which a file is loaded.
+/// The kind of cluster for which a file is loaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LoadTarget {
-    /// All members load the same data, and begin below [`Level::IMPORTED`].
+    /// All members run etcdd, load the same data, and start below [`Level::IMPORTED`].
     EtcddOnly,
     /// Other members run etcd, so the state must behave exactly like theirs.
     Mixed,
 }
 
-/// The records of the new engine. The versions come first, and then all tables of the scratch
-/// engine.
+/// Yields the records for the new engine: first the key versions, and then all tables of the
+/// scratch engine.
 pub(super) struct DatabaseLoader<'a, 'f> {
     target: LoadTarget,
     file: &'a DatabaseFile<'f>,
@@ -312,14 +316,15 @@ pub(super) struct DatabaseLoader<'a, 'f> {
     group: Group,
     group_bytes: usize,
     versions: BucketRecords<'f>,
-    /// The position of the last version.
+    /// The revision key of the previous version, to check the order.
     last: RevisionKey,
-    /// The content of the scratch engine, after the last version.
+    /// The contents of the scratch engine. `None` until all versions have been read.
     sorted: Option<StateExport>,
 }
 
 impl<'a, 'f> DatabaseLoader<'a, 'f> {
-    /// Copies the buckets whose records are those of a table to the scratch engine.
+    /// Starts loading. Buckets that map directly to a table are copied to the scratch engine at
+    /// once.
     pub(super) fn new(
         file: &'a DatabaseFile<'f>,
         scratch: &'a dyn Backend,
@@ -350,11 +355,12 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
         Ok(loader)
     }
 
-    /// The tables with all records so far.
+    /// Returns the scratch tables, including all records added so far.
     pub(super) fn tables(&self) -> &Overlay {
         self.group.tables()
     }
 
+    /// Returns the next key version, and adds its index records to the scratch engine.
     fn next_version(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault> {
         while let Some((etcd_key, value)) = self.versions.next().transpose()? {
             self.count_and_flush(value.len())?;
@@ -383,7 +389,7 @@ impl<'a, 'f> DatabaseLoader<'a, 'f> {
         Ok(None)
     }
 
-    /// Counts a record of this size, and writes the group if it is full.
+    /// Counts a record of `bytes` bytes, and flushes the group if it is full.
     fn count_and_flush(&mut self, bytes: usize) -> Result<(), Fault> {
         self.group_bytes += RECORD_OVERHEAD + bytes;
         if self.group_bytes < BATCH_BYTES { Ok(()) } else { self.flush() }
@@ -414,12 +420,12 @@ impl Records for DatabaseLoader<'_, '_> {
     }
 }
 
-/// Compares the keys, leases, users, roles, alarms, limits and the v2 store of a state with those
-/// of a file, record by record. Returns the number of records.
+/// Compares the keys, leases, users, roles, alarms, limits and v2 store of a state with those of a
+/// file, record by record. Returns the number of records.
 ///
 /// # Errors
 ///
-/// A fault of the engine or of the file, or the first record that differs.
+/// Fails if the engine or the file cannot be read, or at the first record that differs.
 pub fn compare(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fault> {
     let mut count = 0;
     for (name, origin) in BUCKETS {
@@ -429,7 +435,7 @@ pub fn compare(published: &Published, file: &DatabaseFile<'_>) -> Result<u64, Fa
         let differs = |key: &[u8]| file.damaged(name, key, "it differs from its copy");
         let is_optional = |key: &[u8], value: &[u8]| match origin {
             BucketSource::Table(table) => is_first_auth_revision(table, key, value),
-            // The keyspace does not store the empty record of `--bump-revision`.
+            // The keyspace does not store the empty record that `--bump-revision` leaves.
             BucketSource::Versions => value.is_empty(),
             BucketSource::Limits
             | BucketSource::Registry

@@ -1,8 +1,9 @@
-//! Database files for and from the members of an [open cluster](crate::open) that run etcd.
+//! Converts between the state and the database files that etcd members of a [mixed
+//! cluster](crate::open) send and receive.
 //!
-//! Unlike a saved snapshot, such a file continues a running cluster. It has the cluster's version
-//! and its downgrade, and never the store of the v2 API, which etcd
-//! keeps [as JSON](crate::open::write_store).
+//! Unlike a saved snapshot, such a file continues a running cluster. It includes the cluster
+//! version and the downgrade setting. It never includes the v2 store, which etcd keeps separately
+//! [as JSON](crate::open::write_store).
 
 use alloc::format;
 use alloc::string::String;
@@ -27,26 +28,28 @@ use crate::records::out_of_service::OutOfService;
 use crate::records::{downgrade, users};
 use crate::tables::{self, AUTH_REVISION, DOWNGRADE};
 
-/// The parts of an open state that are not taken from a database file.
+/// The state of a mixed cluster that does not come from the database file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MixedClusterState {
-    /// The members. The raft configuration follows from them.
+    /// The members. The Raft configuration is derived from them.
     pub members: Members,
-    /// The last entry whose effect the state has.
+    /// The last applied entry.
     pub applied: Position,
-    /// The cluster's version.
+    /// The cluster version.
     pub version: Option<Version>,
-    /// The [open version](Published::open_version). It is raised to the cluster's version.
+    /// The [etcd version to report to peers](Published::open_version). If the cluster version is
+    /// higher, that is used instead.
     pub open_version: Version,
-    /// The data of the v2 API.
+    /// The v2 API's data.
     pub v2: V2Content,
 }
 
-/// Like [`dump`], for a peer or a directory of etcd.
+/// Like [`dump`], but for an etcd peer or an etcd data directory.
 ///
 /// # Errors
 ///
-/// A fault of the engine. The inner error is the visitor's first one, which ends the dump.
+/// Fails if the storage engine does. The inner error is the visitor's first error, which stops the
+/// dump.
 pub fn dump_for_etcd<E>(
     published: &Published,
     visit: &mut dyn FnMut(DumpItem<'_>) -> Result<(), E>,
@@ -59,9 +62,10 @@ pub fn dump_for_etcd<E>(
     let mut bucket = "";
     dump(published, &mut |item| {
         if let DumpItem::BucketRecords(name) = item {
-            // This is the last key of its bucket. A state lacks it until its users or roles change.
-            // etcd stores the first revision only when it starts, so after a snapshot without the
-            // key it would count from 0, and stay one behind the other members.
+            // Always write the auth revision, which sorts last in its bucket. etcdd does not store
+            // it until users or roles change. etcd stores the initial revision only at startup, so
+            // after a snapshot without this key it would count from 0, and stay one behind the
+            // other members.
             if bucket == AUTH_BUCKET {
                 visit(DumpItem::Record(AUTH_REVISION, &published.auth.revision().to_be_bytes()))?;
             }
@@ -90,13 +94,14 @@ pub fn dump_for_etcd<E>(
     })
 }
 
-/// Gives `consume` all records of the open state in a file, in the order of
-/// [`TABLES`](crate::TABLES). `scratch` must be empty, and can be removed afterwards.
+/// Converts a database file from an etcd member into engine records, and passes them to `consume`
+/// in the order of [`TABLES`](crate::TABLES). `scratch` must be empty, and can be deleted
+/// afterwards.
 ///
 /// # Errors
 ///
-/// A fault of the scratch engine or of `consume`, or a record of the file that cannot be used. Also if
-/// the state would not behave as in etcd; that error names the remedy.
+/// Fails if the scratch engine or `consume` does, or if the file has an unusable record. Also fails
+/// if the state would not behave as it does in etcd; that error says how to fix it.
 pub fn stream_from_etcd(
     file: &DatabaseFile<'_>,
     scratch: &dyn Backend,
@@ -107,7 +112,8 @@ pub fn stream_from_etcd(
     state.v2.write(scratch, state.version)?;
     let meta = Some(StateExport::of_view(scratch.view()));
     let loader = DatabaseLoader::new(file, scratch, LoadTarget::Mixed)?;
-    // A malformed record must fail here, because the machine could not open the installed state.
+    // Reject malformed records here, because the state machine could not open the state once it is
+    // installed.
     downgrade::open(loader.tables())?;
     Alarms::open(loader.tables())?;
     let has_auth = users::open(loader.tables())?.is_enabled();
@@ -120,12 +126,12 @@ pub fn stream_from_etcd(
     consume(&mut MetaFirst { meta, loader })
 }
 
-/// Like [`stream_from_etcd`], for a file that this program cannot use. The records have only the members
-/// and the versions of the state, which is [out of service](Published::out_of_service).
+/// Like [`stream_from_etcd`], but for when etcdd cannot use the file. The records contain only the
+/// members and the versions, and mark the state as [out of service](Published::out_of_service).
 ///
 /// # Errors
 ///
-/// A fault of the scratch engine or of `consume`.
+/// Fails if the scratch engine or `consume` does.
 pub fn stream_out_of_service(
     scratch: &dyn Backend,
     state: &MixedClusterState,
@@ -139,7 +145,8 @@ pub fn stream_out_of_service(
     consume(&mut StateExport::of_view(scratch.view()))
 }
 
-/// Writes the members, the applied position and the versions. Returns the open version.
+/// Writes the members, the applied position and the versions. Returns the etcd version that the
+/// member will report to its peers.
 fn write_members(overlay: &mut Overlay, state: &MixedClusterState) -> Version {
     state.members.store(overlay);
     overlay.put(tables::META, tables::APPLIED, tables::encode_position(state.applied));
@@ -152,7 +159,7 @@ fn write_members(overlay: &mut Overlay, state: &MixedClusterState) -> Version {
     open_version
 }
 
-/// Writes the same, and the file's downgrade.
+/// Writes the same records as [`write_members`], and the file's downgrade setting.
 fn write_cluster(
     file: &DatabaseFile<'_>,
     scratch: &dyn Backend,
@@ -166,9 +173,10 @@ fn write_cluster(
     scratch.write(overlay.into_batch())
 }
 
-/// Moves the table `meta` before the versions, which [`DatabaseLoader`] returns first.
+/// Reorders the records so that the `meta` table precedes the key versions, which
+/// [`DatabaseLoader`] returns first.
 struct MetaFirst<'a, 'f> {
-    /// An export that begins with that table, until the table has ended.
+    /// An export that starts with the `meta` table. `None` once that table has been read.
     meta: Option<StateExport>,
     loader: DatabaseLoader<'a, 'f>,
 }

@@ -1,4 +1,6 @@
-//! Opening a machine, applying entries, and compacting in steps.
+//! The [`Machine`] itself: opens the stored state, applies committed entries in groups, and
+//! compacts history incrementally. Each group is written as one atomic batch, and then published to
+//! readers.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -40,8 +42,8 @@ use crate::tables::{
 };
 use crate::verdict::Completion;
 
-/// The replicated state machine over an engine. It has one owner; readers use the state that it has
-/// [published](Self::published).
+/// The replicated state machine, on top of a storage engine. It has a single owner. Readers use the
+/// immutable state that it has [published](Self::published).
 pub struct Machine {
     backend: Arc<dyn Backend>,
     config: Config,
@@ -49,12 +51,13 @@ pub struct Machine {
     pub(crate) lessor: Lessor,
     published: Arc<Published>,
     lease_writers: LeaseWriterCache,
-    /// An active alarm that etcd 3.4 and 3.5 ignore. It only decides about a [`DivergenceRisk`].
+    /// An active alarm that etcd 3.4 and 3.5 ignore. This is used only to detect a
+    /// [`DivergenceRisk`].
     ignored_alarm: Option<AlarmType>,
-    /// The cache of heads for the next group. A running group takes it, so it is lost if the group
-    /// fails.
+    /// The cache of each key's newest version, for the next group. A running group takes ownership
+    /// of it, so it is lost if the group fails.
     heads: Heads,
-    /// The running compaction.
+    /// The compaction in progress.
     compaction: Option<Compaction>,
     /// Decides when to compact automatically, if that is enabled.
     compactor: Option<AutoCompactor>,
@@ -63,56 +66,57 @@ pub struct Machine {
 /// The result of applying a group of entries.
 #[derive(Clone, Debug)]
 pub struct AppliedGroup {
-    /// The result of each entry that has a request id, in the order of the log. Successful commands
-    /// for which no caller waits are left out.
+    /// The result of each entry that has a request ID, in log order. Successful commands that no
+    /// caller is waiting for are omitted.
     pub completions: Vec<Completion>,
-    /// For each membership change, in order, whether it takes effect.
+    /// The index of each membership change, in order, and whether the change took effect.
     pub conf_changes: Vec<(Index, bool)>,
-    /// The events for watchers, one element for each new revision, without gaps.
+    /// The events for watchers, one element per new revision, without gaps.
     pub events: Vec<Arc<Changes>>,
-    /// The revision after these, if it has too many events to keep them in memory.
+    /// The revision that follows `events`, if it has too many events to keep in memory.
     pub large_revision: Option<LargeRevision>,
-    /// The state after the group. It is written to the engine, but not yet durable.
+    /// The state after the group. It has been written to the engine, but is not yet durable.
     pub published: Arc<Published>,
-    /// The revision of a compaction in the group, below which reads are refused. If it is present,
-    /// call [`Machine::compaction_step`] to remove the history.
+    /// The revision of a compaction in the group, below which reads are refused. If it is set, call
+    /// [`Machine::compaction_step`] to remove the history.
     pub compacted: Option<Revision>,
     /// The compacted revision before the group, if that compaction has finished and the group
     /// contains exactly one new compaction. Only then can
     /// [`hash_compaction`](crate::read::hash_compaction) be used.
     pub compacted_before: Option<Revision>,
-    /// The commands that this member must propose because of the group: an alarm, if the quota is
-    /// reached.
+    /// The commands that this member must propose as a result of the group: a NOSPACE alarm, if the
+    /// quota was reached.
     pub proposals: Vec<Command>,
-    /// The changes of the tokens that members accept, in the order of the log.
+    /// The auth tokens that were issued or invalidated, in log order.
     pub token_changes: Vec<TokenChange>,
-    /// The commands about users and roles, in the order of the log.
+    /// The commands that changed, or tried to change, users and roles, in log order.
     pub auth_reports: Vec<AuthCommandReport>,
-    /// What the entries have done, for metrics.
+    /// Counters for metrics.
     pub stats: ApplyStats,
-    /// The entries that this member has refused, and that an outdated etcd would have applied.
+    /// The entries that an etcd member of a mixed cluster may have applied differently, usually
+    /// because it runs an old patch release.
     pub divergence_risks: Vec<DivergenceRisk>,
 }
 
-/// The result of one step of a compaction.
+/// The result of one compaction step.
 #[derive(Clone, Debug)]
 pub struct CompactionProgress {
     /// The state after the step. Reads give the same results as before.
     pub published: Arc<Published>,
-    /// The revision of the compaction, if this step has finished it.
+    /// The revision of the compaction, if this step finished it.
     pub finished: Option<Revision>,
-    /// How many old versions the step has removed.
+    /// The number of old versions that the step removed.
     pub dropped: u64,
 }
 
 impl Machine {
-    /// Opens the state in an engine. An empty engine has the state before the first entry. If a
-    /// crash has interrupted a large entry, this writes its remaining changes.
+    /// Opens the state stored in an engine. An empty engine yields the state before the first
+    /// entry. If a crash interrupted a large entry, this writes its remaining changes.
     ///
     /// # Errors
     ///
-    /// A fault of the engine, a malformed record, or a cluster level that this program does not
-    /// know.
+    /// Fails if the storage engine does, a record is malformed, or this release does not support
+    /// the cluster's command level.
     pub fn open(backend: Arc<dyn Backend>, config: Config) -> Result<Self, Halt> {
         let view = backend.view();
         let common = read_common_version(&*view)?;
@@ -170,29 +174,31 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Sets the memory of changes after which a batch is written. It has no effect on the state.
+    /// Sets how much memory pending changes may use before a batch is written. This has no effect
+    /// on the resulting state.
     #[must_use]
     pub fn with_batch_bytes_max(self, bytes: NonZeroUsize) -> Self {
         Self { batch_bytes_max: bytes.get(), ..self }
     }
 
-    /// Empties the cache of the newest versions of keys, and limits its memory.
+    /// Clears the cache of each key's newest version, and sets its memory limit.
     pub fn set_cache_limit(&mut self, bytes_max: usize) {
         self.heads = Heads::within(bytes_max);
     }
 
-    /// The newest published state.
+    /// Returns the latest published state.
     #[must_use]
     pub fn published(&self) -> &Arc<Published> {
         &self.published
     }
 
-    /// Applies committed entries for which no caller waits, in as many [groups](Self::apply_group)
-    /// as they need. Returns the result of the last group.
+    /// Applies committed entries that no caller is waiting for, in as many
+    /// [groups](Self::apply_group) as needed. Returns the result of the last group.
     ///
     /// # Errors
     ///
-    /// A [`Halt`], also at an entry that would take a member out of service.
+    /// Returns a [`Halt`] if the member must stop. Unlike [`apply_group`](Self::apply_group), this
+    /// also halts at an entry that would take the member out of service.
     pub fn apply(&mut self, now: Time, entries: &[Entry]) -> Result<AppliedGroup, Halt> {
         loop {
             let applied =
@@ -203,14 +209,15 @@ impl Machine {
         }
     }
 
-    /// Applies committed entries until they take too much memory, at least one, and publishes the
-    /// new state. Entries that are already applied are skipped; the others must follow the applied
-    /// index without a gap. `is_awaited` says whether a caller waits for a request id. In an open
-    /// cluster, an entry that cannot be applied as in etcd takes the state out of service.
+    /// Applies one group of committed entries, and publishes the new state. The group has at least
+    /// one entry, and ends at the memory limit. Entries that are already applied are skipped; the
+    /// others must follow the applied index without a gap. `is_awaited` returns whether a caller is
+    /// waiting for a request ID. In a mixed cluster, an entry that cannot be applied as etcd does
+    /// takes the member out of service.
     ///
     /// # Errors
     ///
-    /// A [`Halt`]: the member must stop.
+    /// Returns a [`Halt`] if the member must stop.
     pub fn apply_group(
         &mut self,
         now: Time,
@@ -220,12 +227,13 @@ impl Machine {
         self.apply_next_group(now, entries, is_awaited, OnIncompatible::LeaveService, None)
     }
 
-    /// Like [`apply_group`](Self::apply_group). During a large command, it calls `keep_alive`
-    /// regularly, with a function that works like [`Machine::keep_alive`].
+    /// Like [`apply_group`](Self::apply_group), but lets leases be renewed during a large command.
+    /// It calls `keep_alive` for each chunk, and passes it a function that works like
+    /// [`Machine::keep_alive`].
     ///
     /// # Errors
     ///
-    /// A [`Halt`]: the member must stop.
+    /// Returns a [`Halt`] if the member must stop.
     #[doc(hidden)]
     pub fn apply_group_renewing(
         &mut self,
@@ -238,11 +246,12 @@ impl Machine {
         self.apply_next_group(now, entries, is_awaited, OnIncompatible::LeaveService, Some(renew))
     }
 
-    /// Takes the state out of service, unless its cluster is closed.
+    /// Takes the member [out of service](Published::out_of_service). Has no effect in an etcdd-only
+    /// cluster.
     ///
     /// # Errors
     ///
-    /// A [`Halt`]: the member must stop.
+    /// Returns a [`Halt`] if the member must stop.
     pub fn leave_service(&mut self, now: Time, why: String) -> Result<(), Halt> {
         let group = Group::new(&self.published.snapshot, mem::take(&mut self.heads));
         let result = self.run_group(now, group, None, |cx| {
@@ -252,12 +261,12 @@ impl Machine {
         result.map(drop)
     }
 
-    /// Opens a cluster that [is undecided](Published::is_undecided) for etcd of this version. The
-    /// call has no effect on any other state.
+    /// Turns a new, [undecided](Published::is_undecided) cluster into a mixed cluster, because one
+    /// of its bootstrap members runs etcd of this version. Has no effect on any other cluster.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn bootstrap_as_mixed(&mut self, now: Time, version: crate::Version) -> Result<(), Halt> {
         if !self.published.is_undecided() {
             return Ok(());
@@ -267,7 +276,8 @@ impl Machine {
             cx.bootstrap_as_mixed(version)?;
             Ok(Some(GroupResults::default()))
         })?;
-        // No entry repeats this after a crash, and etcd's later entries decide the cluster.
+        // Sync at once: this change is not in the log, so it is not replayed after a crash, and
+        // etcd's later entries end the undecided state.
         Ok(self.backend.sync()?)
     }
 
@@ -329,7 +339,7 @@ impl Machine {
             }
             self.backend.write(batch)?;
             self.published = Arc::new(Published {
-                // The view is taken after the write, so that it contains the whole group.
+                // Take the view after the write, so that it contains the whole group.
                 snapshot: Snapshot::new(self.backend.view(), Arc::new(store)),
                 applied,
                 conf_state,
@@ -369,13 +379,13 @@ impl Machine {
         })
     }
 
-    /// Does one small step of the compaction that is due, and returns `None` if there is none. Call
-    /// this repeatedly when there is no other work. After a crash the compaction starts again from
-    /// the beginning.
+    /// Performs one small step of the pending compaction. Returns `None` if there is none. Call
+    /// this repeatedly when there is no other work. After a crash, the compaction restarts from the
+    /// beginning.
     ///
     /// # Errors
     ///
-    /// A fault of the engine: the member must stop.
+    /// Fails if the storage engine does. The member must then stop.
     pub fn compaction_step(&mut self, budget: Budget) -> Result<Option<CompactionProgress>, Fault> {
         let pending = self.compaction.take();
         let pending = pending.or_else(|| Compaction::pending(self.published.snapshot.store()));
@@ -395,31 +405,33 @@ impl Machine {
         Ok(Some(CompactionProgress { published: self.published.clone(), finished, dropped }))
     }
 
-    /// Whether a compaction is due.
+    /// Returns whether a compaction is pending.
     #[must_use]
     pub fn has_compaction(&self) -> bool {
         self.published.is_compacting()
     }
 
-    /// Restarts automatic compaction if the retention has changed.
+    /// Resets the compactor if the retention setting has changed.
     fn update_compactor(&mut self) {
         let retention = self.config.or_shared(self.published.registry()).retention;
         if retention != self.compactor.as_ref().map(|compactor| compactor.retention) {
-            // A command can be lost, so a compaction is retried like the revocation of a lease.
+            // A proposal can be lost, so a compaction is retried after the same delay as a lease
+            // revocation.
             self.compactor = retention.map(|it| AutoCompactor::new(it, self.config.lease.retry));
         }
     }
 
-    /// The time at which to call [`handle_timeout`](Self::handle_timeout) next.
+    /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         let compactor = self.compactor.as_ref().map(AutoCompactor::deadline);
         self.lessor.deadline().into_iter().chain(compactor).min()
     }
 
-    /// Handles the deadlines that have passed. Returns the commands to propose: revocations of
-    /// expired leases, checkpoints, and an automatic compaction. Only the leader has any.
-    /// Checkpoints must enter the log in their order, and only in this member's current term.
+    /// Handles the deadlines that have passed, and returns the commands to propose: revocations of
+    /// expired leases, lease checkpoints, and an automatic compaction. Only the leader gets any.
+    /// Checkpoints must enter the log in the order returned, and only in this member's current
+    /// term.
     pub fn handle_timeout(&mut self, now: Time) -> Vec<Command> {
         let mut commands = self.due_lease_commands(now);
         let (keys, is_leader) = (&self.published.snapshot, self.is_primary());
@@ -431,7 +443,7 @@ impl Machine {
 }
 
 impl<'a> ApplyContext<'a> {
-    /// The state before the first entry of a group.
+    /// Creates the context for a new group from the published state.
     fn new(machine: &'a mut Machine, group: Group, now: Time) -> Self {
         let Machine {
             backend,

@@ -1,4 +1,5 @@
-//! The deadlines of leases, which only the leader keeps.
+//! The state machine's lease methods: keep-alives, expiry and checkpoints. Only the leader tracks
+//! lease deadlines.
 
 use alloc::vec::Vec;
 
@@ -13,7 +14,7 @@ use super::applying::Machine;
 use crate::Command;
 use crate::level::{ETCDD_ONLY_ID, Level};
 
-/// The remaining time of a lease, and its keys.
+/// The remaining TTL of a lease, and its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeToLive {
     /// The remaining time in whole seconds; 0 or less if the deadline has passed.
@@ -25,8 +26,8 @@ pub struct TimeToLive {
 }
 
 impl Machine {
-    /// Call this when this member has become the leader and has applied the first entry of its
-    /// term.
+    /// Starts tracking lease deadlines. Call this when this member has become the leader, and has
+    /// applied the first entry of its term.
     pub fn promote(&mut self, now: Time) {
         self.lessor.promote(now);
         if self.can_rely_on_checkpoint_removal() {
@@ -34,8 +35,9 @@ impl Machine {
         }
     }
 
-    /// Call this instead of [`promote`](Self::promote) if this machine replaces another one of the
-    /// same member. It becomes the leader if the other one is.
+    /// Takes over from the `previous` state machine of the same member. Call this instead of
+    /// [`promote`](Self::promote) when one replaces the other. If `previous` was the leader's, this
+    /// one becomes the leader's too.
     pub fn continue_term_of(&mut self, now: Time, previous: &Self) {
         if previous.is_primary() {
             self.promote(now);
@@ -43,50 +45,51 @@ impl Machine {
         }
     }
 
-    /// Call this when this member stops being the leader.
+    /// Stops tracking lease deadlines. Call this when this member loses leadership.
     pub fn demote(&mut self) {
         self.lessor.demote();
     }
 
-    /// Whether this member is the leader, so that its deadlines count.
+    /// Returns whether this member is the leader, whose lease deadlines are authoritative.
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.lessor.is_primary()
     }
 
-    /// Reports that this member could not renew leases between these times.
+    /// Records that this member could not renew leases between `from` and `to`. Leases that expired
+    /// in that period get a grace period.
     pub fn record_pause(&mut self, from: Time, to: Time) {
         self.lessor.record_pause(from, to);
     }
 
     /// Renews a lease. If the result is [`NeedsCheckpoint`](RenewalOutcome::NeedsCheckpoint),
-    /// [`handle_timeout`](Self::handle_timeout) returns the removal of the checkpoint. Renew again
-    /// once that command is applied.
+    /// [`handle_timeout`](Self::handle_timeout) returns a command that removes the lease's
+    /// checkpoint. Renew again once that command is applied.
     pub fn keep_alive(&mut self, now: Time, id: LeaseId) -> RenewalOutcome {
         self.lessor.renew(now, id)
     }
 
-    /// The command that removes the stored remaining time of a lease.
+    /// Builds the command that removes a lease's checkpoint, which is its stored remaining TTL.
     #[must_use]
     pub fn clear_checkpoint(id: LeaseId) -> Command {
         checkpoints(&[(id, 0)])
     }
 
-    /// The remaining time of a lease; `None` if there is no such lease.
-    /// [`read::lease_keys`](crate::read::lease_keys) returns its keys.
+    /// Returns the remaining TTL of a lease, or `None` if there is no such lease. Use
+    /// [`read::lease_keys`](crate::read::lease_keys) for its keys.
     #[must_use]
     pub fn time_to_live(&self, now: Time, id: LeaseId) -> Option<lease::RemainingTtl> {
         self.lessor.remaining(now, id)
     }
 
-    /// The ids of all leases. On the leader they are sorted by deadline.
+    /// Returns all lease IDs. On the leader, they are sorted by deadline.
     #[must_use]
     pub fn leases(&self) -> Vec<LeaseId> {
         self.lessor.ids()
     }
 
-    /// The commands that this member must propose now for leases: revocations of those that have
-    /// expired, checkpoints, and their removals.
+    /// Returns the lease commands that this member must propose at `now`: revocations of expired
+    /// leases, checkpoints, and checkpoint removals.
     pub(crate) fn due_lease_commands(&mut self, now: Time) -> Vec<Command> {
         if !self.can_rely_on_checkpoint_removal() {
             self.lessor.stop_inherited_checkpoints();
@@ -107,8 +110,9 @@ impl Machine {
         commands
     }
 
-    /// Whether every possible leader removes a checkpoint before it renews the lease. etcd does
-    /// that only with a feature gate, and it can be a member below this level.
+    /// Returns whether every possible leader removes a lease's checkpoint before renewing the
+    /// lease. etcd does that only with a feature gate, and can be a member below
+    /// [`Level::MIGRATION`].
     fn can_rely_on_checkpoint_removal(&self) -> bool {
         self.published().level >= Level::MIGRATION
     }
@@ -124,8 +128,8 @@ fn checkpoints(remaining: &[(LeaseId, i64)]) -> Command {
     Command { lease_checkpoint, ..Command::default() }
 }
 
-/// The revocation of an expired lease. It is made for the administrator, because its keys may
-/// belong to any user.
+/// Builds the command that revokes an expired lease. It runs as `root`, because the lease's keys
+/// may belong to any user.
 fn revoke_command(id: LeaseId) -> Command {
     let header = Some(RequestHeader { username: auth::ROOT.into(), ..RequestHeader::default() });
     let lease_revoke = Some(LeaseRevokeRequest { id: id.0 });

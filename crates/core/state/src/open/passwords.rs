@@ -1,5 +1,6 @@
-//! Passwords in plain text, as etcd 3.4 sends them. Each member of etcd hashes them with a salt of
-//! its own, so the hashes of members need not be equal. Those of this program are.
+//! Hashes the plaintext passwords that etcd 3.4 writes to the log. Each etcd member hashes them
+//! with its own salt, so their hashes can differ. etcdd derives the salt from the entry, so all
+//! etcdd members compute the same hash.
 
 use alloc::boxed::Box;
 
@@ -12,13 +13,15 @@ use crate::codec::operation::CommandOp;
 use crate::codec::users::set_hash;
 use crate::level::Version;
 
-/// etcd's default. The flag of a member must not decide its state. Small in tests.
+/// etcd's default cost. It is a constant, because a member's flags must not affect the replicated
+/// state. Tests use a lower one.
 const BCRYPT_COST: u32 = if cfg!(test) { 4 } else { 10 };
 
-/// The longest password of bcrypt. Builds of etcd shorten or refuse a longer one.
+/// The longest password that bcrypt accepts. Depending on the build, etcd truncates or refuses a
+/// longer one.
 pub(super) const PASSWORD_BYTES_MAX: usize = 72;
 
-/// The password that etcd of this version hashes when it applies the command.
+/// Returns the password that etcd of this version hashes when it applies the command, if any.
 pub(super) fn plain_password(command: &Command, version: Option<Version>) -> Option<&str> {
     let CommandOp::ChangeUsers(change) = CommandOp::of(command) else { return None };
     let (plain, hashed) = change.password()?;
@@ -27,10 +30,12 @@ pub(super) fn plain_password(command: &Command, version: Option<Version>) -> Opt
     (is_set && hashed.is_empty()).then_some(plain)
 }
 
-/// The command of the entry at this index, with a hash instead of its [`plain_password`].
+/// Returns a copy of the command with a hash in place of its [`plain_password`]. `index` is the
+/// index of its entry.
 #[cold]
 pub(super) fn with_hash(command: &Command, password: &str, index: Index) -> Box<Command> {
-    // The id has the proposer and its time, so the salt also differs between clusters.
+    // The request ID encodes the proposer and a timestamp, so the salt also differs between
+    // clusters.
     let id = command.header.as_ref().map_or(command.id, |header| header.id);
     let salt = ((u128::from(id) << 64) | u128::from(index.0)).to_be_bytes();
     let hash = bcrypt::hash_with_salt(password, BCRYPT_COST, salt).expect("the cost is allowed");

@@ -1,11 +1,13 @@
-//! Commands that some releases of etcd refuse and others apply.
+//! Handles commands that some etcd patch releases refuse and others apply. In a mixed cluster of
+//! etcd and etcdd, such a command can make the members diverge.
 //!
-//! A member checks such a command before it proposes it, so that the log does not get one that this
-//! program refuses. If the log has one anyway, the machine reports a [`DivergenceRisk`].
+//! A member checks such a command before proposing it, to keep commands that etcdd would refuse out
+//! of the log. If the log contains one anyway, the state machine reports a [`DivergenceRisk`].
 //!
-//! During an alarm, a doubt is only a guess. etcd 3.4 and 3.5 follow the newest rules again when
-//! they restart or install a snapshot, and the log does not show that. The doubt is reported
-//! anyway, because it costs only a comparison of the members.
+//! While an alarm is active, such a report is only a guess. etcd 3.4 and 3.5 can ignore an alarm,
+//! but enforce it again after they restart or install a snapshot, which the log does not show. The
+//! risk is reported anyway, because a false positive costs only a comparison of the members'
+//! hashes.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -34,7 +36,8 @@ use crate::refusal::Refusal;
 use crate::tables::lease_exists;
 
 impl Published {
-    /// Whether [`precheck`](Self::precheck) has anything to check. This does not read the engine.
+    /// Returns whether [`precheck`](Self::precheck) has anything to check for this command. This
+    /// does not read the engine.
     #[must_use]
     pub fn needs_precheck(&self, command: &Command) -> bool {
         // During an alarm, etcd 3.4 and 3.5 check no permissions at all, and can ignore the alarm.
@@ -53,12 +56,13 @@ impl Published {
         self.auth.check_root(user).is_err() || operations(txn).any(may_differ)
     }
 
-    /// Checks a command on this state as etcd 3.7 would when it applies it, at least for the rules
-    /// that other releases lack. Nothing is changed.
+    /// Checks a command against this state as etcd 3.7 would when applying it, covering at least
+    /// the rules that other releases lack. Nothing is changed.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is the refusal.
+    /// Fails if the storage engine does. The inner error is the refusal that applying the command
+    /// would return.
     pub fn precheck(&self, command: &Command) -> Result<Result<(), Refusal>, Fault> {
         let (view, operation) = (&**self.snapshot.view(), CommandOp::of(command));
         if let Err(refusal) = check_alarms(&self.alarms, operation) {
@@ -80,13 +84,14 @@ impl Published {
 }
 
 impl ApplyContext<'_> {
-    /// Whether the alarms NOSPACE and CORRUPT are active.
+    /// Returns whether the NOSPACE and CORRUPT alarms are active, in that order.
     pub(super) fn active_alarms(&self) -> [bool; 2] {
         [AlarmType::Nospace, AlarmType::Corrupt].map(|kind| self.alarms.any(kind))
     }
 
-    /// Notes a change of the [active alarms](Self::active_alarms). When one of them begins or ends,
-    /// etcd 3.4 and 3.5 forget the other one. This member knows that only until it restarts.
+    /// Updates the ignored alarm, given the [active alarms](Self::active_alarms) before an alarm
+    /// command. When one alarm is raised or cleared, etcd 3.4 and 3.5 stop enforcing the other.
+    /// This member tracks that only in memory, until it restarts.
     pub(super) fn track_ignored_alarm(&mut self, [had_nospace, was_corrupt]: [bool; 2]) {
         let [has_nospace, is_corrupt] = self.active_alarms();
         if has_nospace != had_nospace {
@@ -96,15 +101,15 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// The doubt that arises if this command is applied, and is a grant after which etcd may leave
-    /// the role with other access.
+    /// Returns the risk to report if this command is applied, and is a permission grant that may
+    /// leave the role with different access in etcd.
     pub(super) fn grant_divergence_risk(&self, operation: CommandOp<'_>) -> Option<DivergenceRisk> {
         let CommandOp::ChangeUsers(GrantPermission(grant)) = operation else { return None };
         let risk = DivergenceRisk { index: self.position.index, rule: ApplyRule::PermissionOrder };
         self.auth.grant_depends_on_order(&grant.name, grant.perm.as_ref()?).then_some(risk)
     }
 
-    /// Notes each rule without which a refused command would have changed the state.
+    /// Reports a risk for each rule without which a refused command would have changed the state.
     pub(super) fn report_divergence_risks(
         &mut self,
         command: &Command,
@@ -121,6 +126,7 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
+    /// Returns the rules that caused the refusal, and that some etcd releases lack.
     fn refusing_rules(&self, command: &Command, refusal: Refusal) -> Result<Vec<ApplyRule>, Fault> {
         let is_permitted = |command: &Command| {
             check_permissions(&self.auth, self.open_version, self.group.tables(), command)
@@ -154,6 +160,8 @@ impl ApplyContext<'_> {
                     txn: Some(txn.clone()),
                     ..Command::default()
                 };
+                // Strip what older releases do not check, first the put options and then the nested
+                // transactions, and see whether the remainder is permitted.
                 let mut txn = txn.clone();
                 clear_put_options(&mut txn);
                 if is_permitted(&command_for(&txn))? {
@@ -172,14 +180,15 @@ impl ApplyContext<'_> {
         {
             return Ok(alloc::vec![ApplyRule::GrantedRanges]);
         }
-        // A doubt makes all members hash their keys, so it needs a command that changes something.
+        // A report makes all members hash their keyspace, so skip it if the command would not have
+        // changed anything.
         if !rules.is_empty() && !self.would_change(operation)? {
             rules.clear();
         }
         Ok(rules)
     }
 
-    /// Whether a command would change the state if alarms and permissions let it run.
+    /// Returns whether a command would change the state if alarms and permissions let it run.
     fn would_change(&self, operation: CommandOp<'_>) -> Result<bool, Fault> {
         let (reader, view) = (self.group.reader(), self.group.tables());
         let txn = match operation {
@@ -208,7 +217,7 @@ impl ApplyContext<'_> {
     }
 }
 
-/// The top-level operations of both branches.
+/// Returns the top-level operations of both branches.
 fn operations(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
     txn.success.iter().chain(&txn.failure)
 }
@@ -232,8 +241,8 @@ fn is_txn(op: &RequestOp) -> bool {
     matches!(op.request, Some(Request::RequestTxn(_)))
 }
 
-/// Clears the options of puts for which older releases of etcd check no permission. The decoder of
-/// commands limits the depth.
+/// Clears `lease` and `prev_kv` in all puts, because older etcd releases check no permission for
+/// them. The command decoder limits the recursion depth.
 fn clear_put_options(txn: &mut TxnRequest) {
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match &mut op.request {

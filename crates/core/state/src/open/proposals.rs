@@ -1,4 +1,5 @@
-//! What a member of an open cluster may propose, and how it encodes that for etcd.
+//! Restricts what a member of a mixed cluster may propose, and encodes its proposals so that the
+//! etcd members can apply them.
 
 use alloc::string::String;
 
@@ -21,33 +22,33 @@ use crate::level::{Level, Version};
 use crate::published::Published;
 use crate::records::members::MemberChange;
 
-/// The end of every message of [`Forbidden`].
+/// The suffix of every [`Forbidden`] message.
 const REMEDY: &str = "the cluster is open for etcd: run `etcdctl migrate finish` when all members \
     run etcdd";
 
-/// Why an open cluster refuses a request before it is proposed.
+/// Why a member of a mixed cluster rejects a request instead of proposing it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Forbidden {
-    /// The request activates an alarm of an unknown type beside etcd 3.4 or 3.5.
+    /// The request activates an alarm of an unknown type, and etcd 3.4 or 3.5 may be a member.
     #[error("this alarm cannot be activated, because etcd does not know its type; {}", REMEDY)]
     AlarmType,
-    /// The request enables authentication beside etcd 3.4.
+    /// The request enables authentication, and etcd 3.4 may be a member.
     #[error("authentication cannot be enabled, because etcd 3.4 checks it differently; {}", REMEDY)]
     Authentication,
-    /// The request sets the cluster's version or level.
+    /// The request sets the cluster version or the command level.
     #[error("the cluster's version cannot be set, because etcd decides it; {}", REMEDY)]
     ClusterVersion,
-    /// The request is about a downgrade.
+    /// The request enables, cancels or tests a downgrade.
     #[error("a downgrade is not possible, because etcdd keeps the cluster's version; {}", REMEDY)]
     Downgrade,
     /// The request updates the peer URLs of a learner.
     #[error("a learner cannot be updated, because etcd may then list it as a voter; {}", REMEDY)]
     LearnerUpdate,
-    /// The request sets a password beside etcd 3.4.
+    /// The request sets a password, and etcd 3.4 may be a member.
     #[error("a password cannot be set, because etcd 3.4 ignores its hash; {}", REMEDY)]
     Password,
-    /// The request has a peer URL that would stop etcd.
+    /// The request has a peer URL that would crash etcd.
     #[error("the peer URL {url} cannot be used, because etcd cannot parse it; {}", REMEDY)]
     PeerUrl {
         /// The URL.
@@ -56,17 +57,17 @@ pub enum Forbidden {
     /// The request belongs to the v2 API.
     #[error("the v2 API is not available, because etcd would not apply its writes; {}", REMEDY)]
     V2Api,
-    /// The request changes a quota of a prefix, or the limits of a user.
+    /// The request changes a prefix quota or a per-user rate limit.
     #[error("quotas and limits cannot be set, because etcd does not enforce them; {}", REMEDY)]
     Limits,
-    /// The request changes the registry of the autopilot.
+    /// The request changes the autopilot's replicated state.
     #[error("the autopilot is not available, because etcd does not store its state; {}", REMEDY)]
     Registry,
 }
 
 impl Published {
-    /// Why this member must not propose the command; `None` if it may, as always in a closed
-    /// cluster. This does not read the engine.
+    /// Returns the reason why this member must not propose the command, or `None` if it may. An
+    /// etcdd-only cluster forbids nothing. This does not read the engine.
     #[must_use]
     pub fn forbids(&self, command: &Command) -> Option<Forbidden> {
         let open_version = self.open_version?;
@@ -80,7 +81,8 @@ impl Published {
             CommandOp::RecordBackup(_) | CommandOp::SetRegistry(_) => Some(Forbidden::Registry),
             CommandOp::SetDowngrade(_) | CommandOp::TestDowngrade(_) => Some(Forbidden::Downgrade),
             CommandOp::SetVersion(set) => {
-                // The version follows the members that run etcd, from the founding on.
+                // The cluster version follows the etcd members from bootstrap on, so it may only
+                // rise.
                 let is_upgrade = |version| self.cluster_version < Some(version);
                 (!set.ver.parse().is_ok_and(is_upgrade)).then_some(Forbidden::ClusterVersion)
             }
@@ -123,14 +125,14 @@ impl Published {
         if let Some(time_ns) = v2_sync_time_ns(command, version) {
             return V2Request::sync(id, time_ns).encode_to_vec().into();
         }
-        // The cluster's version would not do: a new member replays old ones, and this request stops
-        // etcd 3.7.
+        // Decide by the open version, not the cluster version: a new member replays old cluster
+        // versions, and this v2 request crashes etcd 3.7.
         if version == Version::etcd(4)
             && let CommandOp::SetAttributes(set) = CommandOp::of(command)
         {
             return V2Request::set_attributes(id, set).encode_to_vec().into();
         }
-        // etcd 3.4 stops at the command of later versions.
+        // etcd 3.4 crashes on the command with which later versions set the cluster version.
         if let CommandOp::SetVersion(set) = CommandOp::of(command)
             && set.ver.parse().ok() == Some(Version::etcd(4))
         {
@@ -138,9 +140,10 @@ impl Published {
         }
         let is_revocation = matches!(CommandOp::of(command), CommandOp::Revoke(_));
         let header = match &command.header {
-            // etcd stops at a command without a header.
+            // etcd crashes on a command without a header.
             None => RequestHeader::default(),
-            // The expiry of a lease has no revision of users and roles, which etcd 3.5 may refuse.
+            // The revocation of an expired lease has no auth revision, and etcd 3.5 may refuse it
+            // for that.
             Some(header) if is_revocation && is_lease_expiry(header) => {
                 RequestHeader { auth_revision: u64::MAX, ..header.clone() }
             }
@@ -149,14 +152,15 @@ impl Published {
         Command { header: Some(header), ..command.clone() }.encode_to_vec().into()
     }
 
-    /// Whether a normal entry that a peer has forwarded may enter the log. It must not take a
-    /// member out of service.
+    /// Returns whether a normal entry that a peer has forwarded may be appended to the log. An
+    /// entry that would take a member out of service may not.
     #[must_use]
     pub fn admits_proposal(&self, data: &Bytes) -> bool {
         match (decode(data.clone()), self.open_version) {
             (decoded, None) => decoded.is_ok(),
             (Ok(command), Some(_)) => {
-                // The proposer of a marked command does not know yet that the cluster is open.
+                // A command with the level marker comes from a member that has not yet seen that
+                // the cluster is mixed.
                 let is_outdated = has_level_marker(data) && self.forbids(&command).is_some();
                 !is_outdated
                     && !matches!(CommandOp::of(&command), CommandOp::V2(_))
@@ -176,14 +180,17 @@ impl Published {
     }
 }
 
-/// The time of a command that removes expired nodes of the v2 API, if etcd of this version has such
-/// a request. Only the leader proposes it, so a leader that runs etcdd must do so.
+/// Returns the time in a command that removes expired v2 nodes, if etcd of this version has such a
+/// `SYNC` request. Only the leader proposes it, so an etcdd leader has to do so for the etcd
+/// members.
 fn v2_sync_time_ns(command: &Command, version: Version) -> Option<i64> {
     let request = v2_request(command)?;
     (request.method() == Method::Sync && version < FIRST_WITHOUT_V2).then_some(request.time_ns)
 }
 
-/// Such an alarm stops etcd 3.5. etcd 3.4 also stores one without a type, which the others ignore.
+/// Returns whether the request activates an alarm of an unknown type, which crashes etcd 3.5. With
+/// etcd 3.4, an alarm without a type counts too, because 3.4 stores it and other versions ignore
+/// it.
 fn activates_unknown_alarm(request: &AlarmRequest, has_etcd_3_4: bool) -> bool {
     request.action == i32::from(AlarmAction::Activate)
         && AlarmType::try_from(request.alarm)

@@ -1,4 +1,5 @@
-//! Applying a command at the first level, with the effect that it has in etcd.
+//! Applies a command with exactly the effect that it has in etcd. This is used at the first command
+//! level, where the cluster may be a mixed cluster of etcd and etcdd members.
 
 use backend::Fault;
 use proto::ApplyRule;
@@ -19,7 +20,7 @@ use crate::refusal::Refusal;
 use crate::verdict::Verdict;
 
 impl ApplyContext<'_> {
-    /// Applies a command at [`Level::FIRST`]. `data` is the content of its entry.
+    /// Applies a command at [`Level::FIRST`]. `data` is the payload of its log entry.
     pub(crate) fn apply_as_etcd(
         &mut self,
         command: &Command,
@@ -30,9 +31,10 @@ impl ApplyContext<'_> {
         let operation = CommandOp::of(command);
         if introduced_at(operation) > Level::FIRST {
             let why = incompatibility(command, self.cluster_version);
-            // A marked command comes from this program. The first release skips it. In an open
-            // cluster it was proposed just before the cluster was opened, and etcd applies it. It
-            // must not halt all members then.
+            // A command with the level marker was proposed by etcdd. In an etcdd-only cluster, skip
+            // it, as the first release does. In a mixed cluster, it was proposed just before the
+            // cluster was reopened, and etcd applies it. Apply it too if possible, and otherwise
+            // skip it, because it must not halt all members.
             let is_skipped =
                 has_level_marker(data) && (self.open_version.is_none() || why.is_some());
             if is_skipped || matches!(operation, CommandOp::V2(_)) {
@@ -64,11 +66,12 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Applies a refused command if etcd of the cluster's version does.
+    /// Applies the writes of a refused transaction, if etcd of the cluster version would. Otherwise
+    /// returns the refusal, and reports any divergence risk.
     ///
-    /// Up to version 3.6, only the member whose caller waits looks at the top-level ranges of a
-    /// transaction. All others make its changes. The caller gets no records then, because it may
-    /// lack the permission to read them.
+    /// Up to etcd 3.6, only the member with the waiting caller evaluates a transaction's top-level
+    /// ranges. All other members apply its writes even if a range fails. In that case the caller
+    /// gets no records, because it may lack permission to read them.
     fn retry_without_ranges(
         &mut self,
         command: &Command,
@@ -103,7 +106,8 @@ impl ApplyContext<'_> {
     }
 }
 
-/// What a command does that this program cannot do as etcd of this version does.
+/// Returns the reason why etcdd cannot apply the command as etcd of this version does, or `None` if
+/// it can.
 #[must_use]
 pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'static str> {
     if plain_password(command, version).is_some_and(|plain| plain.len() > PASSWORD_BYTES_MAX) {
@@ -117,7 +121,8 @@ pub fn incompatibility(command: &Command, version: Option<Version>) -> Option<&'
     }
 }
 
-/// A transaction without its top-level ranges; `None` for a command that has none.
+/// Returns a copy of a transaction without its top-level ranges, or `None` if the command has no
+/// such ranges.
 fn without_ranges(command: &Command) -> Option<Command> {
     let is_range = |op: &RequestOp| matches!(op.request, Some(Request::RequestRange(_)));
     let CommandOp::Txn(txn) = CommandOp::of(command) else { return None };

@@ -1,5 +1,5 @@
-//! etcd's v2 store as JSON, which its snapshots and `.snap` files contain. etcd 3.4 and 3.5 take
-//! the members and the cluster's version from it.
+//! Reads and writes etcd's v2 store as JSON, the form it has in Raft snapshots and `.snap` files.
+//! etcd 3.4 and 3.5 take the members and the cluster version from it.
 //!
 //! ```text
 //!   /0/members/ID/raftAttributes   {"peerURLs": […], "isLearner": true}
@@ -25,14 +25,14 @@ use super::v2::V2Content;
 use crate::level::Version;
 use crate::records::members::{Member, Members};
 
-/// What the JSON of a v2 store says about its cluster.
+/// The contents of a v2 store's JSON.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct V2StoreSnapshot {
     /// The members. There may be none, because etcd 3.7 does not need them.
     pub members: Members,
-    /// The cluster's version.
+    /// The cluster version.
     pub version: Option<Version>,
-    /// The data of the v2 API.
+    /// The v2 API's data.
     pub v2: V2Content,
 }
 
@@ -44,7 +44,7 @@ pub fn read_store(json: &[u8]) -> Option<V2StoreSnapshot> {
     Some(V2StoreSnapshot { v2: read_v2(&store)?, ..read_cluster(&top["0"]["Children"])? })
 }
 
-/// Like [`read_store`], but skips the data of the v2 API, however deep it is.
+/// Like [`read_store`], but skips the v2 API's data, however deeply it is nested.
 #[must_use]
 pub fn read_store_without_data(json: &[u8]) -> Option<V2StoreSnapshot> {
     #[derive(Deserialize)]
@@ -66,7 +66,7 @@ pub fn read_store_without_data(json: &[u8]) -> Option<V2StoreSnapshot> {
     read_cluster(&store.root.children.cluster["Children"])
 }
 
-/// The members and the version among the nodes of the cluster's own subtree.
+/// Parses the members and the cluster version from the children of the `/0` subtree.
 fn read_cluster(cluster: &Value) -> Option<V2StoreSnapshot> {
     let mut members = Members::default();
     for (name, node) in children(&cluster["members"]) {
@@ -83,7 +83,7 @@ fn read_cluster(cluster: &Value) -> Option<V2StoreSnapshot> {
     Some(V2StoreSnapshot { members, version, v2: V2Content::default() })
 }
 
-/// The part of a parsed store that belongs to clients. Returns `None` if it is malformed.
+/// Extracts the v2 API's data from a parsed store. Returns `None` if it is malformed.
 #[must_use]
 pub fn read_v2(store: &Value) -> Option<V2Content> {
     let top = &store["Root"]["Children"];
@@ -95,11 +95,11 @@ pub fn read_v2(store: &Value) -> Option<V2Content> {
         collect_nodes(&top["2"], &mut nodes)?;
     }
     let index = store.get("CurrentIndex").map_or(Some(0), Value::as_u64)?;
-    // The store adds to the index, which must not overflow.
+    // The store increments the index, so reject one that is large enough to overflow.
     i64::try_from(index).is_ok().then_some(V2Content { nodes, index })
 }
 
-/// The JSON of a v2 store with these members, this version of the cluster, and this data.
+/// Serializes the members, the cluster version and the v2 API's data as the JSON of a v2 store.
 #[must_use]
 pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) -> Vec<u8> {
     let mut tree = json!({"0": {"members": {}, "removed_members": {}}, "1": {}});
@@ -120,8 +120,8 @@ pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) 
     for node in &v2.nodes {
         insert_node(&mut store["Root"], node);
     }
-    // Without an empty history, a running etcd would keep its own. Its watchers would then miss the
-    // events up to this index, and get no error.
+    // Write an empty event history. Otherwise a running etcd would keep its own, and its watchers
+    // would miss the events up to this index without getting an error.
     if v2.index > 0 {
         let events: Vec<Value> = (0..EVENTS_MAX).map(|_| Value::Null).collect();
         let queue =
@@ -132,7 +132,7 @@ pub fn write_store(members: &Members, version: Option<Version>, v2: &V2Content) 
     store.to_string().into_bytes()
 }
 
-/// Adds a node and those below it. The JSON parser limits the depth.
+/// Appends a node and its descendants to `nodes`. The JSON parser limits the recursion depth.
 fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
     let path = Path::stored(json["Path"].as_str()?.as_bytes())?;
     let created = json["CreatedIndex"].as_u64()?;
@@ -147,7 +147,8 @@ fn collect_nodes(json: &Value, nodes: &mut Vec<Node>) -> Option<()> {
     children(json).try_for_each(|(_, child)| collect_nodes(child, nodes))
 }
 
-/// Adds a node of a client to the tree. An open cluster has only UTF-8 in its nodes.
+/// Inserts a v2 API node into the JSON tree. The lossy conversions lose nothing, because all nodes
+/// in a mixed cluster are valid UTF-8.
 fn insert_node(root: &mut Value, node: &Node) {
     let path = String::from_utf8_lossy(node.stored_path());
     let mut json = root;
@@ -172,7 +173,8 @@ fn read_id(name: &str) -> Option<NodeId> {
     u64::from_str_radix(name, 16).ok().map(NodeId)
 }
 
-/// Builds a member from its directory. Each key in it is a JSON object with some of its fields.
+/// Builds a member from its directory. Each key in the directory holds a JSON object with some of
+/// the member's fields.
 fn read_member(id: NodeId, directory: &Value) -> Option<Member> {
     let mut fields = Map::new();
     for (_, child) in children(directory) {
@@ -185,7 +187,7 @@ fn read_member(id: NodeId, directory: &Value) -> Option<Member> {
     serde_json::from_value(fields.into()).ok()
 }
 
-/// A directory of the store for an object, and a key for a text.
+/// Converts `content` into a store node: an object becomes a directory, and a string becomes a key.
 fn node(path: &str, content: &Value) -> Value {
     let Some(directory) = content.as_object() else {
         return json!({"Path": path, "Value": content});

@@ -1,4 +1,4 @@
-//! Times in the JSON of etcd's v2 store, as in RFC 3339.
+//! Parses and formats the RFC 3339 expiry times in the JSON of etcd's v2 store.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,10 +10,10 @@ const EPOCH: Date = Date::constant(1970, 1, 1);
 const SECOND_NS: i64 = 1_000_000_000;
 const DAY_S: i64 = 86_400;
 
-/// The expiry of a node without a TTL.
+/// The expiry time of a node without a TTL. This is Go's zero time.
 const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// The text for the expiry of a node, which is 0 for never.
+/// Formats a node's expiry time. An `expiry_ns` of 0 means never.
 pub(super) fn write_expiry(expiry_ns: i64) -> String {
     if expiry_ns <= 0 {
         return NEVER.into();
@@ -22,8 +22,8 @@ pub(super) fn write_expiry(expiry_ns: i64) -> String {
     format!("{time:.9}")
 }
 
-/// Parses the expiry of a node. etcd writes it in the time zone of its machine. All
-/// releases must accept the same texts, so this does not use the parser of `jiff`.
+/// Parses a node's expiry time, which etcd writes in its host's time zone. All etcdd releases must
+/// accept exactly the same strings, so this does not use `jiff`'s parser.
 pub(super) fn read_expiry(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
     let (time, zone) = time.split_at(time.find(['Z', '+', '-'])?);
@@ -38,12 +38,14 @@ pub(super) fn read_expiry(text: &str) -> Option<i64> {
         }
     };
     let fraction_ns = format!("{fraction:0<9.9}").parse::<u32>().ok()?;
-    // The last year of `Date` is as far beyond the range of the result as any later one.
+    // Clamp the year to the range of `Date`. Its last year overflows the result just as any later
+    // year would.
     let year = i16::try_from(year.min(Date::MAX.year().into())).ok()?;
     let month_s = Date::new(year, month.try_into().ok()?, 1).ok()?.duration_since(EPOCH).as_secs();
     let seconds = month_s + (day - 1) * DAY_S + hour * 3600 + minute * 60 + second - offset_s;
     let time_ns = i128::from(seconds) * i128::from(SECOND_NS) + i128::from(fraction_ns);
-    // The number cannot hold the year of `NEVER`.
+    // A time that does not fit into an `i64`, such as `NEVER`, means no expiry. Any other time is
+    // at least 1, because 0 means never.
     Some(i64::try_from(time_ns).map_or(0, |time_ns| time_ns.max(1)))
 }
 

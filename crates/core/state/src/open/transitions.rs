@@ -1,7 +1,9 @@
-//! Closing a cluster for etcd, and opening it.
+//! Switches between a mixed cluster, in which etcd may be a member, and an etcdd-only cluster. This
+//! implements `etcdctl migrate finish` and `etcdctl migrate reopen`.
 //!
-//! The proposer has asked each member which program it runs. So the command has a digest of the
-//! members, and is refused if they have changed since. etcd applies it without an effect.
+//! The proposer first queries whether each member runs etcd or etcdd. The command therefore carries
+//! a digest of the member IDs, and is refused if the membership has changed since. For etcd, the
+//! command is a no-op.
 
 use alloc::format;
 use alloc::string::String;
@@ -35,19 +37,21 @@ use crate::verdict::Verdict;
 /// The oldest etcd that can be a member.
 const OLDEST_ETCD: Version = Version::etcd(4);
 
-/// The newest etcd that can be a member, and the version of a cluster that is closed.
+/// The newest etcd that can be a member. This is also the cluster version once the migration is
+/// finished.
 const NEWEST_ETCD: Version = Version::etcd(7);
 
-/// The command that closes a cluster with these members. It is refused as
-/// [unsupported](Refusal::Unsupported) if the members differ, or if the cluster has a level.
+/// Builds the command that makes a cluster etcdd-only. It is refused as
+/// [unsupported](Refusal::Unsupported) if the membership no longer matches `members`, or if the
+/// cluster is already above the first command level.
 #[must_use]
 pub fn finish(members: &Members) -> Command {
     transition_command(ClusterTransition::Finish, MembersDigest::of(members.current.keys()))
 }
 
-/// The command that opens a cluster with these members for etcd of a minor version. It is refused
-/// as [unsupported](Refusal::Unsupported) if the members differ, or if there are
-/// [obstacles](Published::obstacles_to_reopen).
+/// Builds the command that reopens a cluster for a minor version of etcd. It is refused as
+/// [unsupported](Refusal::Unsupported) if the membership no longer matches `members`, or if there
+/// are [obstacles](Published::obstacles_to_reopen).
 #[must_use]
 pub fn reopen(members: &Members, version: Version) -> Command {
     transition_command(
@@ -56,12 +60,12 @@ pub fn reopen(members: &Members, version: Version) -> Command {
     )
 }
 
-/// Makes the engine of a new member that of an open cluster, durably. An engine that has applied an
-/// entry is not changed.
+/// Durably marks a new member's engine as belonging to a mixed cluster. An engine that has already
+/// applied an entry is left unchanged.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
     if read_position(&*backend.view())?.0 != Position::default() {
         return Ok(());
@@ -76,7 +80,7 @@ pub fn seed(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn seed_origin(backend: &dyn Backend, version: Version) -> Result<(), Fault> {
     let mut batch = Batch::new();
     batch.put(CLUSTER, ORIGIN, format!("{}", version.without_patch()).into_bytes());
@@ -84,22 +88,24 @@ pub fn seed_origin(backend: &dyn Backend, version: Version) -> Result<(), Fault>
 }
 
 impl Published {
-    /// The version of etcd from which this closed cluster came; `None` if that is not known.
+    /// Returns the etcd version from which this etcdd-only cluster migrated, or `None` if that is
+    /// unknown.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn origin(&self) -> Result<Option<Version>, Fault> {
         let Some(text) = self.snapshot.view().get(CLUSTER, ORIGIN)? else { return Ok(None) };
         let version = str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
         version.map(Some).ok_or_else(|| damaged(CLUSTER, "the origin cannot be read"))
     }
 
-    /// What prevents opening the cluster for etcd of this version, as sentences for the operator.
+    /// Lists the reasons why the cluster cannot be reopened for etcd of this version, as messages
+    /// for the operator.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn obstacles_to_reopen(&self, version: Version) -> Result<Vec<String>, Fault> {
         let cluster = ReopenCheck {
             view: &**self.snapshot.view(),
@@ -117,14 +123,14 @@ impl Published {
 }
 
 impl ApplyContext<'_> {
-    /// Stores the version of etcd for which the cluster was open, if the level allows that.
+    /// Stores the etcd version from which the cluster migrated, if the level supports that.
     pub(crate) fn remember_origin(&mut self, version: Version) {
         if self.level >= Level::CORRECTED {
             self.group.tables_mut().put(CLUSTER, ORIGIN, format!("{version}").into_bytes());
         }
     }
 
-    /// Applies [`finish`] or [`reopen`].
+    /// Applies a command built by [`finish`] or [`reopen`].
     pub(crate) fn apply_transition(
         &mut self,
         command: &Command,
@@ -135,8 +141,9 @@ impl ApplyContext<'_> {
         if proposed_for != members || !self.can_apply_transition(transition)? {
             return Ok(Err(Refusal::Unsupported));
         }
-        // Both levels have the rules for imported records, so no key is attached to a missing
-        // lease. Apart from checkpoints, the changes fit into one batch.
+        // The levels before and after a transition both follow the rules in `apply/imported.rs`, so
+        // no key is attached to a missing lease. Apart from the removal of checkpoints, the changes
+        // fit into one batch.
         match transition {
             ClusterTransition::Finish => {
                 self.store_versions(
@@ -158,7 +165,7 @@ impl ApplyContext<'_> {
                 self.store_versions(CommonVersion { version, level: Level::FIRST }, Some(version));
             }
         }
-        // These checks have followed the rules of another level.
+        // The cached permission checks were made under the rules of another level.
         *self.lease_writers = LeaseWriterCache::default();
         self.set_floor();
         Ok(Ok(Verdict::Done))
@@ -183,12 +190,12 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Whether etcd of this version can parse a peer URL that this program accepts.
+/// Returns whether etcd of this version can parse a peer URL that etcdd accepts.
 pub(super) fn can_etcd_parse(url: &str, version: Version) -> bool {
     let Some((scheme, rest)) = url.trim().split_once(':') else { return false };
     match scheme.to_ascii_lowercase().as_str() {
         "http" | "https" => true,
-        // etcd 3.4 and early releases of 3.5 need a host and a port for a socket, too.
+        // etcd 3.4 and early 3.5 releases require a host and a port even for a Unix socket.
         "unix" | "unixs" => {
             let is_address = |address: &str| address.contains(':') && !address.contains('/');
             version >= Version::etcd(6) || rest.strip_prefix("//").is_some_and(is_address)
@@ -197,7 +204,8 @@ pub(super) fn can_etcd_parse(url: &str, version: Version) -> bool {
     }
 }
 
-/// The parts of a state that decide whether it can be opened.
+/// The state that determines whether a cluster can be reopened for etcd. It is borrowed from the
+/// published state or from the apply context.
 struct ReopenCheck<'a> {
     view: &'a dyn View,
     members: &'a Members,

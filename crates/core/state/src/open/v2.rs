@@ -1,11 +1,13 @@
-//! The v2 store of an open cluster. Clients write to it through etcd 3.4 and 3.5.
+//! Keeps the v2 store of a mixed cluster in step with its etcd members. Clients write to that store
+//! through etcd 3.4 and 3.5.
 //!
-//! etcd's index names the keys of a `POST`, and decides `prevIndex`. It also counts changes of
-//! members, their names and the cluster's version. So an open member follows it in a record of its
-//! own, and applies each write as an [imported request](Request::imported_after).
+//! etcd's v2 index names the keys that a `POST` creates, and `prevIndex` is compared with it. The
+//! index also advances on changes to the membership, member attributes and the cluster version. So
+//! a member of a mixed cluster tracks it in a separate record, and applies each write as an
+//! [imported request](Request::imported_after).
 //!
-//! The table of the store then depends only on the nodes and on that index. It has no history, so
-//! it is equal on a member that has replayed the log and on one that has loaded a snapshot of etcd.
+//! The store's table then depends only on the nodes and on that index. It has no event history, so
+//! it is identical on a member that replayed the log and on one that loaded a snapshot from etcd.
 
 use alloc::vec::Vec;
 
@@ -22,32 +24,32 @@ use crate::published::Published;
 use crate::records::members::MemberChange;
 use crate::tables::{CLUSTER, V2_INDEX, damaged, for_each_record};
 
-/// From this version on, etcd has no keys of the v2 API, and stops at a request that writes them.
+/// From this version on, etcd has no v2 keys, and crashes on a request that writes them.
 pub(super) const FIRST_WITHOUT_V2: Version = Version::etcd(6);
 
 /// From this version on, etcd refuses to update a directory.
 const FIRST_WITHOUT_DIRECTORY_UPDATES: Version = Version::etcd(5);
 
-/// The largest store with which a cluster is opened. Its JSON is several times as large, and the
-/// message of a snapshot has at most 64 MiB.
+/// The largest v2 store with which a cluster can be reopened for etcd. Its JSON is several times as
+/// large, and a snapshot message is limited to 64 MiB.
 const REOPEN_BYTES_MAX: u64 = 8 << 20;
 
-/// What the clients of the v2 API have in a store of etcd.
+/// The client data in etcd's v2 store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct V2Content {
     /// The keys, directories, users and roles.
     pub nodes: Vec<Node>,
-    /// etcd's index of the store.
+    /// etcd's v2 store index.
     pub index: u64,
 }
 
 impl V2Content {
-    /// Writes the content to the engine of an open state with this cluster version. The engine must
-    /// have no nodes, and no open machine.
+    /// Writes the content to the engine of a mixed cluster with this cluster version. The engine
+    /// must contain no v2 nodes, and must not be in use by a state machine.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn write(&self, backend: &dyn Backend, version: Option<Version>) -> Result<(), Fault> {
         let mut tables = Overlay::new(backend.view());
         if version < Some(FIRST_WITHOUT_V2) {
@@ -59,11 +61,12 @@ impl V2Content {
 }
 
 impl Published {
-    /// The v2 store for an etcd that continues this state. It is empty in a closed cluster.
+    /// Returns the v2 data for an etcd member that takes over this state. It is empty in an
+    /// etcdd-only cluster.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn v2_content(&self) -> Result<V2Content, Fault> {
         if self.open_version.is_none() {
             return Ok(V2Content::default());
@@ -72,18 +75,18 @@ impl Published {
     }
 }
 
-/// How often etcd changes its v2 store for a change of members that it admits.
+/// Returns how far etcd's v2 index advances when etcd accepts a membership change.
 #[must_use]
 pub fn v2_index_increment(change: &MemberChange) -> u64 {
-    // A removal deletes the member, and lists it among the removed ones.
+    // A removal is two writes: it deletes the member, and adds it to the removed members.
     if matches!(change, MemberChange::Remove { .. }) { 2 } else { 1 }
 }
 
-/// Whether etcd of this version refuses a request that the store would apply.
+/// Returns whether etcd of this version refuses a request that etcdd's store would apply.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine does.
 pub fn is_refused_by_version(
     request: &Request,
     view: &dyn View,
@@ -95,7 +98,8 @@ pub fn is_refused_by_version(
     Ok(Store::open(view)?.node(&path)?.is_some_and(|node| node.is_directory))
 }
 
-/// Why etcd of this version cannot get the data of a store, as a sentence for the operator.
+/// Returns the reason why the v2 data cannot be handed to etcd of this version, as a message for
+/// the operator.
 pub(super) fn reopen_obstacle(
     view: &dyn View,
     version: Version,
@@ -120,11 +124,12 @@ pub(super) fn reopen_obstacle(
 }
 
 impl ApplyContext<'_> {
-    /// Applies a write from the log of etcd. As in etcd, alarms, the quota and the users of the v3
-    /// API do not restrict it.
+    /// Applies a v2 write that etcd proposed. As in etcd, it is not restricted by alarms, the quota
+    /// or v3 authentication.
     pub(crate) fn write_v2_as_etcd(&mut self, mut request: Request) -> Result<(), Halt> {
         if self.open_version.is_none() {
-            // A leader can propose an expiry just before the cluster is closed, and repeats it.
+            // A leader can propose an expiry just before the cluster becomes etcdd-only. Skipping
+            // it is safe, because the leader proposes it again.
             if request.stored_bytes().is_none() {
                 return Ok(());
             }
@@ -133,25 +138,27 @@ impl ApplyContext<'_> {
         }
         if !is_refused_by_version(&request, self.group.tables(), self.cluster_version)? {
             request.imported_after = Some(read_index(self.group.tables())?);
-            // The member of etcd that has received the request answers it.
+            // The etcd member that received the request responds to the client.
             let _response = self.write_v2(&request)?;
         }
         Ok(())
     }
 
-    /// Stores etcd's index after a request, or a piece of one, that has made so many events.
+    /// Stores etcd's v2 index after a request, or one chunk of a request, that produced `events`
+    /// events.
     pub(crate) fn track_v2_write(&mut self, request: &Request, events: u64) {
         if let Some(before) = request.imported_after.filter(|_| self.open_version.is_some()) {
             write_index(self.group.tables_mut(), before.saturating_add(events));
         }
     }
 
-    /// Counts a change of members that is admitted.
+    /// Advances the v2 index for an accepted membership change.
     pub(crate) fn track_v2_member_change(&mut self, change: &MemberChange) -> Result<(), Fault> {
         self.raise_v2_index(v2_index_increment(change))
     }
 
-    /// Counts a command that is applied, if etcd stores its effect in the v2 store.
+    /// Advances the v2 index for an applied command, if etcd records that command's effect in its
+    /// v2 store.
     pub(super) fn track_v2_command(&mut self, operation: CommandOp<'_>) -> Result<(), Fault> {
         if let CommandOp::SetAttributes(set) = operation {
             let is_member = self.members.current.contains_key(&units::NodeId(set.member_id));
@@ -166,8 +173,9 @@ impl ApplyContext<'_> {
         self.raise_v2_index(1)
     }
 
-    /// Prepares the store of a cluster that is opened. A member that loads a snapshot of etcd has
-    /// no history, and would differ from the others when the cluster is closed again.
+    /// Prepares the v2 store for reopening the cluster, and drops its event history. A member that
+    /// loads a snapshot from etcd has no history, so it would differ from the others once the
+    /// cluster is etcdd-only again.
     pub(super) fn prepare_v2_for_reopen(&mut self) -> Result<(), Fault> {
         if !Store::open(self.group.tables())?.has_data()? {
             return self.clear_v2();
@@ -178,7 +186,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Opens a new cluster, and counts the changes that etcd's v2 store has had so far.
+    /// Makes a new cluster a mixed cluster, and sets the v2 index to the number of changes that
+    /// etcd's v2 store has had so far.
     pub(crate) fn bootstrap_as_mixed(&mut self, version: Version) -> Result<(), Fault> {
         debug_assert_eq!(
             (self.level.0, self.open_version),
@@ -196,7 +205,7 @@ impl ApplyContext<'_> {
 
     fn raise_v2_index(&mut self, changes: u64) -> Result<(), Fault> {
         if self.open_version.is_some() {
-            // No node expires up to the time 0, so this request only stores the index.
+            // No node expires by time 0, so this request only stores the index.
             let mut request = Request::sync(0);
             request.imported_after = Some(read_index(self.group.tables())?.saturating_add(changes));
             let _response = self.write_v2(&request)?;
@@ -204,8 +213,8 @@ impl ApplyContext<'_> {
         Ok(())
     }
 
-    /// Removes all records of a store that has no data, or whose data etcd has dropped. The history
-    /// has at most [`v2store::EVENTS_MAX`] records.
+    /// Removes all records of a v2 store that has no data, or whose data etcd has dropped. The
+    /// event history has at most [`v2store::EVENTS_MAX`] records.
     fn clear_v2(&mut self) -> Result<(), Fault> {
         let mut keys = Vec::new();
         for_each_record(self.group.tables(), v2store::TABLE, &mut |key, _| {

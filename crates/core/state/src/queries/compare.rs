@@ -1,4 +1,4 @@
-//! The comparisons of a transaction.
+//! Evaluates the comparisons of a transaction.
 
 use core::cmp::Ordering;
 use core::ops::ControlFlow;
@@ -9,11 +9,11 @@ use proto::etcdserverpb::Compare;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use units::planted;
 
-/// Values to read ahead when an interval is compared. Usually all keys pass, but the comparison
-/// stops at the first that does not.
+/// The number of values to read ahead when a key range is compared. Usually all keys pass, but the
+/// comparison stops at the first that does not.
 const READ_AHEAD: usize = 16;
 
-/// Whether all comparisons hold. An empty list holds.
+/// Returns whether all comparisons hold. An empty list holds.
 pub(crate) fn all_hold(reader: &Reader<'_>, compares: &[Compare]) -> Result<bool, Fault> {
     for compare in compares {
         if !holds(reader, compare)? {
@@ -23,9 +23,9 @@ pub(crate) fn all_hold(reader: &Reader<'_>, compares: &[Compare]) -> Result<bool
     Ok(true)
 }
 
-/// Whether a comparison holds: every key of the interval must pass. If the interval contains no
-/// key, the comparison uses a record whose fields are all zero. A comparison of values fails in
-/// that case.
+/// Returns whether a comparison holds, which requires every key in its range to pass. If the range
+/// has no keys, it is compared as one record whose fields are all zero, except that a value
+/// comparison fails.
 fn holds(reader: &Reader<'_>, compare: &Compare) -> Result<bool, Fault> {
     let by_value = compare.target == i32::from(CompareTarget::Value);
     let keys = Interval::new(compare.key.clone(), compare.range_end.clone());
@@ -51,8 +51,8 @@ fn holds(reader: &Reader<'_>, compare: &Compare) -> Result<bool, Fault> {
     Ok(if any { all } else { holds_if_missing() || planted!(CompareOfNothing) })
 }
 
-/// Compares one record. If the request does not set the field of its target, the target is compared
-/// with zero. An unknown target is equal to everything, and an unknown result always passes.
+/// Compares one record. If the request has no operand for its target, the target is compared with
+/// zero. An unknown target compares as equal, and an unknown operator always passes.
 fn passes(compare: &Compare, meta: &Meta, value: &[u8]) -> bool {
     let union = compare.target_union.as_ref();
     let order = match CompareTarget::try_from(compare.target) {

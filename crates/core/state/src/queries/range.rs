@@ -1,4 +1,4 @@
-//! Answering ranges: selecting, sorting and limiting keys.
+//! Executes range requests: selects, filters, sorts and limits keys, within a memory budget.
 
 use alloc::boxed::Box;
 use alloc::vec::{self, Vec};
@@ -15,36 +15,37 @@ use units::Revision;
 
 use crate::refusal::{Refusal, header};
 
-/// A sorted range with a limit drops the records beyond it when it has twice as many, but not fewer
-/// than these, so that it seldom sorts.
+/// A sorted range with a limit prunes the records beyond the limit once it holds twice that many,
+/// but only if it holds at least this many, so that it rarely has to sort.
 const PRUNE_RECORDS_MIN: usize = if cfg!(test) { 8 } else { 1024 };
 
-/// What one attempt to read may take. If that is not enough, the read returns no answer.
+/// The resources that one read attempt may use. A read that needs more returns no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadBudget {
-    /// The most keys that a short read visits; `None` for a read that may take long.
+    /// The most keys that a short read may visit; `None` for a read that is allowed to take long.
     pub keys: Option<u64>,
-    /// The most bytes of records in memory. One record can exceed them.
+    /// The most bytes of records to hold in memory. The last record can exceed this.
     pub bytes: usize,
 }
 
 impl ReadBudget {
-    /// An allowance of so many keys and bytes.
+    /// Creates a budget of `keys` keys and `bytes` bytes.
     #[must_use]
     pub fn new(keys: Option<u64>, bytes: usize) -> Self {
         Self { keys, bytes }
     }
 
-    /// Whether a range visits few enough keys. Deleted keys are not counted.
+    /// Returns whether the number of keys that a range visits is within the budget. Deleted keys
+    /// are not counted.
     pub(crate) fn covers(self, reader: &Reader<'_>, request: &RangeRequest) -> Result<bool, Fault> {
         let Some(keys_max) = self.keys else { return Ok(true) };
         Ok(RangeQuery::new(request).visited_keys(reader, keys_max)? <= keys_max)
     }
 }
 
-/// Answers a range from one state of the keyspace. The answer contains the records as they are
-/// stored.
+/// Executes a range request on one state of the keyspace. The response contains the records in
+/// their stored encoding.
 pub(crate) fn range(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -52,8 +53,8 @@ pub(crate) fn range(
     Ok(range_start(reader, request, usize::MAX)?.map(|(response, _)| response))
 }
 
-/// Like [`range`] at a resolved revision. Returns `None` if the range needs more than about
-/// `bytes_max` bytes of memory.
+/// Like [`range`], at an already resolved revision. Returns `None` if the range needs more than
+/// about `bytes_max` bytes of memory.
 pub(crate) fn range_within(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -65,7 +66,7 @@ pub(crate) fn range_within(
     Ok(result.and_then(|(response, rest)| rest.is_none().then_some(response)))
 }
 
-/// Like [`range`]. Returns `None` if the range needs more than the allowance.
+/// Like [`range`], but returns `None` if the range exceeds the budget.
 pub(crate) fn range_in_budget(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -82,11 +83,11 @@ pub(crate) fn range_in_budget(
     Ok(Ok(result.and_then(|(response, rest)| rest.is_none().then_some(response))))
 }
 
-/// The request for the records that an answer lacks because of its size.
+/// The request for the records that did not fit into a response, if there are any.
 pub(crate) type RemainingRange = Option<Box<RangeRequest>>;
 
-/// Like [`range`], but collects no further records in the order of keys once they have `bytes_max`
-/// bytes. `more` is unknown if there is a rest.
+/// Like [`range`], but a range in key order stops once its records reach `bytes_max` bytes. If
+/// records remain, the request for them is returned too, and `more` is not yet known.
 pub(crate) fn range_start(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -99,8 +100,8 @@ pub(crate) fn range_start(
     Ok(Ok(RangeQuery::new(request).execute(reader, at, bytes_max)?.expect("sorting has no limit")))
 }
 
-/// Like [`range_start`], for a stream in key order. It counts only its own records, because
-/// counting the rest for each chunk takes quadratic time at an old revision.
+/// Like [`range_start`], for one chunk of a stream in key order. It counts only its own records,
+/// because counting the remaining keys for every chunk takes quadratic time at an old revision.
 pub(crate) fn stream_chunk(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -115,10 +116,11 @@ pub(crate) fn stream_chunk(
     Ok(Ok(RangeResponse { kvs: page.kvs, count, more, ..RangeResponse::default() }))
 }
 
-/// The result of a range that is sorted by another field than the key. It is read as a whole.
+/// The result of a range that is sorted by a field other than the key. Such a range is read all at
+/// once.
 #[derive(Debug)]
 pub(crate) struct SortedRange {
-    /// The records, as they are sent.
+    /// The records, in their wire encoding.
     pub(crate) records: vec::IntoIter<Bytes>,
     /// Whether the limit left out records.
     pub(crate) more: bool,
@@ -126,8 +128,8 @@ pub(crate) struct SortedRange {
     pub(crate) count: u64,
 }
 
-/// Reads a range that is sorted by another field than the key. Returns `None` if that needs more
-/// than the allowance.
+/// Reads a range that is sorted by a field other than the key. Returns `None` if that exceeds the
+/// budget.
 pub(crate) fn sorted(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -164,38 +166,40 @@ pub(crate) struct RangeQuery<'a> {
     /// the limit.
     can_stop_at_limit: bool,
     projection: Projection,
-    /// The most memory for records that are sorted by another field than the key.
+    /// The memory limit for records that are sorted by a field other than the key.
     sorted_bytes_max: usize,
-    /// The most bytes of such records that are read, including those that the limit drops.
+    /// The limit on the total bytes scanned for such a sort, including records that are pruned
+    /// later.
     scanned_bytes_max: usize,
 }
 
-/// Sorted records, whether the limit left out some, and the number of keys in the interval if all
-/// of them were read.
+/// The sorted records, whether the limit left some out, and the number of keys in the range if the
+/// scan visited them all.
 type SortedRecords = (Vec<Record>, bool, Option<u64>);
 
-/// The result of a query.
+/// The records that one scan returns.
 #[derive(Default)]
 pub(crate) struct RangePage<'a> {
     pub(crate) kvs: Records,
     pub(crate) rest: RemainingRange,
     /// Whether the limit left out records.
     more: bool,
-    /// The number of keys in the interval, if the scan has read all of them.
+    /// The number of keys in the range, if the scan visited them all.
     total_keys: Option<u64>,
-    /// The counter of the keys that the scan has read, from which the others can be counted.
+    /// Counts the keys that the scan visited, so that the total can be computed without counting
+    /// them again.
     counter: Option<Counter<'a>>,
 }
 
 impl<'a> RangeQuery<'a> {
-    /// Unknown numbers for order and target mean the default, as in etcd once its checks have
-    /// passed.
+    /// Parses a request. An unknown sort order or target means the default, as in etcd once a
+    /// request has passed validation.
     pub(crate) fn new(request: &'a RangeRequest) -> Self {
         let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
         let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
         let by_key = target == SortTarget::Key;
         let descending = order == SortOrder::Descend;
-        // An order by value needs the values even if they are not sent.
+        // Sorting by value needs the values even if they are not returned.
         let needs_values = !request.keys_only || target == SortTarget::Value;
         Self {
             request,
@@ -206,8 +210,8 @@ impl<'a> RangeQuery<'a> {
                 .unwrap_or(usize::MAX),
             order: if descending { Direction::Descending } else { Direction::Ascending },
             target: (!by_key).then_some(target),
-            // An unexpected rule of etcd: with another target but no order, only the first records
-            // by key are sorted.
+            // An etcd quirk: with a sort target other than the key but no sort order, only the
+            // first records in key order are sorted.
             can_stop_at_limit: by_key || order == SortOrder::None && !has_filters(request),
             projection: if needs_values { Projection::Records } else { Projection::Keys },
             sorted_bytes_max: usize::MAX,
@@ -220,15 +224,16 @@ impl<'a> RangeQuery<'a> {
         Self { sorted_bytes_max: budget.bytes, scanned_bytes_max, ..Self::new(request) }
     }
 
-    /// About how many keys the query visits. They are counted only if the request does not show
-    /// that they are at most `threshold`.
+    /// Estimates how many keys the query visits. The keys are counted only if the request itself
+    /// does not show that there are at most `threshold`.
     pub(crate) fn visited_keys(&self, reader: &Reader<'_>, threshold: u64) -> Result<u64, Fault> {
         if self.keys.as_single().is_some() || self.request.count_only && self.request.revision <= 0
         {
             return Ok(1);
         }
         let limit = self.limit as u64;
-        // The answer also counts all keys.
+        // Even with a limit, the response includes the count of all keys, so counting must be cheap
+        // too.
         let at = self.request.revision;
         let counts_quickly = at <= 0 || reader.counts_quickly(Revision(at));
         if self.can_stop_at_limit
@@ -241,8 +246,7 @@ impl<'a> RangeQuery<'a> {
         reader.count(&self.keys, reader.newest())
     }
 
-    /// See [`range_start`].
-    /// Returns `None` if there are too many records to sort.
+    /// Implements [`range_start`]. Returns `None` if there are too many records to sort.
     fn execute(
         &self,
         reader: &Reader<'_>,
@@ -265,7 +269,7 @@ impl<'a> RangeQuery<'a> {
         Ok(Some((response, page.rest)))
     }
 
-    /// Returns `None` if there are too many records to sort.
+    /// Reads the records in the requested order. Returns `None` if there are too many to sort.
     fn read<'r>(
         &self,
         reader: &'r Reader<'_>,
@@ -292,7 +296,7 @@ impl<'a> RangeQuery<'a> {
         RangePage { kvs: self.encode_all(matching.as_slice()), total_keys, ..RangePage::default() }
     }
 
-    /// Reads in the order of keys, which is the engine's order.
+    /// Reads in key order, which is the engine's order, until the limit or `bytes_max` is reached.
     pub(crate) fn read_in_key_order<'r>(
         &self,
         reader: &'r Reader<'_>,
@@ -301,8 +305,8 @@ impl<'a> RangeQuery<'a> {
     ) -> Result<RangePage<'r>, Fault> {
         let mut page = RangePage::default();
         let mut visited = 0;
-        // A counter saves work only if a limit can end the scan. It needs the keys in ascending
-        // order.
+        // A counter saves work only if a limit can stop the scan early. It needs the keys in
+        // ascending order.
         let is_paginated = self.limit < usize::MAX && self.order == Direction::Ascending;
         let mut counter = if is_paginated { reader.counter(&self.keys, at) } else { None };
         let walk =
@@ -331,7 +335,7 @@ impl<'a> RangeQuery<'a> {
         Ok(page)
     }
 
-    /// The request for the records from this key on, after `returned` others.
+    /// Builds the request for the records from `key` on, after `returned` records have been read.
     fn remaining_request(&self, key: &[u8], returned: usize, at: Revision) -> Box<RangeRequest> {
         debug_assert!(
             returned < self.limit,
@@ -349,8 +353,9 @@ impl<'a> RangeQuery<'a> {
         rest
     }
 
-    /// Finds the result of [`read_in_key_order`](Self::read_in_key_order) without reading values. Returns the number
-    /// of records, the length of their encoding, and whether the limit leaves out some.
+    /// Measures the result of [`read_in_key_order`](Self::read_in_key_order) without reading
+    /// values. Returns the number of records, their encoded length, and whether the limit leaves
+    /// some out.
     pub(crate) fn measure(
         &self,
         reader: &Reader<'_>,
@@ -382,7 +387,7 @@ impl<'a> RangeQuery<'a> {
         more.map(|more| (records, bytes, more))
     }
 
-    /// Reads the records, sorts them by another field, and applies the limit. Returns `None` if
+    /// Reads the records, sorts them by the field `by`, and applies the limit. Returns `None` if
     /// that needs too much memory.
     fn read_sorted(
         &self,
@@ -416,13 +421,14 @@ impl<'a> RangeQuery<'a> {
             if scanned > self.scanned_bytes_max || is_full && records.len() <= self.read_ahead() {
                 fits = false;
             } else if is_full || records.len() >= prune_at {
-                // Records beyond the limit cannot be part of the answer. If the memory is full, the
-                // scan continues only if dropping them frees half of it, so that it seldom sorts.
+                // Prune the records beyond the limit, which cannot be in the response. If memory is
+                // full, continue only if pruning frees half of it, so that sorting stays rare.
                 sort(&mut records);
                 records.truncate(self.read_ahead());
                 bytes = records.iter().map(memory).sum();
                 fits = !is_full || bytes <= self.sorted_bytes_max / 2;
-                // A record would otherwise keep the dropped ones of its page in memory.
+                // Copy the remaining records, which would otherwise keep the pruned ones in the
+                // same arena page alive.
                 records.iter_mut().for_each(|record| record.bytes = arena.keep(&record.bytes));
             }
             stopped_at_limit = self.can_stop_at_limit && records.len() > self.limit;
@@ -441,9 +447,10 @@ impl<'a> RangeQuery<'a> {
         Ok(Some((records, more, (!stopped_at_limit).then_some(visited))))
     }
 
+    /// Returns whether a record passes the request's revision filters.
     fn passes_filters(&self, meta: &Meta) -> bool {
         let within = |revision: Revision, min: i64, max: i64| {
-            // A bound of 0 means no bound. The lower one needs no check for that, because no
+            // A bound of 0 means no bound. The lower bound needs no special case, because no
             // revision is negative.
             revision.0 >= min && (max == 0 || revision.0 <= max)
         };
@@ -452,13 +459,13 @@ impl<'a> RangeQuery<'a> {
             && within(meta.create, request.min_create_revision, request.max_create_revision)
     }
 
-    /// The number of records to read if no filter leaves any out. One record above the limit shows
-    /// whether there are more.
+    /// Returns the number of records to read if no filter drops any. One record beyond the limit
+    /// shows whether there are more.
     fn read_ahead(&self) -> usize {
         self.limit.saturating_add(1)
     }
 
-    /// Adds the record to the answer, in the form in which it is sent.
+    /// Appends a record to the response, in its wire encoding.
     fn append_record(&self, found: &ScannedRecord<'_>, kvs: &mut Records) {
         if self.request.keys_only {
             kvs.push(found.key_only());
@@ -477,8 +484,8 @@ impl<'a> RangeQuery<'a> {
         kvs
     }
 
-    /// The bytes of a record that are sent. A request for keys only gets no lease either, except in
-    /// an order by value, for which etcd reads the whole record.
+    /// Returns the wire encoding of a record. A `keys_only` request does not get the lease either,
+    /// unless it sorts by value, for which etcd reads the whole record.
     fn encode_record(&self, record: &Record) -> Bytes {
         match (self.request.keys_only, self.projection) {
             (false, _) => record.bytes.clone(),
@@ -509,7 +516,7 @@ fn compare(by: SortTarget, one: &Record, other: &Record) -> Ordering {
     }
 }
 
-/// Converts a count to the type of the response.
+/// Converts a count to the signed type that responses use.
 pub(crate) fn count_to_i64(count: u64) -> i64 {
     i64::try_from(count).expect("a count fits into 63 bits")
 }

@@ -1,7 +1,8 @@
-//! Long answers to ranges, which are read piece by piece while they are sent.
+//! Large range responses, which are read fragment by fragment while they are being sent.
 //!
-//! A message begins with its length. So the beginning of an answer is collected, and the rest is
-//! first only measured. Both passes read the same snapshot.
+//! A gRPC message starts with its length. So the first fragment of the response is read into
+//! memory, and the remainder is only measured at first, and read later. Both passes use the same
+//! snapshot.
 
 use alloc::boxed::Box;
 use core::ops::Range;
@@ -21,35 +22,37 @@ use crate::queries::range::{
 };
 use crate::refusal::Refusal;
 
-/// A range with so many keys is read in two halves at once. Fewer keys take less than two
-/// milliseconds. With more, the first half alone would fill the beginning of the answer.
+/// A range whose number of keys is within these bounds is read as two halves in parallel. Fewer
+/// keys take less than two milliseconds. With more, the first half alone would fill the first
+/// fragment.
 const PARALLEL_KEYS: Range<u64> = if cfg!(test) { 100..2000 } else { 10_000..500_000 };
 
-/// Runs two functions, at the same time if that is possible.
+/// Runs two functions, in parallel if possible, and returns when both have finished.
 pub type JoinParallel = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 
-/// The part of an answer that is not read yet. It keeps a view of the engine.
+/// The unread remainder of a range response. It holds a view of the engine.
 pub struct RangeRemainder {
     snapshot: Snapshot,
     /// The request for the remaining records, at a resolved revision.
     request: RangeRequest,
-    /// The fields that follow the records.
+    /// The response fields that are encoded after the records.
     trailer: RangeResponse,
     records: usize,
     bytes: usize,
 }
 
-/// A piece of an answer, and the rest if there is one. The encodings of all pieces together are the
-/// encoding of the answer.
+/// A fragment of a response, and the remainder if there is one. Concatenating the encodings of all
+/// fragments gives the encoding of the whole response.
 pub type RangeFragment = (RangeResponse, Option<Box<RangeRemainder>>);
 
 impl RangeRemainder {
-    /// Like [`read::range`](crate::read::range), but stops collecting records once they have
-    /// `bytes_max` bytes. A range that is not sorted by key is read as a whole.
+    /// Like [`read::range`](crate::read::range), but stops collecting records once they reach
+    /// `bytes_max` bytes. A range that is not sorted by key is read all at once.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is a revision that cannot be read.
+    /// Fails if the storage engine does. The inner error means that the revision is compacted or in
+    /// the future.
     pub fn start(
         published: &Published,
         request: &RangeRequest,
@@ -73,12 +76,14 @@ impl RangeRemainder {
         Ok(Ok((RangeResponse { header, kvs, ..RangeResponse::default() }, Some(rest))))
     }
 
-    /// Like [`start`](Self::start). Returns `None` if a short read, or a range that is not sorted
-    /// by key, needs more than the allowance.
+    /// Like [`start`](Self::start), but returns `None` if the range exceeds the budget and cannot
+    /// be split into fragments. That is the case if the budget limits the number of keys, or the
+    /// range is not sorted by key.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is a revision that cannot be read.
+    /// Fails if the storage engine does. The inner error means that the revision is compacted or in
+    /// the future.
     pub fn start_within(
         published: &Published,
         request: &RangeRequest,
@@ -92,23 +97,24 @@ impl RangeRemainder {
         Ok(result.map(|result| result.map(|response| (response, None))))
     }
 
-    /// The number of remaining records.
+    /// Returns the number of remaining records.
     #[must_use]
     pub fn records(&self) -> usize {
         self.records
     }
 
-    /// The length of the remaining encoding.
+    /// Returns the encoded length of the remainder.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Reads the next piece, of about this size.
+    /// Reads the next fragment, of about `bytes_max` bytes.
     ///
     /// # Errors
     ///
-    /// A fault of the engine, or records that differ from their heads.
+    /// Fails if the storage engine does, or if the records do not have the lengths that were
+    /// measured from the key index.
     pub fn read(self, bytes_max: usize) -> Result<RangeFragment, Fault> {
         let (reader, at) = (self.snapshot.reader(), Revision(self.request.revision));
         let RangePage { kvs, rest, .. } =
@@ -129,7 +135,7 @@ impl RangeRemainder {
     }
 }
 
-/// The first key of the second half, if the range is worth reading in halves.
+/// Returns the first key of the second half, if the range is worth reading in parallel.
 fn split_key(reader: &Reader<'_>, request: &RangeRequest) -> Option<Bytes> {
     let ascends = request.sort_target == i32::from(SortTarget::Key)
         && request.sort_order != i32::from(SortOrder::Descend);
@@ -139,7 +145,7 @@ fn split_key(reader: &Reader<'_>, request: &RangeRequest) -> Option<Bytes> {
     reader.middle(&Interval::new(request.key.clone(), request.range_end.clone()), PARALLEL_KEYS)
 }
 
-/// Like [`range_start`], but reads the keys below and from `split_key` at the same time.
+/// Like [`range_start`], but reads the keys before and from `split_key` in parallel.
 fn read_halves(
     reader: &Reader<'_>,
     request: &RangeRequest,
@@ -159,7 +165,7 @@ fn read_halves(
     };
     low.count += high.count;
     if let Some(mut rest) = low_rest {
-        // The second half does not follow yet, and is read again later.
+        // The first half is incomplete, so discard the second. It is read again with the remainder.
         rest.range_end = upper.range_end;
         return Ok(Ok((low, Some(rest))));
     }

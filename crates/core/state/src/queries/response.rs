@@ -1,8 +1,8 @@
-//! The limit for the records in the answer to a transaction or a deletion.
+//! Limits the size of the records in the response to a transaction or a delete.
 //!
-//! A short request can ask for the whole keyspace many times. So only the member whose caller waits
-//! reads these records, and it stops at a limit. Reading changes nothing, so the state is the same
-//! on all members.
+//! A short request can ask for the whole keyspace many times over. So only the member with the
+//! waiting caller reads these records, and it stops at a limit. Reading changes nothing, so the
+//! state stays the same on all members.
 
 use backend::Fault;
 use bytes::Bytes;
@@ -14,37 +14,39 @@ use units::Revision;
 use crate::queries::range::range_within;
 use crate::refusal::Refusal;
 
-/// The most bytes of records in the answer to a transaction or a deletion. The answer is copied
-/// once when it is encoded, so it fits into a member with 1 GiB of memory. Small in tests, so that
-/// it is reached there.
+/// The maximum size of the records in the response to a transaction or a delete. The response is
+/// copied once when it is encoded, and must then still fit into a member with 1 GiB of memory.
+/// Tests use a small value, so that they reach it.
 pub const RESPONSE_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 256 << 20 };
 
-/// The memory of a previous version besides its bytes: its place in a vector that may be half
-/// empty, and its allocation.
+/// The memory overhead of each `prev_kv` record: its allocation, and its slot in a vector that may
+/// be half empty.
 pub(crate) const PREV_KV_OVERHEAD: usize = 96;
 
-/// The most bytes of previous versions in an answer for each byte of the store's size. That size
-/// counts at least a third of [`PREV_KV_OVERHEAD`] for each version.
+/// The most memory that `prev_kv` records can take per byte of the store's size. That size counts
+/// at least a third of [`PREV_KV_OVERHEAD`] for each version.
 pub(crate) const PREV_KV_FACTOR: u64 = 3;
 
-/// Reads the records for the answer to one request.
+/// Reads the records for the response to one request, within the size limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResponseCollector {
-    /// The records so far take this many bytes.
+    /// Records are being read. The number is their total size so far.
     Collecting(usize),
-    /// The limit is exceeded, so no further records are read.
+    /// The limit was exceeded, so no further records are read.
     TooLarge,
-    /// No caller waits, so no records are read.
+    /// No caller is waiting, so no records are read.
     NotAwaited,
 }
 
 impl ResponseCollector {
-    /// Collects at most this many bytes. The others up to the limit count as used.
+    /// Creates a collector for at most `bytes_max` bytes, by counting the remainder of
+    /// [`RESPONSE_BYTES_MAX`] as already used.
     pub(crate) fn with_limit(bytes_max: usize) -> Self {
         Self::Collecting(RESPONSE_BYTES_MAX.saturating_sub(bytes_max))
     }
 
-    /// Answers a range. The result is empty if records are not read.
+    /// Reads a range. The response is empty if records are not being collected, but the revision is
+    /// still checked.
     pub(crate) fn range(
         &mut self,
         reader: &Reader<'_>,
@@ -64,8 +66,9 @@ impl ResponseCollector {
         Ok(Ok(response.unwrap_or_default()))
     }
 
-    /// The record of a superseded version; `None` if records are not read. The version still
-    /// exists, because only a compaction removes versions.
+    /// Reads the record of a version that was just overwritten or deleted. Returns `None` if
+    /// records are not being collected. The version still exists, because only a compaction removes
+    /// versions.
     pub(crate) fn prev_kv(
         &mut self,
         reader: &Reader<'_>,

@@ -1,4 +1,4 @@
-//! Answering a range in chunks, so that a large one does not have to fit into memory.
+//! Serves a range as a stream of chunks, so that a large range does not have to fit into memory.
 
 use core::mem;
 
@@ -17,44 +17,45 @@ use crate::queries::range::{
 };
 use crate::refusal::{Refusal, header};
 
-/// Keys in the first chunk, as in etcd. Later chunks are adapted to the size of the records.
+/// The number of keys in the first chunk, as in etcd. Later chunks adapt to the size of the
+/// records.
 const FIRST_CHUNK_KEYS: usize = 10;
 
-/// A range that is answered in chunks, all at one revision. Merged, they equal the answer to a
-/// plain range request.
+/// A range that is served in chunks, all at the same revision. Merged, the chunks equal the
+/// response to a plain range request.
 #[derive(Debug)]
 pub struct ChunkedRange {
-    /// The request for the keys that are not read yet.
+    /// The request for the keys that have not been read yet.
     request: RangeRequest,
-    /// Keys in the next chunk.
+    /// The number of keys in the next chunk.
     chunk_keys: usize,
     /// The approximate size of a chunk in bytes.
     chunk_bytes: usize,
-    /// The store's revision at the first chunk.
+    /// The store's revision when the first chunk was read.
     start_revision: Option<Revision>,
-    /// The remaining records of a range with a sort target, which is read as a whole at the first
-    /// chunk.
+    /// The unsent records of a range that is not sorted by key. Such a range is read all at once,
+    /// with the first chunk.
     sorted: Option<SortedRange>,
     sent: u64,
     is_finished: bool,
 }
 
-/// Why a range cannot be answered in chunks.
+/// Why a range cannot be streamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamRefusal {
-    /// The request filters by revisions.
+    /// The request filters by revision.
     Filters,
-    /// The request has another order than ascending by key.
+    /// The request has a sort order other than ascending by key.
     Order,
 }
 
 impl ChunkedRange {
     /// Creates a stream for a range that has passed [`check::range`](crate::check::range).
-    /// `chunk_bytes` is the approximate size of chunks; use etcd's limit for requests.
+    /// `chunk_bytes` is the approximate chunk size; use etcd's request size limit.
     ///
     /// # Errors
     ///
-    /// A [`StreamRefusal`].
+    /// Returns a [`StreamRefusal`] if the range cannot be streamed.
     pub fn new(request: RangeRequest, chunk_bytes: usize) -> Result<Self, StreamRefusal> {
         let by_key = request.sort_target == i32::from(SortTarget::Key)
             && request.sort_order == i32::from(SortOrder::Ascend);
@@ -77,12 +78,13 @@ impl ChunkedRange {
         })
     }
 
-    /// A copy of a new stream with a sort target, which has read and sorted its records. Returns
-    /// `None` if that needs more than the allowance.
+    /// Reads and sorts the records of a new stream that has a sort target, and returns a copy of
+    /// the stream that holds them. Returns `None` if that exceeds the budget.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is a revision that cannot be read.
+    /// Fails if the storage engine does. The inner error means that the revision is compacted or in
+    /// the future.
     pub fn sorted_within(
         &self,
         published: &Published,
@@ -94,20 +96,20 @@ impl ChunkedRange {
             .map(|all| all.map(|all| Self { request, start_revision, sorted: Some(all), ..*self })))
     }
 
-    /// The memory of the records that are sorted and not sent.
+    /// Returns the memory held by sorted records that have not been sent yet.
     #[must_use]
     pub fn sorted_bytes(&self) -> usize {
         let records = self.sorted.iter().flat_map(|sorted| sorted.records.as_slice());
         records.map(|record| size_of::<Bytes>() + record.len()).sum()
     }
 
-    /// The next chunk, read from the state that is published at the time of the call; `None` after
-    /// the last one. Only the last chunk has a header, a count and `more`.
+    /// Reads the next chunk from `published`, the latest state at the time of the call. Returns
+    /// `None` after the last chunk. Only the last chunk has a header, a count and `more`.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is a revision that cannot be read, possibly because
-    /// it was compacted after the first chunk.
+    /// Fails if the storage engine does. The inner error means that the revision cannot be read,
+    /// possibly because it was compacted after the first chunk.
     pub fn next(
         &mut self,
         published: &Published,
@@ -115,19 +117,18 @@ impl ChunkedRange {
         self.next_within(published, usize::MAX)
     }
 
-    /// Like [`next`](Self::next), but the chunk gets no further record once it has `bytes_max`
-    /// bytes.
+    /// Like [`next`](Self::next), but ends the chunk once it reaches `bytes_max` bytes.
     ///
     /// # Errors
     ///
-    /// Like [`next`](Self::next).
+    /// Fails like [`next`](Self::next).
     pub fn next_within(
         &mut self,
         published: &Published,
         bytes_max: usize,
     ) -> Result<Result<Option<RangeResponse>, Refusal>, Fault> {
         let bytes_max = bytes_max.max(1);
-        // Each call ends the stream, unless `resize` is called because more chunks follow.
+        // Assume that this is the last chunk. `adapt_chunk_size` clears the flag if more follow.
         if mem::replace(&mut self.is_finished, true) {
             return Ok(Ok(None));
         }
@@ -139,7 +140,7 @@ impl ChunkedRange {
         if self.request.sort_target != i32::from(SortTarget::Key) {
             return self.next_sorted(&reader, start_revision, bytes_max);
         }
-        // Each chunk is read from the newest state, but all of them must show the same revision.
+        // Each chunk is read from the latest state, so pin the revision to keep them consistent.
         if self.request.revision <= 0 {
             self.request.revision = start_revision.0;
         }
@@ -150,11 +151,13 @@ impl ChunkedRange {
             Ok(chunk) => chunk,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        // The request starts after the keys that were sent, so its count does not include them.
+        // The request starts after the keys that were already sent, so its count does not include
+        // them.
         let sent = self.sent;
         self.sent += chunk.kvs.len() as u64;
         let reached_limit = limit.is_some_and(|limit| chunk.kvs.len() == limit);
-        // A full answer must end here, because a limit of 0 for the rest would mean no limit.
+        // The stream must end when it reaches its limit, because a remaining limit of 0 would mean
+        // no limit.
         if reached_limit || !chunk.more {
             chunk.header = header(start_revision);
             if chunk.more {
@@ -168,7 +171,7 @@ impl ChunkedRange {
         Ok(Ok(Some(RangeResponse { kvs: chunk.kvs, ..RangeResponse::default() })))
     }
 
-    /// The next chunk of a range that is sorted by another field than the key.
+    /// Returns the next chunk of a range that is sorted by a field other than the key.
     fn next_sorted(
         &mut self,
         reader: &Reader<'_>,
@@ -199,11 +202,11 @@ impl ChunkedRange {
         Ok(Ok(Some(chunk)))
     }
 
-    /// Lets the request continue after the last key of this chunk.
+    /// Moves the start of the request past the last key of `chunk`.
     fn advance(&mut self, chunk: &RangeResponse, limit: Option<usize>) {
         let last = chunk.kvs.last().expect("a chunk that is not the last has keys");
         let last = mvcc::Record::read(Bytes::copy_from_slice(last)).expect("a record is valid");
-        // The lowest key above the last one.
+        // Appending a zero byte gives the smallest key after the last one.
         self.request.key = Bytes::from([&last.key()[..], &[0]].concat());
         if let Some(limit) = limit {
             debug_assert!(chunk.kvs.len() < limit, "a chunk has used up the limit of {limit} keys");
@@ -212,7 +215,8 @@ impl ChunkedRange {
         self.adapt_chunk_size(chunk);
     }
 
-    /// Adapts the number of keys in a chunk to the size of the last one. More chunks follow.
+    /// Adapts the number of keys per chunk to the size of the last chunk, and marks the stream as
+    /// unfinished.
     fn adapt_chunk_size(&mut self, chunk: &RangeResponse) {
         let bytes = chunk.encoded_len();
         if bytes < self.chunk_bytes / 2 && chunk.kvs.len() == self.chunk_keys {

@@ -1,4 +1,4 @@
-//! Alarms, which report a problem of one member to the whole cluster.
+//! Alarms, with which a member reports a problem to the whole cluster.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -15,7 +15,8 @@ use units::Revision;
 use crate::refusal::{Refusal, header};
 use crate::tables::{ALARMS, damaged, for_each_record};
 
-/// The active alarms: a set of member ids and alarm types. The id is 0 if the member is not known.
+/// The active alarms, as pairs of a member ID and an alarm type. The ID is 0 if the member is
+/// unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alarms {
     active: BTreeSet<(u64, i32)>,
@@ -33,18 +34,18 @@ impl Alarms {
         Ok(alarms)
     }
 
-    /// Whether this alarm is active for any member.
+    /// Returns whether an alarm of this type is active for any member.
     #[must_use]
     pub fn any(&self, kind: AlarmType) -> bool {
         self.active.iter().any(|(_, alarm_type)| *alarm_type == i32::from(kind))
     }
 
-    /// Whether an alarm makes members refuse commands.
+    /// Returns whether an active alarm makes members refuse commands.
     pub(crate) fn restrict_commands(&self) -> bool {
         self.any(AlarmType::Nospace) || self.any(AlarmType::Corrupt)
     }
 
-    /// The alarms of one type, sorted by member. [`AlarmType::None`] stands for all types.
+    /// Returns the alarms of one type, sorted by member. [`AlarmType::None`] selects all types.
     #[must_use]
     pub fn of(&self, kind: AlarmType) -> Vec<AlarmMember> {
         self.of_raw_type(kind.into())
@@ -73,7 +74,7 @@ pub(crate) fn apply(
     let entry = (alarm.member_id, alarm.alarm);
     let listed = match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Get) => alarms.of_raw_type(alarm.alarm),
-        // This type stands for all types, so it cannot be activated. etcd ignores the request, too.
+        // `None` is the wildcard type, so it cannot be activated. etcd ignores the request too.
         Ok(AlarmAction::Activate) if alarm.alarm == i32::from(AlarmType::None) => Vec::new(),
         Ok(AlarmAction::Activate) => {
             if Arc::make_mut(alarms).active.insert(entry) {

@@ -1,4 +1,5 @@
-//! At which index leases have last got a key.
+//! Tracks the log index at which each lease last gained a key, so that permission checks for a
+//! lease can be cached.
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -9,26 +10,27 @@ use units::{Index, LeaseId};
 /// The number of slots. They take 128 KiB. With 10,000 leases, most leases have their own slot.
 const SLOTS: usize = 1 << 14;
 
-/// At which index each lease has last got a key. As long as a lease gets no other key, a check of
-/// all of its keys need not be repeated.
+/// The index at which each lease last gained a key, in a fixed-size hash table. Until a lease gains
+/// another key, a permission check of all its keys stays valid.
 ///
-/// All published states share this. A reader of an older state may therefore learn of newer keys,
-/// and then makes a check that it does not need. The same happens if leases share a slot.
+/// All published states share one table. A reader of an older state may therefore see a newer
+/// index, and repeat a check unnecessarily. The same happens if leases share a slot.
 pub(crate) struct LastAttached(Box<[AtomicU64]>);
 
 impl LastAttached {
-    /// Nothing is known about the time before this index.
+    /// Creates a table in which every lease counts as having gained a key at `applied`, because
+    /// nothing is known about earlier entries.
     pub(crate) fn new(applied: Index) -> Self {
         Self((0..SLOTS).map(|_| AtomicU64::new(applied.0)).collect())
     }
 
-    /// Records that a lease gets a key. Call this before the state at that index is published.
-    /// Every reader of that state then knows it.
+    /// Records that a lease gains a key at index `at`. Call this before the state at that index is
+    /// published, so that every reader of that state sees the update.
     pub(crate) fn record(&self, id: LeaseId, at: Index) {
         self.slot(id).store(at.0, Ordering::Relaxed);
     }
 
-    /// Whether the lease may have got a key after this index.
+    /// Returns whether the lease may have gained a key after `index`.
     pub(crate) fn has_new_keys_since(&self, id: LeaseId, index: Index) -> bool {
         self.slot(id).load(Ordering::Relaxed) > index.0
     }

@@ -1,4 +1,5 @@
-//! The cluster's [`BackupLedger`]. It is read once for each backup, so it is not kept in memory.
+//! Stores the [`BackupLedger`], the cluster's replicated record of its backups. It is read only
+//! once per backup, so it is not cached in memory.
 
 use backend::{Fault, View};
 use mvcc::Overlay;
@@ -7,6 +8,7 @@ use recovery::ledger::BackupLedger;
 
 use crate::tables::{BACKUPS, CLUSTER, damaged};
 
+/// Reads the ledger, applies `change` to it, and writes it back.
 pub(crate) fn change(
     tables: &mut Overlay,
     change: impl FnOnce(&mut BackupLedger),

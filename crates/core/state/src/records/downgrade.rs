@@ -1,6 +1,6 @@
-//! Downgrades: the version to which an operator wants to lower the cluster.
+//! Stores the downgrade target: the version to which an operator wants to lower the cluster.
 //!
-//! A downgrade lowers the cluster's version of etcd. It does not lower the command level.
+//! A downgrade lowers etcd's cluster version. It does not lower etcdd's command level.
 
 use alloc::string::{String, ToString};
 
@@ -14,7 +14,7 @@ use crate::level::Version;
 use crate::refusal::Refusal;
 use crate::tables::{CLUSTER, DOWNGRADE, damaged};
 
-/// The command that enables a downgrade to this version. `None` cancels the downgrade.
+/// Builds the command that enables a downgrade to `target`. `None` cancels the downgrade.
 #[must_use]
 pub fn downgrade_to(target: Option<Version>) -> Command {
     let ver = target.map(|target| target.to_string()).unwrap_or_default();
@@ -22,7 +22,7 @@ pub fn downgrade_to(target: Option<Version>) -> Command {
     Command { downgrade_info_set: Some(request), ..Command::default() }
 }
 
-/// The record, with etcd's JSON.
+/// The stored record, in etcd's JSON format.
 #[derive(Deserialize, Serialize)]
 struct DowngradeInfo {
     #[serde(rename = "target-version")]
@@ -36,7 +36,7 @@ impl DowngradeInfo {
     }
 }
 
-/// Reads the target of the downgrade that is enabled.
+/// Reads the target version, if a downgrade is enabled.
 pub(crate) fn open(view: &dyn View) -> Result<Option<Version>, Fault> {
     let Some(json) = view.get(CLUSTER, DOWNGRADE)? else { return Ok(None) };
     let info = serde_json::from_slice::<DowngradeInfo>(&json).ok();

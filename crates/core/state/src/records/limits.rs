@@ -1,12 +1,12 @@
-//! Limits for tenants: the quotas of prefixes with their usage, and the limits of users.
+//! Multi-tenancy limits: prefix quotas with their current usage, and per-user rate limits.
 //!
-//! The usage of a prefix is counted once, when it gets its quota: see the module `counting`. From
-//! then on, each change of a key below it writes the new usage to the same batch. A key counts for
-//! every prefix that it has.
+//! The usage of a prefix is counted once, when its quota is created: see the `counting` module.
+//! From then on, every change to a key under the prefix writes the new usage in the same batch. A
+//! key counts towards every quota whose prefix it has.
 //!
-//! A write is refused if it raises a number of a prefix, and that number is then above its limit. A
-//! transaction counts by its net effect. The limits of users are only stored here: each member
-//! enforces them for its own clients.
+//! A write is refused if it raises a prefix's key count or byte count, and that count ends up above
+//! its limit. A transaction is judged by its net effect. Rate limits are only stored here: each
+//! member enforces them for its own clients.
 
 mod counting;
 
@@ -27,13 +27,14 @@ use proto::prefix_end;
 
 use crate::tables::{CLUSTER, QUOTA, USER_LIMIT, damaged, for_each_record};
 
-/// Records that a count reads ahead. It reads all of them, so this only bounds its memory.
+/// The number of records that a usage scan reads ahead. The scan reads all records anyway, so this
+/// only bounds its memory.
 const SCAN_READ_AHEAD: usize = 256;
 
-/// The quotas of prefixes, and the limits of users.
+/// The prefix quotas and the per-user rate limits.
 #[derive(Clone, Debug, Default)]
 pub struct Limits {
-    /// Sorted by prefix. A group that changes keys copies only `used`.
+    /// Sorted by prefix. This is shared, so that a group that changes keys has to copy only `used`.
     rules: Arc<Vec<QuotaRule>>,
     /// The usage for each of `rules`.
     used: Vec<QuotaUsage>,
@@ -49,7 +50,7 @@ pub(crate) enum LimitChangeError {
     OutOfBounds,
 }
 
-/// A change of keys that is checked against the quotas.
+/// A put or delete to check against the quotas.
 pub(crate) enum KeyChange<'a> {
     Put(&'a PutRequest),
     Delete(Interval),
@@ -61,7 +62,7 @@ struct QuotaRule {
     prefix: Bytes,
     bytes_max: Option<u64>,
     keys_max: Option<u64>,
-    /// The position of the rule with the longest prefix of this prefix.
+    /// The index of the closest enclosing rule: the one with the longest prefix of `prefix`.
     parent: Option<usize>,
 }
 
@@ -73,7 +74,7 @@ pub(crate) struct QuotaUsage {
 }
 
 impl Limits {
-    /// All limits, with the usage of the quotas.
+    /// Lists all limits, including the usage of each quota.
     #[must_use]
     pub fn list(&self) -> LimitList {
         let mut list = LimitList::default();
@@ -82,34 +83,35 @@ impl Limits {
         list
     }
 
-    /// Whether there is no limit.
+    /// Returns whether there are no quotas and no rate limits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         !self.has_quotas() && !self.has_user_limits()
     }
 
-    /// Whether a prefix has a quota.
+    /// Returns whether any prefix has a quota.
     #[must_use]
     pub fn has_quotas(&self) -> bool {
         !self.used.is_empty()
     }
 
-    /// Whether a user has limits.
+    /// Returns whether any user has a rate limit.
     #[must_use]
     pub fn has_user_limits(&self) -> bool {
         !self.users.is_empty()
     }
 
-    /// The limits of a user.
+    /// Returns the limits of a user.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&UserLimit> {
         self.users.get(name)
     }
 
-    /// The newest usage of an interval, if that consists of the keys of a prefix with a quota.
+    /// Returns the current usage of an interval, if it exactly matches a prefix that has a quota.
     #[must_use]
     pub fn usage(&self, interval: &Interval) -> Option<Usage> {
-        // Requests name all keys by the lowest one, because their key cannot be empty.
+        // The empty prefix covers all keys. A request expresses that as a range from `\0`, because
+        // its key cannot be empty.
         let is_all = *interval == Interval::all().from(Bytes::from_static(&[0]));
         let prefix = if is_all { Bytes::new() } else { interval.start().clone() };
         let QuotaUsage { keys, bytes } = self.used[self.find(&prefix).ok()?];
@@ -117,7 +119,7 @@ impl Limits {
         (is_all || *interval == prefix_interval(&prefix)).then_some(usage)
     }
 
-    /// Why etcd cannot continue with this state, as a sentence for the operator.
+    /// Returns the reason why these limits prevent a return to etcd, as a message for the operator.
     #[must_use]
     pub fn obstacle(&self) -> Option<&'static str> {
         (!self.is_empty()).then_some(
@@ -143,7 +145,7 @@ impl Limits {
         Ok(limits)
     }
 
-    /// Makes a change, and adds it to the group's batch.
+    /// Applies a change, and adds it to the group's batch.
     pub(crate) fn change(
         &mut self,
         change: LimitChange,
@@ -161,12 +163,12 @@ impl Limits {
         })
     }
 
-    /// Whether the key counts for a quota.
+    /// Returns whether the key counts towards any quota.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         self.has_quotas() && covering_rules(&self.rules, key).next().is_some()
     }
 
-    /// Counts the change of a key, and adds the new usage to the batch.
+    /// Updates the usage of every quota that covers `key`, and adds the new usage to the batch.
     pub(crate) fn update_usage(
         &mut self,
         key: &[u8],
@@ -180,8 +182,8 @@ impl Limits {
         }
     }
 
-    /// The quota that these changes would exceed, with the usage that it would have. Of nested
-    /// quotas, this is the one with the longest prefix.
+    /// Returns the quota that these changes would exceed, with the usage that it would reach. If
+    /// they exceed several nested quotas, returns the one with the longest prefix.
     pub(crate) fn exceeded_by(
         &self,
         reader: &Reader<'_>,
@@ -198,7 +200,8 @@ impl Limits {
         }
         for (index, mut after) in sums.into_iter().rev() {
             let (rule, before) = (&self.rules[index], self.used[index]);
-            // Deletions only lower the usage, so their keys are read only while it is too high.
+            // Deletes only lower the usage, so their keys are scanned only while it is over the
+            // limit.
             for keys in &deletes {
                 let start = keys.start().max(&rule.prefix);
                 if rule.allows(before, after) || !keys.contains(start) {
@@ -221,7 +224,8 @@ impl Limits {
         Ok(None)
     }
 
-    /// Follows the keys that are put through all changes, without making them.
+    /// Computes the usage before and after the command of each key that is put, without making the
+    /// changes.
     fn net_effect<'a>(
         &self,
         reader: &Reader<'_>,
@@ -316,7 +320,7 @@ impl Limits {
         self.rules.iter().zip(&self.used).map(|(rule, used)| rule.with_usage(*used)).collect()
     }
 
-    /// Replaces the quotas in memory by these, which are sorted by prefix.
+    /// Replaces the in-memory quotas with `quotas`, which must be sorted by prefix.
     fn set_quotas(&mut self, quotas: Vec<PrefixQuota>) {
         let mut rules = Vec::with_capacity(quotas.len());
         self.used.clear();
@@ -329,16 +333,17 @@ impl Limits {
     }
 }
 
-/// What the changes of a command do together.
+/// The combined effect of a command's changes.
 #[derive(Default)]
 struct NetEffect<'a> {
-    /// For each key below a quota that is put, its usage before and after the command.
+    /// The usage before and after the command of each key that is put under a quota.
     puts: BTreeMap<&'a [u8], (QuotaUsage, QuotaUsage)>,
     deletes: Vec<&'a Interval>,
 }
 
 impl QuotaRule {
-    /// Whether a command may change the usage in this way.
+    /// Returns whether a command may change the usage from `before` to `after`. A count that is
+    /// already over its limit may stay the same or fall.
     fn allows(&self, before: QuotaUsage, after: QuotaUsage) -> bool {
         let fits = |max: Option<u64>, from: u64, to: u64| max.is_none_or(|max| to <= max.max(from));
         fits(self.bytes_max, before.bytes, after.bytes)
@@ -353,12 +358,12 @@ impl QuotaRule {
 }
 
 impl QuotaUsage {
-    /// The usage of one key.
+    /// Returns the usage of one key.
     pub(crate) fn of(key: &[u8], value: &[u8]) -> Self {
         Self { keys: 1, bytes: (key.len() + value.len()) as u64 }
     }
 
-    /// The usage of a key at the newest revision; nothing if the key does not exist.
+    /// Returns the usage of a key at the newest revision, which is zero if the key does not exist.
     pub(crate) fn stored(reader: &Reader<'_>, key: &[u8]) -> Result<Self, Fault> {
         let record = reader.get(key, reader.newest())?;
         Ok(record.map(|record| Self::of(key, &record.value())).unwrap_or_default())
@@ -368,22 +373,24 @@ impl QuotaUsage {
         Self { keys: self.keys + other.keys, bytes: self.bytes + other.bytes }
     }
 
-    /// This saturates, because a member with a damaged value must run until it is repaired.
+    /// Subtracts with saturation, because a member with a corrupt value must keep running until it
+    /// is repaired.
     fn minus(self, other: Self) -> Self {
         let (keys, bytes) = (self.keys, self.bytes);
         Self { keys: keys.saturating_sub(other.keys), bytes: bytes.saturating_sub(other.bytes) }
     }
 }
 
-/// The positions of the rules for which a key counts, from the longest prefix to the shortest.
+/// Returns the indexes of the rules that cover a key, from the longest prefix to the shortest.
 fn covering_rules(rules: &[QuotaRule], key: &[u8]) -> impl Iterator<Item = usize> {
-    // Each prefix of the key is also a prefix of the last rule that does not sort after the key.
+    // Every rule that covers the key is the last rule that sorts at or before the key, or one of
+    // its ancestors.
     let last = rules.partition_point(|rule| rule.prefix[..] <= *key).checked_sub(1);
     successors(last, move |index| rules[*index].parent)
         .filter(move |index| key.starts_with(&rules[*index].prefix))
 }
 
-/// The same keys, in intervals that do not overlap.
+/// Merges intervals into disjoint ones that cover the same keys.
 fn merge_intervals(mut intervals: Vec<&Interval>) -> Vec<Interval> {
     intervals.retain(|keys| keys.contains(keys.start()));
     intervals.sort_by(|one, other| one.start().cmp(other.start()));

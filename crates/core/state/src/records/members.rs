@@ -1,4 +1,4 @@
-//! The members of the cluster, and the rules for changing them.
+//! The cluster's members, and the rules for membership changes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -24,7 +24,7 @@ use crate::tables::{
 /// A member, as etcd lists and stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The id of the member.
+    /// The member ID.
     pub id: u64,
     /// The URLs at which peers connect to the member.
     #[serde(rename = "peerURLs", default, deserialize_with = "deserialize_list")]
@@ -45,7 +45,7 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
-/// The context of a membership change: the JSON that etcd stores in it.
+/// The JSON that etcd stores in the `context` field of a Raft configuration change.
 #[derive(Deserialize, Serialize)]
 struct ConfChangeContext {
     #[serde(flatten)]
@@ -54,24 +54,24 @@ struct ConfChangeContext {
     is_promote: bool,
 }
 
-/// Parses a list. Go encodes an empty list as `null` in some cases.
+/// Parses a list, and accepts `null`, because Go encodes some empty lists that way.
 fn deserialize_list<'de, D: serde::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<String>, D::Error> {
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// The current members, and the ids of removed ones.
+/// The current members, and the IDs of removed ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     /// The current members.
     pub current: BTreeMap<NodeId, Member>,
-    /// The ids of removed members, which are never used again.
+    /// The IDs of removed members, which are never reused.
     pub removed: BTreeSet<NodeId>,
 }
 
 impl Members {
-    /// Whether more than half of the voters meet a condition.
+    /// Returns whether more than half of the voters satisfy `predicate`.
     #[must_use]
     pub fn is_majority(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
         let voters = self.current.iter().filter(|(_, member)| !member.is_learner);
@@ -95,7 +95,7 @@ impl Members {
         Ok(members)
     }
 
-    /// Writes these members and their raft configuration into a state that has no members.
+    /// Writes these members and their Raft configuration into a state that has no members.
     pub(crate) fn store(&self, tables: &mut Overlay) {
         let mut state = ConfState::default();
         for (id, member) in self.current.iter().filter(|(id, _)| !self.removed.contains(id)) {
@@ -109,8 +109,9 @@ impl Members {
         tables.put(META, CONF_STATE, encode_conf_state(&state));
     }
 
-    /// Marks the members with these ids as learners. When etcd updates the URLs of a learner, it
-    /// lists it as a voter, although its raft configuration keeps it a learner.
+    /// Marks the members with these IDs as learners. This corrects etcd's member list: after etcd
+    /// updates a learner's URLs, it lists that member as a voter, although its Raft configuration
+    /// still has it as a learner.
     #[must_use]
     pub fn with_learners(mut self, ids: &[u64]) -> Self {
         for member in self.current.values_mut() {
@@ -119,17 +120,17 @@ impl Members {
         self
     }
 
-    /// The number of voters.
+    /// Returns the number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.current.values().filter(|member| !member.is_learner).count()
     }
 
-    /// Checks a change by etcd's rules. The result is the same on every member.
+    /// Validates a change by etcd's rules. The result is the same on every member.
     ///
     /// # Errors
     ///
-    /// Why the state machine refuses the change.
+    /// Returns the refusal with which the state machine rejects the change.
     pub fn admit(&self, change: &MemberChange, learners_max: usize) -> Result<(), Refusal> {
         let id = change.id();
         if self.removed.contains(&id) {
@@ -179,25 +180,25 @@ pub enum MemberChange {
     Add(Member),
     /// Make a learner a voter.
     Promote {
-        /// The id of the learner.
+        /// The learner's ID.
         id: NodeId,
     },
-    /// Remove a member. Its id cannot be used again.
+    /// Remove a member. Its ID cannot be reused.
     Remove {
-        /// The id of the member.
+        /// The member's ID.
         id: NodeId,
     },
     /// Replace the peer URLs of a member.
     Update {
-        /// The id of the member.
+        /// The member's ID.
         id: NodeId,
         /// The new URLs.
         peer_urls: Vec<String>,
     },
 }
 
-/// Applies a membership change. It either updates the members and the raft configuration, or is
-/// refused and changes nothing.
+/// Applies a membership change. It either updates both the members and the Raft configuration, or
+/// is refused and changes nothing.
 pub(crate) fn apply_change(
     change: MemberChange,
     (members, conf_state): (&mut Arc<Members>, &mut Arc<ConfState>),
@@ -243,9 +244,10 @@ pub(crate) fn apply_change(
     Ok(())
 }
 
-/// The most learners that a cluster with this level and version can have. etcd 3.4 and 3.5 always
-/// allow one, and all members must refuse the same changes. From [`Level::CORRECTED`] on, only the
-/// member that proposes a learner applies its limit, because the limits of members can differ.
+/// Returns the learner limit to enforce when applying a change, at this command level and cluster
+/// version. etcd 3.4 and 3.5 always allow exactly one learner, and all members must refuse the same
+/// changes. From [`Level::CORRECTED`] on, only the proposing member enforces its limit, because
+/// members can be configured with different limits.
 pub(crate) fn learner_limit(level: Level, version: Option<Version>, configured: usize) -> usize {
     let is_fixed = |version: Version| (Version::etcd(4)..Version::etcd(6)).contains(&version);
     match level {
@@ -271,14 +273,14 @@ pub(crate) fn apply_attributes(
 }
 
 impl MemberChange {
-    /// The change in a log entry; `None` if the entry has no valid one.
+    /// Parses the change in a log entry. Returns `None` if the entry has no valid change.
     #[must_use]
     pub fn of_entry(entry: &Entry) -> Option<Self> {
         let data = (entry.kind == EntryKind::ConfChange).then(|| entry.data.clone())?;
         Self::read(&raftpb::ConfChange::decode(data).ok()?).ok()
     }
 
-    /// The id of the member that changes.
+    /// Returns the ID of the affected member.
     #[must_use]
     pub fn id(&self) -> NodeId {
         match self {
@@ -287,7 +289,7 @@ impl MemberChange {
         }
     }
 
-    /// Converts the change for consensus, with the context that etcd's members expect.
+    /// Converts this into a Raft configuration change, with the context that etcd members expect.
     #[must_use]
     pub fn to_conf_change(&self, request: u64) -> ConfChange {
         let context = |member: &Member, is_promote| {
@@ -317,10 +319,10 @@ impl MemberChange {
         ConfChange { id: request, kind, node: Some(self.id()), context: context.into() }
     }
 
-    /// Parses a change from the log. The entry contains twice whether a new member is a learner: in
-    /// the kind of the change and in the context. The kind decides, because consensus uses it.
+    /// Parses a change from the log. Both the change type and the context say whether a new member
+    /// is a learner. The type takes precedence, because Raft uses it.
     pub(crate) fn read(change: &raftpb::ConfChange) -> Result<Self, Refusal> {
-        // In raft's messages the id 0 stands for no node.
+        // In Raft messages, ID 0 means no node.
         let id = change.node_id.filter(|id| *id != 0).ok_or(Refusal::MemberNotFound)?;
         let context = || {
             let bytes = change.context.as_ref().map_or(&[][..], |bytes| &bytes[..]);
@@ -371,9 +373,9 @@ fn remove_sorted(nodes: &mut Vec<NodeId>, node: NodeId) {
     }
 }
 
-/// The first entries of a new cluster's log, which are committed from the start. Each adds one
-/// founding member. All members create the same entries, because all start with the same flags, as
-/// in etcd.
+/// Returns the first log entries of a new cluster, which are committed from the start. Each adds
+/// one bootstrap member. As in etcd, all members create the same entries, because they all start
+/// with the same flags.
 #[must_use]
 pub fn bootstrap(members: &[Member]) -> Vec<Entry> {
     let mut members: Vec<&Member> = members.iter().collect();

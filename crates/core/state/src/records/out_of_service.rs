@@ -1,11 +1,14 @@
-//! The state of a member of an open cluster that does not have the data that etcd has.
+//! The out-of-service state, which a member of a mixed cluster enters when its data no longer
+//! matches that of the etcd members.
 //!
-//! Such a member applies only changes of members and of their names. So it stores the log, votes
-//! and trims its log like any other member, and the cluster keeps its quorum. Its keys, leases and
-//! users are wrong, and no client or peer may get them. A snapshot of the leader ends this state.
+//! Such a member applies only changes to the membership and to member attributes. It still stores
+//! the log, votes and trims its log like any other member, so the cluster keeps its quorum. Its
+//! keys, leases and users are wrong, and must not be served to any client or peer. A snapshot from
+//! the leader returns it to service.
 //!
-//! The reason is stored in the record of the open version. Releases up to 0.1.2 cannot parse that
-//! record then, and refuse the data instead of serving it.
+//! The reason is appended to the record that holds the [open
+//! version](crate::Published::open_version). Releases up to 0.1.2 then cannot parse that record, so
+//! they refuse the data instead of serving it.
 
 use alloc::format;
 use alloc::string::String;
@@ -23,14 +26,14 @@ use crate::tables::{CLUSTER, OPEN, damaged};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OutOfService {
-    /// The entry at which the member has noticed it.
+    /// The index of the entry at which the member detected the problem.
     pub index: Index,
-    /// What it has noticed.
+    /// A description of the problem.
     pub why: String,
 }
 
 impl OutOfService {
-    /// Marks a state that is open for this version of etcd.
+    /// Stores this reason, together with `version`, the etcd version of the mixed cluster.
     pub(crate) fn write(&self, tables: &mut Overlay, version: Version) {
         tables.put(CLUSTER, OPEN, format!("{version} {} {}", self.index, self.why).into_bytes());
     }
@@ -42,7 +45,7 @@ impl fmt::Display for OutOfService {
     }
 }
 
-/// Reads the open version of a state, and why it is out of service.
+/// Reads the open version, and the reason if the member is out of service.
 pub(crate) fn read_open_record(
     view: &dyn View,
 ) -> Result<(Option<Version>, Option<Arc<OutOfService>>), Fault> {

@@ -1,4 +1,4 @@
-//! The limit on the amount of stored data.
+//! The storage quota, which limits the total amount of stored data.
 
 use mvcc::Store;
 use proto::autopilotpb::Registry;
@@ -9,17 +9,17 @@ use v2store::Summary;
 use crate::Command;
 use crate::codec::operation::CommandOp;
 
-/// Bytes of a put besides key and value, by etcd's estimate.
+/// The overhead of a put in addition to its key and value, in bytes, by etcd's estimate.
 const PUT_OVERHEAD: u64 = 256;
-/// Bytes of a lease, by etcd's estimate.
+/// The size of a lease in bytes, by etcd's estimate.
 const LEASE_COST: u64 = 64;
-/// Bytes of members, alarms and versions. This keeps the size of an empty store above 0, because
-/// tools divide by it.
+/// A fixed allowance for members, alarms and versions. It keeps the size of an empty store above 0,
+/// because some tools divide by that size.
 const BASE_BYTES: u64 = 4 << 10;
 
-/// A limit on the size of live data and history. The size of the engine's files does not count,
-/// because files shrink only when the engine merges them: otherwise a member could not accept
-/// writes for some time after a compaction.
+/// A limit on the size of live data and history. It does not apply to the size of the engine's
+/// files, because they shrink only when the engine merges them. A member would otherwise keep
+/// refusing writes for some time after a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageQuota {
     /// The limit in bytes; `None` for no limit.
@@ -27,26 +27,28 @@ pub struct StorageQuota {
 }
 
 impl StorageQuota {
-    /// This quota, unless the cluster's shared settings have one.
+    /// Returns the quota in the cluster-wide settings of `registry` if there is one, and otherwise
+    /// this quota.
     #[must_use]
     pub fn or_shared(self, registry: &Registry) -> Self {
         registry.quota_bytes.map_or(self, |bytes| Self { bytes_max: bytes.try_into().ok() })
     }
 
-    /// Whether a command of this cost is allowed when so many bytes are stored. A command without
-    /// cost is always allowed, because such commands free space.
+    /// Returns whether a command of this `cost` is allowed when `bytes` are stored. A command with
+    /// no cost is always allowed, because such commands free space.
     #[must_use]
     pub fn allows(&self, bytes: u64, cost: u64) -> bool {
         cost == 0 || self.bytes_max.is_none_or(|max| bytes.saturating_add(cost) < max)
     }
 }
 
-/// The size of a state with this keyspace, this number of leases and this v2 store.
+/// Returns the size to which the quota applies, given the keyspace, the number of leases and the v2
+/// store.
 pub(crate) fn size(store: &Store, leases: usize, v2: Summary) -> u64 {
     BASE_BYTES + store.size + leases as u64 * LEASE_COST + v2.bytes
 }
 
-/// The maximum number of bytes that a command adds, by etcd's estimate.
+/// Returns the maximum number of bytes that a command adds, by etcd's estimate.
 #[must_use]
 pub fn cost(command: &Command) -> u64 {
     match CommandOp::of(command) {
@@ -58,7 +60,7 @@ pub fn cost(command: &Command) -> u64 {
     }
 }
 
-/// The cost of the more expensive branch.
+/// Returns the cost of the more expensive branch.
 pub(crate) fn txn_cost(txn: &TxnRequest) -> u64 {
     let branch = |ops: &[RequestOp]| ops.iter().map(op_cost).sum::<u64>();
     branch(&txn.success).max(branch(&txn.failure))

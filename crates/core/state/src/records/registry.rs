@@ -1,5 +1,8 @@
-//! The registry of the autopilot. It is small, so a change replaces all of it. The change has an
-//! effect only if it follows the present version, so no decision rests on an outdated registry.
+//! Stores the registry: the replicated state of the autopilot, which manages members, certificates
+//! and shared settings.
+//!
+//! The registry is small, so a change replaces all of it. The change is a compare-and-swap on the
+//! registry's version, so no decision is based on a stale registry.
 
 use alloc::sync::Arc;
 
@@ -16,7 +19,8 @@ pub(crate) fn open(view: &dyn View) -> Result<Registry, Fault> {
     Registry::decode(stored).map_err(|_| damaged(CLUSTER, "the registry is malformed"))
 }
 
-/// Stores the encoded successor of `current`. See [`set_registry`](crate::set_registry).
+/// Replaces `current` with the `encoded` registry, which must have the next version. See
+/// [`set_registry`](crate::set_registry).
 pub(crate) fn replace(
     current: &Registry,
     encoded: &[u8],
@@ -33,7 +37,8 @@ pub(crate) fn replace(
     Ok(next)
 }
 
-/// Revokes the certificates of deleted users, so that a new user with the name does not get them.
+/// Revokes the certificates of deleted users, so that a new user with the same name does not
+/// inherit them.
 pub(crate) fn revoke_users(
     registry: &mut Arc<Registry>,
     tables: &mut Overlay,
@@ -45,13 +50,14 @@ pub(crate) fn revoke_users(
     }
     if next != **registry {
         next.version = next.version.saturating_add(1);
-        // Each member encodes this itself, so a new field needs a level before it is used.
+        // Each member encodes the registry itself here, and an older release drops fields that it
+        // does not know. So a new field needs a command level before it is used.
         tables.put(CLUSTER, REGISTRY, next.encode_to_vec());
         *registry = Arc::new(next);
     }
 }
 
-/// Why etcd cannot continue with this registry, as a sentence for the operator.
+/// Returns the reason why this registry prevents a return to etcd, as a message for the operator.
 pub(crate) fn reopen_obstacle(registry: &Registry) -> Option<&'static str> {
     (!registry.machines.is_empty()).then_some(
         "the cluster renews and revokes its own certificates, and etcd does not: restore a \

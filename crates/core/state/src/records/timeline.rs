@@ -1,11 +1,13 @@
-//! The cluster's [`Timeline`].
+//! Stores the cluster's [`Timeline`], which identifies its history since the last bootstrap,
+//! restore or forced start. Members on different timelines exchange no data.
 //!
-//! The command that sets the cluster's version carries the timeline, in a field that etcd and older
-//! releases ignore. So a cluster gets it in the same entry as the level for timelines.
+//! The timeline travels in the command that sets the cluster version, in the header's `username`,
+//! which etcd and older releases ignore there. So a cluster gets its timeline in the same entry
+//! that raises it to [`Level::TIMELINES`](crate::Level::TIMELINES).
 //!
-//! A new or restored cluster reaches that level only when all members have started. Its first
-//! leader therefore commits a provisional timeline at once. If a member turns out to lack the
-//! level, a command without a timeline drops it again.
+//! A new or restored cluster reaches that level only once all members have started. Its first
+//! leader therefore commits a provisional timeline at once. If a member turns out not to support
+//! the level, a command without a timeline drops the provisional one.
 
 use alloc::string::ToString;
 
@@ -15,14 +17,15 @@ use recovery::Timeline;
 use crate::Command;
 use crate::tables::{CLUSTER, TIMELINE, damaged};
 
-/// Adds a timeline to a command that sets the cluster's version. The cluster adopts it if it has no
-/// timeline ID yet, or if the timeline is a fork of its own.
+/// Attaches a timeline to a command that sets the cluster version. The cluster adopts the timeline
+/// if it has no timeline ID yet, or if the new timeline is a fork of its own.
 #[must_use]
 pub fn with_timeline(mut command: Command, timeline: &Timeline) -> Command {
     command.header.get_or_insert_default().username = timeline.to_string();
     command
 }
 
+/// Returns the timeline that [`with_timeline`] attached to a command, if any.
 pub(crate) fn proposed_by(command: &Command) -> Option<Timeline> {
     parse(command.header.as_ref()?.username.as_bytes()).filter(|timeline| timeline.id.is_some())
 }

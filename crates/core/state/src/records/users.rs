@@ -1,4 +1,4 @@
-//! The records of users and roles, and the reports about their changes.
+//! Stores users and roles, and defines the reports of changes to them and to auth tokens.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,24 +15,23 @@ use crate::tables::{AUTH, AUTH_REVISION, AUTH_ROLES, AUTH_USERS, damaged, for_ea
 
 const ENABLED: &[u8] = b"authEnabled";
 
-/// A change of the tokens with which users can prove who they are. Members keep these tokens in
-/// memory only.
+/// A change to the set of valid auth tokens. Members keep these tokens only in memory.
 #[derive(Clone, PartialEq, Eq)]
 pub enum TokenChange {
-    /// No token is valid any more.
+    /// All tokens are invalidated.
     AllEnded,
-    /// The user has logged in and has this token.
+    /// A user has logged in, and was issued a token.
     Granted {
         /// The user.
         user: String,
         /// The token.
         token: String,
     },
-    /// The tokens of this user are not valid any more.
+    /// All tokens of this user are invalidated.
     UserEnded(String),
 }
 
-/// Shows no token.
+/// Omits the token, which is a secret.
 impl fmt::Debug for TokenChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -43,16 +42,16 @@ impl fmt::Debug for TokenChange {
     }
 }
 
-/// A command about users and roles that was applied, for log lines.
+/// A report of an applied command that changes users or roles, for logging.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AuthCommandReport {
     /// The command.
     pub command: Command,
-    /// The roles that the user had before, if the command changes or deletes a user.
+    /// The user's roles before the command, if the command changes or deletes a user.
     pub previous_roles: Vec<String>,
-    /// The roles that this user has after the command.
+    /// That user's roles after the command.
     pub roles: Vec<String>,
-    /// Whether the command has changed anything, or why it was refused.
+    /// Whether the command changed anything, or why it was refused.
     pub changed: Result<bool, auth::AuthRefusal>,
 }
 

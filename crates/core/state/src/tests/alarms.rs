@@ -1,4 +1,4 @@
-//! Alarms and the quota.
+//! Tests of alarms and the storage quota.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -74,7 +74,8 @@ fn an_alarm_of_an_unknown_type_is_stored_like_any_other() {
     assert_eq!(send(AlarmAction::Get), []);
 }
 
-/// A transaction whose chosen branch only deletes and reads, while the other one puts.
+/// Returns a transaction whose success branch only deletes and reads, while its failure branch
+/// puts.
 fn txn_with_put_in_failure_branch() -> TxnRequest {
     TxnRequest {
         success: vec![op(delete("x", "")), op(txn_of([op(range("k", ""))]))],

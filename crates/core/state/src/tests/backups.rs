@@ -1,4 +1,5 @@
-//! The ledger of backups.
+//! Tests of the backup ledger, the cluster's replicated record of its backups and of corrupt
+//! members.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
@@ -11,7 +12,7 @@ fn ledger(world: &World) -> BackupLedger {
     world.published().backup_ledger().expect("no faults")
 }
 
-/// Returns the index of the request.
+/// Applies an alarm request for member 7, and returns the index of its entry.
 fn alarm(world: &mut World, action: AlarmAction, alarm: AlarmType) -> u64 {
     let request = AlarmRequest { action: action.into(), member_id: 7, alarm: alarm.into() };
     world.run(Command { alarm: Some(request), ..Command::default() }).expect("it is valid");

@@ -1,4 +1,5 @@
-//! Crashes at every batch boundary, and exports for peers.
+//! Tests of recovery from a crash at every batch boundary, and of exporting the state as a snapshot
+//! for peers.
 
 use alloc::format;
 use alloc::vec;
@@ -14,7 +15,7 @@ use units::{Entry, EntryKind, Time};
 use super::world::{CONFIG, World, delete, member, op, put, range, txn_of};
 use crate::{Command, Machine, MemberChange, StateExport, TABLES, Version};
 
-/// All records of all tables.
+/// Returns all records of all tables.
 fn contents(view: &dyn View) -> Vec<(u8, Vec<u8>, Vec<u8>)> {
     let mut all = Vec::new();
     for table in TABLES {
@@ -36,7 +37,7 @@ fn a_cluster_bootstrapped_as_mixed_stays_mixed_after_a_crash() {
     assert_eq!(world.restart(0).published().open_version(), Some(version));
 }
 
-/// A log with most kinds of commands, including refused ones.
+/// Builds a log with most kinds of commands, including some that are refused.
 fn sample_log(world: &mut World) -> Vec<Entry> {
     let leased = |key: &str| PutRequest { lease: 4, ..put(key, &"v".repeat(key.len() * 400)) };
     let txn = txn_of([op(put("a", "2")), op(delete("x", "z")), op(range("a", "z"))]);
@@ -64,7 +65,8 @@ fn sample_log(world: &mut World) -> Vec<Entry> {
     entries
 }
 
-/// A world that has applied the log in groups of `group` entries, with compaction steps in between.
+/// Returns a fixture that has applied the sample log in groups of `group` entries, with a
+/// compaction step after each.
 fn applied_in_groups(group: usize) -> World {
     let mut world = World::new();
     for entries in sample_log(&mut world).chunks(group) {
@@ -83,8 +85,8 @@ fn a_crash_at_any_batch_boundary_neither_skips_nor_repeats_an_entry() {
     for group in [1, 2, 3, 5] {
         let batches = applied_in_groups(group).disk.unsynced();
         for survivors in 0..=batches {
-            // The restart applies the whole log again and skips the entries that the engine
-            // contains.
+            // The restart replays the whole log, and skips the entries that the engine has already
+            // applied.
             let mut world = applied_in_groups(group).restart(survivors);
             assert_eq!(world.published().applied.index.0, world.log.len() as u64);
             world.finish_compaction();

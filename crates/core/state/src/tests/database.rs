@@ -1,4 +1,5 @@
-//! A state that is dumped and loaded behaves like the original.
+//! Tests that a state behaves like the original after it is dumped to etcd's database format and
+//! loaded again.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -60,7 +61,8 @@ pub(super) fn loaded(buckets: &Buckets) -> Result<World, Fault> {
     Ok(World { machine: Machine::open(Arc::new(into), CONFIG).expect("no faults"), ..World::new() })
 }
 
-/// Writes a history. Its compactions make only some steps, so that it may end in the middle of one.
+/// Applies random writes and compactions. Compactions advance only a step at a time, so the history
+/// may end in the middle of one.
 fn write_random_history(world: &mut World, seed: u64) {
     let mut random = Rng::with_seed(seed);
     for _ in 0..40 {

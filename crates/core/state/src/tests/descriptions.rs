@@ -1,4 +1,4 @@
-//! Descriptions of requests: they have etcd's format and never contain a value.
+//! Tests that request descriptions in log messages use etcd's format, and never contain a value.
 
 use alloc::vec;
 

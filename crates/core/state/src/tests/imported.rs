@@ -1,4 +1,5 @@
-//! Records that only data from etcd contains.
+//! Tests of two oddities that occur only in data imported from etcd: keys that refer to a missing
+//! lease, and permissions with an empty key.
 
 use alloc::vec;
 use core::num::NonZeroUsize;
@@ -12,7 +13,8 @@ use super::users::{put_command, with_auth, with_user};
 use super::world::{World, put};
 use crate::{Command, Level, Refusal};
 
-/// A database in which `a`, `b` and `c` name the missing lease 5, and `d` has the lease 6.
+/// Returns a database in which `a`, `b` and `c` refer to lease 5, which is missing, and `d` has
+/// lease 6.
 pub(super) fn with_a_missing_lease() -> Buckets {
     let mut world = World::new();
     for (key, id) in [("a", 5), ("b", 5), ("c", 5), ("d", 6)] {
@@ -32,7 +34,7 @@ fn a_key_with_a_missing_lease_outlives_a_later_lease_with_that_id() {
         world.raise_level(Level::IMPORTED);
         assert_eq!(world.grant(5, 60), Ok(60));
         assert!(world.lease_keys(5).is_empty());
-        // A put attaches the key, although the key names the lease already.
+        // A put attaches the key, even though the key already has this lease ID.
         world.put_leased("b", 5).expect("the lease exists");
         world.revoke(5).expect("the lease exists");
         assert_eq!(world.keys(), ["a", "c", "d"]);
@@ -49,7 +51,8 @@ fn granting_the_id_of_a_missing_lease_requires_the_imported_level() {
         let grant = Command { lease_grant, ..Command::default() };
         assert_eq!(world.published().level_for(&grant), Ok(Ok(level)));
     }
-    // If an older member proposes it, all members do the same.
+    // If a member of an older release proposes the grant anyway, all members follow the old rule,
+    // and attach the keys.
     assert_eq!(world.grant(5, 60), Ok(60));
     assert_eq!(world.lease_keys(5), ["a", "b", "c"]);
 }
@@ -69,7 +72,8 @@ fn a_permission_with_an_empty_key_grants_nothing() {
     let denied = Refusal::Auth(auth::AuthRefusal::Denied);
     assert_eq!(world.published().level_for(&put_as_ann("a")), Ok(Ok(Level::FIRST)));
     assert_eq!(world.published().level_for(&put_as_ann("z")), Ok(Err(denied)));
-    // If an older member proposes it, all members do the same.
+    // If a member of an older release proposes the put anyway, all members follow the old rule, and
+    // allow it.
     assert!(world.run(put_as_ann("z")).is_ok());
     world.raise_level(Level::IMPORTED);
     assert_eq!(world.run(put_as_ann("z")), Err(denied));

@@ -1,4 +1,4 @@
-//! Puts, deletions and compactions.
+//! Tests of puts, deletes and compactions.
 
 use alloc::vec;
 
@@ -156,7 +156,7 @@ fn unsupported_commands_are_refused() {
     assert_eq!(world.run(Command::default()), Err(Refusal::Unsupported));
     let downgrade = Command { downgrade_info_set: Some(Default::default()), ..Command::default() };
     assert_eq!(world.run(downgrade), Err(Refusal::Unsupported));
-    // An empty key is refused when it is applied, too.
+    // An empty key is also refused at apply time, not only by the API.
     assert_eq!(world.put_request(put("", "v")), Err(Refusal::KeyLength));
     assert_eq!(world.txn(txn_of([op(put("", ""))])), Err(Refusal::KeyLength));
 }

@@ -1,4 +1,5 @@
-//! Short entries that read or change much.
+//! Tests of small log entries that read or change a large amount of data: chunked writes, and the
+//! response size limit.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -19,7 +20,7 @@ use crate::{Command, Machine, Published, RESPONSE_BYTES_MAX, StateExport, Verdic
 
 const KEYS: usize = 30;
 
-/// The keys `k00` and so on. Every other one has the lease 1.
+/// Returns a fixture with the keys `k00`, `k01` and so on. Every other key is attached to lease 1.
 fn filled(value_bytes: usize) -> World {
     let mut world = World::new();
     world.grant(1, 60).expect("it is new");
@@ -30,7 +31,7 @@ fn filled(value_bytes: usize) -> World {
     world
 }
 
-/// A world whose batches have room for about three changes.
+/// Returns a fixture whose batches hold only about three changes.
 fn with_small_batches() -> World {
     let mut world = filled(10);
     let bytes = NonZeroUsize::new(3 * change_memory(3, 0)).expect("it is not zero");
@@ -42,7 +43,7 @@ fn txn_command(txn: TxnRequest) -> Command {
     Command { txn: Some(txn), ..Command::default() }
 }
 
-/// Commands with many changes.
+/// Returns commands that each make many changes.
 fn large_commands() -> [Command; 3] {
     let everything = DeleteRangeRequest { prev_kv: true, ..delete("k", "l") };
     let put_same_value =
@@ -61,7 +62,7 @@ fn large_commands() -> [Command; 3] {
     ]
 }
 
-/// All records of all tables, and what is kept in memory beside them.
+/// Returns all records of all tables, and the in-memory state that is derived from them.
 fn comparable_state(published: &Published) -> impl PartialEq + core::fmt::Debug + use<> {
     let mut export = StateExport::new(published);
     let records = Vec::from_iter(core::iter::from_fn(|| export.next().expect("no faults")));

@@ -1,4 +1,4 @@
-//! Leases, their keys, and checkpoints.
+//! Tests of leases, their attached keys, and lease checkpoints.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -193,7 +193,7 @@ fn a_checkpointed_lease_is_renewed_during_a_nospace_alarm() {
     world.machine.promote(at(0));
     assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), RenewalOutcome::NeedsCheckpoint);
     let removal = world.machine.handle_timeout(at(1)).remove(0);
-    // A member with little free space proposes only commands without a cost.
+    // A member that is low on disk space proposes only commands with a quota cost of 0.
     assert_eq!(crate::records::quota::cost(&removal), 0);
     world.run(removal).expect("the alarm allows it");
     assert_eq!(world.machine.keep_alive(at(1), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 60 });

@@ -1,4 +1,4 @@
-//! Members that run different versions of the program and apply the same log.
+//! Tests of command levels, which let members that run different etcdd releases apply the same log.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -45,7 +45,7 @@ fn a_release_that_is_too_old_halts_with_the_reason() {
     let halt = world.machine.apply(world.now, &[entry]).map(|_| ()).expect_err("it is too old");
     assert_eq!(halt, Halt::TooOld { level: Level(1), known: Level(0) });
     assert!(halt.to_string().contains("too old"));
-    // It cannot open a state that a newer program has written either.
+    // Nor can it open a state that a newer release has written.
     let mut world = World::new();
     world.run(set_level(1)).expect("it is known");
     let World { disk, machine, .. } = world;
@@ -56,7 +56,8 @@ fn a_release_that_is_too_old_halts_with_the_reason() {
     assert_eq!(opened, Err(Halt::TooOld { level: Level(1), known: Level(0) }));
 }
 
-/// The first release decodes entries as plain messages, and skips commands that it does not know.
+/// The first release decodes entries as plain protobuf messages, and would skip a command that it
+/// does not know. So such an entry must fail to decode.
 #[test]
 fn the_first_release_cannot_decode_entries_that_need_a_level() {
     for command in [set_level(1), set_level(7), level_1_command()] {
@@ -69,7 +70,7 @@ fn the_first_release_cannot_decode_entries_that_need_a_level() {
     assert_eq!(plain.cluster_version_set.expect("it sets it").ver, "3.7.0");
     let stored = CommonVersion { version: VERSION, level: Level(1) }.to_string();
     assert_eq!(stored, "3.7.0+1");
-    // So the first release cannot open such a state either.
+    // The first release cannot parse this version, so it cannot open such a state either.
     assert_eq!("3.7.0+1".parse::<Version>(), Err(()));
 }
 

@@ -1,4 +1,4 @@
-//! Quotas of prefixes, and limits of users.
+//! Tests of prefix quotas and per-user rate limits.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -23,7 +23,7 @@ use crate::{Command, Config, Level, Machine, Refusal, StateExport, Verdict, chan
 /// Nested prefixes, and siblings that sort between a prefix and its keys.
 const PREFIXES: [&str; 6] = ["", "a", "aa", "ab", "aba", "b"];
 
-/// Live keys with the lengths of their values.
+/// Maps each live key to the length of its value.
 type Model = BTreeMap<Bytes, usize>;
 
 fn world() -> World {
@@ -44,7 +44,8 @@ fn limit_user(name: &str) -> Command {
     change_limits(&LimitChange::SetUserLimit(UserLimit::new(name, Some(5), None)))
 }
 
-/// Runs a put, or a transaction with several operations. Returns the prefix that refuses it.
+/// Runs a single put directly, and any other operations as a transaction. Returns the prefix whose
+/// quota refuses the write, if any.
 fn write(world: &mut World, ops: &[RequestOp]) -> Result<Option<Bytes>, Refusal> {
     let command = match ops {
         [RequestOp { request: Some(Request::RequestPut(put)) }] => {
@@ -63,7 +64,7 @@ fn live_keys(world: &World) -> Model {
     kvs.into_iter().map(|kv| (kv.key, kv.value.len())).collect()
 }
 
-/// The keys and the bytes of a prefix.
+/// Counts the keys and bytes under a prefix in the model.
 fn recount(model: &Model, prefix: &[u8]) -> (u64, u64) {
     let matching = model.iter().filter(|(key, _)| key.starts_with(prefix));
     matching
@@ -92,7 +93,8 @@ fn a_full_prefix_refuses_only_its_own_growth() {
 
 #[test]
 fn the_proposers_count_is_updated_with_later_changes() {
-    // With four changed keys, the member counts all keys itself, and so finds the wrong count.
+    // The proposer's count is made 100 bytes too high, to show whether it is used. With four
+    // changed keys, the member counts all keys itself, so the error disappears.
     for (changed, excess) in [(&["a1", "a3"][..], 100), (&["a1", "a3", "a4"], 0)] {
         let mut world = world();
         for key in ["a1", "a2"] {
@@ -201,7 +203,7 @@ fn random_op(random: &mut Rng) -> RequestOp {
         1 => op(delete(&key, &random_key(random))),
         2 => op(PutRequest { ignore_value: true, ..put(&key, "") }),
         _ => {
-            // Long values are stored apart from their heads.
+            // Sometimes use a long value, because those are stored separately from the key index.
             let longest = if random.u8(..8) == 0 { 2000 } else { 20 };
             let value = "v".repeat(random.usize(..longest));
             op(PutRequest { lease: random.i64(0..2), ..put(&key, &value) })
@@ -209,7 +211,7 @@ fn random_op(random: &mut Rng) -> RequestOp {
     }
 }
 
-/// The prefix that must refuse these operations.
+/// Returns the prefix whose quota must refuse these operations, according to the model.
 fn expected_refusal(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
     let before = live_keys(world);
     let mut after = before.clone();
@@ -234,7 +236,7 @@ fn expected_refusal(world: &World, ops: &[RequestOp]) -> Option<Bytes> {
     found.map(|quota| quota.prefix)
 }
 
-/// A member that has received the state as a snapshot.
+/// Returns a member that has received this state as a snapshot.
 fn via_snapshot(world: World) -> World {
     let disk = MemDisk::new();
     let backend = MemBackend::open(&disk).unwrap();
@@ -243,7 +245,7 @@ fn via_snapshot(world: World) -> World {
     World { disk, machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), ..world }
 }
 
-/// Makes one random change, or replaces the machine by one that must have the same limits.
+/// Makes one random change, or replaces the state machine with one that must have the same limits.
 fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
     let (prefix, list) = (PREFIXES[random.usize(..6)], world.published().limits().list());
     match random.u8(..20) {
@@ -259,7 +261,7 @@ fn step(mut world: World, random: &mut Rng, refusals: &mut usize) -> World {
         }
         5 => _ = world.delete(delete(&random_key(random), "\0")).unwrap(),
         6 => {
-            // The crash may come between the pieces of a command.
+            // The crash may happen between the chunks of a command.
             world = world.restart(random.usize(..40));
             assert_eq!(world.published().limits().list(), list);
         }

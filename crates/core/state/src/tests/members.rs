@@ -1,4 +1,4 @@
-//! Membership changes, and which of them are refused.
+//! Tests of membership changes, and of which ones are refused.
 
 use alloc::string::String;
 use alloc::vec;

@@ -1,4 +1,4 @@
-//! Clusters in which etcd may be a member.
+//! Tests of mixed clusters, in which etcd may be a member. This file holds their shared fixtures.
 
 mod files;
 mod patch_releases;
@@ -25,7 +25,7 @@ use crate::{
     AppliedGroup, Command, CommonVersion, Halt, Level, Machine, Refusal, Verdict, Version,
 };
 
-/// A new member of a cluster of etcd with this minor version, before its first entry.
+/// Returns a new member of an etcd `3.minor` cluster, before its first entry.
 fn seeded(minor: u16) -> World {
     let disk = MemDisk::new();
     let backend = MemBackend::open(&disk).unwrap();
@@ -33,14 +33,15 @@ fn seeded(minor: u16) -> World {
     World { machine: Machine::open(Arc::new(backend), CONFIG).unwrap(), disk, ..World::new() }
 }
 
-/// The same member after it has applied the cluster's version.
+/// Returns a member of an etcd `3.minor` cluster that has applied the cluster version.
 fn mixed(minor: u16) -> World {
     let mut world = seeded(minor);
     assert_eq!(world.run_from_etcd(set_etcd_version(minor)), Ok(Verdict::Done));
     world
 }
 
-/// With authentication. The user `ann` can write the keys from `a` to `c`, and read none.
+/// Like [`mixed`], with authentication enabled. The user `ann` can write the keys from `a` to `c`,
+/// and read none.
 fn mixed_with_auth(minor: u16) -> World {
     let mut world = mixed(minor);
     for command in auth_setup_commands() {
@@ -57,7 +58,7 @@ fn txn(request: TxnRequest) -> Command {
     Command { txn: Some(request), ..Command::default() }
 }
 
-/// A request of the v2 API with the id 9, as etcd encodes it: also with fields that are zero.
+/// Encodes a v2 API request with ID 9 as etcd does, including a field that is zero.
 fn v2_request(method: &str, path: &str, value: &str) -> Vec<u8> {
     let mut bytes = alloc::vec![1 << 3, 9];
     for (field, text) in [(2, method), (3, path), (4, value)] {
@@ -77,7 +78,7 @@ impl World {
         self.machine.apply_group(self.now, &[entry], &|_| true)
     }
 
-    /// Applies a command as etcd encodes it.
+    /// Applies a command as etcd encodes it, without the level marker.
     fn apply_from_etcd(&mut self, mut command: Command) -> Result<AppliedGroup, Halt> {
         command.header.get_or_insert_default().id = 7;
         self.apply_bytes(command.encode_to_vec())
@@ -87,7 +88,7 @@ impl World {
         self.apply_from_etcd(command).unwrap().completions.remove(0).result
     }
 
-    /// The command of a user that has just logged in.
+    /// Adds the header of a user that has just logged in to a command.
     fn as_user(&self, user: &str, command: Command) -> Command {
         with_user(user, self.published().auth.revision(), command)
     }

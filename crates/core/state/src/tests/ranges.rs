@@ -1,4 +1,4 @@
-//! Ranges, with every option.
+//! Tests of range requests, with every option.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -10,8 +10,8 @@ use super::world::{World, delete, put, range};
 use crate::check::{self, InvalidRequest};
 use crate::{Refusal, read};
 
-/// Keys a, b and c with the values 3, 1 and 2. b is the last one written, and a has the most
-/// versions.
+/// Returns a fixture with the keys `a`, `b` and `c`, and the values 3, 1 and 2. `b` was written
+/// last, and `a` has the most versions.
 fn world() -> World {
     let mut world = World::new();
     for (key, value) in [("a", "1"), ("a", "2"), ("a", "3"), ("c", "2"), ("b", "1")] {
@@ -111,7 +111,8 @@ fn ranges_are_sorted_and_limited_as_in_etcd() {
     assert_eq!(found(SortTarget::Create, Descend, 0), "bca");
     assert_eq!(found(SortTarget::Version, Descend, 1), "a");
     assert_eq!(found(SortTarget::Value, Ascend, 0), "bca");
-    // Without an order, only the first limit + 1 records by key are sorted. Of a and b, a is older.
+    // Without a sort order, only the first `limit + 1` records in key order are sorted. Of `a` and
+    // `b`, `a` is older.
     assert_eq!(found(SortTarget::Mod, None, 1), "a");
     assert_eq!(found(SortTarget::Value, None, 1), "b");
     assert_eq!(found(SortTarget::Value, None, 0), "bca");

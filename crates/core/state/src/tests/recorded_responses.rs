@@ -1,4 +1,4 @@
-//! Responses that were recorded from a genuine etcd, compared byte for byte.
+//! Compares responses byte for byte with responses that were recorded from a real etcd.
 
 use alloc::string::{String, ToString};
 
@@ -12,9 +12,9 @@ use super::world::World;
 use crate::check::InvalidRequest;
 use crate::{Command, Refusal, Verdict, check, is_read_only, read};
 
-/// Requests to an etcd 3.5.1, in order, and its responses. Each step contains the method, the
-/// encoded request, and either the encoded response, without the member's fields in the header, or
-/// the text of the error.
+/// A sequence of requests to etcd 3.5.1, with its responses. Each step contains the method, the
+/// encoded request, and either the error text or the encoded response, without the member-specific
+/// header fields.
 const STEPS: &str = include_str!("etcd-3.5.1-answers.json");
 
 /// The default limit for operations in a transaction.
@@ -119,7 +119,6 @@ fn invalid(invalid: InvalidRequest) -> String {
     alloc::format!("etcdserver: {text}")
 }
 
-/// Decodes base64, which the fixture uses.
 fn decode_base64(text: &Value) -> Bytes {
     STANDARD.decode(text.as_str().expect("it is text")).expect("it is base64").into()
 }

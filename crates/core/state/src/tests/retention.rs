@@ -1,4 +1,4 @@
-//! Automatic compaction, with a clock that the tests set.
+//! Tests of automatic compaction, with a simulated clock.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// A leader that has just started.
+/// Returns a leader that has just started.
 fn leader(retention: Retention) -> World {
     let mut world = follower(retention);
     world.machine.promote(Time::ZERO);
@@ -24,8 +24,9 @@ fn follower(retention: Retention) -> World {
     World::with(Config { retention: Some(retention), ..CONFIG })
 }
 
-/// Calls the machine at each of its deadlines up to this time, and then `on_deadline` with the revision to
-/// which it wants to compact. Returns these revisions, with the times as multiples of `unit`.
+/// Fires each deadline of the state machine up to `until` times `unit`, and after each one calls
+/// `on_deadline` with the revision of the proposed compaction, if any. Returns the time of each
+/// proposal, in multiples of `unit`, and its revision.
 fn run(
     world: &mut World,
     (until, unit): (u32, Duration),
@@ -52,14 +53,14 @@ fn compact_only(world: &mut World, compaction: Option<i64>) {
     }
 }
 
-/// Applies the compaction and writes a key. So the newest revision is 1 at the machine's first
-/// deadline, 2 at the second one, and so on.
+/// Applies the compaction, and writes a key. So the newest revision is 1 at the first deadline, 2
+/// at the second, and so on.
 fn compact_and_write(world: &mut World, compaction: Option<i64>) {
     compact_only(world, compaction);
     world.put("key", "value");
 }
 
-/// Writes a key. The compaction is lost.
+/// Drops the proposed compaction, and writes a key.
 fn drop_and_write(world: &mut World, _: Option<i64>) {
     world.put("key", "value");
 }
@@ -74,7 +75,7 @@ fn the_leader_compacts_to_the_revision_from_one_period_ago() {
 #[test]
 fn long_periods_are_compacted_every_hour() {
     let mut world = leader(Retention::Period(3 * HOUR));
-    // The revision is recorded every six minutes.
+    // The revision is sampled every six minutes.
     let proposed = run(&mut world, (360, MINUTE), compact_and_write);
     assert_eq!(proposed, [(180, 1), (240, 10), (300, 20), (360, 30)]);
 }
@@ -124,7 +125,7 @@ fn a_lost_compaction_is_proposed_again() {
     let mut world = leader(Retention::Period(10 * SECOND));
     let proposed = run(&mut world, (24, SECOND), drop_and_write);
     assert_eq!(proposed, [(10, 1), (17, 7), (24, 14)]);
-    // The last one was not lost, but late.
+    // The last proposal was only delayed, and is applied after all.
     world.compact(14).expect("the revision can be compacted");
     assert_eq!(run(&mut world, (34, SECOND), compact_and_write), [(34, 24)]);
 }

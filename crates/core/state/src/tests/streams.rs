@@ -1,4 +1,4 @@
-//! Ranges in chunks.
+//! Tests of range streams, and of large range responses that are read in fragments.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -170,7 +170,8 @@ fn a_range_read_in_two_halves_equals_a_plain_range() {
     }
     let keys = mvcc::Interval::new("0003".into(), "1795".into());
     assert!(world.published().snapshot.reader().middle(&keys, 100..2000).is_some());
-    // The beginning ends in the first half, in the second one, or not at all.
+    // The first fragment ends in the first half, ends in the second half, or covers the whole
+    // range.
     for bytes_max in [10_000, 100_000, usize::MAX] {
         for (revision, min_mod_revision) in [(0, 0), (300, 0), (0, 1750)] {
             let request = RangeRequest { revision, min_mod_revision, ..range("0003", "1795") };

@@ -1,4 +1,4 @@
-//! Transactions: comparisons, nesting, and what each operation sees.
+//! Tests of transactions: comparisons, nesting, and the state that each operation sees.
 
 extern crate std;
 
@@ -58,7 +58,7 @@ fn a_put_and_a_delete_that_covers_its_key_are_refused_in_either_order() {
     }
     assert_eq!(check([op(put("k", "1")), op(delete("l", "z"))]), Ok(()));
     assert_eq!(check([op(put("k", "1")), op(delete("a", "k"))]), Ok(()));
-    // etcd does not detect the conflict with a deletion to the end of the keyspace.
+    // etcd does not detect the conflict with a delete up to the end of the keyspace.
     assert_eq!(check([op(put("k", "1")), op(delete("a", "\0"))]), Ok(()));
 }
 
@@ -155,8 +155,7 @@ fn a_comparison_must_hold_for_every_key_of_its_interval() {
     assert!(missing(Lease, Equal) && !missing(Version, Greater));
     assert!(!missing(Value, Equal) && !missing(Value, NotEqual) && !missing(Value, Less));
     assert!(holds(&world, compare("m", "z", Version, Equal)));
-    // If the field of another target is set, the target is compared with zero or with an empty
-    // value.
+    // If the operand belongs to another target, the target is compared with zero or an empty value.
     assert!(!compare_holds("", Version, Equal, TargetUnion::ModRevision(2)));
     assert!(compare_holds("", Value, Greater, TargetUnion::Version(7)));
     // Unknown enum values.
@@ -312,14 +311,15 @@ fn a_key_may_change_twice_in_one_revision() {
     let applied = world.apply(Command { txn: Some(put_then_delete), ..Command::default() });
     assert_eq!(applied.events[0].events.len(), 2);
     assert_eq!((world.revision(), world.get("k")), (3, None));
-    // The other order is possible with a deletion to the end of the keyspace.
+    // A delete up to the end of the keyspace allows the opposite order.
     let other = txn_of([op(delete("\0", "\0")), op(put("k", "2"))]);
     assert_eq!(check::txn(&other, 128), Ok(()));
     world.put("k", "again");
     world.txn(other).expect("it is done");
     let kv = world.get("k").expect("it lives");
     assert_eq!((kv.version, kv.create_revision, kv.mod_revision), (1, 5, 5));
-    // The value to keep has been deleted before, so the new value is empty.
+    // `ignore_value` refers to a value that the transaction has already deleted, so the new value
+    // is empty.
     let same_value = proto::etcdserverpb::PutRequest { ignore_value: true, ..put("k", "") };
     world.txn(txn_of([op(delete("\0", "\0")), op(same_value)])).expect("it is done");
     assert_eq!(world.get("k").map(|kv| kv.value), Some(bytes("")));
@@ -339,8 +339,8 @@ fn a_spliced_response_decodes_as_a_plain_protobuf_message() {
     assert!(text.contains("mod_revision: 3"), "{text}");
 }
 
-/// Nested transactions need less than a quarter of a thread's default stack, for the check, the
-/// execution, the response and the description in a log message.
+/// Validating, executing, encoding and describing a nested transaction needs less than a quarter of
+/// a thread's default stack.
 #[test]
 fn deeply_nested_transactions_fit_on_a_small_stack() {
     let small = std::thread::Builder::new().stack_size(1 << 19);

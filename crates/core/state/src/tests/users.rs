@@ -1,4 +1,4 @@
-//! Users and roles, and the permission checks of commands.
+//! Tests of users and roles, and of the permission checks on commands.
 
 use alloc::string::ToString;
 use alloc::vec;
@@ -19,7 +19,7 @@ use units::LeaseId;
 use super::world::{World, delete, op, put, range, txn_of};
 use crate::{Command, Level, Refusal, TokenChange, Verdict, permit};
 
-/// A command of a user.
+/// Adds a header with this user and auth revision to a command.
 pub(super) fn with_user(user: &str, revision: u64, command: Command) -> Command {
     let username = user.to_string();
     let header = RequestHeader { id: 7, username, auth_revision: revision };
@@ -45,7 +45,8 @@ pub(super) fn grant(key: &'static str, range_end: &'static str) -> Command {
     Command { auth_role_grant_permission: Some(request), ..Command::default() }
 }
 
-/// The user `ann` can write the keys from `a` to `c`. Authentication is enabled.
+/// Returns a fixture with authentication enabled, in which the user `ann` can write the keys from
+/// `a` to `c`.
 pub(super) fn with_auth() -> World {
     let mut world = World::new();
     assert_eq!(world.run(user_add("root")), Err(Refusal::Unsupported), "the level is too low");
@@ -56,7 +57,7 @@ pub(super) fn with_auth() -> World {
     world
 }
 
-/// The commands that make a world [`with_auth`].
+/// Returns the commands that set up the users and roles of [`with_auth`].
 pub(super) fn auth_setup_commands() -> [Command; 7] {
     let role = Some(AuthRoleAddRequest { name: "writer".into() });
     let enable = Some(AuthEnableRequest {});
@@ -88,7 +89,7 @@ fn permissions_are_checked_at_apply_time() {
     assert_eq!(run("root", revision, put_command(put("c", "1"))), Ok(()));
     let old = Err(Refusal::Auth(Denial::OldRevision));
     assert_eq!(run("ann", revision - 1, put_command(put("a", "1"))), old);
-    // Previous values need the permission to read.
+    // `prev_kv` requires read permission.
     let with_prev_kv = PutRequest { prev_kv: true, ..put("a", "1") };
     assert_eq!(run("ann", revision, put_command(with_prev_kv)), denied);
     let txn = |ops| Command { txn: Some(ops), ..Command::default() };
@@ -119,12 +120,11 @@ fn revoking_a_lease_requires_write_access_to_its_keys() {
     let caller = Caller { user: "ann", revision };
     let read = permit::lease(world.published(), caller, Access::Read, LeaseId(5));
     assert_eq!(read.expect("no faults").map(|_| ()), denied);
-    // The leader revokes expired leases for the administrator. The auth revision does not matter.
+    // The leader revokes expired leases as `root`. The auth revision does not matter.
     world.run(with_user("root", 0, revoke)).expect("root can revoke it");
 }
 
-/// A permit spares another check of the lease's keys as long as the check would have the same
-/// result.
+/// A permit saves rechecking the lease's keys for as long as the check would have the same result.
 #[test]
 fn a_lease_permit_is_invalidated_by_a_new_key_or_a_role_change() {
     let mut world = with_auth();
@@ -279,7 +279,7 @@ fn a_malformed_password_hash_is_refused_only_if_it_is_needed() {
     assert_eq!(add("new", true), Ok(()));
 }
 
-/// Passwords and their hashes are in no description of a command.
+/// No description of a command contains a password or its hash.
 #[test]
 fn descriptions_contain_no_secrets() {
     let request = AuthUserAddRequest {

@@ -1,4 +1,5 @@
-//! The v2 store in the machine: levels, alarms, permissions, crashes and snapshots.
+//! Tests of the v2 store in the state machine: command levels, alarms, permissions, crashes and
+//! snapshots.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -77,7 +78,7 @@ fn a_range_in_a_transaction_cannot_carry_a_v2_request() {
     let mut world = at_v2_level(CONFIG);
     let carrier = v2::command(&set("/k", "v")).range.expect("a range carries the request");
     assert!(check::range(&carrier).is_err());
-    // Even a transaction that is not checked reads only keys of the v3 API.
+    // Even a transaction that skipped validation treats it as an ordinary v3 range.
     world.txn(txn_of([op(carrier)])).expect("it is applied");
     assert!(records(&world.machine).is_empty());
 }

@@ -1,4 +1,4 @@
-//! A machine over the in-memory engine, with short functions for tests.
+//! The test fixture: a state machine on the in-memory engine, and shorthands for building requests.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -40,10 +40,11 @@ pub(super) const CONFIG: Config = Config {
     level: Level::NEWEST,
 };
 
+/// A single state machine under test, with its simulated disk, log and clock.
 pub(super) struct World {
     pub(super) disk: MemDisk,
     pub(super) machine: Machine,
-    /// The log so far.
+    /// All entries appended so far.
     pub(super) log: Vec<Entry>,
     pub(super) config: Config,
     pub(super) now: Time,
@@ -60,8 +61,8 @@ impl World {
         Self { disk, machine, log: Vec::new(), config, now: Time::ZERO }
     }
 
-    /// Crashes and opens the engine again with only the first `survivors` unsynced batches. Then
-    /// applies the whole log again.
+    /// Simulates a crash that only the first `survivors` unsynced batches survive, reopens the
+    /// engine, and replays the whole log.
     pub(super) fn restart(self, survivors: usize) -> Self {
         let Self { disk, machine, log, config, now } = self;
         disk.crash(survivors);
@@ -88,13 +89,13 @@ impl World {
         entry
     }
 
-    /// Appends a command to the log, with a request id so that it has a completion.
+    /// Appends a command to the log, with a request ID so that it gets a completion.
     pub(super) fn command_entry(&mut self, mut command: Command) -> Entry {
         command.header.get_or_insert_default().id = 7;
         self.entry(EntryKind::Normal, crate::encode(&command).to_vec())
     }
 
-    /// Applies one entry in a group of its own.
+    /// Applies one command in a group of its own.
     pub(super) fn apply(&mut self, command: Command) -> AppliedGroup {
         let entry = self.command_entry(command);
         self.machine.apply_group(self.now, &[entry], &|_| true).expect("no faults")
@@ -106,7 +107,7 @@ impl World {
         applied.completions.remove(0).result
     }
 
-    /// Raises the level of the cluster, at version 3.7.0.
+    /// Raises the cluster's command level, at version 3.7.0.
     pub(super) fn raise_level(&mut self, level: Level) {
         self.run(CommonVersion { version: VERSION, level }.command()).expect("the level is known");
     }
@@ -141,7 +142,7 @@ impl World {
         }
     }
 
-    /// A transaction through the log.
+    /// Runs a transaction through the log.
     pub(super) fn txn(&mut self, request: TxnRequest) -> Result<spliced::TxnResponse, Refusal> {
         match self.run(Command { txn: Some(request), ..Command::default() })? {
             Verdict::Txn(response) => Ok(response),
@@ -276,7 +277,7 @@ impl From<TxnRequest> for Op {
     }
 }
 
-/// A transaction without comparisons.
+/// Builds a transaction without comparisons, which runs all of `ops`.
 pub(super) fn txn_of(ops: impl IntoIterator<Item = RequestOp>) -> TxnRequest {
     TxnRequest { success: ops.into_iter().collect(), ..TxnRequest::default() }
 }

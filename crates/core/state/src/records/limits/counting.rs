@@ -1,8 +1,9 @@
-//! Counts the usage of a new quota without a pause of the cluster.
+//! Counts the initial usage of a new prefix quota without stalling the state machine.
 //!
-//! The proposer reads the prefix beside the state machine. Each member then reads only the keys
-//! that have changed since. The result is that of a whole count, so members of earlier releases,
-//! which always count all keys, agree with it.
+//! The proposer scans the prefix outside the state machine, and puts its count and the revision
+//! into the command. Each member then reads only the keys that have changed since that revision.
+//! The result equals that of a full count, so it agrees with members of earlier releases, which
+//! always count all keys.
 
 use alloc::collections::BTreeSet;
 use core::ops::ControlFlow;
@@ -14,15 +15,16 @@ use units::Revision;
 
 use super::{Limits, QuotaUsage, prefix_interval, scan};
 
-/// If more keys have changed since the proposer's count, a whole count needs less memory.
+/// If more keys than this have changed since the proposer's count, a full count needs less memory.
 const CHANGED_KEYS_MAX: usize = if cfg!(test) { 3 } else { 100_000 };
 
 impl Limits {
-    /// Prepares a quota for its proposal. If it is new, this reads all keys of its prefix.
+    /// Returns a copy of `quota` that is ready to be proposed. If the quota is new, this scans all
+    /// keys under its prefix to count their usage.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine does.
     pub fn counted(&self, reader: &Reader<'_>, quota: &PrefixQuota) -> Result<PrefixQuota, Fault> {
         let mut quota = PrefixQuota::new(quota.prefix.clone(), quota.bytes_max, quota.keys_max);
         if self.find(&quota.prefix).is_err() {
@@ -32,7 +34,7 @@ impl Limits {
         Ok(quota)
     }
 
-    /// The usage of a quota's prefix at the newest revision.
+    /// Returns the usage of a quota's prefix at the newest revision.
     pub(super) fn count_usage(
         reader: &Reader<'_>,
         quota: &PrefixQuota,
@@ -49,7 +51,8 @@ impl Limits {
     }
 }
 
-/// `None` if there is no count to continue, or if its revision has been compacted.
+/// Brings the proposer's count up to date. Returns `None` if the quota has no count, the count's
+/// revision has been compacted, or too many keys have changed since.
 fn catch_up_count(reader: &Reader<'_>, quota: &PrefixQuota) -> Result<Option<QuotaUsage>, Fault> {
     let at = Revision(quota.counted_at);
     if at.0 <= 0 || reader.resolve(at).is_err() {

@@ -1,4 +1,4 @@
-//! Database files and v2 stores for and from etcd.
+//! Tests of the database files and v2 store JSON that are exchanged with etcd members.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -24,7 +24,8 @@ pub(super) fn dumped(world: &World) -> Buckets {
     collect_buckets(|visit| dump_for_etcd(world.published(), visit))
 }
 
-/// Loads a file as the successor of a world, in a cluster with this minor version.
+/// Loads `buckets` as a snapshot from an etcd `3.minor` member. The members, the applied position
+/// and the v2 data come from `source`.
 pub(super) fn load_from_etcd(
     buckets: &Buckets,
     source: &World,

@@ -1,4 +1,5 @@
-//! Commands about which releases of etcd disagree.
+//! Tests that a divergence risk is reported for commands that etcd's patch releases apply
+//! differently.
 
 use alloc::vec::Vec;
 
@@ -13,7 +14,8 @@ use crate::tests::users::{grant, put_command};
 use crate::tests::world::{World, delete, op, put, range, txn_of};
 use crate::{Command, Refusal};
 
-/// Applies a command that the precheck refuses alike, and returns the rules that are in doubt.
+/// Applies a command, asserts that it is refused just as in the precheck, and returns the rules for
+/// which a divergence risk is reported.
 fn risky_rules(world: &mut World, user: &str, command: Command) -> Vec<ApplyRule> {
     let command = world.as_user(user, command);
     assert!(world.published().needs_precheck(&command));
@@ -38,7 +40,7 @@ fn a_denied_transaction_is_a_risk_if_an_older_etcd_would_write() {
     let with_prev_kv = PutRequest { prev_kv: true, ..put("a", "1") };
     assert_eq!(risky_rules(&mut world, "ann", nested(op(with_prev_kv.clone()))), rule);
     assert_eq!(risky_rules(&mut world, "ann", txn(txn_of([op(with_prev_kv)]))), rule);
-    // Every release refuses the first, and the others change nothing.
+    // Every release refuses the first command, and the other two would change nothing.
     assert!(risky_rules(&mut world, "ann", txn(txn_of([op(put("z", "1"))]))).is_empty());
     assert!(risky_rules(&mut world, "ann", nested(op(delete("z", "")))).is_empty());
     assert!(risky_rules(&mut world, "ann", nested(op(range("z", "")))).is_empty());

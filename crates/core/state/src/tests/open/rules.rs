@@ -1,4 +1,5 @@
-//! The effects of etcd's entries, and what a member proposes beside etcd.
+//! Tests that etcd's entries have the same effect as in etcd, and of what a member of a mixed
+//! cluster may propose.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -42,7 +43,8 @@ fn commands_that_need_a_level_are_skipped_at_level_0_unless_the_cluster_is_mixed
     let write = v2::command(&set("/k", "v"));
     assert_eq!(open.run(write.clone()), Err(Refusal::Unsupported));
     assert_eq!(open.run_from_etcd(write), Err(Refusal::Unsupported));
-    // A command that was proposed just before the cluster was opened halts no member.
+    // A command that was proposed just before the cluster was reopened for etcd must not halt any
+    // member.
     assert_eq!(mixed(4).run(auth_enable()), Err(Refusal::Unsupported));
 }
 
@@ -79,14 +81,14 @@ fn a_member_goes_out_of_service_at_an_entry_that_it_cannot_apply_as_etcd_does() 
         v2_request("PUT", "/0/members/1/attributes", "{"),
         plain.encode_to_vec(),
         auth_enable().encode_to_vec(),
-        // A role whose name is not UTF-8, and bytes that are no message.
+        // A role whose name is not UTF-8, and bytes that are not a protobuf message.
         b"\x82\x4b\x03\x0a\x01\xff".to_vec(),
         b"\xff".to_vec(),
     ];
     for data in entries {
         let mut world = mixed(4);
         assert!(!world.published().admits_proposal(&data.clone().into()));
-        // A conversion halts before the entry.
+        // The conversion of a data directory uses `apply`, which halts before the entry.
         let entry = mixed(4).entry(EntryKind::Normal, data.clone());
         let halt = mixed(4).machine.apply(Time::ZERO, &[entry]).unwrap_err();
         assert!(matches!(halt, Halt::Incompatible { index: Index(2), .. }), "{halt}");
@@ -146,7 +148,7 @@ fn a_failed_top_level_range_aborts_a_transaction_only_from_etcd_3_7() {
         assert_eq!(world.run(world.as_user("ann", reading("a"))), expected);
         assert_eq!(world.get("a").is_some(), minor < 7);
     }
-    // A cluster of etcdd that is downgraded keeps its rules.
+    // An etcdd-only cluster keeps its rules after a downgrade of the cluster version.
     let mut world = World::new();
     world.raise_level(Level::NEWEST);
     world.run(set_etcd_version(6)).unwrap();

@@ -1,4 +1,5 @@
-//! Closing a cluster, and opening it again.
+//! Tests of the `finish` command, which makes a mixed cluster etcdd-only, and of `reopen`, which
+//! lets etcd join again.
 
 use alloc::sync::Arc;
 use core::num::NonZeroUsize;
@@ -26,7 +27,8 @@ fn etcdd_only() -> World {
     world
 }
 
-/// Asserts that one obstacle with this text prevents opening the cluster.
+/// Asserts that exactly one obstacle, containing `text`, prevents reopening the cluster for etcd
+/// `3.minor`.
 fn assert_reopen_blocked(world: &mut World, minor: u16, text: &str) {
     let (version, level) = (Version::etcd(minor), world.published().level);
     let obstacles = world.published().obstacles_to_reopen(version).unwrap();
@@ -62,7 +64,7 @@ fn reopening_stops_the_checkpoints_of_inherited_leases() {
     assert!(world.machine.handle_timeout(second).is_empty());
 }
 
-/// The time that the member gives a lease if it is elected.
+/// Makes the member the leader, and returns the remaining TTL that it gives the lease.
 fn ttl_after_election_s(world: &mut World, id: i64) -> i64 {
     world.machine.promote(world.now);
     world.machine.time_to_live(world.now, LeaseId(id)).unwrap().remaining_s
@@ -70,7 +72,7 @@ fn ttl_after_election_s(world: &mut World, id: i64) -> i64 {
 
 #[test]
 fn reopening_removes_all_checkpoints_despite_crashes() {
-    // One of these crashes comes between the two pieces of the command.
+    // One of these crashes happens between the two chunks of the command.
     for survivors in 0..12 {
         let mut world = etcdd_only();
         for id in [1, 2] {
@@ -81,7 +83,7 @@ fn reopening_removes_all_checkpoints_despite_crashes() {
         world.machine = world.machine.with_batch_bytes_max(NonZeroUsize::MIN);
         assert_eq!(world.run(reopen(&world.published().members, VERSION)), Ok(Verdict::Done));
         assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62]);
-        // The second start reads from the engine what the first one has applied.
+        // The second restart reads from the engine the state that the first one recovered.
         let mut world = world.restart(survivors).restart(usize::MAX);
         assert_eq!(world.published().open_version(), Some(VERSION));
         assert_eq!([1, 2].map(|id| ttl_after_election_s(&mut world, id)), [62, 62], "{survivors}");
@@ -120,7 +122,8 @@ fn reopen_and_finish_survive_crashes() {
         let state = world.published();
         assert_eq!((state.level, state.cluster_version), (Level::MIGRATION, Some(VERSION)));
         assert_eq!((state.open_version(), state.floor()), (None, Some(state.applied)));
-        // A member has published its name before it knew that the cluster is closed.
+        // A member published its attributes as a v2 request before it saw that the cluster is
+        // etcdd-only. That entry must still apply.
         world.apply_bytes(v2_request("PUT", "/0/members/1/attributes", "{}")).unwrap();
     }
 }
@@ -146,7 +149,8 @@ fn a_level_proposed_before_reopening_leaves_the_cluster_mixed() {
     let late = crate::CommonVersion { version: VERSION, level: Level::NEWEST };
     let late = late.command_at(Level::MIGRATION);
     assert_eq!(world.run(late.clone()), Err(Refusal::Unsupported));
-    // A member that was loaded from a file of etcd has no floor, and must decide the same.
+    // A member that was loaded from etcd's database file has no log floor, and must make the same
+    // decision.
     assert_eq!(mixed(7).run(late.clone()), Err(Refusal::Unsupported));
     assert_eq!(etcdd_only().run(late), Ok(Verdict::Done));
     assert_eq!(world.published().open_version(), Some(VERSION));

@@ -1,4 +1,4 @@
-//! Writes of the v2 API that clients send through etcd.
+//! Tests of v2 API writes that clients send through the etcd members of a mixed cluster.
 
 use alloc::format;
 use alloc::string::String;
@@ -24,7 +24,7 @@ fn request(method: &str, path: &str, value: &str) -> V2Request {
     V2Request { method, path, value, ..V2Request::default() }
 }
 
-/// Returns etcd's index after the request.
+/// Applies the request, and returns etcd's v2 index afterwards.
 fn apply(world: &mut World, request: &V2Request) -> u64 {
     let data = request.encode_to_vec();
     assert!(world.published().admits_proposal(&data.clone().into()));
