@@ -1,42 +1,43 @@
-//! Memory for small records: many of them share one allocation.
+//! A bump allocator that lets many small records share one allocation.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-/// Bytes of a page: enough for several records of the usual size. A single record that outlives the
-/// others keeps the whole page in memory, so a page is small.
+/// The page size, which fits several typical records. Pages are small because one long-lived record
+/// keeps its whole page in memory.
 const PAGE_BYTES: usize = 16 << 10;
 
-/// Bytes of the first page. At low rates a group has one put, and allocators are fastest up to this
-/// size.
+/// The size of the first page. At low write rates a batch holds a single put, and allocators are
+/// fastest up to this size.
 const FIRST_PAGE_BYTES: usize = 1 << 10;
 
 /// Records of at least this size get their own allocation, so that no page is mostly unused.
 pub(crate) const DEDICATED_BYTES_MIN: usize = PAGE_BYTES / 4;
 
-/// Longer records are encoded directly into their own allocation. That costs less than to copy them
-/// to a page, and the engine can keep them without a copy.
+/// The longest record that is encoded in the scratch buffer. Longer ones are encoded directly into
+/// their own allocation, which is cheaper than copying them to a page, and which the engine can
+/// take over without a copy.
 const SCRATCH_BYTES_MAX: usize = 1 << 10;
 
-/// Copies records that a scan lends or a group writes, so that 500 records cost a few allocations
-/// instead of 500. A page is freed when the last record in it is dropped.
+/// Allocates copies of scanned or newly written records from shared pages, so that 500 records cost
+/// a few allocations instead of 500. A page is freed when its last record is dropped.
 #[derive(Debug, Default)]
 pub struct Arena {
     page: BytesMut,
     has_page: bool,
-    /// The record that is being encoded.
+    /// A reusable buffer for the record being encoded.
     scratch: Vec<u8>,
 }
 
 impl Arena {
-    /// An arena without pages.
+    /// Creates an arena. It allocates nothing until first use.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Keeps the bytes that `write` appends to an empty vector. There are about `length` of them.
+    /// Returns the bytes that `write` appends to an empty vector. `length` is their expected size.
     pub(crate) fn encode(&mut self, length: usize, write: impl FnOnce(&mut Vec<u8>)) -> Bytes {
         if length > SCRATCH_BYTES_MAX {
             let mut buffer = Vec::with_capacity(length);
@@ -52,7 +53,7 @@ impl Arena {
         copy
     }
 
-    /// Copies the bytes. The copy is independent of the arena's lifetime.
+    /// Copies `bytes` into the arena. The copy may outlive the arena.
     #[must_use]
     pub fn keep(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() >= DEDICATED_BYTES_MIN {

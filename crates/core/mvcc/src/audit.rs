@@ -1,4 +1,5 @@
-//! Compares the heads, from which reads are served, with the history, which hashes cover.
+//! A consistency check between the `heads` table, which holds each key's newest version and serves
+//! reads, and the `revisions` table, which is the only one that hashes cover.
 
 use core::ops::Bound;
 
@@ -10,12 +11,12 @@ use crate::revision::RevisionKey;
 use crate::tables::{HEADS, KeyHead, REVISIONS, StoredVersion, read_head, scan};
 
 impl Reader<'_> {
-    /// Whether the head of each key is its newest version in the history. This reads both tables,
-    /// and looks up a head for each version.
+    /// Returns whether each key's head matches its newest version in the history. Scans both
+    /// tables, and looks up a head for every version.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn heads_match_history(&self) -> Result<bool, Fault> {
         let (all, how) =
             ((Bound::Unbounded, Bound::Unbounded), (Direction::Ascending, Projection::Records));
@@ -47,6 +48,7 @@ impl Reader<'_> {
             live_heads += u64::from(KeyHead::read(value)?.is_live());
             Ok(Step::Next)
         })?;
+        // The counts differ if a live head has no version in `revisions`.
         Ok(matches && matched_heads == live_heads)
     }
 }

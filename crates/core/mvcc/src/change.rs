@@ -1,4 +1,4 @@
-//! Changes in the form in which watchers receive them.
+//! Watch events: their types, their protobuf encoding, and reading past events from the engine.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -15,18 +15,17 @@ use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{REVISIONS, StoredVersion, corrupt_table};
 
-/// Tags of `mvccpb.Event`.
+/// Protobuf field tags of `mvccpb.Event`.
 const TYPE: u8 = 0x08;
 const KV: u8 = 0x12;
 
-/// The number of `DELETE`. The number of `PUT` is 0, so it is not written.
+/// The enum value of `DELETE`. `PUT` is 0, which protobuf omits.
 const TYPE_DELETE: u8 = 1;
 
-/// All changes of one command: the events of one main revision, in the order in which the command
-/// made them.
+/// The events of one revision, in the order in which its command made the changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// The revision that the command made.
+    /// The revision that the command created.
     pub revision: Revision,
     /// The events; never empty.
     pub events: Vec<Event>,
@@ -36,7 +35,7 @@ pub struct Changes {
 /// engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LargeRevision {
-    /// The revision that the command made.
+    /// The revision that the command created.
     pub revision: Revision,
     /// The lowest key that changed.
     pub lowest: Bytes,
@@ -44,36 +43,36 @@ pub struct LargeRevision {
     pub highest: Bytes,
 }
 
-/// Which changes to read from the engine. The result contains whole revisions.
+/// Selects which changes to read from the engine. The result never splits a revision.
 pub struct Selection<'a> {
-    /// Whether the change of a key at a revision is needed. Revisions are passed in order.
+    /// Returns whether to include the change of a key at a revision. Called in revision order.
     pub wants: &'a mut dyn FnMut(Revision, &[u8]) -> bool,
-    /// The memory of events after which to stop.
+    /// Stop after the revision in which the selected events exceed this many bytes of memory.
     pub kept_bytes_max: usize,
-    /// The bytes of versions after which to stop, whether they are needed or not.
+    /// Stop after the revision in which the scan exceeds this many bytes, selected or not.
     pub read_bytes_max: usize,
-    /// The most memory for the events of one revision. The result ends before a larger one, which
-    /// [`Snapshot::each_change`](crate::Snapshot::each_change) can read.
+    /// The memory limit for the events of one revision. The result ends before a revision that
+    /// exceeds it; use [`Snapshot::each_change`](crate::Snapshot::each_change) to read that one.
     pub revision_bytes_max: usize,
 }
 
-/// A change in the engine, during a scan.
+/// A stored change, borrowed from the engine during a scan.
 pub struct StoredChange<'a> {
     at: RevisionKey,
     version: StoredVersion<'a>,
     meta: Meta,
-    /// The bytes that the scan has read for it.
+    /// The size of the change's entry in the engine.
     bytes: usize,
 }
 
-/// One change of one key.
+/// A put or delete of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The key that changed.
     pub key: Bytes,
     /// Whether the key was put or deleted.
     pub kind: EventKind,
-    /// Whether this put created the key, so that a generation begins.
+    /// Whether this put created the key, which starts a new generation.
     pub create: bool,
     /// The encoded `mvccpb.Event`, without `prev_kv`.
     pub encoded: Bytes,
@@ -103,20 +102,21 @@ pub enum Previous {
 }
 
 impl Event {
-    /// The approximate memory that the event uses.
+    /// Returns the event's approximate memory use in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
         size_of::<Self>() + self.encoded.len() + self.previous.memory()
     }
 
-    /// Whether the command of this revision may have changed the key before this stored change.
+    /// Returns whether an earlier change in `revision` may have touched the same key. A creation
+    /// has no link to a preceding tombstone, so it always may.
     pub(crate) fn may_repeat_key(&self, revision: Revision) -> bool {
         self.create || matches!(self.previous, Previous::At(before) if before.main == revision)
     }
 }
 
 impl StoredChange<'_> {
-    /// The position of the change.
+    /// Returns the change's main and sub revision.
     #[must_use]
     pub fn at(&self) -> RevisionKey {
         self.at
@@ -134,7 +134,7 @@ impl StoredChange<'_> {
         if self.version.tombstone { EventKind::Delete } else { EventKind::Put }
     }
 
-    /// Copies the change. [`Event::previous`] is valid only after
+    /// Copies the change into an [`Event`]. [`Event::previous`] is valid only after a call to
     /// [`Snapshot::resolve_previous`](crate::Snapshot::resolve_previous).
     #[must_use]
     pub fn event(&self) -> Event {
@@ -143,7 +143,7 @@ impl StoredChange<'_> {
 }
 
 impl Previous {
-    /// The bytes of the copy that this contains.
+    /// Returns the size of the embedded record, or 0 if there is none.
     pub(crate) fn memory(&self) -> usize {
         match self {
             Self::Record(record) => record.len(),
@@ -170,7 +170,7 @@ pub(crate) fn encode_delete(record: &KeyValue<'_>) -> Bytes {
     bytes.into()
 }
 
-/// The key in an event that was encoded from this record, shared with the event's bytes.
+/// Returns the key as a zero-copy slice of `encoded`, an event that was encoded from `record`.
 pub(crate) fn shared_key(encoded: &Bytes, record: &KeyValue<'_>) -> Bytes {
     encoded.slice_ref(&encoded[encoded.len() - record.len()..][record.key_range()])
 }
@@ -205,13 +205,14 @@ impl Reader<'_> {
             if event.may_repeat_key(revision)
                 && let Some(first) = first_events.find(events, &event.key)
             {
-                // The same command changed the key before. `Previous` refers to the state before
-                // the whole command, so it is that of the first change.
+                // The command has already changed this key. `Previous` describes the state before
+                // the whole command, so take it from the first change.
                 event.previous = first.previous.clone();
             }
             kept_bytes += event.memory();
             events.push(event);
             if kept_bytes - kept_bytes_before > revision_bytes_max {
+                // The revision is too large for memory, so the result ends before it.
                 all.pop();
                 through = Revision(revision.0 - 1);
                 return Step::Stop;
@@ -225,7 +226,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn each_change(
         &self,
         positions: RangeInclusive<RevisionKey>,
@@ -244,8 +245,8 @@ impl Reader<'_> {
     }
 }
 
-/// The place of each key's first event in a revision. Events are indexed only when a key is
-/// searched, because most revisions need no search.
+/// Maps each key to its first event in a revision. The index is built lazily, because most
+/// revisions need no lookup.
 #[derive(Default)]
 struct FirstEventIndex {
     positions: BTreeMap<Bytes, usize>,
@@ -253,7 +254,7 @@ struct FirstEventIndex {
 }
 
 impl FirstEventIndex {
-    /// `events` must begin with those of the former call.
+    /// Returns the first event for `key`. `events` may only have grown since the previous call.
     fn find<'a>(&mut self, events: &'a [Event], key: &[u8]) -> Option<&'a Event> {
         assert!(self.indexed <= events.len(), "{} of {} are indexed", self.indexed, events.len());
         for (position, event) in events.iter().enumerate().skip(self.indexed) {

@@ -1,4 +1,4 @@
-//! Removing history below the compacted revision.
+//! Compaction: removes the history below the compacted revision.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -16,17 +16,17 @@ use crate::tables::{
     COMPACT_FINISHED, HISTORY, KEYSPACE, REVISIONS, StoredVersion, corrupt_table, history_key,
 };
 
-/// A running compaction. It removes the versions that were superseded between the previous
-/// compaction and this one, in small steps between other work. Its cost depends on how much was
-/// written in between.
+/// A compaction in progress. It removes the versions that were superseded since the previous
+/// compaction, in small steps between other work. Its cost is proportional to the writes since
+/// then.
 ///
-/// For each key it keeps the versions above the revision and the newest one up to it. If that one
-/// is a tombstone, it is removed too, unless it is at the compacted revision itself: a watch from
-/// that revision must receive the deletion.
+/// For each key, it keeps all versions above the target revision and the newest version at or below
+/// it. If that version is a tombstone, it is removed too, unless it is exactly at the target
+/// revision: a watch from that revision must still receive the deletion.
 ///
-/// Its progress is kept only in memory. Removing a version again has no effect, so a compaction
-/// starts from the beginning after a crash. It then checks that a version still exists before it
-/// counts its bytes as freed.
+/// Progress is not persisted. Removing a version is idempotent, so after a crash the compaction
+/// restarts from the beginning. It then checks that each version still exists before counting its
+/// bytes as freed.
 #[derive(Clone, Debug)]
 pub struct Compaction {
     /// The revision of the last finished compaction.
@@ -39,13 +39,14 @@ pub struct Compaction {
 /// Limits for one step.
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
-    /// The number of versions to read.
+    /// The maximum number of versions to read.
     pub versions_max: usize,
-    /// The bytes of versions to read; a single version may exceed it.
+    /// The maximum number of bytes to read. The last version may exceed the limit.
     pub bytes_max: usize,
 }
 
-/// A version that supersedes another one, or is a tombstone.
+/// A scanned version that leaves something to remove: it supersedes another version, or is a
+/// tombstone.
 struct CompactionCandidate {
     at: RevisionKey,
     key: Bytes,
@@ -58,7 +59,7 @@ struct CompactionCandidate {
 }
 
 impl Compaction {
-    /// The compaction that is scheduled but not finished, if there is one.
+    /// Returns the compaction that is scheduled but not finished, if there is one.
     #[must_use]
     pub fn pending(store: &Store) -> Option<Self> {
         let (from, to) = (store.finished, store.compacted);
@@ -67,20 +68,22 @@ impl Compaction {
         (from < to).then_some(Self { from, to, next })
     }
 
-    /// The revision below which history is removed.
+    /// Returns the revision below which history is removed.
     #[must_use]
     pub fn to(&self) -> Revision {
         self.to
     }
 
-    /// Does one step, as changes of the group. Returns whether the compaction is finished.
+    /// Runs one step, and adds its deletions to `group`. Returns whether the compaction is
+    /// finished.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn step(&mut self, group: &mut Group, budget: Budget) -> Result<bool, Fault> {
         let (mut candidates, done) = self.scan_candidates(group, budget)?;
-        // Two passes write the keys of a deleted range in ascending order, which is cheaper.
+        // Superseded versions and tombstones are removed in separate passes. For a deleted range,
+        // the keys are then written in ascending order, which is cheaper.
         candidates.iter().try_for_each(|version| self.drop_previous(group, version))?;
         candidates.retain(|version| version.tombstone && version.at.main < self.to);
         for chunk in candidates.chunks(PREFETCHED_KEYS) {
@@ -95,8 +98,8 @@ impl Compaction {
         Ok(done)
     }
 
-    /// Reads the next versions, and returns those that supersede another version or are tombstones.
-    /// Also returns whether the end is reached.
+    /// Scans the next versions within `budget`. Returns the candidates among them, and whether the
+    /// scan reached the target revision's end.
     fn scan_candidates(
         &mut self,
         group: &Group,
@@ -159,7 +162,8 @@ impl Compaction {
         group: &mut Group,
         CompactionCandidate { at, key, bytes, .. }: &CompactionCandidate,
     ) -> Result<(), Fault> {
-        // If the key was not created again, its head refers to the tombstone and must go with it.
+        // Unless the key was recreated, its head points to the tombstone and must be removed with
+        // it.
         if group.reader().head(key)?.is_some_and(|head| head.at == *at) {
             group.overlay.delete(REVISIONS, at.encode().to_vec());
             group.operations.dropped += 1;
@@ -172,7 +176,7 @@ impl Compaction {
     }
 }
 
-/// The length of the version's `KeyValue`; `None` if the version has been removed.
+/// Returns the length of a version's `KeyValue`, or `None` if the version has been removed.
 fn stored_length(group: &Group, at: RevisionKey) -> Result<Option<u64>, Fault> {
     let Some(value) = group.overlay.get(REVISIONS, &at.encode())? else {
         return Ok(None);

@@ -1,4 +1,7 @@
-//! Counting the living keys of an interval.
+//! Counts the keys in a range, for the `count` field of a range response.
+//!
+//! The fences (`fences.rs`) hold the number of live keys in each block of adjacent keys, so only
+//! the blocks at the two ends of a range are scanned.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -14,12 +17,13 @@ use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{HEADS, KeyHead, REVISIONS, StoredVersion};
 
-/// A count at an older revision starts from the newest count and undoes the changes since then,
-/// unless there are more changes than this. Reading a change costs about as much as reading a head.
+/// A count at an older revision starts from the newest count and undoes the changes since then, up
+/// to this many. Beyond that it scans the range: reading a change costs about as much as reading a
+/// key's head.
 const UNDONE_CHANGES_MAX: u64 = 16 << 10;
 
-/// Heads that are read first on either side of a position in a block. Small in tests, so that both
-/// sides are common there.
+/// How many heads [`Reader::count_side`] reads from each side in its first round. Small in tests,
+/// so that both sides are exercised.
 const PROBE_HEADS_MIN: u64 = if cfg!(test) { 1 } else { 16 };
 
 impl Reader<'_> {
@@ -27,7 +31,7 @@ impl Reader<'_> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn count(&self, keys: &Interval, at: Revision) -> Result<u64, Fault> {
         if let Some(key) = keys.as_single() {
             return Ok(u64::from(self.exists_at(key, at)?));
@@ -35,7 +39,7 @@ impl Reader<'_> {
         if at >= self.newest() {
             return self.count_newest(keys);
         }
-        // The newest count, from which the changes since `at` are undone.
+        // Start from the newest count, and undo the changes since `at`.
         let newest_count = self.count_newest(keys)?;
         if let Some(changes) = self.store.recent.changes_after(at) {
             let (mut created, mut deleted) = (0, 0);
@@ -43,13 +47,13 @@ impl Reader<'_> {
                 created += u64::from(change.created);
                 deleted += u64::from(!change.created);
             }
-            // The addition comes first, because more keys may have been created since than exist
+            // Add first to avoid underflow: more keys may have been created since `at` than exist
             // now.
             return Ok(newest_count + deleted - created);
         }
         let revisions_since = (self.newest().0 - at.0).unsigned_abs();
-        // Every revision has at least one change. If there are more revisions than keys, reading
-        // the heads costs less.
+        // Every revision has at least one change. If there are more revisions to undo than keys in
+        // the range, scanning the range is cheaper.
         if revisions_since < newest_count.min(UNDONE_CHANGES_MAX)
             && let Some(count) = self.count_by_undoing(keys, at, newest_count)?
         {
@@ -58,13 +62,15 @@ impl Reader<'_> {
         self.count_by_scan_at(keys.bounds(), at)
     }
 
-    /// Whether [`count`](Self::count) at this revision is sure to read only a few records.
+    /// Returns whether [`count`](Self::count) at this revision is guaranteed to read only a few
+    /// records.
     #[must_use]
     pub fn counts_quickly(&self, at: Revision) -> bool {
         at >= self.newest() || self.store.recent.changes_after(at).is_some()
     }
 
-    /// A key near the middle of an interval, if its estimated number of keys is within `counts`.
+    /// Returns a key near the middle of an interval, if the interval's estimated key count is
+    /// within `counts`.
     #[must_use]
     pub fn middle(&self, keys: &Interval, counts: core::ops::Range<u64>) -> Option<Bytes> {
         let fences = &self.store.fences;
@@ -78,7 +84,7 @@ impl Reader<'_> {
                 return None;
             }
         }
-        // As the end of an interval, a single zero would mean that there is no end.
+        // Skip the key `\0`: as a range end, it would mean that the range is unbounded.
         let (_, middle) =
             starts.iter().find(|(below, key)| *below >= count / 2 && key[..] != [0])?;
         counts.contains(&count).then(|| Bytes::clone(middle))
@@ -105,8 +111,8 @@ impl Reader<'_> {
         let Some(second) = fences.next_block(&first) else {
             return self.count_in_block(&first, keys.bounds());
         };
-        // Both ends are in one block. An interval that ends before it starts gets here too: its
-        // scan finds nothing.
+        // Both ends are in one block. This also covers an inverted interval, whose scan finds
+        // nothing.
         if last.as_ref().is_some_and(|last| last.start <= first.start) {
             return self.count_in_block(&first, keys.bounds());
         }
@@ -123,7 +129,7 @@ impl Reader<'_> {
         Ok(in_first + fences.live_between(&second, last.as_ref()) + in_last)
     }
 
-    /// Counts the living keys from the start of a block up to an end within it.
+    /// Counts the live keys from the start of `block` up to `end`, which lies within the block.
     pub(crate) fn count_block_start(
         &self,
         block: &KeyBlock<'_>,
@@ -139,10 +145,11 @@ impl Reader<'_> {
         self.count_side(block, (Bound::Included(&block.start[..]), end), (after_end, other_side))
     }
 
-    /// Counts the living keys in `side`, the keys of a block on one side of a position; `other_side` is
-    /// the other side. It scans both sides in turns, each time a little further, because one of
-    /// them is often short: after the last key with a prefix there are usually no other keys in the
-    /// block.
+    /// Counts the live keys in `side`. `side` and `other_side` together make up `block`.
+    ///
+    /// One side is often short: the last key with a prefix is usually also the last key of its
+    /// block. So both sides are scanned alternately with a growing limit, and the first complete
+    /// scan gives the result.
     fn count_side(
         &self,
         block: &KeyBlock<'_>,
@@ -165,7 +172,7 @@ impl Reader<'_> {
         self.count_in_block(block, side)
     }
 
-    /// Counts the heads within the bounds. Returns `None` if there are more than `limit`.
+    /// Counts the heads within `bounds`. Returns `None` if there are more than `limit`.
     fn count_heads_up_to(&self, bounds: Bounds<'_>, limit: u64) -> Result<Option<u64>, Fault> {
         let mut count = 0;
         scan(self.view, HEADS, bounds, (Direction::Ascending, Projection::Keys), &mut |_, _| {
@@ -175,8 +182,8 @@ impl Reader<'_> {
         Ok((count <= limit).then_some(count))
     }
 
-    /// Counts the living keys within bounds inside a block by scanning them. Values are read only
-    /// if the block contains deleted keys, which is rare.
+    /// Counts the live keys within `bounds`, which lie inside `block`, by scanning them. Values are
+    /// read only if the block contains deleted keys, which is rare.
     fn count_in_block(&self, block: &KeyBlock<'_>, bounds: Bounds<'_>) -> Result<u64, Fault> {
         if block.live == 0 {
             return Ok(0);
@@ -187,7 +194,7 @@ impl Reader<'_> {
         Ok(self.count_heads_up_to(bounds, u64::MAX)?.unwrap_or(u64::MAX))
     }
 
-    /// Counts the living keys within the bounds by scanning them.
+    /// Counts the live keys within `bounds` by scanning them.
     pub(crate) fn count_by_scan(&self, bounds: Bounds<'_>) -> Result<u64, Fault> {
         self.count_by_scan_at(bounds, self.newest())
     }
@@ -205,9 +212,10 @@ impl Reader<'_> {
         Ok(count)
     }
 
-    /// Computes the count at `at` from the newest count `newest_count`: subtracts the keys that were created
-    /// since and adds those that were deleted. It reads the changes from `revisions`, because
-    /// [`RecentKeyChanges`](crate::recent::RecentKeyChanges) has dropped them. Returns `None` if there are too many.
+    /// Derives the count at `at` from `newest_count`, by subtracting the keys created since then
+    /// and adding those deleted. Reads the changes from the `revisions` table, for revisions that
+    /// are too old for [`RecentKeyChanges`](crate::recent::RecentKeyChanges). Returns `None` if
+    /// there are too many.
     fn count_by_undoing(
         &self,
         keys: &Interval,

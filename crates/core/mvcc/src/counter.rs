@@ -1,4 +1,5 @@
-//! Counting an interval while its first keys are read anyway, as for one page of a list.
+//! Counts the keys in a range while reusing a scan of its first keys, such as one page of a
+//! paginated list.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -10,23 +11,24 @@ use crate::fences::KeyBlock;
 use crate::interval::Interval;
 use crate::reader::Reader;
 
-/// Counts an interval with the help of a scan that reads its first keys in order. The scan reports
-/// each key by [`meet`](Self::meet). Once it has passed the first fence, the count does not read
-/// the first block again.
+/// Counts an interval with the help of a scan that reads its first keys in order.
+///
+/// The scan reports each key with [`meet`](Self::meet). Keys are counted in blocks of adjacent
+/// keys, and the reported keys save a second scan of the interval's first block.
 pub struct Counter<'a> {
-    /// The block after that of the first key.
+    /// The block after the one that contains the interval's start.
     second: KeyBlock<'a>,
     /// The block that contains the interval's end, if the interval has one.
     last: Option<KeyBlock<'a>>,
     /// The number of reported keys before the second block.
     reported: u64,
-    /// The last of them.
+    /// The last of those keys.
     last_key: Vec<u8>,
     reached_second: bool,
 }
 
 impl Counter<'_> {
-    /// Reports the next living key of the interval. No key may be left out.
+    /// Reports the next live key of the interval. No key may be skipped.
     pub fn meet(&mut self, key: &[u8]) {
         if self.reached_second {
             return;
@@ -41,8 +43,8 @@ impl Counter<'_> {
 }
 
 impl Reader<'_> {
-    /// Starts a counter of an interval at a [resolved](Self::resolve) revision. Returns `None` if
-    /// it would not save work.
+    /// Creates a counter for an interval at a [resolved](Self::resolve) revision. Returns `None` if
+    /// a counter would not save any work.
     #[must_use]
     pub fn counter(&self, keys: &Interval, at: Revision) -> Option<Counter<'_>> {
         if at < self.newest() || keys.as_single().is_some() {
@@ -61,18 +63,19 @@ impl Reader<'_> {
         Some(Counter { second, last, reported: 0, last_key: Vec::new(), reached_second: false })
     }
 
-    /// Another name for [`counter`](Self::counter).
+    /// Alias of [`counter`](Self::counter).
     #[must_use]
     #[deprecated(since = "0.1.5", note = "use `counter`")]
     pub fn tally(&self, keys: &Interval, at: Revision) -> Option<Counter<'_>> {
         self.counter(keys, at)
     }
 
-    /// Returns the same number as [`count`](Self::count) for the counter's interval.
+    /// Finishes a counter, and returns the same number as [`count`](Self::count). `keys` must be
+    /// the counter's interval.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn count_on(&self, keys: &Interval, counter: &Counter<'_>) -> Result<u64, Fault> {
         let Counter { second, last, reported, last_key, reached_second } = counter;
         let in_first = if *reached_second {

@@ -1,5 +1,4 @@
-//! Versions as the bucket `key` of etcd's database file stores them: reading the keyspace in that
-//! form, and building a keyspace from it.
+//! Exports and imports the keyspace in the format of the `key` bucket in etcd's bbolt database.
 
 use core::ops::Bound;
 
@@ -23,30 +22,31 @@ use crate::uncached::UncachedView;
 /// A version in etcd's database file.
 #[derive(Clone, Debug)]
 pub struct Stored {
-    /// Its position in the history.
+    /// The main and sub revision.
     pub at: RevisionKey,
-    /// Whether it is the deletion of its key.
+    /// Whether the version deletes its key.
     pub tombstone: bool,
-    /// The record. It is `None` for the empty one with which etcd's `--bump-revision` raises the
-    /// revision.
+    /// The `KeyValue`, or `None` for the empty record that etcd's `--bump-revision` writes to raise
+    /// the revision.
     pub record: Option<Record>,
 }
 
 /// The result of [`Group::insert`].
 #[derive(Debug)]
 pub struct Inserted {
-    /// The lease that the key was attached to before.
+    /// The lease that the key was attached to before this version.
     pub former_lease: LeaseId,
-    /// The table, key and value of the version. The group's batch does not contain it.
+    /// The table, key and value of the version. The caller must write this entry, because the
+    /// group's batch does not contain it.
     pub version: (backend::Table, Bytes, Bytes),
 }
 
 impl Stored {
-    /// Parses a record of the bucket `key`.
+    /// Parses an entry of the `key` bucket.
     ///
     /// # Errors
     ///
-    /// What is wrong with the record.
+    /// Returns a description of the problem if the entry is malformed.
     pub fn read(key: &[u8], value: Bytes) -> Result<Self, &'static str> {
         let (at, tombstone) = RevisionKey::of_etcd_key(key).ok_or("its key is not a revision")?;
         if value.is_empty() && !tombstone {
@@ -61,11 +61,11 @@ impl Stored {
 }
 
 impl Snapshot {
-    /// Passes all versions to the visitor, from old to new, as records of the bucket `key`.
+    /// Visits all versions, oldest first, as entries of the `key` bucket.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn each_stored(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> Step) -> Result<(), Fault> {
         let all = (Bound::Unbounded, Bound::Unbounded);
         let how = (Direction::Ascending, Projection::Records);
@@ -80,15 +80,15 @@ impl Snapshot {
 }
 
 impl Group {
-    /// Adds a version at its own position, which must be after all others. A compaction may have
-    /// removed earlier versions of the key, so any version can be the first one.
+    /// Imports a version at its original revision, which must be higher than all existing ones. Any
+    /// version can be the first of its key, because a compaction may have removed the earlier ones.
     ///
-    /// The group's cache of heads must be empty. Its store can only be used for further insertions:
-    /// open the keyspace again to read it.
+    /// The group's head cache must be empty. The resulting store is valid only for further imports;
+    /// reopen the keyspace to read from it.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn insert(&mut self, stored: &Stored) -> Result<Option<Inserted>, Fault> {
         let Stored { at, tombstone, .. } = *stored;
         self.store.revision = self.store.revision.max(at.main);
@@ -128,8 +128,8 @@ impl Group {
         Ok(Some(Inserted { former_lease, version: (REVISIONS, revision_key, version) }))
     }
 
-    /// Sets the revisions of the scheduled and the finished compaction; −1 stands for none. The
-    /// newest revision rises to them, because a compaction can have removed the newest versions.
+    /// Sets the revisions of the scheduled and the finished compaction; −1 means none. Also raises
+    /// the current revision to match, because a compaction may have removed the newest versions.
     pub fn set_compacted(&mut self, scheduled: Revision, finished: Revision) {
         let store = &mut self.store;
         (store.compacted, store.finished) = (scheduled.max(finished), finished);

@@ -1,4 +1,8 @@
-//! Counters for blocks of neighbouring keys, so that counting an interval does not scan it.
+//! Key counts for blocks of adjacent keys, so that counting a range does not scan it.
+//!
+//! The keyspace is partitioned into blocks. A *fence* holds a block's first key and counts its
+//! *heads*, the entries of the `heads` table. Every live key has a head, and so does a deleted key
+//! until its tombstone is compacted.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,31 +16,31 @@ use crate::overlay::Overlay;
 use crate::tables::scan;
 use crate::tables::{FENCES, HEADS, KeyHead, corrupt_table};
 
-/// Heads in a block above which it is split. A count scans two blocks at most. Small in tests, so
-/// that splits and merges are common there.
+/// A block with more heads than this is split. A count scans at most two blocks. Small in tests, so
+/// that splits and merges are common.
 const BLOCK_HEADS_MAX: u32 = if cfg!(test) { 16 } else { 1024 };
 
-/// Heads in a block below which it is merged into the previous one, if both together fit into half
-/// a block. The distance between the limits keeps a block from being split and merged in turns.
+/// A block with fewer heads than this is merged into the previous one, if the result is at most
+/// half full. The gap between the two limits keeps a block from being split and merged repeatedly.
 const BLOCK_HEADS_MIN: u32 = BLOCK_HEADS_MAX / 8;
 
-/// Fences in a chunk, which is copied as a whole when one of them changes.
+/// The maximum number of fences in a chunk, the unit of copy-on-write.
 const CHUNK_FENCES: usize = if cfg!(test) { 4 } else { 64 };
 
-/// The number of keys in each block of neighbouring keys. It is cheap to clone: a batch copies the
-/// chunks that it changes and shares the others with older snapshots.
+/// The fences of all blocks. Cloning is cheap: a batch copies the chunks that it changes, and
+/// shares the others with older snapshots.
 #[derive(Clone, Debug)]
 pub(crate) struct Fences {
-    /// The chunks in the order of keys. No chunk is empty. The first fence starts at the empty key.
+    /// The chunks in key order. No chunk is empty. The first fence starts at the empty key.
     chunks: Arc<Vec<Arc<FenceChunk>>>,
-    /// The living keys of all chunks.
+    /// The total number of live keys.
     keys: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct FenceChunk {
     fences: Vec<BlockFence>,
-    /// The living keys of all fences in the chunk.
+    /// The number of live keys in this chunk's blocks.
     live: u64,
 }
 
@@ -44,9 +48,9 @@ struct FenceChunk {
 struct BlockFence {
     /// The first key of the block. The block ends where the next one starts.
     start: Bytes,
-    /// The living keys in the block.
+    /// The number of live keys in the block.
     live: u32,
-    /// The deleted keys in the block whose tombstone is not removed yet.
+    /// The number of deleted keys in the block whose tombstones are not compacted yet.
     deleted: u32,
 }
 
@@ -56,31 +60,31 @@ impl BlockFence {
     }
 }
 
-/// A change of a key's head.
+/// A change to a key's head that affects its block's counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeadChange {
     /// A key without a head is created.
     Created,
-    /// The tombstone of a deleted key is removed, and its head with it.
+    /// A compaction removes a deleted key's tombstone and its head.
     Purged,
-    /// A living key is deleted.
+    /// A live key is deleted.
     Deleted,
-    /// A tombstone is loaded whose earlier versions are compacted.
+    /// An import adds a tombstone for a key whose earlier versions were compacted.
     TombstoneImported,
     /// A deleted key that still has its tombstone is created again.
     Recreated,
 }
 
-/// A block of neighbouring keys.
+/// A block of adjacent keys, borrowed from [`Fences`].
 #[derive(Clone, Debug)]
 pub(crate) struct KeyBlock<'a> {
     /// The first key of the block. The block ends where the next one starts.
     pub(crate) start: &'a Bytes,
-    /// The number of living keys.
+    /// The number of live keys.
     pub(crate) live: u64,
-    /// Whether all heads in the block belong to living keys.
+    /// Whether the block has no heads of deleted keys.
     pub(crate) all_live: bool,
-    /// The chunk, and the fence in it.
+    /// The index of the chunk, and of the fence within it.
     position: (usize, usize),
 }
 
@@ -99,7 +103,7 @@ impl Fences {
             fences.push(BlockFence { start: Bytes::copy_from_slice(start), live, deleted });
             Ok(Step::Next)
         })?;
-        // Every key needs a block, also in an empty store.
+        // Every key must belong to a block, even in an empty store.
         if fences.first().is_none_or(|first| !first.start.is_empty()) {
             fences.insert(0, BlockFence { start: Bytes::new(), live: 0, deleted: 0 });
         }
@@ -108,17 +112,17 @@ impl Fences {
         Ok(Self { chunks: Arc::new(fences.chunks(CHUNK_FENCES).map(chunk).collect()), keys })
     }
 
-    /// The number of living keys.
+    /// Returns the number of live keys.
     pub(crate) fn keys(&self) -> u64 {
         self.keys
     }
 
-    /// The block that holds a key.
+    /// Returns the block that `key` belongs to.
     pub(crate) fn block(&self, key: &[u8]) -> KeyBlock<'_> {
         self.block_at(self.find(key))
     }
 
-    /// The next block, if there is one.
+    /// Returns the block after `block`, if there is one.
     pub(crate) fn next_block(&self, block: &KeyBlock<'_>) -> Option<KeyBlock<'_>> {
         let (chunk, fence) = block.position;
         let next = if fence + 1 < self.chunks[chunk].fences.len() {
@@ -129,8 +133,8 @@ impl Fences {
         (next.0 < self.chunks.len()).then(|| self.block_at(next))
     }
 
-    /// The number of living keys from the block `first` up to, and without, the block `last`.
-    /// Without `last`, it counts to the end.
+    /// Returns the number of live keys in the blocks from `first` (inclusive) to `last`
+    /// (exclusive), or to the end of the keyspace if `last` is `None`.
     pub(crate) fn live_between(&self, first: &KeyBlock<'_>, last: Option<&KeyBlock<'_>>) -> u64 {
         let sum = |chunk: usize, from: usize, to: usize| {
             let fences = &self.chunks[chunk].fences[from..to];
@@ -146,8 +150,8 @@ impl Fences {
         sum(a, i, self.chunks[a].fences.len()) + whole + in_last
     }
 
-    /// The parts of an interval outside the blocks without living keys, in ascending order; `None`
-    /// if it has no such block.
+    /// Returns the subranges of `keys` that remain after skipping the blocks without live keys, in
+    /// ascending order. Returns `None` if there is no block to skip.
     pub(crate) fn occupied_ranges<'a>(&'a self, keys: &'a Interval) -> Option<Vec<Bounds<'a>>> {
         let ((start, end), first) = (keys.bounds(), self.find(keys.start()));
         let chunks = self.chunks[first.0 + 1..].iter();
@@ -183,8 +187,8 @@ impl Fences {
         KeyBlock { start, live, all_live: fence.deleted == 0, position }
     }
 
-    /// Updates the counters after a change of a key's head, which `heads` already contains. Splits
-    /// a block that has become too large, and merges one that has become too small.
+    /// Updates the counts after a change to a key's head, which must already be written to `heads`.
+    /// Splits a block that has become too large, and merges one that has become too small.
     pub(crate) fn record(
         &mut self,
         heads: &Overlay,
@@ -213,9 +217,10 @@ impl Fences {
         if count > BLOCK_HEADS_MAX {
             return self.split(heads, at);
         }
-        // Only a burial makes a block smaller, because a deleted key keeps its head until then.
+        // Only a purge shrinks a block, because a deleted key keeps its head until then.
         if count < BLOCK_HEADS_MIN && head_change == HeadChange::Purged {
-            // An empty block has no burial of its own that would merge it later.
+            // Also merge an empty next block: it has no heads left whose purge would trigger its
+            // merge.
             if self.chunks[at.0].fences.get(at.1 + 1).is_some_and(|next| next.heads() == 0) {
                 self.merge((at.0, at.1 + 1));
             }
@@ -224,7 +229,8 @@ impl Fences {
         Ok(())
     }
 
-    /// Like [`record`](Self::record) for the deletion of living keys, in ascending order.
+    /// Like [`record`](Self::record), for the deletion of many live keys. `keys` must be in
+    /// ascending order.
     pub(crate) fn record_deletions<'a>(&mut self, keys: impl Iterator<Item = &'a Bytes>) {
         let mut keys = keys.peekable();
         while let Some(first) = keys.next() {
@@ -241,12 +247,12 @@ impl Fences {
         }
     }
 
-    /// Writes the differences from `previous` to the overlay.
+    /// Writes the fences that differ from `previous` to the overlay.
     pub(crate) fn write(&self, previous: &Self, overlay: &mut Overlay) {
         if Arc::ptr_eq(&self.chunks, &previous.chunks) {
             return;
         }
-        // Both lists are sorted by the first keys of their blocks, so one merge compares them.
+        // Both lists are sorted by start key, so a single merge pass compares them.
         let mut old = previous.unshared_fences(self).peekable();
         let mut new = self.unshared_fences(previous).peekable();
         loop {
@@ -269,10 +275,10 @@ impl Fences {
         }
     }
 
-    /// The fences in chunks that are not shared with `other`.
+    /// Returns the fences in the chunks that are not shared with `other`.
     fn unshared_fences<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a BlockFence> {
-        // Splits and merges move chunks to other positions, so the first key is used to find the
-        // chunk in `other`.
+        // Splits and merges shift chunks to other indexes, so also look the chunk up in `other` by
+        // its first key.
         let is_at =
             |chunk, at: usize| other.chunks.get(at).is_some_and(|it| Arc::ptr_eq(chunk, it));
         let changed = self.chunks.iter().enumerate().filter(move |&(at, chunk)| {
@@ -281,7 +287,7 @@ impl Fences {
         changed.flat_map(|(_, chunk)| &chunk.fences)
     }
 
-    /// The positions of the chunk and of the fence that a key belongs to.
+    /// Returns the indexes of the chunk and the fence that `key` belongs to.
     fn find(&self, key: &[u8]) -> (usize, usize) {
         let chunk = self.chunks.partition_point(|chunk| chunk.fences[0].start <= key);
         let chunk = chunk.checked_sub(1).expect("the first fence is below every key");
@@ -328,8 +334,8 @@ impl Fences {
         Ok(())
     }
 
-    /// Merges a block into the previous one, if both together are small. This happens only within a
-    /// chunk, and only if both blocks have living keys or neither has.
+    /// Merges a block into the previous one, if the result is small. Blocks are merged only within
+    /// a chunk, and only if both or neither have live keys.
     fn merge(&mut self, at: (usize, usize)) {
         let chunk = &self.chunks[at.0];
         if at.1 == 0 {
@@ -337,7 +343,8 @@ impl Fences {
             return;
         }
         let (left, right) = (&chunk.fences[at.1 - 1], &chunk.fences[at.1]);
-        // Scans skip blocks without living keys, where the engine may still have many tombstones.
+        // Keep blocks without live keys separate, so that scans can skip them: the engine may still
+        // hold many tombstones there.
         let both_or_neither_live = (left.live == 0) == (right.live == 0);
         if !both_or_neither_live || left.heads() + right.heads() > BLOCK_HEADS_MAX / 2 {
             return;
@@ -348,8 +355,8 @@ impl Fences {
         (left.live, left.deleted) = (left.live + removed.live, left.deleted + removed.deleted);
     }
 
-    /// Removes a chunk that consists of one empty block. The previous block takes over its range of
-    /// keys, if it has no living keys either.
+    /// Removes a chunk that consists of one empty block, if the previous block has no live keys
+    /// either. That block takes over the key range.
     fn drop_empty_chunk(&mut self, chunk: usize) {
         let fences = &self.chunks[chunk].fences;
         let previous = self.chunks[..chunk].last().and_then(|it| it.fences.last());

@@ -1,14 +1,16 @@
-//! Tables whose keys can be longer than an engine allows.
+//! Stores keys that are longer than the engine allows, by *folding* them: a long key is cut into a
+//! fixed-length prefix and a suffix, and the suffix is replaced by its hash.
 //!
 //! ```text
-//!   a short key    key                                → value
-//!   a long key     its beginning · SHA-256 of its end → length of its end · its end · value
+//!   short key   key                          → value
+//!   long key    prefix · SHA-256 of suffix   → suffix length · suffix · value
 //! ```
 //!
-//! Long keys with the same beginning are neighbours in the engine, but in random order. A scan that
-//! reaches them sorts them.
+//! Long keys with the same prefix are adjacent in the engine, but in hash order. A scan sorts them
+//! when it reaches them.
 //!
-//! Engines limit keys to 64 KB, and etcd limits only the request.
+//! Folding is needed because engines limit keys to 64 KB, whereas etcd limits only the request
+//! size.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
@@ -23,17 +25,19 @@ use crate::overlay::{Overlay, is_before};
 use crate::record::{read_varint, write_varint};
 use crate::tables::{corrupt_table, scan_stored};
 
-/// The length of the longest short key. Released versions store only short keys in these tables.
-/// Small in tests, so that long keys are common there.
+/// The prefix length, which is also the length of the longest short key. Releases without folding
+/// store only short keys in these tables. Small in tests, so that long keys are common.
 const PREFIX_BYTES: usize = if cfg!(test) { 2 } else { 32 << 10 };
 
-/// The bytes that a scan sorts at once. If there are more, it reads them several times.
+/// The memory that a scan may use to sort long keys. If the keys with one prefix need more, they
+/// are read in several passes.
 const SORTED_BYTES_MAX: usize = if cfg!(test) { 200 } else { 16 << 20 };
 
-/// The memory of a sorted record besides its key and value.
+/// The memory of a sorted record in addition to its key and value.
 const SORTED_OVERHEAD: usize = 64;
 
-/// Reads tables that were written with [`Overlay::put_folded`].
+/// A view of tables that were written with [`Overlay::put_folded`], which restores the original
+/// keys and their order.
 pub struct Unfolded<'a>(pub &'a dyn View);
 
 impl Overlay {
@@ -80,6 +84,7 @@ impl View for Unfolded<'_> {
                 return Ok(scan.emit(key, value));
             }
             let prefix = &key[..PREFIX_BYTES];
+            // The first long key with a prefix emits all of them, so skip the others.
             if visited_prefix == prefix {
                 return Ok(Step::Next);
             }
@@ -96,7 +101,7 @@ struct UnfoldingScan<'a> {
     direction: Direction,
     projection: Projection,
     visit: &'a mut dyn FnMut(&[u8], &[u8]) -> Step,
-    /// The key to which the visitor asked to seek last.
+    /// The visitor's most recent seek target.
     seek_target: Option<Vec<u8>>,
 }
 
@@ -119,7 +124,7 @@ impl UnfoldingScan<'_> {
         })
     }
 
-    /// Passes all long keys with this beginning to the visitor.
+    /// Passes all long keys with this prefix to the visitor, in scan order.
     fn emit_long_keys(&mut self, prefix: &[u8]) -> Result<Step, Fault> {
         let mut after = None;
         loop {
@@ -146,7 +151,8 @@ impl UnfoldingScan<'_> {
                 .is_none_or(|seek_target| !is_before(self.direction, key, seek_target))
     }
 
-    /// The next ends of keys with this beginning, and whether they are the last ones.
+    /// Returns the next entries with this prefix after the suffix `after`, in scan order, and
+    /// whether they are the last ones.
     fn next_sorted_batch(
         &self,
         prefix: &[u8],
@@ -155,7 +161,8 @@ impl UnfoldingScan<'_> {
         let is_ascending = self.direction == Direction::Ascending;
         let size = |suffix: &[u8], value: &[u8]| SORTED_OVERHEAD + suffix.len() + value.len();
         let (mut records, mut bytes) = (BTreeMap::new(), 0);
-        // The first end that did not fit. All later ones must wait, too.
+        // The first suffix that did not fit in memory. It and all later ones are left for the next
+        // pass.
         let mut first_deferred: Option<Vec<u8>> = None;
         let last = folded_bound(prefix, u8::MAX);
         let bounds = (Bound::Excluded(prefix), Bound::Included(&last[..]));
@@ -186,14 +193,14 @@ impl UnfoldingScan<'_> {
     }
 }
 
-/// The end of a long key, and its value.
+/// The suffix of a long key, and its value.
 type SuffixEntry = (Vec<u8>, Vec<u8>);
 
 fn is_long(key: &[u8]) -> bool {
     key.len() > PREFIX_BYTES
 }
 
-/// The key in the engine.
+/// Returns the key under which the engine stores `key`.
 fn fold(key: &[u8]) -> Cow<'_, [u8]> {
     if !is_long(key) {
         return key.into();
@@ -202,19 +209,20 @@ fn fold(key: &[u8]) -> Cow<'_, [u8]> {
     [prefix, &Sha256::digest(suffix)[..]].concat().into()
 }
 
-/// Splits what is stored for a long key into the key's end and the value.
+/// Splits the stored value of a long key into the key's suffix and the original value.
 fn split_suffix(table: Table, stored: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
     read_varint(stored, 0)
         .and_then(|(length, at)| stored[at..].split_at_checked(usize::try_from(length).ok()?))
         .ok_or_else(|| corrupt_table(table, "the end of a long key is malformed"))
 }
 
-/// The lowest or highest key in the engine that can stand for a long key with this beginning.
+/// Returns the lowest (`fill` is 0) or highest (`fill` is 255) folded key with the same prefix as
+/// `key`.
 fn folded_bound(key: &[u8], fill: u8) -> Vec<u8> {
     [&key[..PREFIX_BYTES], &[fill; 32]].concat()
 }
 
-/// Moves a long bound outwards, so that it includes all long keys with its beginning.
+/// Widens a bound on a long key, so that it includes all long keys with the same prefix.
 fn widen(bound: Bound<&[u8]>, fill: u8) -> Bound<Cow<'_, [u8]>> {
     match bound {
         Bound::Included(key) | Bound::Excluded(key) if is_long(key) => {

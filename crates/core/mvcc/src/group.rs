@@ -1,4 +1,8 @@
-//! Writing: the changes of a group of commands become one batch.
+//! The write path: applies a group of commands to the keyspace, and collects their changes in one
+//! write batch.
+//!
+//! A key's *head* is its entry in the `heads` table, which describes its newest version. A command
+//! that is too large for memory is written in several chunks, which the API calls *pieces*.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -28,67 +32,67 @@ use crate::tables::{
 };
 use crate::uncached::UncachedView;
 
-/// The keys whose cached heads are loaded together. They fit into the processor's first cache.
+/// The number of keys whose cached heads are prefetched together. They fit in the CPU's L1 cache.
 pub(crate) const PREFETCHED_KEYS: usize = 32;
 
-/// The memory that a change takes until its batch is written, at most: its records in up to four
-/// tables, its event, and its note in the list of recent creations and deletions.
+/// Returns an upper bound on the memory that one change uses until its batch is written: entries in
+/// up to four tables, its event, and its entry in the list of recent creations and deletions.
 #[must_use]
 pub fn change_memory(key_bytes: usize, value_bytes: usize) -> usize {
     const OVERHEAD: usize = 1 << 10;
     OVERHEAD + 6 * key_bytes + 2 * value_bytes
 }
 
-/// Commands that are written and published together. Each command sees the changes of those before
-/// it.
+/// A sequence of commands that are written and published together. Each command sees the changes of
+/// the earlier ones.
 ///
-/// The batch does not share memory with the commands: an engine may keep a key for long, and the
-/// key must not keep a whole log entry in memory.
+/// The batch copies keys and values instead of sharing the commands' buffers. An engine may retain
+/// a key for a long time, which must not keep a whole Raft log entry in memory.
 ///
 /// A command consists of any number of calls to [`put`](Self::put) and
 /// [`delete_range`](Self::delete_range), followed by [`end`](Self::end). Changes cannot be undone,
 /// so check whether a command is allowed before its first change.
 pub struct Group {
     pub(crate) overlay: Overlay,
-    /// The memory of small versions and heads.
+    /// Allocates small versions and heads.
     pub(crate) arena: Arena,
     pub(crate) store: Store,
-    /// The heads of recently written keys, after the commands so far.
+    /// The head cache, including the commands so far.
     heads: Heads,
-    /// The state that the engine holds: that before the group, or after its last piece.
+    /// The state that the engine holds: from before the group, or after its last written chunk.
     written_store: Arc<Store>,
-    /// The events of the current command, since its last piece.
+    /// The current command's events since its last written chunk.
     events: Vec<Event>,
     /// The number of changes that the current command has made.
     changes: u32,
-    /// The memory that the ended commands take.
+    /// The memory used by the finished commands.
     finished_bytes: usize,
-    /// The memory that the current command takes, since its last piece.
+    /// The memory used by the current command since its last written chunk.
     command_bytes: usize,
-    /// Whether a command is written in pieces. It is the last one of the group.
+    /// Whether a command is being written in chunks. That command is the last one of the group.
     has_pieces: bool,
-    /// The changes of that command whose events are dropped.
+    /// A summary of the chunked command's changes, whose events are dropped.
     unlisted: Option<LargeRevision>,
     pub(crate) operations: Operations,
 }
 
-/// Operations on keys, for metrics.
+/// Counts of key operations, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations {
-    /// The puts.
+    /// The number of puts.
     pub puts: u64,
-    /// The bytes of the keys and values that were put.
+    /// The total size of the keys and values that were put.
     pub put_bytes: u64,
-    /// The deletions. One can delete any number of keys.
+    /// The number of delete operations. Each can delete any number of keys.
     pub deletes: u64,
-    /// The ranges that were read between writes.
+    /// The number of range reads that commands made.
     pub ranges: u64,
-    /// The old versions that a compaction has removed.
+    /// The number of old versions that compaction removed.
     pub dropped: u64,
 }
 
 impl Operations {
-    /// How many operations of commands these are.
+    /// Returns the total number of puts, deletes and range reads.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.puts + self.deletes + self.ranges
@@ -96,8 +100,8 @@ impl Operations {
 }
 
 impl Group {
-    /// Starts a group on top of a snapshot, which must be the newest. `heads` is what the previous
-    /// group returned, or an empty cache.
+    /// Starts a group on top of `snapshot`, which must be the newest. `heads` is the cache that the
+    /// previous group returned, or an empty one.
     #[must_use]
     pub fn new(snapshot: &Snapshot, heads: Heads) -> Self {
         Self {
@@ -116,71 +120,75 @@ impl Group {
         }
     }
 
-    /// Continues the command whose last [piece](Self::write_piece) the snapshot ends with.
-    /// `changes` is what [`changes`](Self::changes) returned for that piece.
+    /// Resumes a command that was interrupted between two [chunks](Self::write_piece). `snapshot`
+    /// ends with the last written chunk, and `changes` is what [`changes`](Self::changes) returned
+    /// for that chunk.
     #[must_use]
     pub fn resume(snapshot: &Snapshot, changes: u32) -> Self {
         let mut group = Self { changes, has_pieces: true, ..Self::new(snapshot, Heads::new()) };
-        // The engine holds the revision that the command makes.
+        // If the command has made changes, the engine already holds its new revision. Step back to
+        // the revision before the command.
         group.store.revision.0 -= i64::from(changes > 0);
         group
     }
 
-    /// The number of changes that the current command has made.
+    /// Returns the number of changes that the current command has made.
     #[must_use]
     pub fn changes(&self) -> u32 {
         self.changes
     }
 
-    /// The memory that the current command takes, apart from the pieces that are written.
+    /// Returns the memory used by the current command, excluding chunks that are already written.
     #[must_use]
     pub fn command_bytes(&self) -> usize {
         self.command_bytes
     }
 
-    /// Whether a piece of the current command has been written.
+    /// Returns whether a chunk of the current command has been written.
     #[must_use]
     pub fn has_pieces(&self) -> bool {
         self.has_pieces
     }
 
-    /// Whether the group must end after the last command: its commands take this much memory, or
-    /// the last one was written in pieces.
+    /// Returns whether the group must be finished before the next command: its commands use at
+    /// least `bytes_max` of memory, or the last one was written in chunks.
     #[must_use]
     pub fn is_full(&self, bytes_max: usize) -> bool {
         self.has_pieces || self.finished_bytes >= bytes_max
     }
 
-    /// The revision of the last command, if that was written in pieces.
+    /// Returns the last command's revision and key range if it was written in chunks, in which case
+    /// [`end`](Self::end) returns no events.
     #[must_use]
     pub fn unlisted(&self) -> Option<&LargeRevision> {
         self.unlisted.as_ref()
     }
 
-    /// Reads the state after the commands so far, with the changes of the current one.
+    /// Returns a reader that sees all changes so far, including those of the current command.
     #[must_use]
     pub fn reader(&self) -> Reader<'_> {
         Reader::new(&self.overlay, &self.store, self.newest()).with_heads(&self.heads)
     }
 
-    /// The operations so far.
+    /// Returns the operation counts so far.
     #[must_use]
     pub fn operations(&self) -> Operations {
         self.operations
     }
 
-    /// Counts a range that a command has read.
+    /// Counts a range read by a command, for metrics.
     pub fn note_range(&mut self) {
         self.operations.ranges += 1;
     }
 
-    /// The store before the current command.
+    /// Returns the store as of before the current command.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The tables of other crates, with the changes that belong to the same batch.
+    /// Returns the overlay, through which other crates read their own tables, including their
+    /// changes in this batch.
     #[must_use]
     pub fn tables(&self) -> &Overlay {
         &self.overlay
@@ -191,7 +199,7 @@ impl Group {
         &mut self.overlay
     }
 
-    /// Loads the cached heads of keys that the next commands need into the processor's cache.
+    /// Prefetches the cached heads of keys that the next commands need into the CPU cache.
     pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.heads.prefetch(keys);
     }
@@ -200,7 +208,7 @@ impl Group {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn put(
         &mut self,
         key: &Bytes,
@@ -219,8 +227,8 @@ impl Group {
             None => LiveFields { create: at.main, version: 1, lease },
         };
         let record = KeyValue { value, ..fields.without_value(key, at.main) };
-        // A new generation has no link to the tombstone before it. The missing link shows that the
-        // key was created, and a compaction finds the tombstone by itself.
+        // A recreated key is not linked to its earlier tombstone. The missing link marks the
+        // version as a creation, and compaction finds the tombstone in its own scan.
         let previous = head.as_ref().filter(|head| head.is_live());
         let (revision_key, version) = write_version(&mut self.arena, at, false, previous, &record);
         let stored = &version[version.len() - record.len()..];
@@ -234,7 +242,7 @@ impl Group {
             self.supersede(key, head);
         }
         if superseded.is_none() {
-            // The head must be written before, because a split of the block counts its heads.
+            // The head must already be written, because splitting the block scans its heads.
             let head_change =
                 if head.is_some() { HeadChange::Recreated } else { HeadChange::Created };
             self.store.fences.record(&self.overlay, key, head_change)?;
@@ -250,18 +258,18 @@ impl Group {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn delete_range(&mut self, keys: &Interval) -> Result<Vec<SupersededVersion>, Fault> {
         Ok(self.delete_some(keys, usize::MAX)?.0)
     }
 
-    /// Deletes the keys of the interval in ascending order, until the current command takes
+    /// Deletes the keys of the interval in ascending order, until the current command uses
     /// `bytes_max` bytes of memory. Deletes at least one key if there is any. Returns the last
-    /// versions of the deleted keys, and the rest of the interval if it has further keys.
+    /// versions of the deleted keys, and the rest of the interval if keys remain.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn delete_some(
         &mut self,
         keys: &Interval,
@@ -290,6 +298,7 @@ impl Group {
                 Ok(Step::Next)
             })?;
         }
+        // A delete that takes several calls counts once, in the last call.
         self.operations.deletes += u64::from(rest.is_none());
         for chunk in found.chunks(PREFETCHED_KEYS) {
             if chunk.len() > 1 {
@@ -303,18 +312,20 @@ impl Group {
         Ok((found.into_iter().map(|(_, superseded)| superseded).collect(), rest))
     }
 
-    /// Writes the changes so far to the engine in the middle of a command, and frees their memory.
-    /// The command's events are dropped: see [`unlisted`](Self::unlisted).
+    /// Writes the changes so far to the engine as one chunk of the current command, and frees their
+    /// memory. The command's events are dropped; see [`unlisted`](Self::unlisted).
     ///
-    /// The engine then holds a part of a revision. No reader may see that state. The caller must
-    /// add a record to the piece from which it can [resume](Self::resume) the command after a
-    /// crash.
+    /// The engine then holds a partial revision, which no reader may see. Before this call, the
+    /// caller must add a record to the chunk from which it can [resume](Self::resume) the command
+    /// after a crash.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn write_piece(&mut self, engine: &dyn Backend) -> Result<(), Fault> {
         self.drop_events();
+        // The chunk stores the command's new revision, but in memory the revision advances only
+        // when the command ends.
         let before = self.store.revision;
         self.store.revision = self.newest();
         self.write_store_changes();
@@ -322,19 +333,20 @@ impl Group {
         self.store.revision = before;
         (self.command_bytes, self.has_pieces) = (0, true);
         engine.write(mem::replace(&mut self.overlay, Overlay::new(engine.view())).into_batch())?;
-        // The rest of the command needs a view that contains this piece. Most of what it scans
-        // is about to be deleted, and not worth caching.
+        // The rest of the command needs a view that includes this chunk. Most of what it scans is
+        // about to be deleted, so bypass the engine's cache.
         self.overlay = Overlay::new(Arc::new(UncachedView(engine.view())));
         Ok(())
     }
 
     /// Ends the current command. Returns its changes, or `None` if it changed nothing or was
-    /// written in pieces.
+    /// written in chunks.
     pub fn end(&mut self) -> Option<Arc<Changes>> {
         if self.has_pieces {
             self.drop_events();
         }
         let revision = self.newest();
+        // If the command changed anything, this advances the store to its new revision.
         self.store.revision = revision;
         assert!(
             self.has_pieces || self.events.len() == self.changes as usize,
@@ -347,18 +359,18 @@ impl Group {
         if self.events.is_empty() {
             return None;
         }
-        // Changes stay in memory for watchers, so their vector has no spare room.
+        // The changes stay in memory for watchers, so allocate their vector without spare capacity.
         let mut events = Vec::with_capacity(self.events.len());
         events.append(&mut self.events);
         Some(Arc::new(Changes { revision, events }))
     }
 
-    /// Schedules a compaction: reads below the revision are refused from this command on.
-    /// [`Compaction`](crate::Compaction) removes the history.
+    /// Schedules a compaction. From this command on, reads below `to` are refused.
+    /// [`Compaction`](crate::Compaction) removes the history later.
     ///
     /// # Errors
     ///
-    /// The revision is already compacted, or is higher than the newest.
+    /// Returns an error if `to` is already compacted, or is higher than the newest revision.
     pub fn compact(&mut self, to: Revision) -> Result<(), Refused> {
         assert!(self.changes == 0, "a compaction must be a separate command");
         if to <= self.store.compacted {
@@ -372,8 +384,8 @@ impl Group {
         Ok(())
     }
 
-    /// Ends the group. Returns the batch to write, and the store and the heads that are valid once
-    /// it is written.
+    /// Finishes the group. Returns the batch to write, and the store and head cache that are valid
+    /// once it is written.
     #[must_use]
     pub fn finish(mut self) -> (Batch, Store, Heads) {
         assert!(self.changes == 0, "the last command was not ended");
@@ -381,19 +393,19 @@ impl Group {
         (self.overlay.into_batch(), self.store, self.heads)
     }
 
-    /// The revision that the current command reads by default: once the command has changed
-    /// something, the one that it makes.
+    /// Returns the revision that the current command reads by default. After the command's first
+    /// change, this is the revision that it creates.
     fn newest(&self) -> Revision {
         let current = self.store.revision;
         if self.changes == 0 { current } else { current.next() }
     }
 
-    /// The position of the current command's next change.
+    /// Returns the main and sub revision of the current command's next change.
     fn next_position(&self) -> RevisionKey {
         RevisionKey { main: self.store.revision.next(), sub: self.changes }
     }
 
-    /// Deletes a living key, whose head is `head`. The caller updates the fences.
+    /// Deletes a live key whose current head is `head`. The caller updates the fences.
     fn delete(&mut self, key: &Bytes, head: &KeyHead) -> Result<(), Fault> {
         let at = self.next_position();
         let record = KeyValue { key, ..KeyValue::default() };
@@ -406,7 +418,7 @@ impl Group {
         self.store.recent.push(at.main, false, key);
         let deleted = KeyValue { modified: at.main, ..record };
         let previous = self.previous(key, Some(head))?;
-        // Of the events of a command in pieces, only the keys are used.
+        // A chunked command uses only the keys of its events, so skip the encoding.
         let (key, encoded) = if self.has_pieces {
             (key.clone(), Bytes::new())
         } else {
@@ -420,14 +432,14 @@ impl Group {
         Ok(())
     }
 
-    /// Counts a change of the current command, and keeps its event.
+    /// Counts a change of the current command, and stores its event.
     fn record_event(&mut self, event: Event, value_bytes: usize) {
         self.changes = self.changes.checked_add(1).expect("a command has fewer changes than 2^32");
         self.command_bytes += change_memory(event.key.len(), value_bytes) + event.previous.memory();
         self.events.push(event);
     }
 
-    /// Drops the events of the current command, and keeps only their lowest and highest key.
+    /// Drops the current command's events, and remembers only their lowest and highest key.
     fn drop_events(&mut self) {
         let revision = self.newest();
         for Event { key, .. } in self.events.drain(..) {
@@ -442,7 +454,7 @@ impl Group {
         }
     }
 
-    /// Adds the changes of the store to the batch.
+    /// Adds the changed fences, revision and size to the batch.
     fn write_store_changes(&mut self) {
         let (store, old) = (&mut self.store, &self.written_store);
         store.fences.write(&old.fences, &mut self.overlay);
@@ -456,7 +468,8 @@ impl Group {
         }
     }
 
-    /// Replaces the key's head. `head_entry` is its encoding for the engine.
+    /// Replaces a key's head in the cache and in the batch. `head_entry` is its encoded key and
+    /// value.
     fn write_head(&mut self, key: &[u8], head: KeyHead, head_entry: (Bytes, Bytes)) {
         if head.is_live() || !planted!(DeadHeadLives) {
             self.heads.insert(key, head);
@@ -471,21 +484,21 @@ impl Group {
         self.store.fences.record(&self.overlay, key, HeadChange::Purged)
     }
 
-    /// Notes in `history` that the version in `head` is superseded.
+    /// Records the version that `head` points to as superseded, in the `history` table.
     pub(crate) fn supersede(&mut self, key: &[u8], head: &KeyHead) {
         let tombstone = !head.is_live();
         self.store.subtract_size(size::of_inline_copy(head.bytes));
         self.overlay.put(HISTORY, history_key(key, head.at), history_value(tombstone));
     }
 
-    /// The state of the key before the current command. `head` is the key's head at this point,
-    /// which the current command may have written.
+    /// Returns the key's state before the current command. `head` is the key's latest head, which
+    /// the current command may have written.
     fn previous(&self, key: &[u8], head: Option<&KeyHead>) -> Result<Previous, Fault> {
-        // The events of a command in pieces are dropped.
+        // A chunked command's events are dropped, so they need no previous state.
         let Some(head) = head.filter(|_| !self.has_pieces) else { return Ok(Previous::None) };
         if head.at.main > self.store.revision && !planted!(PreviousOfTxn) {
-            // The current command has changed the key before. Its first event has the state before
-            // the command.
+            // The current command has already changed this key. Its first event for the key has the
+            // state before the command.
             let first = self.events.iter().find(|event| event.key == key);
             return Ok(first.expect("every change has an event").previous.clone());
         }
@@ -502,7 +515,7 @@ impl Group {
     }
 }
 
-/// The version in a head; `None` if the key is deleted.
+/// Returns the version that `head` points to, or `None` if the key is deleted.
 fn live_version(key: &Bytes, head: &KeyHead) -> Option<SupersededVersion> {
     let lease = head.live?.lease;
     Some(SupersededVersion { key: key.clone(), at: head.at, lease })

@@ -1,4 +1,4 @@
-//! etcd's hash of the keyspace, which is used to compare members.
+//! Computes etcd's `HashKV` checksum of the keyspace, which is used to compare members.
 
 mod cache;
 
@@ -18,12 +18,11 @@ use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{REVISIONS, StoredVersion, corrupt_table};
 
-/// The first bytes of every hash.
+/// etcd hashes the name of the `key` bucket before its contents.
 const BUCKET_NAME: &[u8] = b"key";
 
-/// Superseded versions that a hash knows at once. While they are collected, they take up to 32 MiB.
-/// If there are more, the hash searches for them several times. Small in tests, so that this is
-/// common there.
+/// The number of superseded versions that one pass of a hash tracks. Collecting them takes up to 32
+/// MiB. If there are more, the hash makes several passes. Small in tests, so that this is common.
 const SUPERSEDED_MAX: usize = if cfg!(test) { 2 } else { 1 << 20 };
 
 /// A hash, and the revisions that it covers.
@@ -43,11 +42,11 @@ pub enum HashScope {
     /// All versions up to a revision; 0 means the newest. A negative revision gives the hash of an
     /// empty keyspace, as in etcd.
     Revision(Revision),
-    /// All versions up to the revision of a compaction, in the state before the compaction. Members
-    /// compare this hash, because all of them compact at the same place in the log. It is valid
-    /// only between the scheduling of the compaction and its first step.
+    /// All versions up to a compaction's revision, as they were before the compaction. Members can
+    /// compare this hash because they all compact at the same Raft index. It is valid only between
+    /// scheduling the compaction and its first step.
     BeforeCompaction {
-        /// The compacted revision before.
+        /// The previous compacted revision.
         former: Revision,
         /// The new compacted revision.
         to: Revision,
@@ -55,34 +54,36 @@ pub enum HashScope {
 }
 
 impl Reader<'_> {
-    /// Hashes every version up to a revision. It follows etcd's rules for versions that a
-    /// compaction may or may not have removed yet. It reads the whole keyspace, so call it on a
-    /// background thread.
+    /// Hashes every version up to a revision, following etcd's rules for versions that a compaction
+    /// may not have removed yet. Reads the whole keyspace, so call it on a background thread.
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is a revision that cannot be read.
+    /// Fails if the engine reports a fault. The inner error means that the revision is compacted or
+    /// in the future.
     pub fn hash(&self, scope: HashScope) -> Result<Result<Hash, Refused>, Fault> {
         self.hash_with(scope, Self::keeps_any)
     }
 
-    /// The hash of releases up to 0.1.2. It differs from [`hash`](Self::hash) at a revision that
-    /// deletes all keys and puts some of them again.
+    /// Computes the hash as releases up to 0.1.2 do. It differs from [`hash`](Self::hash) only at a
+    /// revision that deletes all keys and recreates some of them.
     ///
     /// # Errors
     ///
-    /// As [`hash`](Self::hash).
+    /// Same as [`hash`](Self::hash).
     pub fn former_hash(&self, scope: HashScope) -> Result<Result<Hash, Refused>, Fault> {
         self.hash_with(scope, Self::has_live_key)
     }
 
-    /// Whether etcd's hash at this revision knows a version that a compaction must keep. It takes a
-    /// key that the revision deletes for deleted, even if the revision puts it again. Without such
-    /// a version, etcd hashes all that its compaction has not removed yet.
+    /// Returns whether etcd's hash at this revision finds any version that a compaction must keep.
+    /// If it finds none, etcd hashes every version that its compaction has not removed yet.
+    ///
+    /// For this check, etcd treats a key that the revision deletes as deleted, even if the same
+    /// revision puts it again.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn keeps_any(&self, at: Revision) -> Result<bool, Fault> {
         let (mut has_older, mut has_new) = (false, false);
         let walk = Walk { order: Direction::Ascending, projection: Projection::Records, ahead: 1 };
@@ -93,9 +94,9 @@ impl Reader<'_> {
         Ok(has_older || has_new && !self.deletes_each_put(at)?)
     }
 
-    /// Whether the revision deletes each key that it puts.
+    /// Returns whether the revision also deletes every key that it puts.
     fn deletes_each_put(&self, at: Revision) -> Result<bool, Fault> {
-        // The puts of a revision fit into one request, and its deletions may not.
+        // Collect the puts, not the deletions: only the puts are bounded by the request size.
         let mut puts = BTreeSet::new();
         for tombstones in [false, true] {
             self.each_version_at(at, &mut |version| {
@@ -145,18 +146,18 @@ impl Reader<'_> {
         };
         let retains_any = match scope {
             HashScope::Revision(_) => retains_any_at(self, revision)?,
-            // A compaction keeps a tombstone at its own revision, so in that case it keeps
-            // something too.
+            // A compaction keeps a tombstone at its own revision, so such a tombstone also counts
+            // as a retained version.
             HashScope::BeforeCompaction { to, .. } => {
                 self.has_live_key(revision)? || self.has_tombstone_at(to)?
             }
         };
-        // If no key lives, etcd hashes the versions that are in its file: those that a compaction
-        // leaves. Here the result is the same even before the compaction has finished, so that the
-        // hash does not depend on its progress.
+        // If no key is live, etcd hashes all versions in its database file, which are those that
+        // compaction has left. Compute that hash as if the compaction had finished, so that the
+        // result does not depend on its progress.
         let superseded_through = if retains_any { revision } else { compacted.max(Revision(0)) };
-        // The pass that finds the superseded versions also hashes those above the compacted
-        // revision, which all count. So each version is usually read once.
+        // The pass that collects the superseded versions also hashes the versions above the
+        // compacted revision, which are all included. So each version is usually read only once.
         let (mut older, mut newer) = (VersionHasher::default(), VersionHasher::default());
         let mut superseded = SupersededSet::new(RevisionKey::default(), compacted);
         self.each_version_since_compaction(compacted, revision, |at, version| {
@@ -168,6 +169,8 @@ impl Reader<'_> {
             }
         })?;
         loop {
+            // Hash the versions up to the compacted revision. This takes one iteration, unless the
+            // superseded set overflowed.
             let (first, first_excluded) = (superseded.first, superseded.first_excluded);
             let end = first_excluded.unwrap_or(RevisionKey::first(compacted.next()));
             let sorted = superseded.into_sorted();
@@ -185,7 +188,7 @@ impl Reader<'_> {
         }))
     }
 
-    /// Visits the versions of a range that a hash covers. `superseded` is sorted.
+    /// Visits the versions in `range` that the hash includes. `superseded` must be sorted.
     fn each_hashed(
         &self,
         range: Range<RevisionKey>,
@@ -205,7 +208,8 @@ impl Reader<'_> {
         })
     }
 
-    /// Visits the versions up to `last` whose predecessors no finished compaction has removed.
+    /// Visits the versions up to `last` that are newer than the last finished compaction. Only
+    /// these can link to a superseded version that is still stored.
     fn each_version_since_compaction(
         &self,
         compacted: Revision,
@@ -252,12 +256,12 @@ impl Reader<'_> {
     }
 }
 
-/// Collects the versions from `first` up to `compacted` that later ones have superseded.
+/// Collects the superseded versions from `first` up to the `compacted` revision, in bounded memory.
 struct SupersededSet {
     first: RevisionKey,
     compacted: Revision,
     versions: Vec<RevisionKey>,
-    /// The first one that is left out, if there are too many.
+    /// If the set overflowed, the lowest version that it dropped. The next pass starts there.
     first_excluded: Option<RevisionKey>,
 }
 
@@ -266,10 +270,11 @@ impl SupersededSet {
         Self { first, compacted, versions: Vec::new(), first_excluded: None }
     }
 
-    /// Adds the predecessor of a version.
+    /// Adds the version that `version` supersedes, if that is in range.
     fn add(&mut self, version: StoredVersion<'_>) {
         let end = self.first_excluded.unwrap_or(RevisionKey::first(self.compacted.next()));
         self.versions.extend(version.previous.filter(|at| (self.first..end).contains(at)));
+        // On overflow, keep the older half and leave the rest for a later pass.
         if self.versions.len() == 2 * SUPERSEDED_MAX {
             self.first_excluded = Some(*self.versions.select_nth_unstable(SUPERSEDED_MAX).1);
             self.versions.truncate(SUPERSEDED_MAX);
@@ -282,7 +287,7 @@ impl SupersededSet {
     }
 }
 
-/// Hashes consecutive versions as etcd's database file stores them.
+/// Hashes consecutive versions in the format of etcd's database file.
 #[derive(Default)]
 struct VersionHasher {
     crc: Crc32c,
@@ -302,7 +307,7 @@ impl VersionHasher {
     }
 }
 
-/// The hash of a keyspace that consists of these ranges of versions.
+/// Returns the keyspace hash, given the checksums of consecutive ranges of versions.
 fn combine_checksums(ranges: impl IntoIterator<Item = CrcSuffix>) -> u32 {
     let mut crc = Crc32c::new();
     crc.update(BUCKET_NAME);
@@ -310,7 +315,7 @@ fn combine_checksums(ranges: impl IntoIterator<Item = CrcSuffix>) -> u32 {
     crc.finish()
 }
 
-/// The versions above one revision, up to and including another.
+/// Returns the positions of all versions above the revision `after`, up to and including `last`.
 fn revision_range(after: Revision, last: Revision) -> Range<RevisionKey> {
     RevisionKey::first(after.next())..RevisionKey::first(last.next())
 }

@@ -1,4 +1,5 @@
-//! A cache of the heads of keys that were written recently.
+//! A cache of the heads of recently written keys. A key's *head* is the metadata of its newest
+//! version, which every put and delete needs.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -8,43 +9,43 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::tables::KeyHead;
 
-/// The usual buckets, a power of two. They are few in tests, so that evictions are common there.
+/// The default number of buckets, a power of two. Small in tests, so that evictions are common.
 const BUCKETS_DEFAULT: usize = if cfg!(test) { 2 } else { 32 << 10 };
 
-/// The buckets for about ten million keys.
+/// The maximum number of buckets, enough for about ten million keys.
 const BUCKETS_MAX: usize = 64 * BUCKETS_DEFAULT;
 
-/// Heads in a bucket: few enough for a linear search. When the cache is half full, about one key in
-/// a hundred is evicted because its bucket is full.
+/// The capacity of a bucket, small enough for a linear search. When the cache is half full, about
+/// one key in a hundred is evicted because its bucket is full.
 const BUCKET_HEADS_MAX: usize = if cfg!(test) { 3 } else { 6 };
 
-/// The length of the longest key that is cached. With the usual buckets, it bounds the cache
-/// to 46 MiB. With keys of 40 bytes the cache takes up to 22 MiB and holds the last 150,000 keys
-/// written, about as many as a large cluster has. Reading a head from the engine costs as much as
-/// everything else that applying a put does.
+/// The length of the longest key that is cached. With the default number of buckets, this bounds
+/// the cache to 46 MiB. With 40-byte keys, the cache takes up to 22 MiB and holds the last 150,000
+/// keys written, about as many as a large cluster has.
 const CACHED_KEY_BYTES_MAX: usize = if cfg!(test) { 3 } else { 160 };
 
-/// The memory of a full bucket with the longest keys: those 46 MiB, divided by the usual buckets.
+/// The memory of a full bucket of maximum-length keys: 46 MiB divided by [`BUCKETS_DEFAULT`].
 const BUCKET_BYTES_MAX: usize = 1472;
 
-/// The heads of the keys that were written last, so that a write does not have to read them from
-/// the engine. The cache belongs to the only writer: a [`Group`](crate::Group) takes it, updates it
-/// with what it writes, and returns it with the batch. Drop it if the batch cannot be written, and
-/// when the content of the engine is replaced.
+/// Caches the heads of recently written keys, so that a write does not have to read them from the
+/// engine. That read costs as much as the rest of applying a put.
 ///
-/// A key always belongs to the same bucket. If the bucket is full, the key replaces the one that
-/// was written longest ago. Keys that are chosen to collide therefore evict each other sooner, and
-/// have no other effect.
+/// The single writer owns the cache: a [`Group`](crate::Group) takes it, updates it, and returns it
+/// with the batch. Drop the cache if the batch cannot be written, or if the engine's contents are
+/// replaced.
+///
+/// Each key maps to one bucket, and a full bucket evicts its least recently written key.
+/// Deliberately colliding keys therefore only evict each other sooner.
 ///
 /// # Invariants
 ///
-/// - The cached head of a key is the one that the engine holds once the group's batch is written.
-/// - Only keys that have a head are cached. For any other key the engine must be asked.
+/// - A cached head equals the head in the engine, once the group's batch is written.
+/// - Absent keys are not cached, so every miss needs an engine lookup.
 #[derive(Debug)]
 pub struct Heads {
-    /// Empty until the first head is noted.
+    /// Allocated on the first insertion.
     buckets: Vec<Vec<CachedHead>>,
-    /// The number of buckets, less one.
+    /// The number of buckets minus one.
     mask: usize,
 }
 
@@ -63,28 +64,29 @@ struct CachedHead {
 }
 
 impl Heads {
-    /// An empty cache.
+    /// Creates an empty cache of the default size.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty cache that takes at most about this much memory.
+    /// Creates an empty cache that uses at most about `bytes_max` of memory.
     #[must_use]
     pub fn within(bytes_max: usize) -> Self {
         let buckets = (bytes_max / BUCKET_BYTES_MAX).clamp(1, BUCKETS_MAX);
         Self { buckets: Vec::new(), mask: (1 << buckets.ilog2()) - 1 }
     }
 
-    /// The key's head, if it is cached.
+    /// Returns the key's head, if it is cached.
     pub(crate) fn find(&self, key: &[u8]) -> Option<KeyHead> {
         let (bucket, tag) = self.bucket_and_tag(key);
         let cached = self.buckets.get(bucket)?.iter().find(|cached| cached.has_key(key, tag))?;
         Some(cached.head)
     }
 
-    /// Reads the memory that [`find`](Self::find) needs for these keys. A search waits for three
-    /// places, one after the other. Here the processor waits for each step of all keys at once.
+    /// Loads the memory that [`find`](Self::find) needs for these keys into the CPU cache. A lookup
+    /// has three dependent loads: the bucket, its entries and the key. Doing each step for all keys
+    /// together lets their cache misses overlap.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let cacheable = keys.filter(|key| is_cacheable(key));
         let slots: Vec<_> = cacheable.map(|key| self.bucket_and_tag(key)).collect();
@@ -95,7 +97,7 @@ impl Heads {
         black_box(found.filter_map(|cached| cached.key.first()).fold(0, |all, byte| all | byte));
     }
 
-    /// Notes the key's new head.
+    /// Inserts or replaces the key's head.
     pub(crate) fn insert(&mut self, key: &[u8], head: KeyHead) {
         if !is_cacheable(key) {
             return;
@@ -117,7 +119,7 @@ impl Heads {
         }
         let cached = CachedHead { tag, key: key.into(), head };
         if bucket.len() < BUCKET_HEADS_MAX {
-            // Doubling would exceed the size of a full bucket.
+            // Grow to exactly the bucket capacity, which `Vec`'s doubling would overshoot.
             if !bucket.is_empty() && bucket.len() == bucket.capacity() {
                 bucket.reserve_exact(BUCKET_HEADS_MAX - bucket.len());
             }
@@ -128,13 +130,13 @@ impl Heads {
         *oldest.expect("a full bucket is not empty") = cached;
     }
 
-    /// All cached heads.
+    /// Returns all cached heads.
     #[cfg(test)]
     pub(crate) fn all(&self) -> impl Iterator<Item = (&[u8], KeyHead)> {
         self.buckets.iter().flatten().map(|cached| (&cached.key[..], cached.head))
     }
 
-    /// Removes a key whose head is deleted.
+    /// Removes a key whose head has been removed from the engine.
     pub(crate) fn remove(&mut self, key: &[u8]) {
         let (bucket, tag) = self.bucket_and_tag(key);
         if let Some(bucket) = self.buckets.get_mut(bucket)
@@ -144,7 +146,7 @@ impl Heads {
         }
     }
 
-    /// The key's bucket, and its tag there.
+    /// Returns the key's bucket index and its tag.
     fn bucket_and_tag(&self, key: &[u8]) -> (usize, u32) {
         let tag = (xxh3_64(key) >> 32) as u32;
         (tag as usize & self.mask, tag)

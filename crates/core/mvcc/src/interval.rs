@@ -1,4 +1,4 @@
-//! The keys that a request refers to.
+//! Key ranges, as etcd's requests specify them with `key` and `range_end`.
 
 use core::ops::Bound;
 
@@ -36,37 +36,38 @@ impl Interval {
         Self { start: key, end }
     }
 
-    /// An interval of one key.
+    /// Creates an interval that contains only `key`.
     #[must_use]
     pub fn single(key: Bytes) -> Self {
         Self { start: key, end: IntervalEnd::Single }
     }
 
-    /// The interval of all keys.
+    /// Creates the interval of all keys.
     #[must_use]
     pub fn all() -> Self {
         Self { start: Bytes::new(), end: IntervalEnd::Open }
     }
 
-    /// The key, if the interval was constructed from a single one.
+    /// Returns the key, if this is a single-key interval.
     #[must_use]
     pub fn as_single(&self) -> Option<&Bytes> {
         matches!(self.end, IntervalEnd::Single).then_some(&self.start)
     }
 
-    /// The lowest key that can be in the interval.
+    /// Returns the inclusive lower bound.
     #[must_use]
     pub fn start(&self) -> &Bytes {
         &self.start
     }
 
-    /// The rest of the interval from a key on that is in it. An interval of one key remains one.
+    /// Returns the rest of the interval from `key` on. `key` must be in the interval. A single-key
+    /// interval stays a single-key interval.
     #[must_use]
     pub fn from(&self, key: Bytes) -> Self {
         Self { start: key, end: self.end.clone() }
     }
 
-    /// Whether the interval contains the key.
+    /// Returns whether the interval contains `key`.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         match &self.end {
@@ -76,7 +77,7 @@ impl Interval {
         }
     }
 
-    /// The interval as bounds for a scan.
+    /// Returns the interval as bounds for a scan.
     #[must_use]
     pub fn bounds(&self) -> Bounds<'_> {
         let end = match &self.end {

@@ -1,4 +1,4 @@
-//! The keyspace: every version of every key, stored in an ordered engine.
+//! etcd's multi-version keyspace: every version of every key, stored in an ordered storage engine.
 //!
 //! ```text
 //!   View ──► Snapshot ──► Reader: get, scan, count, hash       (any thread, any revision)
@@ -8,25 +8,28 @@
 //!                           └──► finish ──► Batch, Store, Heads      (written, then published)
 //! ```
 //!
-//! The inputs are a view of the engine and the changes that commands make. The outputs are records
-//! in the encoding in which they are stored, so that answers can splice them in; one batch for a
-//! whole group of commands; and the events for watchers.
+//! The inputs are a view of the engine and the puts and deletes of commands. The outputs are stored
+//! records, which are already in wire format so that responses can include them without encoding;
+//! one write batch for each [`Group`] of commands; and the events for watchers.
+//!
+//! A key's *head* is its entry in the `heads` table, which describes its newest version. A *fence*
+//! counts the keys in a block of adjacent keys, so that counting a range does not scan it.
 //!
 //! # Invariants
 //!
-//! - A command that changes a key raises the revision by one. A command that changes nothing leaves
-//!   the revision as it is.
+//! - A command that changes any key increments the revision by one. A command that changes nothing
+//!   leaves the revision unchanged.
 //! - The revision never decreases: no deletion, compaction or crash lowers it.
-//! - A read at a revision that is not compacted is complete, also while a compaction runs.
-//! - Memory holds one fence for about 512 neighbouring keys, and a bounded number of the keys that
-//!   were written last. Opening a store reads the fences, but no keys.
-//! - A command of any size fits into bounded memory, if its caller writes it
-//!   [in pieces](Group::write_piece).
+//! - A read at an uncompacted revision is complete, even while a compaction is running.
+//! - Memory holds one fence per roughly 512 adjacent keys, and a bounded cache of recently written
+//!   keys. Opening a store reads the fences, but no keys.
+//! - A command of any size fits in bounded memory, if the caller writes it [in
+//!   chunks](Group::write_piece).
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! What a lease is (here it is a number that a record holds), requests, and how the order of
-//! commands was agreed on.
+//! This crate knows nothing about client requests, consensus or lease expiry. A lease is only an ID
+//! in a record.
 //!
 //! # Where to start
 //!
@@ -85,7 +88,7 @@ pub use store::{Snapshot, Store};
 pub use tables::{KEY_TABLES, PLAIN_KEY_BYTES_MAX};
 pub use usage::Usage;
 
-/// The name in the first release. Its programs compile unchanged:
+/// Alias of [`Counter`] from the first release. Code written for that release still compiles:
 ///
 /// ```
 /// # #![expect(deprecated)]
@@ -99,10 +102,10 @@ pub use usage::Usage;
 /// ```
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use counter::Counter as Tally;
-/// The name in the first release.
+/// Alias of [`PLAIN_KEY_BYTES_MAX`] from the first release.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use tables::PLAIN_KEY_BYTES_MAX as KEY_BYTES_MAX;
 
-// Released names, which programs may still use.
+// Aliases from earlier releases, kept for compatibility.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{ScannedRecord as Found, SupersededVersion as Former};

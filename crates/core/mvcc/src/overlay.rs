@@ -1,4 +1,4 @@
-//! A view of the engine combined with changes that are not written yet.
+//! A write buffer on top of an engine view, so that a batch can read its own uncommitted changes.
 
 mod changes;
 
@@ -13,12 +13,12 @@ use bytes::Bytes;
 
 use self::changes::TableChanges;
 
-/// The tables that a put with a lease changes.
+/// The initial capacity of the table list: the number of tables that a put with a lease changes.
 const TABLES_CAPACITY: usize = 7;
 
-/// A view with changes on top. It reads as the engine will once the changes are written. Commands
-/// can therefore read the changes of earlier commands in their group with the code that reads an
-/// engine.
+/// A view with buffered changes on top. Reads return what the engine will contain once the changes
+/// are written, so a command sees the earlier commands of its batch through the ordinary [`View`]
+/// interface.
 ///
 /// A key that changes several times is written once, with its last value.
 pub struct Overlay {
@@ -29,7 +29,7 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// An overlay without changes.
+    /// Creates an overlay without changes.
     #[must_use]
     pub fn new(view: Arc<dyn View>) -> Self {
         Self { view, tables: Vec::with_capacity(TABLES_CAPACITY) }
@@ -45,7 +45,7 @@ impl Overlay {
         self.changes_mut(table).insert(key.into(), None);
     }
 
-    /// The keys of a table whose values the changes set, in ascending order.
+    /// Returns the keys of `table` that have a buffered put, in ascending order.
     pub fn written(&self, table: Table) -> impl Iterator<Item = &Bytes> {
         let changes = self.changes(table).into_iter();
         let changes = changes.flat_map(|all| all.range((Bound::Unbounded, Bound::Unbounded)));
@@ -121,29 +121,29 @@ impl View for Overlay {
 
 type PendingChanges<'a> = Box<dyn Iterator<Item = (&'a Bytes, &'a Option<Bytes>)> + 'a>;
 
-/// A scan that merges the changes with the records of the view.
+/// The state of a scan that merges the buffered changes with the view's records.
 struct MergingScan<'a, 'v> {
     changes: &'a TableChanges,
     bounds: Bounds<'a>,
     direction: Direction,
     projection: Projection,
-    /// The changes that are not visited yet.
+    /// The buffered changes that have not been visited yet.
     pending: Peekable<PendingChanges<'a>>,
-    /// The key to which the visitor asked to seek.
+    /// The visitor's pending seek target.
     seek_target: Option<Vec<u8>>,
     stopped: bool,
     visit: &'v mut dyn FnMut(&[u8], &[u8]) -> Step,
 }
 
 impl MergingScan<'_, '_> {
-    /// Handles the view's next record. Visits the changes that sort before it first.
+    /// Handles the view's next record, after visiting the buffered changes that sort before it.
     fn visit_view_record(&mut self, key: &[u8], value: &[u8]) -> Step {
         loop {
             if self.stopped {
                 return Step::Stop;
             }
-            // The visitor may have asked to seek when it got a change. The view does not know that
-            // target yet.
+            // The visitor may have requested a seek while visiting a buffered change. Pass that
+            // seek on to the view.
             if let Some(seek_target) =
                 self.seek_target.take_if(|seek_target| is_before(self.direction, key, seek_target))
             {
@@ -153,7 +153,7 @@ impl MergingScan<'_, '_> {
             let Some((pending, _)) = self.pending.peek() else {
                 break;
             };
-            // The view still has the old record of this key, which the change replaces.
+            // A buffered change replaces the view's record of the same key.
             if *pending == key {
                 self.visit_next_change();
                 return self.next_step();
@@ -225,7 +225,7 @@ fn changes_within<'a>(
     }
 }
 
-/// Whether a scan in this direction visits `one` before `other`.
+/// Returns whether a scan in `direction` visits `one` before `other`.
 pub(crate) fn is_before(direction: Direction, one: &[u8], other: &[u8]) -> bool {
     match direction {
         Direction::Ascending => one < other,
@@ -233,7 +233,7 @@ pub(crate) fn is_before(direction: Direction, one: &[u8], other: &[u8]) -> bool 
     }
 }
 
-/// Whether no key can be within the bounds. `BTreeMap::range` panics on some of these bounds.
+/// Returns whether the bounds contain no key. `BTreeMap::range` panics on some such bounds.
 fn is_empty((start, end): Bounds<'_>) -> bool {
     match (start, end) {
         (Bound::Included(start), Bound::Included(end)) => start > end,

@@ -1,4 +1,6 @@
-//! Reading the values that are not stored in the heads, for many keys at a time.
+//! Read-ahead for range scans. A scan goes through the `heads` table in key order, but values that
+//! are not inline there must be fetched from the `revisions` table. This module batches those
+//! fetches.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
@@ -12,31 +14,31 @@ use crate::revision::RevisionKey;
 use crate::tables::scan;
 use crate::tables::{REVISIONS, StoredVersion, corrupt_table, record};
 
-/// Keys whose versions are read together. Small in tests, so that the limit is reached there.
+/// The maximum number of records in the buffer. Small in tests, so that the limit is reached.
 const BUFFER_KEYS_MAX: usize = if cfg!(test) { 3 } else { 512 };
 
-/// Bytes of versions that are kept until they are passed to the visitor; a single version may
-/// exceed it. Versions above the limit are read one by one when it is their turn.
+/// The maximum size of the values that are fetched ahead; the last fetch may exceed it. The
+/// remaining values are read one at a time when the visitor reaches them.
 const BUFFER_BYTES_MAX: usize = if cfg!(test) { 1500 } else { 1 << 20 };
 
-/// The largest distance between two revisions for which one scan reads both versions.
+/// Two versions are fetched in the same scan if their revisions are at most this far apart.
 const GAP_MAX: i64 = 8;
 
-/// The least number of neighbouring versions for which a scan costs less than reading each one.
+/// The minimum number of nearby versions for which one scan is cheaper than separate lookups.
 const RUN_MIN: usize = if cfg!(test) { 2 } else { 4 };
 
-/// Records that a scan of heads has found and not yet passed to the visitor, because their versions
-/// have to be read first. Versions are read in the order of revisions, because versions that were
-/// written together are stored together.
+/// Buffers the records that a scan has found, until their values have been fetched and they can be
+/// passed to the visitor. Values are fetched in revision order, because versions that were written
+/// together are stored together.
 pub(crate) struct ReadAheadBuffer<'a> {
     reader: Reader<'a>,
-    /// The records, in the order in which the visitor gets them.
+    /// The buffered records, in scan order.
     records: Vec<BufferedRecord>,
-    /// The versions that are not read yet, each with its index in `held`.
+    /// The versions that still need fetching, each with its index in `records`.
     unfetched: Vec<(RevisionKey, usize)>,
-    /// The number of records to collect before the visitor gets any.
+    /// The number of records left in the current read-ahead window.
     window: usize,
-    /// The next value of `wanted`, before it is doubled.
+    /// Half the size of the next window.
     base_window: usize,
     arena: Arena,
 }
@@ -47,8 +49,8 @@ struct BufferedRecord {
 }
 
 impl<'a> ReadAheadBuffer<'a> {
-    /// `ahead` is the number of records that the visitor is expected to read; no more are read in
-    /// advance. If the visitor continues, the number doubles each time.
+    /// Creates an empty buffer. The first read-ahead window is `ahead`, the number of records that
+    /// the visitor is expected to consume. The window doubles each time the visitor reads past it.
     pub(crate) fn new(reader: Reader<'a>, ahead: usize) -> Self {
         let ahead = ahead.max(1);
         let base_window = ahead.min(BUFFER_KEYS_MAX);
@@ -56,35 +58,36 @@ impl<'a> ReadAheadBuffer<'a> {
         Self { reader, records, unfetched, window: ahead, base_window, arena: Arena::new() }
     }
 
-    /// Whether the visitor has got all records so far.
+    /// Returns whether every record so far has been passed to the visitor.
     pub(crate) fn is_empty(&self) -> bool {
         self.records.is_empty()
     }
 
-    /// Counts a record that the visitor gets directly. This is allowed only if no record waits.
+    /// Counts a record that bypasses the buffer and goes directly to the visitor. The buffer must
+    /// be empty.
     pub(crate) fn count_unbuffered(&mut self) {
         assert!(self.is_empty(), "records must be passed on in order");
         self.window = self.window.saturating_sub(1);
     }
 
-    /// Adds a record whose bytes are available.
+    /// Buffers a record whose bytes are already available.
     pub(crate) fn push_loaded(&mut self, at: RevisionKey, record: &[u8]) {
         let record = Some(self.arena.keep(record));
         self.records.push(BufferedRecord { at, record });
     }
 
-    /// Adds a record whose version has to be read.
+    /// Buffers a record whose version still has to be fetched.
     pub(crate) fn push_unfetched(&mut self, at: RevisionKey) {
         self.unfetched.push((at, self.records.len()));
         self.records.push(BufferedRecord { at, record: None });
     }
 
-    /// Whether enough records are collected to call [`flush`](Self::flush).
+    /// Returns whether it is time to call [`flush`](Self::flush).
     pub(crate) fn is_full(&self) -> bool {
         self.records.len() >= self.window.clamp(1, BUFFER_KEYS_MAX)
     }
 
-    /// Passes all collected records to the visitor, until it breaks.
+    /// Passes all buffered records to the visitor, until it breaks.
     pub(crate) fn flush(
         &mut self,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
@@ -107,7 +110,7 @@ impl<'a> ReadAheadBuffer<'a> {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Reads the missing versions, as far as [`BUFFER_BYTES_MAX`] allows.
+    /// Fetches the missing versions, up to [`BUFFER_BYTES_MAX`].
     fn fetch(&mut self) -> Result<(), Fault> {
         let mut unfetched = core::mem::take(&mut self.unfetched);
         unfetched.sort_unstable();
@@ -124,20 +127,20 @@ impl<'a> ReadAheadBuffer<'a> {
                 self.fetch_run(run, BUFFER_BYTES_MAX - bytes)?
             };
         }
-        // The next stretch uses the same allocation.
+        // Reuse the allocation for the next window.
         unfetched.clear();
         self.unfetched = unfetched;
         Ok(())
     }
 
-    /// Reads versions one by one, because they are far apart. Returns their size in bytes.
+    /// Fetches versions with one lookup each. Returns their total size in bytes.
     fn fetch_each(&mut self, run: &[(RevisionKey, usize)]) -> Result<usize, Fault> {
         let mut bytes = 0;
         for (at, index) in run {
             let mut record = self.reader.version(*at)?.bytes;
             if record.len() < DEDICATED_BYTES_MIN {
-                // The engine may return a slice of a large block, which it could not free while the
-                // slice exists. So small records are copied.
+                // The engine may return a slice of a large block, which would keep the whole block
+                // in memory. So copy small records.
                 record = self.arena.keep(&record);
             }
             bytes += record.len();
@@ -146,8 +149,8 @@ impl<'a> ReadAheadBuffer<'a> {
         Ok(bytes)
     }
 
-    /// Reads neighbouring versions in one scan, which stops after `bytes_max` bytes. Returns their
-    /// size in bytes.
+    /// Fetches nearby versions in one scan, which stops after `bytes_max` bytes. Returns their
+    /// total size in bytes.
     fn fetch_run(
         &mut self,
         run: &[(RevisionKey, usize)],
@@ -174,8 +177,8 @@ impl<'a> ReadAheadBuffer<'a> {
             next = rest.next();
             Ok(if bytes >= bytes_max { Step::Stop } else { Step::Next })
         })?;
-        // A scan that reached the limit leaves out versions, which `show` reads. Any other scan
-        // must have found all of them.
+        // A scan that hit the limit leaves the remaining versions to `flush`. Otherwise it must
+        // have found all of them.
         match next {
             Some((at, _)) if bytes < bytes_max => Err(missing_version(*at)),
             Some(_) | None => Ok(bytes),
@@ -183,7 +186,7 @@ impl<'a> ReadAheadBuffer<'a> {
     }
 }
 
-/// The fault for a version that must exist and does not.
+/// Returns the fault for a version that must exist but does not.
 pub(crate) fn missing_version(at: RevisionKey) -> Fault {
     corrupt_table(REVISIONS, format_args!("revision {}.{} is missing", at.main, at.sub))
 }

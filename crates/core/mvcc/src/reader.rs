@@ -1,4 +1,8 @@
-//! Reading keys and intervals, at the newest revision and at older ones.
+//! The read path: gets and range scans, at the newest revision or an older one.
+//!
+//! A read starts at the key's *head*, its entry in the `heads` table, which describes its newest
+//! version and may contain it inline. Older versions are found through the `history` table. See
+//! `tables.rs` for the layout.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -27,23 +31,23 @@ use crate::tables::{
 pub struct Reader<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) store: &'a Store,
-    /// The revision of the heads. Once the current command has changed something, this is the
+    /// The revision that the heads reflect. After the current command's first change, this is the
     /// store's revision plus one.
     newest: Revision,
-    /// The writer's cache of heads.
+    /// The writer's head cache.
     heads: Option<&'a Heads>,
 }
 
-/// How to scan an interval.
+/// Options for a range scan.
 #[derive(Clone, Copy, Debug)]
 pub struct Walk {
-    /// The order of keys.
+    /// The key order.
     pub order: Direction,
-    /// What the visitor needs. With [`Projection::Keys`] records may lack their value, and reading
-    /// them costs less.
+    /// Whether the visitor needs values. With [`Projection::Keys`], records may lack their value
+    /// and are cheaper to read.
     pub projection: Projection,
-    /// The number of records that the visitor is expected to read. The scan reads no more than that
-    /// ahead, but continues for as long as the visitor does.
+    /// The number of records that the visitor is expected to consume. This limits read-ahead only;
+    /// the scan continues until the visitor stops it.
     pub ahead: usize,
 }
 
@@ -68,7 +72,7 @@ pub struct ScannedRecord<'a> {
 enum RecordBytes<'a> {
     Borrowed(&'a [u8]),
     Shared(Bytes),
-    /// The record without its value, and the length of the whole one; 0 if that is unknown.
+    /// The record without its value, and the full record's length (0 if unknown).
     WithoutValue(&'a [u8], u64),
 }
 
@@ -94,29 +98,30 @@ impl<'a> Reader<'a> {
         Self { view, store, newest, heads: None }
     }
 
-    /// Uses a cache of heads.
+    /// Makes the reader consult the head cache first.
     pub(crate) fn with_heads(self, heads: &'a Heads) -> Self {
         Self { heads: Some(heads), ..self }
     }
 
-    /// The revision that is read by default. Once the current command has changed something, this
-    /// is the revision that it makes.
+    /// Returns the revision that is read by default. After the current command's first change, this
+    /// is the revision that the command creates.
     #[must_use]
     pub fn newest(&self) -> Revision {
         self.newest
     }
 
-    /// Reads below this revision are refused; −1 if nothing was ever compacted.
+    /// Returns the compacted revision, below which reads are refused, or −1 if there has been no
+    /// compaction.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.store.compacted
     }
 
-    /// Translates the revision in a request: 0 and negative numbers mean the newest.
+    /// Resolves the revision in a request: 0 and negative numbers mean the newest.
     ///
     /// # Errors
     ///
-    /// The revision does not exist yet, or is compacted.
+    /// Returns an error if the revision is in the future or is compacted.
     pub fn resolve(&self, requested: Revision) -> Result<Revision, Refused> {
         if requested.0 <= 0 {
             return Ok(self.newest);
@@ -131,7 +136,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn get(&self, key: &[u8], at: Revision) -> Result<Option<Record>, Fault> {
         let (head, inline) = match self.cached_head(key) {
             Some(head) => (head, None),
@@ -152,17 +157,18 @@ impl<'a> Reader<'a> {
         }
         match inline {
             Some(record) => Ok(Some(record)),
-            // The head is short, or it comes from the cache, which holds no values.
+            // The head has no inline record, or comes from the cache, which holds no values.
             None if head.is_live() => self.version(head.at).map(Some),
             None => Ok(None),
         }
     }
 
-    /// The fields of the key's newest record besides key and value.
+    /// Returns the revisions, version and lease of a key's newest record, or `None` if the key does
+    /// not exist.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn meta(&self, key: &[u8]) -> Result<Option<Meta>, Fault> {
         let Some(KeyHead { at, live: Some(fields), .. }) = self.head(key)? else {
             return Ok(None);
@@ -171,12 +177,12 @@ impl<'a> Reader<'a> {
         Ok(Some(Meta::without_bytes(revisions, fields.version, fields.lease)))
     }
 
-    /// Passes the records of an interval at a [resolved](Self::resolve) revision to the visitor, in
-    /// the order of keys, until the visitor breaks.
+    /// Visits the records of an interval at a [resolved](Self::resolve) revision in key order,
+    /// until the visitor breaks.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn scan(
         &self,
         keys: &Interval,
@@ -184,6 +190,7 @@ impl<'a> Reader<'a> {
         walk: Walk,
         visit: &mut dyn FnMut(ScannedRecord<'_>) -> ControlFlow<()>,
     ) -> Result<(), Fault> {
+        // Skip the blocks without live keys. Their counts are known only for the newest revision.
         let occupied =
             (at >= self.newest).then(|| self.store.fences.occupied_ranges(keys)).flatten();
         let Some(mut ranges) = occupied else {
@@ -225,7 +232,7 @@ impl<'a> Reader<'a> {
                     read_ahead.push_unfetched(position);
                 }
             } else if let Some(InlineRecord { record, meta, .. }) = inline {
-                // The visitor gets the record without a copy, unless earlier ones still wait.
+                // Pass the record on without copying it, unless earlier records are still buffered.
                 if read_ahead.is_empty() {
                     read_ahead.count_unbuffered();
                     flow = visit(ScannedRecord { meta, encoded: RecordBytes::Borrowed(record) });
@@ -240,7 +247,7 @@ impl<'a> Reader<'a> {
             }
             Ok(if flow.is_break() { Step::Stop } else { Step::Next })
         })?;
-        // The last records still wait if the stretch was not full.
+        // Flush the records that are still buffered.
         if flow.is_continue() {
             _ = read_ahead.flush(visit)?;
         }
@@ -277,16 +284,16 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads the whole record of a superseded version.
+    /// Reads the full record of a superseded version.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn record(&self, superseded: &SupersededVersion) -> Result<Record, Fault> {
         self.version(superseded.at)
     }
 
-    /// The key's head.
+    /// Returns the key's head, from the cache or the engine.
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<KeyHead>, Fault> {
         if let Some(head) = self.cached_head(key) {
             return Ok(Some(head));
@@ -306,12 +313,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether the key existed at a revision that is older than its head.
+    /// Returns whether the key existed at a revision that is older than its head.
     pub(crate) fn existed_at(&self, key: &[u8], at: Revision) -> Result<bool, Fault> {
         Ok(matches!(self.find_in_history(key, at)?, Some((_, false))))
     }
 
-    /// The key's newest superseded version up to a revision, and whether it is a tombstone.
+    /// Returns the key's newest superseded version at or below `at`, and whether it is a tombstone.
     fn find_in_history(
         &self,
         key: &[u8],
@@ -320,11 +327,12 @@ impl<'a> Reader<'a> {
         let first = history_key(key, RevisionKey::last(at));
         let mut last = first.clone();
         let revision = last.len() - REVISION_KEY_BYTES;
-        // Revisions are inverted in these keys, so the highest bytes stand for the oldest version.
+        // Revisions are bit-inverted in `history` keys, so the highest bytes sort after the oldest
+        // version.
         last[revision..].fill(u8::MAX);
         let bounds = (Bound::Included(&first[..]), Bound::Included(&last[..]));
         let mut found = None;
-        // The versions of a key are sorted from new to old, so the first one is the one to find.
+        // A key's versions are sorted newest first, so the first match is the result.
         let how = (Direction::Ascending, Projection::Records);
         scan(self.view, HISTORY, bounds, how, &mut |key, value| {
             found = Some((history_revision(key)?, history_value(true) == value));
@@ -342,7 +350,7 @@ impl<'a> Reader<'a> {
 }
 
 impl ScannedRecord<'_> {
-    /// The encoded `KeyValue`.
+    /// Returns the encoded `KeyValue`.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         match &self.encoded {
@@ -351,8 +359,9 @@ impl ScannedRecord<'_> {
         }
     }
 
-    /// The length of the encoded `KeyValue` with its value, even if the scan did not read that.
-    /// `None` for a head of format 1 that lacks the value.
+    /// Returns the length of the encoded `KeyValue` including its value, even if the scan did not
+    /// read the value. Returns `None` if the length is unknown, because data format 1 does not
+    /// store it.
     #[must_use]
     pub fn whole_length(&self) -> Option<usize> {
         match self.encoded {
@@ -375,13 +384,14 @@ impl ScannedRecord<'_> {
         self.meta.value(self.bytes())
     }
 
-    /// The record without value and lease: etcd's answer to a request for keys only.
+    /// Returns the record without its value and lease, as etcd returns it for `keys_only`.
     #[must_use]
     pub fn key_only(&self) -> &[u8] {
         self.meta.key_only(self.bytes())
     }
 
-    /// The encoded `KeyValue` if it can be kept without a copy.
+    /// Returns the encoded `KeyValue` if it is reference-counted, and can be retained without a
+    /// copy.
     #[must_use]
     pub fn shared(&self) -> Option<&Bytes> {
         match &self.encoded {
@@ -390,7 +400,7 @@ impl ScannedRecord<'_> {
         }
     }
 
-    /// Converts this into a record that can be kept, copied into the arena if necessary.
+    /// Converts this into an owned record, copying it into `arena` if it is borrowed.
     #[must_use]
     pub fn record(mut self, arena: &mut Arena) -> Record {
         let meta = mem::take(&mut self.meta);

@@ -1,4 +1,4 @@
-//! The keys that were created and deleted recently.
+//! An in-memory log of recent key creations and deletions, for counting keys at a recent revision.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -7,29 +7,29 @@ use core::mem;
 
 use units::Revision;
 
-/// Bytes of each half, with overhead: about 40,000 creations and deletions of keys of the usual
-/// length. Small in tests, so that halves are dropped often there.
+/// The size of each of the two segments, including overhead: about 40,000 creations and deletions
+/// of typical keys. Small in tests, so that segments are dropped often.
 const SEGMENT_BYTES_MAX: usize = if cfg!(test) { 1000 } else { 4 << 20 };
 
-/// Bytes of an element besides its key.
+/// The memory of an entry in addition to its key.
 const OVERHEAD_BYTES: usize = 64;
 
-/// The creations and deletions of keys since some revision. With them the count at a recent
-/// revision follows from the newest count: subtract the keys created since, and add those deleted.
-/// The pages after the first one of a long list are counted this way.
+/// The key creations and deletions since some revision. The key count at a recent revision is the
+/// newest count, minus the keys created since then, plus those deleted. A paginated list is counted
+/// this way from its second page on.
 ///
-/// The memory is bounded: when the newer half is full, it becomes the older half, and the former
-/// older half is dropped. Cloning is cheap: a batch adds one link in front of a list that it shares
-/// with older snapshots.
+/// Memory is bounded by two segments: when the newer one is full, it replaces the older one.
+/// Cloning is cheap, because each segment is a linked list that is shared with older snapshots, and
+/// a write batch only prepends a node.
 #[derive(Clone, Debug)]
 pub(crate) struct RecentKeyChanges {
-    /// The elements of the current group.
+    /// The changes of the batch that is being built.
     pending: Vec<ExistenceChange>,
     newer: ChangeSegment,
     older: ChangeSegment,
 }
 
-/// The creation or the deletion of a key.
+/// The creation or deletion of a key.
 #[derive(Clone, Debug)]
 pub(crate) struct ExistenceChange {
     pub(crate) revision: Revision,
@@ -41,7 +41,7 @@ pub(crate) struct ExistenceChange {
 struct ChangeSegment {
     newest: Option<Arc<ChangeBatch>>,
     bytes: usize,
-    /// The half contains every change above this revision.
+    /// The segment starts after this revision.
     since: Revision,
 }
 
@@ -52,13 +52,13 @@ struct ChangeBatch {
 }
 
 impl RecentKeyChanges {
-    /// An empty list that starts after this revision.
+    /// Creates an empty log that starts after the revision `since`.
     pub(crate) fn new(since: Revision) -> Self {
         let segment = ChangeSegment { newest: None, bytes: 0, since };
         Self { pending: Vec::new(), newer: segment.clone(), older: segment }
     }
 
-    /// Adds the creation or the deletion of a key. Revisions must not decrease.
+    /// Records the creation or deletion of a key. Revisions must not decrease.
     pub(crate) fn push(&mut self, revision: Revision, created: bool, key: &[u8]) {
         assert!(
             self.pending.last().is_none_or(|last| last.revision <= revision),
@@ -67,7 +67,8 @@ impl RecentKeyChanges {
         self.pending.push(ExistenceChange { revision, created, key: key.into() });
     }
 
-    /// Ends the current group, whose last revision is `revision`.
+    /// Moves the pending changes into the newer segment. `revision` is the last revision of their
+    /// batch.
     pub(crate) fn seal(&mut self, revision: Revision) {
         if self.pending.is_empty() {
             return;
@@ -83,8 +84,8 @@ impl RecentKeyChanges {
         }
     }
 
-    /// The creations and deletions above a revision, the newest first. `None` if some of them have
-    /// been dropped.
+    /// Returns the creations and deletions after `revision`, newest first, or `None` if some of
+    /// them have been dropped.
     pub(crate) fn changes_after(
         &self,
         revision: Revision,
@@ -106,7 +107,7 @@ impl ChangeSegment {
 }
 
 impl Drop for ChangeBatch {
-    /// Drops the links in a loop, because recursion over thousands of them would overflow the
+    /// Drops the list iteratively, because recursing through thousands of nodes would overflow the
     /// stack.
     fn drop(&mut self) {
         let mut next = self.older.take();

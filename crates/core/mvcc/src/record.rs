@@ -1,4 +1,4 @@
-//! An encoded `KeyValue`, and access to its fields without decoding it into a message.
+//! Encodes `mvccpb.KeyValue` records, and reads their fields in place without decoding a message.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -6,8 +6,7 @@ use core::ops::Range;
 use bytes::Bytes;
 use units::{LeaseId, Revision};
 
-/// Tags of `mvccpb.KeyValue`, in the order in which the fields are written. Zero and empty fields
-/// are left out.
+/// Protobuf field tags of `mvccpb.KeyValue`, in encoding order. Zero and empty fields are omitted.
 const KEY: u8 = 0x0a;
 const CREATE: u8 = 0x10;
 const MODIFIED: u8 = 0x18;
@@ -15,20 +14,20 @@ const VERSION: u8 = 0x20;
 const VALUE: u8 = 0x2a;
 const LEASE: u8 = 0x30;
 
-/// The numeric fields of a record, and where key and value are in its bytes.
+/// A record's numeric fields, and the offsets of its key and value in the encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
-    /// The revision at which the key's current generation began.
+    /// The key's `create_revision`.
     pub create: Revision,
-    /// The revision at which this version was written.
+    /// The key's `mod_revision`, at which this version was written.
     pub modified: Revision,
-    /// The number of versions in the generation, including this one.
+    /// The number of versions since the key was created, including this one.
     pub version: i64,
     /// The lease that the key is attached to, or [`LeaseId::NONE`].
     pub lease: LeaseId,
     key: Range<usize>,
     value: Range<usize>,
-    /// The length of the fields before value and lease.
+    /// The encoded length of the fields that precede the value and the lease.
     key_only_len: usize,
 }
 
@@ -61,7 +60,7 @@ impl Record {
         self.bytes.slice(self.meta.value.clone())
     }
 
-    /// The record without value and lease: etcd's answer to a request for keys only.
+    /// Returns the record without its value and lease, as etcd returns it for `keys_only`.
     #[must_use]
     pub fn key_only(&self) -> Bytes {
         self.bytes.slice(..self.meta.key_only_len)
@@ -78,9 +77,8 @@ impl Record {
 }
 
 impl Meta {
-    /// Parses an encoded `KeyValue`. The fields must be in ascending order, which is how every
-    /// protobuf library writes them: the record without value and lease is then a prefix of the
-    /// whole.
+    /// Parses an encoded `KeyValue`. The fields must be in ascending tag order, as every protobuf
+    /// library writes them. The `keys_only` form of a record is then a prefix of its encoding.
     #[inline(always)]
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let mut fields = FieldReader { bytes, at: 0 };
@@ -95,7 +93,8 @@ impl Meta {
         is_valid.then_some(Self { create, modified, version, lease, key, value, key_only_len })
     }
 
-    /// The fields of a record whose bytes are not loaded.
+    /// Creates the metadata of a record that has not been loaded. The key and value offsets are
+    /// empty.
     pub(crate) fn without_bytes(
         (create, modified): (Revision, Revision),
         version: i64,
@@ -117,14 +116,14 @@ impl Meta {
     }
 }
 
-/// Reads the fields of a record in their order. The methods return `None` for a malformed field.
+/// Reads a record's fields in tag order. The methods return `None` for a malformed field.
 struct FieldReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
 impl FieldReader<'_> {
-    /// The number after this tag; 0 if another tag comes next.
+    /// Reads the varint field with this tag. Returns 0 if the field is absent.
     #[inline]
     fn number_field(&mut self, tag: u8) -> Option<i64> {
         let mut number = 0;
@@ -134,7 +133,8 @@ impl FieldReader<'_> {
         Some(number.cast_signed())
     }
 
-    /// The place of the bytes after this tag, which may exceed the record.
+    /// Returns the offsets of the bytes field with this tag. The caller checks that they are within
+    /// the record.
     #[inline]
     fn bytes_field(&mut self, tag: u8) -> Option<Range<usize>> {
         let length = usize::try_from(self.number_field(tag)?).ok()?;
@@ -172,7 +172,7 @@ impl KeyValue<'_> {
         write_number(out, lease.0, lease.1);
     }
 
-    /// The range of the key's bytes in the encoding.
+    /// Returns the offsets of the key within the encoding.
     pub(crate) fn key_range(&self) -> Range<usize> {
         let start = 1 + varint_len(self.key.len() as u64);
         start..start + self.key.len()
@@ -211,7 +211,7 @@ fn write_number(out: &mut Vec<u8>, tag: u8, number: i64) {
     }
 }
 
-/// The length of a number as a protobuf varint.
+/// Returns the length of `number` as a protobuf varint.
 pub(crate) fn varint_len(number: u64) -> usize {
     let bits = u64::BITS - (number | 1).leading_zeros();
     bits.div_ceil(7) as usize
@@ -229,7 +229,7 @@ pub(crate) fn write_varint(out: &mut Vec<u8>, mut number: u64) {
 #[inline]
 pub(crate) fn read_varint(bytes: &[u8], at: usize) -> Option<(u64, usize)> {
     let mut number = 0;
-    // A number of 64 bits takes at most ten bytes. More of them would overflow the shift.
+    // A 64-bit varint has at most ten bytes. More would overflow the shift.
     for (index, byte) in bytes.get(at..)?.iter().take(10).enumerate() {
         number |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {

@@ -1,9 +1,9 @@
-//! The position of a change in the keyspace's history.
+//! The position of a change in the keyspace's history: etcd's main and sub revision.
 
 use units::Revision;
 
-/// The position of one change: the main revision that its command made, and the number of changes
-/// that the command had made before.
+/// The position of one change: the revision that its command created, and its index among that
+/// command's changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RevisionKey {
     /// The revision that clients see.
@@ -12,20 +12,21 @@ pub struct RevisionKey {
     pub sub: u32,
 }
 
-/// Bytes of an encoded [`RevisionKey`].
+/// The length of an encoded [`RevisionKey`].
 pub(crate) const REVISION_KEY_BYTES: usize = 12;
 
 impl RevisionKey {
-    /// The highest revision that a file may contain. It leaves room for any number of writes.
+    /// The highest revision that an imported database may contain. It leaves 2^56 revisions for
+    /// later writes.
     pub const MAIN_MAX: Revision = Revision(i64::MAX - (1 << 56));
 
-    /// The first position in a revision.
+    /// Returns the first position in a revision.
     #[must_use]
     pub const fn first(main: Revision) -> Self {
         Self { main, sub: 0 }
     }
 
-    /// A position above all that are used in a revision: no command makes 2^32 changes.
+    /// Returns a position after every change in a revision. No command makes 2^32 changes.
     #[must_use]
     pub const fn last(main: Revision) -> Self {
         Self { main, sub: u32::MAX }
@@ -57,9 +58,9 @@ impl RevisionKey {
         Self::decode(&bytes.map(|byte| !byte))
     }
 
-    /// The key of the record in etcd's database file: main, an underscore, sub, and a `t` for a
-    /// tombstone. Hashes of the keyspace include it. Returns the buffer and the length of the key
-    /// in it.
+    /// Encodes the position as a key of etcd's `key` bucket: the main revision, an underscore, the
+    /// sub revision, and a `t` for a tombstone. Keyspace hashes cover this key. Returns a buffer
+    /// and the length of the key within it.
     #[must_use]
     pub fn etcd_key(self, tombstone: bool) -> ([u8; 18], usize) {
         let mut bytes = [b't'; 18];

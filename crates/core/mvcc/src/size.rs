@@ -1,16 +1,15 @@
-//! The size of live data and history in bytes.
+//! Tracks the logical size of the keyspace, live data plus history, which the storage quota limits.
 //!
-//! The size follows from the stored versions alone, by the formula below. So it is the same on
-//! every member and with every engine. Each write and each step of a compaction updates it, and
-//! stores it in the same batch:
+//! The size depends only on the stored versions, so it is the same on every member and with every
+//! engine. Every write and compaction step updates it, and stores it in the same batch:
 //!
 //! ```text
 //!   size    revision i64 BE · scheduled i64 BE · finished i64 BE · bytes u64 BE
 //! ```
 //!
-//! The revisions identify the state that the size belongs to. A program that does not know this
-//! record may have written to the directory in between. The revisions then differ from the store's,
-//! and opening the store counts again.
+//! The three revisions identify the state that the size was computed for. If an older release that
+//! does not maintain this record has written to the data directory since, they differ from the
+//! store's revisions, and opening the store recomputes the size.
 
 use core::ops::Bound;
 
@@ -23,22 +22,23 @@ use crate::tables::{
     corrupt_table,
 };
 
-/// The bytes of a version besides its `KeyValue` and its key: the links, and the revision in
-/// `revisions` and in `history` or `heads`.
+/// The size of a version in addition to its `KeyValue` and its key: the link to its predecessor,
+/// and its revision in `revisions` and in `history` or `heads`.
 const VERSION_OVERHEAD_BYTES: u64 = 32;
 
-/// The bytes of a version: its record in `revisions`, and its entry in `heads` or `history`.
+/// Returns the size of a version: its record in `revisions`, and its entry in `heads` or `history`.
 pub(crate) fn of_version(key_bytes: usize, record_bytes: u64) -> u64 {
     VERSION_OVERHEAD_BYTES + key_bytes as u64 + record_bytes
 }
 
-/// The bytes of the copy of a living key's newest version in `heads`, which holds small records as
-/// a whole. The copy also counts if a large store omits it, so that all versions get one size.
+/// Returns the size of the inline copy that `heads` holds of a live key's newest record, if that is
+/// small. The copy counts even if a large store omits it, so that the size depends only on the
+/// record.
 pub(crate) fn of_inline_copy(record_bytes: u64) -> u64 {
     if record_bytes <= INLINE_RECORD_BYTES_MAX as u64 { record_bytes } else { 0 }
 }
 
-/// Reads the stored size, or counts if none is stored for this state.
+/// Reads the stored size, or recomputes it if it is missing or stale.
 pub(crate) fn open(view: &dyn View, store: &Store) -> Result<u64, Fault> {
     if let Some(stored) = view.get(KEYSPACE, SIZE)? {
         let (state, bytes) = stored.split_last_chunk::<8>().ok_or_else(|| {
@@ -51,7 +51,7 @@ pub(crate) fn open(view: &dyn View, store: &Store) -> Result<u64, Fault> {
     recompute(view)
 }
 
-/// The record that stores the size with the store's revisions.
+/// Encodes the size together with the store's revisions.
 pub(crate) fn encode(store: &Store) -> [u8; 32] {
     let mut bytes = [0; 32];
     bytes[..24].copy_from_slice(&encode_revisions(store));

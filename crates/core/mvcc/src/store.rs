@@ -1,5 +1,5 @@
-//! The small state that is kept in memory beside the engine, and the snapshot that combines it with
-//! a view.
+//! The keyspace's in-memory state, [`Store`], and the [`Snapshot`] that pairs it with an engine
+//! view.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -27,12 +27,14 @@ const FIRST_REVISION: Revision = Revision(1);
 /// The compacted revision of a store that was never compacted, as in etcd.
 const NEVER_COMPACTED: Revision = Revision(-1);
 
-/// Follows the stored revision if the store has long keys. Versions that would misread them cannot
-/// parse that record, and stop. The cluster's level does not suffice for this, because a restored
-/// snapshot can contain long keys at any level.
+/// Appended to the stored revision once the store contains a key longer than
+/// [`PLAIN_KEY_BYTES_MAX`](crate::PLAIN_KEY_BYTES_MAX). Older releases, which would misread such
+/// keys, then fail to parse the revision and stop. The cluster's command level (its set of enabled
+/// features) is not a sufficient guard, because a restored snapshot can contain long keys at any
+/// level.
 const LONG_KEYS_MARKER: &[u8] = b"long keys";
 
-/// State of the keyspace that is kept in memory beside the engine. It is small and cheap to clone.
+/// The keyspace's in-memory state: revisions, size and key counts. It is small and cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Store {
     /// The newest revision.
@@ -44,32 +46,35 @@ pub struct Store {
     pub finished: Revision,
     /// The size of live data and history in bytes, the same on every member.
     pub size: u64,
-    /// If a compaction was interrupted before the store was opened, the revision of that
-    /// compaction: versions that were superseded up to here may be gone already. Otherwise −1.
+    /// The target revision of a compaction that was unfinished when the store was opened, or −1.
+    /// Versions superseded up to this revision may already be removed.
     pub(crate) interrupted_compaction: Revision,
-    /// Whether a key was ever stored that released versions cannot read.
+    /// Whether the store has ever contained a key that is too long for older releases.
     pub(crate) has_long_keys: bool,
     pub(crate) fences: Fences,
     pub(crate) recent: RecentKeyChanges,
-    /// Shared by all states that follow from one [`open`](Self::open), and so have one history.
+    /// An identity token, shared by all states that descend from one [`open`](Self::open) call and
+    /// therefore have the same history.
     pub(crate) origin: Arc<()>,
 }
 
 impl Store {
-    /// Reads the state from the engine. No key is read unless the size is not stored: a directory
-    /// of format 1 is counted once.
+    /// Loads the state from the engine. Reads no keys, unless the size must be recomputed, which
+    /// happens once for a data directory of format 1.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn open(view: &dyn View) -> Result<Self, Fault> {
         let scheduled = read_revision(view, COMPACT_SCHEDULED)?.unwrap_or(NEVER_COMPACTED);
         let finished = read_revision(view, COMPACT_FINISHED)?.unwrap_or(NEVER_COMPACTED);
         let compacted = scheduled.max(finished);
-        // The named revision is normally the highest. The others matter for an engine that was
-        // filled by other means.
+        // The stored current revision is normally the highest of the three. The other two matter if
+        // the engine was populated in some other way.
         let current = read_revision(view, CURRENT)?.unwrap_or(FIRST_REVISION);
         let revision = current.max(newest_stored_revision(view)?).max(compacted);
+        // A compaction's progress is not stored, so an unfinished one may have removed any of its
+        // versions.
         let interrupted_compaction = if finished < compacted { compacted } else { NEVER_COMPACTED };
         let (fences, recent) = (Fences::open(view)?, RecentKeyChanges::new(revision));
         let has_long_keys =
@@ -89,7 +94,7 @@ impl Store {
         Ok(store)
     }
 
-    /// The record of the newest revision.
+    /// Encodes the current revision, followed by the long-key marker if needed.
     pub(crate) fn encode_revision(&self) -> Vec<u8> {
         [
             &self.revision.0.to_be_bytes()[..],
@@ -98,14 +103,14 @@ impl Store {
         .concat()
     }
 
-    /// Subtracts the bytes of removed versions. The size is used only for the quota, so a wrong
-    /// count must not stop every member at once: the size ends at 0 instead.
+    /// Subtracts the size of removed versions. Saturates at 0 instead of panicking: the size is
+    /// used only for the quota, so a miscount must not stop every member at once.
     pub(crate) fn subtract_size(&mut self, bytes: u64) {
         self.size = self.size.saturating_sub(bytes);
     }
 }
 
-/// Reads a revision that is stored under a name.
+/// Reads the revision that is stored under `name` in the `keyspace` table.
 fn read_revision(view: &dyn View, name: &[u8]) -> Result<Option<Revision>, Fault> {
     let Some(bytes) = view.get(KEYSPACE, name)? else {
         return Ok(None);
@@ -115,7 +120,7 @@ fn read_revision(view: &dyn View, name: &[u8]) -> Result<Option<Revision>, Fault
     Ok(Some(Revision(i64::from_be_bytes(bytes))))
 }
 
-/// The main revision of the newest version.
+/// Returns the main revision of the newest stored version.
 fn newest_stored_revision(view: &dyn View) -> Result<Revision, Fault> {
     let mut last = FIRST_REVISION;
     let all = (Bound::Unbounded, Bound::Unbounded);
@@ -136,7 +141,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Combines a view with the state that belongs to it.
+    /// Combines a view with the matching in-memory state.
     #[must_use]
     pub fn new(view: Arc<dyn View>, store: Arc<Store>) -> Self {
         Self { view, store }
@@ -146,19 +151,19 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn open(view: Arc<dyn View>) -> Result<Self, Fault> {
         let store = Arc::new(Store::open(&*view)?);
         Ok(Self { view, store })
     }
 
-    /// The view, for reading the tables of other crates.
+    /// Returns the engine view, through which other crates read their own tables.
     #[must_use]
     pub fn view(&self) -> &Arc<dyn View> {
         &self.view
     }
 
-    /// The state that is kept beside the engine.
+    /// Returns the in-memory state.
     #[must_use]
     pub fn store(&self) -> &Arc<Store> {
         &self.store
@@ -170,7 +175,8 @@ impl Snapshot {
         self.store.revision
     }
 
-    /// Reads below this revision are refused; −1 if nothing was ever compacted.
+    /// Returns the compacted revision, below which reads are refused, or −1 if there has been no
+    /// compaction.
     #[must_use]
     pub fn compacted(&self) -> Revision {
         self.store.compacted
@@ -188,13 +194,13 @@ impl Snapshot {
         Reader::new(&*self.view, &self.store, self.store.revision)
     }
 
-    /// The selected changes of the revisions `from..=to` in order, and the revision up to which
-    /// they are complete. The result contains only what is not compacted, so compare `from` with
+    /// Returns the selected changes of the revisions `from..=to` in order, and the revision up to
+    /// which the result is complete. Compacted changes are silently missing, so compare `from` with
     /// [`compacted`](Self::compacted) first.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn select(
         &self,
         from: Revision,
@@ -204,12 +210,12 @@ impl Snapshot {
         self.reader().select(from, to, selection)
     }
 
-    /// All changes of the revisions `from..=to`, up to the revision that exceeds `bytes_max`. See
-    /// [`select`](Self::select).
+    /// Returns all changes of the revisions `from..=to`, stopping after the revision that exceeds
+    /// `bytes_max`. See [`select`](Self::select).
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn changes(
         &self,
         from: Revision,
@@ -226,12 +232,12 @@ impl Snapshot {
         Ok(self.select(from, to, all)?.0)
     }
 
-    /// Visits the changes at these positions in order, without keeping them in memory. Compacted
-    /// ones are missing.
+    /// Visits the changes at `positions` in order, without buffering them. Compacted changes are
+    /// skipped.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn each_change(
         &self,
         positions: RangeInclusive<RevisionKey>,
@@ -240,11 +246,12 @@ impl Snapshot {
         self.reader().each_change(positions, visit)
     }
 
-    /// Makes the event of a [`StoredChange`] refer to the state before its whole command.
+    /// Corrects [`Event::previous`] in an event from a [`StoredChange`], so that it describes the
+    /// key before the whole revision, even if the revision changed the key more than once.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn resolve_previous(&self, revision: Revision, event: &mut Event) -> Result<(), Fault> {
         let before = Revision(revision.0 - 1);
         if event.may_repeat_key(revision) && before >= self.store.compacted {
@@ -254,15 +261,15 @@ impl Snapshot {
         Ok(())
     }
 
-    /// The `KeyValue` that the event's key had before the event's revision, encoded. `None` if the
-    /// key did not exist, or if that version is compacted.
+    /// Returns the event's `prev_kv`: the encoded `KeyValue` that its key had before `revision`.
+    /// Returns `None` if the key did not exist, or if that version is compacted.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn previous(&self, revision: Revision, event: &Event) -> Result<Option<Bytes>, Fault> {
-        // etcd reads at the revision before the event, so the answer is empty if that revision is
-        // compacted. An event that is still in memory must give the same answer as one that is read
+        // etcd reads `prev_kv` at the preceding revision, so there is none if that revision is
+        // compacted. Check this first, so that an event in memory gives the same result as one read
         // from the engine.
         if revision.0 - 1 < self.store.compacted.0 {
             return Ok(None);
@@ -273,6 +280,7 @@ impl Snapshot {
             Previous::At(at) => *at,
         };
         loop {
+            // Follow the links back to the first version that is older than `revision`.
             let Some(value) = self.view.get(REVISIONS, &at.encode())? else {
                 return Ok(None);
             };

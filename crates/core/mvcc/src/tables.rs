@@ -1,45 +1,52 @@
-//! The layout of the keyspace in the engine: the tables, and the format of their keys and values.
+//! The keyspace's layout in the storage engine: its tables, and the format of their keys and
+//! values.
+//!
+//! The `revisions` table holds every version, in revision order. The other tables index it. A key's
+//! *head* describes its newest version, `history` lists its older versions, and a *fence* counts
+//! the live and deleted keys in a block of adjacent keys.
 //!
 //! ```text
 //!   revisions   main u64 BE · sub u32 BE     → flags · previous main · previous sub · KeyValue
 //!   heads       the key                      → kind · sub · …
-//!                   whole: the KeyValue                       (small records of small stores)
-//!                   short: main · create · version · lease · length of the KeyValue
-//!                          (the KeyValue is in `revisions`)
-//!                   dead:  main of the tombstone
-//!   history     key, escaped · !main · !sub  → 0 for a put, 1 for a tombstone   (superseded ones)
-//!   fences      first key of a block         → living u32 BE · dead u32 BE
-//!   keyspace    a name                       → a revision u64 BE; the size: see `size.rs`
+//!                   inline:  the KeyValue                     (small records in small stores)
+//!                   pointer: main · create · version · lease · length of the KeyValue
+//!                            (the KeyValue is in `revisions`)
+//!                   deleted: main of the tombstone
+//!   history     key, escaped · !main · !sub  → 0 for a put, 1 for a tombstone   (superseded only)
+//!   fences      first key of a block         → live u32 BE · deleted u32 BE
+//!   keyspace    a name                       → a revision u64 BE, or the size (see `size.rs`)
 //! ```
 //!
 //! Numbers without a width are protobuf varints. A `KeyValue` has the same bytes as in etcd's
-//! database file, so that hashes and exports need no encoding. The `KeyValue` of a tombstone holds
-//! only the key. `previous` links a version to the version that it superseded. A compaction and a
-//! hash follow these links, so they never look up a key.
+//! database file, so hashes and exports need no re-encoding. A tombstone's `KeyValue` holds only
+//! the key. `previous` links a version to the one that it superseded. Compaction and hashing follow
+//! these links instead of looking up keys.
 //!
-//! The lowest bit of `flags` marks a tombstone. The other bits are the length of the previous
-//! version's `KeyValue`, so that a compaction knows how many bytes it frees without reading that
-//! version. Data of format 1 has 0 there, and no length in short heads: the length is then unknown.
+//! The lowest bit of `flags` marks a tombstone. The other bits hold the length of the previous
+//! version's `KeyValue`, so that compaction knows how many bytes it frees without reading that
+//! version. Data format 1 stores 0 there, and no length in pointer heads; the length is then
+//! unknown.
 //!
-//! Long keys are folded in `heads` and `fences` (`folded.rs`), and replaced by their SHA-256 in
-//! `history`, where only the order of one key's versions matters.
+//! Keys that are too long for the engine are partly hashed in `heads` and `fences` (see
+//! `folded.rs`). In `history` they are replaced by their SHA-256, because only the order of each
+//! key's own versions matters there.
 //!
-//! A dead head stays until a compaction removes its tombstone. So a scan of `heads` visits every
-//! key that exists at any revision that is not compacted.
+//! A deleted key keeps its head until compaction removes its tombstone. So a scan of `heads` visits
+//! every key that exists at any uncompacted revision.
 //!
 //! # Why this layout
 //!
-//! Two layouts that store records by key were measured: one with all versions under the key, and
-//! one that moves superseded versions to a second table. With both, watchers catch up over ten
-//! times more slowly. In the first, each put also seeks the newest version, and each page skips all
-//! old ones. In the second, each update moves its predecessor.
+//! The alternative is to store records by key, either with all versions under the key, or with
+//! superseded versions moved to a second table. In measurements of both, watchers catch up over ten
+//! times more slowly. In the first, each put must also seek the newest version, and each range scan
+//! must skip all old ones. In the second, each update must move its predecessor.
 //!
-//! Whole heads make a page one scan, but double the disk space and the work of merges. So only
-//! small stores have them.
+//! With inline heads, one scan reads a page of a list, but disk usage and the engine's merge work
+//! double. So only small stores have them.
 //!
-//! The fences are in the engine and in memory, because Kubernetes asks for a count with every page.
-//! With the engine alone, a count would read thousands of records. With memory alone, a start would
-//! read every key.
+//! The fences are kept both in the engine and in memory, because Kubernetes requests a count with
+//! every page of a list. Without the copy in memory, a count would read thousands of records.
+//! Without the copy in the engine, startup would read every key.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -60,9 +67,9 @@ pub(crate) const REVISIONS: Table = Table { id: 1, name: "revisions" };
 pub(crate) const HEADS: Table = Table { id: 2, name: "heads" };
 /// The positions of the superseded versions of each key.
 pub(crate) const HISTORY: Table = Table { id: 3, name: "history" };
-/// The number of keys in each block of neighbouring keys.
+/// The number of keys in each block of adjacent keys.
 pub(crate) const FENCES: Table = Table { id: 4, name: "fences" };
-/// Revisions that are stored under a name, and the size.
+/// Metadata: the current revision, the compaction revisions and the size.
 pub(crate) const KEYSPACE: Table = Table { id: 5, name: "keyspace" };
 
 /// All tables of the keyspace.
@@ -77,39 +84,44 @@ pub(crate) const COMPACT_FINISHED: &[u8] = b"compact-finished";
 /// In [`KEYSPACE`]: the size of data and history; see `size.rs`.
 pub(crate) const SIZE: &[u8] = b"size";
 
-/// The length of the longest key that the first release can store. `history` stores it with every
-/// zero byte escaped, and a revision after it. The result fits into a key of every engine, even if
-/// all bytes are zero.
+/// The length of the longest key that is stored without hashing, which is also the first release's
+/// limit. `history` escapes every zero byte and appends a revision. At this length, the result fits
+/// every engine's key limit even if all bytes are zero.
 pub const PLAIN_KEY_BYTES_MAX: usize =
     (backend::KEY_BYTES_MAX - KEY_END.len() - REVISION_KEY_BYTES) / ESCAPED_ZERO.len();
 
-/// In a small store, records up to this size are also stored in the head, so that a get reads the
-/// engine once. For a larger record the head holds only the numbers.
+/// In a small store, records up to this size are also stored inline in the head, so that a get
+/// needs only one engine lookup. For a larger record, the head holds only the numeric fields.
 ///
-/// Storing a value twice costs a put the bytes to write and to merge. Storing it only with its
-/// version costs a get a second access, and a page of 500 keys that were written in random order
-/// 500 more accesses. Measured with values of 256 bytes, in instructions of the server, whole heads
-/// against short ones: a get takes 50,000 against 64,000, such a page 2.5 million against 9.6
-/// million, and a page of keys that were written in order 1.2 million against 2.2 million; a put
-/// takes 10 % more. So small values, which are often listed, are stored in the head. If accesses to
-/// the engine became cheaper, this limit could be lower.
+/// The inline copy costs each put extra bytes to write and merge. Without it, every key that is
+/// read costs a second lookup. Measured in server instructions, with 256-byte values:
+///
+/// | Operation | Inline heads | Pointer heads |
+/// |---|---|---|
+/// | Get | 50,000 | 64,000 |
+/// | Page of 500 keys written in random order | 2.5 million | 9.6 million |
+/// | Page of 500 keys written in key order | 1.2 million | 2.2 million |
+///
+/// A put costs 10% more with an inline head. Small values are listed often, so they are inlined.
+/// Cheaper engine lookups would justify a lower limit.
 pub(crate) const INLINE_RECORD_BYTES_MAX: usize = 512;
 
-/// A new key's head is whole only if copies of its size for all living keys fit into these bytes.
-/// That holds for about 500,000 keys with values of 256 bytes, and for more keys with smaller ones.
+/// The disk budget for inline copies. A new key's record is inlined only if a copy of that size for
+/// every live key would fit. That holds for about 500,000 keys with 256-byte values, and for more
+/// keys with smaller values.
 ///
-/// Copies in a store of any size would need more disk space than etcd: 837 MiB against 725 for a
-/// million such keys. With short heads only, the data directory is over 200 MiB smaller than
-/// etcd's, and the copies with their overhead in the engine fit into that difference. Small in
-/// tests, so that both kinds of heads are common there.
+/// Without a budget, the store would need more disk space than etcd: 837 MiB against 725 MiB for a
+/// million such keys. With only pointer heads, the data directory is over 200 MiB smaller than
+/// etcd's, and the copies with their engine overhead fit in that margin. Small in tests, so that
+/// both kinds of head are common.
 const INLINE_TOTAL_BYTES_MAX: u64 = if cfg!(test) { 200 } else { 144 << 20 };
 
 const KIND_INLINE: u8 = 0;
 const KIND_DELETED: u8 = 2;
-// 1 is reserved: an earlier format used it for a short head with a record.
+// Kind 1 is reserved, because an earlier data format used it.
 const KIND_POINTER: u8 = 3;
 
-/// The flag of a tombstone.
+/// The bit in a version's `flags` that marks a tombstone.
 const TOMBSTONE: u64 = 1;
 
 /// Ends an escaped key. It sorts below everything that can follow in a longer escaped key.
@@ -118,19 +130,19 @@ const KEY_END: [u8; 2] = [0x00, 0x01];
 /// keys is kept.
 const ESCAPED_ZERO: [u8; 2] = [0x00, 0xff];
 
-/// Begins the hash of a long key. No escaped key begins like this.
+/// Precedes the hash of a long key. No escaped key starts with these bytes.
 const HASHED_KEY_PREFIX: [u8; 2] = [0x00, 0x02];
 
-/// The fault for a malformed record.
+/// Returns the fault for a malformed record in `table`.
 pub(crate) fn corrupt_table(table: Table, what: impl core::fmt::Display) -> Fault {
     Fault::Corrupt { file: format!("table {}", table.name), what: format!("{what}") }
 }
 
-/// A version in the format of `revisions`.
+/// A parsed value of the `revisions` table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StoredVersion<'a> {
     pub(crate) tombstone: bool,
-    /// The version that this one superseded; `None` for the first version of a generation.
+    /// The version that this one superseded; `None` if this version created the key.
     pub(crate) previous: Option<RevisionKey>,
     /// The length of the previous version's `KeyValue`; 0 if it is unknown.
     pub(crate) previous_bytes: u64,
@@ -154,23 +166,24 @@ impl<'a> StoredVersion<'a> {
         read().ok_or_else(|| corrupt_table(REVISIONS, "the header of a version is malformed"))
     }
 
-    /// The encoded `KeyValue`.
+    /// Returns the encoded `KeyValue`.
     pub(crate) fn record(&self) -> &'a [u8] {
         &self.value[self.start..]
     }
 
-    /// The encoded `KeyValue` as a slice of `value`, from which this version was read.
+    /// Returns the encoded `KeyValue` as a zero-copy slice of `value`, the buffer that this version
+    /// was parsed from.
     pub(crate) fn shared_record(&self, value: &Bytes) -> Bytes {
         value.slice(self.start..)
     }
 
-    /// The fields of the record.
+    /// Parses the record's fields.
     pub(crate) fn meta(&self) -> Result<Meta, Fault> {
         Meta::read(self.record()).ok_or_else(|| corrupt_table(REVISIONS, "a KeyValue is malformed"))
     }
 }
 
-/// Encodes the entry of a version in `revisions`, key and value. `previous` is the head that the
+/// Encodes the key and value of a version's entry in `revisions`. `previous` is the head that the
 /// version supersedes.
 pub(crate) fn write_version(
     arena: &mut Arena,
@@ -183,7 +196,8 @@ pub(crate) fn write_version(
     let (main, sub) = (previous.main.0.cast_unsigned(), u64::from(previous.sub));
     let flags = previous_bytes << 1 | if tombstone { TOMBSTONE } else { 0 };
     let header_len = varint_len(flags) + varint_len(main) + varint_len(sub);
-    // A long value shares its buffer with nothing, so that the engine can take it over.
+    // The key is allocated separately, so that a long value has its own buffer, which the engine
+    // can take over.
     let key = arena.keep(&at.encode());
     let value = arena.encode(header_len + record.len(), |bytes| {
         write_varint(bytes, flags);
@@ -195,7 +209,7 @@ pub(crate) fn write_version(
     (key, value)
 }
 
-/// The newest version of a key, without its value.
+/// The metadata of a key's newest version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHead {
     pub(crate) at: RevisionKey,
@@ -205,7 +219,7 @@ pub(crate) struct KeyHead {
     pub(crate) bytes: u64,
 }
 
-/// The fields of a living key's record besides key, value and modification revision.
+/// The fields of a live key's record other than its key, value and `mod_revision`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LiveFields {
     pub(crate) create: Revision,
@@ -213,7 +227,7 @@ pub(crate) struct LiveFields {
     pub(crate) lease: LeaseId,
 }
 
-/// The `KeyValue` that a whole head contains.
+/// The `KeyValue` in an inline head.
 pub(crate) struct InlineRecord<'a> {
     /// The offset of the record in the head.
     start: usize,
@@ -233,7 +247,7 @@ impl KeyHead {
 }
 
 impl LiveFields {
-    /// The record of a version with these fields, without its value.
+    /// Builds a record with these fields and an empty value.
     pub(crate) fn without_value(self, key: &[u8], modified: Revision) -> KeyValue<'_> {
         let Self { create, version, lease } = self;
         KeyValue { key, create, modified, version, value: &[], lease }
@@ -241,19 +255,21 @@ impl LiveFields {
 }
 
 impl InlineRecord<'_> {
-    /// The `KeyValue` as a slice of `value`, from which the head was read.
+    /// Returns the `KeyValue` as a zero-copy slice of `value`, the buffer that the head was parsed
+    /// from.
     pub(crate) fn shared_record(&self, value: &Bytes) -> Bytes {
         value.slice(self.start..)
     }
 }
 
-/// Parses a head, and its `KeyValue` if the head is whole.
+/// Parses a head, and its `KeyValue` if that is inline.
 #[inline(always)]
 pub(crate) fn read_head(value: &[u8]) -> Result<(KeyHead, Option<InlineRecord<'_>>), Fault> {
     parse_head(value).ok_or_else(|| corrupt_table(HEADS, "a head is malformed"))
 }
 
-/// A scan calls this for each key. Returning the result through memory costs more than parsing it.
+/// Always inlined, because a scan calls it for every key, and returning the result through memory
+/// costs more than the parsing.
 #[inline(always)]
 fn parse_head(value: &[u8]) -> Option<(KeyHead, Option<InlineRecord<'_>>)> {
     let kind = *value.first()?;
@@ -275,6 +291,7 @@ fn parse_head(value: &[u8]) -> Option<(KeyHead, Option<InlineRecord<'_>>)> {
     let (create, next) = read_varint(value, next)?;
     let (version, next) = read_varint(value, next)?;
     let (lease, next) = read_varint(value, next)?;
+    // Data format 1 does not store the length.
     let bytes = if next < value.len() { read_varint(value, next)?.0 } else { 0 };
     let live = LiveFields {
         create: Revision(create.cast_signed()),
@@ -284,13 +301,14 @@ fn parse_head(value: &[u8]) -> Option<(KeyHead, Option<InlineRecord<'_>>)> {
     (kind == KIND_POINTER).then_some((KeyHead { at, live: Some(live), bytes }, None))
 }
 
-/// Whether a record is also stored in its head, in a store with this many living keys.
+/// Returns whether to inline a record in its head, in a store with `live_keys` keys.
 ///
-/// A store that has outgrown the limit must not lose all its copies as its keys are overwritten. So
-/// the share of overwritten keys that fits is copied. Less than half would gain too little.
+/// A store that has outgrown the budget should not lose all its inline copies as its keys are
+/// overwritten. So overwrites are inlined pseudo-randomly, in the proportion that fits the budget.
+/// Below one half the gain is too small, and none are inlined.
 fn should_inline(at: RevisionKey, record: &KeyValue<'_>, live_keys: u64) -> bool {
     let total_bytes = live_keys.saturating_mul(record.len() as u64);
-    // Multiples of the golden ratio spread successive versions evenly.
+    // Fibonacci hashing spreads consecutive revisions evenly.
     let hash = (at.main.0.cast_unsigned() + u64::from(at.sub)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let is_chosen = || {
         total_bytes <= 2 * INLINE_TOTAL_BYTES_MAX
@@ -300,8 +318,7 @@ fn should_inline(at: RevisionKey, record: &KeyValue<'_>, live_keys: u64) -> bool
         && (total_bytes <= INLINE_TOTAL_BYTES_MAX || record.version > 1 && is_chosen())
 }
 
-/// Encodes the entry of a living key in `heads`, in a store with this many living keys. Returns the
-/// key and the value of the entry.
+/// Encodes the key and value of a live key's entry in `heads`, in a store with `live_keys` keys.
 pub(crate) fn write_head(
     arena: &mut Arena,
     at: RevisionKey,
@@ -325,15 +342,16 @@ pub(crate) fn write_head(
         write_varint(bytes, sub);
         record.write(bytes);
     });
+    // The entry's key shares its bytes with the inline record.
     (value.slice_ref(&value[start..][record.key_range()]), value)
 }
 
-/// Encodes the entry of a deleted key in `heads`. Returns the key and the value of the entry.
+/// Encodes the key and value of a deleted key's entry in `heads`.
 pub(crate) fn write_deleted_head(arena: &mut Arena, key: &[u8], at: RevisionKey) -> (Bytes, Bytes) {
     write_numeric_head(arena, key, (KIND_DELETED, at.sub), &[at.main.0.cast_unsigned()])
 }
 
-/// Encodes a head that holds only numbers.
+/// Encodes a head that has no inline record. The key and value share one allocation.
 fn write_numeric_head(
     arena: &mut Arena,
     key: &[u8],
@@ -354,19 +372,19 @@ fn write_numeric_head(
     (key_bytes, value)
 }
 
-/// The value of a superseded version in `history`.
+/// Returns the value of a superseded version's entry in `history`.
 pub(crate) fn history_value(tombstone: bool) -> Bytes {
     Bytes::from_static(if tombstone { &[1] } else { &[0] })
 }
 
-/// The key of a superseded version in `history`.
+/// Returns the key of a superseded version's entry in `history`.
 pub(crate) fn history_key(key: &[u8], at: RevisionKey) -> Vec<u8> {
     let mut bytes = escape_key(key);
     bytes.extend_from_slice(&at.encode_descending());
     bytes
 }
 
-/// The position of a superseded version, from its key in `history`.
+/// Extracts the version's position from a key in `history`.
 pub(crate) fn history_revision(bytes: &[u8]) -> Result<RevisionKey, Fault> {
     let at = bytes.len().checked_sub(REVISION_KEY_BYTES);
     at.and_then(|at| RevisionKey::decode_descending(&bytes[at..]))
@@ -410,7 +428,7 @@ pub(crate) fn scan(
     scan_stored(if is_folded { &unfolded } else { view }, table, bounds, how, visit)
 }
 
-/// Like [`scan`], but leaves long keys folded.
+/// Like [`scan`], but passes long keys in their stored, folded form.
 pub(crate) fn scan_stored(
     view: &dyn View,
     table: Table,

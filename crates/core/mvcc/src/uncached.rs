@@ -1,4 +1,5 @@
-//! Scans that leave the engine's cache to other reads.
+//! A view whose scans do not fill the engine's cache, so that they do not evict the data of other
+//! reads.
 
 use alloc::sync::Arc;
 

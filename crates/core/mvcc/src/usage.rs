@@ -1,5 +1,5 @@
-//! Measuring an interval. The fences count keys but not bytes, so the bytes of a large interval are
-//! estimated from a sample.
+//! Measures the key count and total size of a range. The store tracks key counts but not sizes, so
+//! the size of a large range is estimated from a sample.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
@@ -10,7 +10,8 @@ use units::Revision;
 use crate::interval::Interval;
 use crate::reader::{Reader, Walk};
 
-/// Keys in a sample. The standard error of its mean is a sixteenth of the deviation of the sizes.
+/// The sample size. The standard error of the sample mean is one sixteenth of the standard
+/// deviation of the record sizes.
 const SAMPLE_KEYS: u64 = 256;
 
 /// Up to this many keys, reading all of them costs about as much as taking a sample.
@@ -23,7 +24,7 @@ pub struct Usage {
     pub keys: u64,
     /// The total length of the keys and their values.
     pub bytes: u64,
-    /// Whether `bytes` is computed from a sample.
+    /// Whether `bytes` is estimated from a sample.
     pub estimated: bool,
 }
 
@@ -32,13 +33,13 @@ impl Reader<'_> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn usage(&self, interval: &Interval, at: Revision) -> Result<Usage, Fault> {
         let keys = self.count(interval, at)?;
         let sample = if keys > EXACT_KEYS_MAX { self.sample(interval, at)? } else { Vec::new() };
         let (sampled, mut bytes) = (sample.len() as u64, 0);
-        // The sample of a large interval is short only if most keys were created or deleted after
-        // the revision.
+        // Measure exactly if there is no usable sample: the interval is small, or most of its keys
+        // were created or deleted after `at`.
         if sampled < SAMPLE_KEYS / 2 {
             self.scan(interval, at, ascending(Projection::Records), &mut |scanned| {
                 bytes += (scanned.key().len() + scanned.value().len()) as u64;
@@ -53,8 +54,8 @@ impl Reader<'_> {
         Ok(Usage { keys, bytes: bytes.saturating_mul(keys) / sampled, estimated: true })
     }
 
-    /// Picks keys that are evenly spread over the interval, according to the newest counts. Only
-    /// the blocks that contain such a key are scanned.
+    /// Picks keys that are evenly spread over the interval, according to the newest per-block key
+    /// counts. Scans only the blocks that contain a picked key.
     fn sample(&self, interval: &Interval, at: Revision) -> Result<Vec<Vec<u8>>, Fault> {
         let fences = &self.store.fences;
         let mut sample_ranks = sample_ranks(self.count(interval, self.newest())?).peekable();
@@ -80,7 +81,7 @@ impl Reader<'_> {
                     _ => ControlFlow::Break(()),
                 }
             })?;
-            // Ranks are left if the interval had fewer keys at the revision.
+            // Skip the ranks that the scan did not reach, because there were fewer keys at `at`.
             while sample_ranks.next_if(|wanted_rank| *wanted_rank < end).is_some() {}
         }
         Ok(sample)
@@ -91,8 +92,9 @@ fn ascending(projection: Projection) -> Walk {
     Walk { order: Direction::Ascending, projection, ahead: SAMPLE_KEYS as usize }
 }
 
-/// One position in each of [`SAMPLE_KEYS`] equal shares of the keys. The offset within a share
-/// varies, because sizes often repeat with a period, as in `1/data`, `1/owner`, `2/data`.
+/// Returns the ranks of the keys to sample: one from each of [`SAMPLE_KEYS`] equal strata. The
+/// offset within a stratum varies, because sizes are often periodic, as in `1/data`, `1/owner`,
+/// `2/data`.
 fn sample_ranks(keys: u64) -> impl Iterator<Item = u64> {
     /// 2⁶⁴ divided by the golden ratio. Multiplying by it scatters small numbers.
     const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,8 +1,9 @@
-//! Computes a hash from the previous one and the changes since then.
+//! Computes the keyspace hash incrementally, from the previous hash and the changes since then.
 //!
 //! New versions are appended to the hashed bytes. But a write also removes the version that it
-//! supersedes from their middle, if that one is compacted. So the cache keeps a checksum for each
-//! block of versions, and reads only the blocks that have changed.
+//! supersedes from the middle of them, if that version is at or below the compacted revision. So
+//! the cache keeps a checksum for each block of versions, and rereads only the blocks that have
+//! changed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,34 +18,34 @@ use crate::crc::CrcSuffix;
 use crate::reader::Reader;
 use crate::revision::RevisionKey;
 
-/// Reading a block takes a fraction of a millisecond, and 8 GiB need less than 1 MiB of checksums.
-/// Small in tests, so that there are many blocks.
+/// The block size. Reading one block takes a fraction of a millisecond, and 8 GiB of data need less
+/// than 1 MiB of checksums. Small in tests, so that there are many blocks.
 const BLOCK_BYTES: u64 = if cfg!(test) { 60 } else { 256 << 10 };
 
-/// The most superseded versions that are remembered, which take 16 MiB.
+/// The maximum number of superseded versions that the cache tracks, which take 16 MiB.
 const SUPERSEDED_MAX: usize = if cfg!(test) { 60 } else { 1 << 20 };
 
-/// The checksums of the last hash. It does not notice if stored data changes after it was read, so
-/// a check for corruption must use [`Reader::hash`].
+/// The per-block checksums from the previous hash. The cache does not detect stored data that
+/// changes after it was read, so a corruption check must use [`Reader::hash`].
 #[derive(Debug, Default)]
 pub struct HashCache {
     /// Identifies the store that was hashed.
     origin: Arc<()>,
     revision: Revision,
     compacted: Revision,
-    /// The compacted versions that were superseded up to `revision`, sorted.
+    /// The versions at or below `compacted` that were superseded by `revision`, sorted.
     superseded: Vec<RevisionKey>,
-    /// The checksum of each block, with its first version. A block ends where the next one starts.
+    /// The first version and the checksum of each block. A block ends where the next one starts.
     blocks: Vec<(RevisionKey, CrcSuffix)>,
 }
 
 impl HashCache {
-    /// The result of [`Reader::hash`] at a revision, or `None` if the caller must use that
-    /// function. The reader must not be older than that of the previous call.
+    /// Returns the same hash as [`Reader::hash`], or `None` if the cache cannot compute it and the
+    /// caller must use that function. `reader` must not be older than in the previous call.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn hash(
         &mut self,
         reader: &Reader<'_>,
@@ -54,8 +55,10 @@ impl HashCache {
             Ok(revision) if requested.0 >= 0 && reader.keeps_any(revision)? => revision,
             _ => return Ok(None),
         };
-        // After a fault or an early return, the cache is empty.
+        // Take the state out, so that a fault or an early return leaves the cache empty.
         let (mut cached, compacted) = (mem::take(self), reader.store.compacted);
+        // Start from scratch if the store was reopened, or if the cached revision is compacted or
+        // newer than the requested one.
         if !Arc::ptr_eq(&cached.origin, &reader.store.origin)
             || !(compacted..=revision).contains(&cached.revision)
         {
@@ -69,8 +72,8 @@ impl HashCache {
         Ok(Some(Hash { hash, compacted, revision }))
     }
 
-    /// Updates `superseded`, and returns for each block whether it must be read again. Returns
-    /// `None` if too many versions are superseded.
+    /// Updates `superseded`, and returns for each block whether it must be reread. Returns `None`
+    /// if there are too many superseded versions.
     fn find_stale_blocks(
         &mut self,
         reader: &Reader<'_>,
@@ -78,12 +81,14 @@ impl HashCache {
     ) -> Result<Option<Vec<bool>>, Fault> {
         let compacted = reader.store.compacted;
         let mut stale = alloc::vec![false; self.blocks.len()];
-        // The preceding block is included, so that blocks that have shrunk are merged.
+        // Also mark the preceding block, so that blocks that have shrunk are merged.
         let mut mark_stale = |first: RevisionKey, last: RevisionKey| {
             let [from, to] = [first, last].map(|at| self.blocks.partition_point(|it| it.0 <= at));
             stale[from.saturating_sub(2)..to].fill(true);
         };
         let mut unread = revision_range(self.revision, revision);
+        // A new compacted revision changes which versions the hash includes, so rebuild
+        // `superseded`.
         if self.blocks.is_empty() || compacted != self.compacted {
             let changed = revision_range(self.compacted.min(compacted), compacted);
             mark_stale(changed.start, changed.end);
@@ -108,7 +113,8 @@ impl HashCache {
         Ok((self.superseded.len() <= SUPERSEDED_MAX).then_some(stale))
     }
 
-    /// The blocks up to `end`. The last block is always read, because new versions extend it.
+    /// Returns the blocks up to `end`, rereading the stale ones. The last block is always reread,
+    /// because new versions extend it.
     fn rehash(
         &self,
         reader: &Reader<'_>,
@@ -126,6 +132,7 @@ impl HashCache {
         Ok(blocks)
     }
 
+    /// Hashes the versions in `range`, and appends the resulting blocks to `blocks`.
     fn hash_range(
         &self,
         reader: &Reader<'_>,

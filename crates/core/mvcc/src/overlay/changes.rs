@@ -1,4 +1,4 @@
-//! The unwritten changes of one table, in the order of their keys.
+//! An overlay's buffered changes to one table, in key order.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -9,10 +9,10 @@ use core::ops::{Bound, RangeBounds};
 use backend::{Batch, Bounds, Table};
 use bytes::Bytes;
 
-/// The new values of keys; `None` for deleted keys.
+/// Maps keys to their new values, or to `None` if they are deleted.
 ///
-/// New versions, deletions of a range and compactions write their keys in ascending order, and
-/// appending costs a fraction of an insertion into a tree.
+/// New versions, range deletions and compactions write their keys in ascending order. Those writes
+/// are appended to `tail`, which is much cheaper than inserting into a tree.
 #[derive(Default)]
 pub(super) struct TableChanges {
     tree: BTreeMap<WordComparedKey, Option<Bytes>>,
@@ -26,6 +26,8 @@ impl TableChanges {
         if self.tail.back().is_none_or(|(last, _)| *last < key) {
             return self.tail.push_back((key, value));
         }
+        // The key is out of order. Move the lower keys from `tail` to the tree, so that `tail`
+        // stays above it. The last key of `tail` is not lower, so `tail` never becomes empty.
         while let Some((lower, value)) = self.tail.pop_front_if(|(first, _)| *first < key) {
             self.tree.insert(lower, value);
         }
@@ -51,7 +53,7 @@ impl TableChanges {
         self.tree.len() + self.tail.len()
     }
 
-    /// The changes within bounds that are not reversed.
+    /// Returns the changes within the bounds, which must not be inverted.
     pub(super) fn range<'a>(
         &'a self,
         (start, end): Bounds<'_>,
@@ -68,7 +70,7 @@ impl TableChanges {
         tree.chain(self.tail.range(from..to).map(|(WordComparedKey(key), value)| (key, value)))
     }
 
-    /// Adds the changes to a batch, in the order of their keys.
+    /// Adds the changes to `batch`, in key order.
     pub(super) fn write(self, table: Table, batch: &mut Batch) {
         let mut add = |(WordComparedKey(key), value): (WordComparedKey, Option<Bytes>)| match value
         {
@@ -82,7 +84,8 @@ impl TableChanges {
     }
 }
 
-/// A key that sorts like its bytes, but is compared without a call of `memcmp`.
+/// A key that sorts like its bytes, but is compared eight bytes at a time to avoid calling
+/// `memcmp`.
 #[derive(PartialEq, Eq)]
 struct WordComparedKey(Bytes);
 

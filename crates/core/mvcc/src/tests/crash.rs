@@ -1,4 +1,4 @@
-//! Crashes at every batch boundary.
+//! Crash tests: the keyspace recovers after losing any number of its last unsynced batches.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -9,8 +9,8 @@ use super::model::{Model, TestRng};
 use super::world::{SMALL_BUDGET, World, delete, put};
 use crate::Interval;
 
-/// The newest revision is a tombstone, and the compaction that may remove it crashes before or
-/// after any of its batches.
+/// The newest version is a tombstone, and the crash comes before or after each batch of the
+/// compaction that could remove it.
 #[test]
 fn a_crash_in_a_compaction_does_not_lower_the_revision() {
     for surviving_batches in 0..4 {
@@ -27,8 +27,8 @@ fn a_crash_in_a_compaction_does_not_lower_the_revision() {
     }
 }
 
-/// After a crash between batches, the resumed compaction must not remove the tombstone that the
-/// first one kept.
+/// After a crash between batches, the resumed compaction must also keep the tombstone at its target
+/// revision.
 #[test]
 fn a_resumed_compaction_keeps_the_tombstone_at_its_revision() {
     for surviving_batches in 0..8 {

@@ -1,4 +1,4 @@
-//! The hand-written encoders produce the same bytes as protobuf.
+//! Tests that the hand-written encoders match their reference implementations.
 
 use alloc::vec;
 use alloc::vec::Vec;

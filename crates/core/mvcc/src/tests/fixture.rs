@@ -1,4 +1,4 @@
-//! Hashes that were recorded from a genuine etcd.
+//! Compares keyspace hashes with those recorded from a real etcd.
 
 use alloc::vec::Vec;
 
@@ -8,9 +8,9 @@ use units::Revision;
 use super::world::{Op, World};
 use crate::{Hash, HashScope};
 
-/// Commands that an etcd 3.5.1 executed, and its answers to HashKV in between. Newer versions
-/// differ in one rule: a hash leaves out a tombstone at the compacted revision. Version 3.5.1
-/// removes that tombstone, so its hashes are the same.
+/// Commands that etcd 3.5.1 executed, interleaved with its `HashKV` responses. Newer etcd versions
+/// keep a tombstone at the compacted revision but exclude it from the hash. Version 3.5.1 removes
+/// that tombstone, so the hashes are the same.
 const STEPS: &str = include_str!("etcd-3.5.1-hashes.json");
 
 #[test]

@@ -1,4 +1,5 @@
-//! The cache of heads, and how far a scan reads ahead: the engine is read as little as possible.
+//! Tests that the head cache, inline records and scan read-ahead keep engine reads to a minimum. A
+//! key's *head* describes its newest version, and may contain it inline.
 
 use alloc::format;
 use alloc::string::String;
@@ -23,8 +24,8 @@ struct CountingView {
 }
 
 impl CountingView {
-    /// Wraps the newest view of a world. Returns the counters, and a snapshot that reads through
-    /// them.
+    /// Wraps the world's newest view. Returns the counting view, and a snapshot that reads through
+    /// it.
     fn wrap(world: &World) -> (Arc<Self>, Snapshot) {
         let view = world.snapshot.view().clone();
         let this = Arc::new(Self { view, heads: 0.into(), versions: 0.into() });
@@ -41,7 +42,7 @@ impl CountingView {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of heads and of versions that were read since the last call.
+    /// Returns the number of heads and of versions read since the last call.
     fn take_counts(&self) -> (usize, usize) {
         let take = |counter: &AtomicUsize| counter.swap(0, Ordering::Relaxed);
         (take(&self.heads), take(&self.versions))
@@ -114,8 +115,8 @@ fn a_compaction_removes_deleted_keys_from_the_head_cache() {
     assert_eq!(world.count(&Interval::all(), 5), 2);
 }
 
-/// Watchers receive a group's events before the group is published, so events contain the previous
-/// versions that cannot be read yet.
+/// Watchers receive a group's events before the group is published, so an event embeds its previous
+/// version if that is not readable yet.
 #[test]
 fn the_previous_value_can_come_from_the_same_group() {
     let mut world = World::new();
@@ -189,7 +190,7 @@ fn small_values_are_inlined_even_if_larger_ones_exceed_the_budget() {
 #[test]
 fn a_store_just_over_the_inline_budget_still_inlines_most_overwrites() {
     let mut world = World::new();
-    // Each record has 13 bytes, so 15 of these 20 fit.
+    // Each record is 13 bytes, so 15 of these 20 fit in the inline budget.
     let keys: Vec<String> = (0..20).map(|number| format!("{number:02}")).collect();
     for key in keys.iter().chain(&keys) {
         world.run(&[put(key, "1")]);

@@ -1,4 +1,4 @@
-//! The simplest model of the keyspace: a complete map for every revision.
+//! A reference model of the keyspace, which stores a complete map for every revision.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ pub(super) struct Change {
 
 #[derive(Clone)]
 pub(super) struct Model {
-    /// The living keys at each revision, from 0 on.
+    /// The live keys at each revision, starting at revision 0.
     pub(super) states: Vec<State>,
     /// All changes.
     pub(super) log: Vec<Change>,
@@ -81,7 +81,7 @@ impl Model {
         }
     }
 
-    /// The hash by etcd's rules, taken literally. Where the rules depend on the versions that
+    /// Computes the hash by following etcd's rules literally. Where they depend on which versions
     /// are physically present, the model assumes that the compaction has finished.
     pub(super) fn hash(&self, revision: i64, compacted: i64, tombstone_kept: bool) -> u32 {
         let changes: Vec<&Change> =
@@ -126,7 +126,7 @@ pub(super) fn is_in_range(key: &[u8], start: &[u8], end: &[u8]) -> bool {
     }
 }
 
-/// CRC-32C, bit by bit.
+/// Computes CRC-32C one bit at a time.
 pub(super) fn crc32c(bytes: &[u8]) -> u32 {
     let mut crc = !0u32;
     for byte in bytes {
@@ -138,7 +138,7 @@ pub(super) fn crc32c(bytes: &[u8]) -> u32 {
     !crc
 }
 
-/// A random number generator with a seed.
+/// A seeded generator of random numbers, keys and operations.
 pub(super) struct TestRng(fastrand::Rng);
 
 impl TestRng {
@@ -146,12 +146,13 @@ impl TestRng {
         Self(fastrand::Rng::with_seed(seed))
     }
 
-    /// A random number below `bound`.
+    /// Returns a random number below `bound`.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.0.u64(..bound)
     }
 
-    /// Short keys that are often neighbours or prefixes of each other, and contain zero bytes.
+    /// Returns a short key. The keys are often adjacent or prefixes of each other, and contain zero
+    /// bytes.
     pub(super) fn key(&mut self) -> Vec<u8> {
         const LETTERS: [u8; 5] = [0, 1, b'a', b'b', 0xff];
         let length = 1 + self.below(4);

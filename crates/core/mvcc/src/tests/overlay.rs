@@ -1,4 +1,5 @@
-//! An overlay reads like the engine after its batch is written, and folded keys like plain ones.
+//! Tests that an overlay reads like the engine after its batch is written, and that folded (partly
+//! hashed) long keys read like plain keys.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -83,7 +84,7 @@ fn random_bound(rng: &mut TestRng) -> Bound<Vec<u8>> {
     }
 }
 
-/// The records that a visitor sees that randomly continues, seeks and stops.
+/// Scans with a visitor that randomly continues, seeks or stops. Returns the visited records.
 fn random_scan(
     view: &dyn View,
     (start, end): &(Bound<Vec<u8>>, Bound<Vec<u8>>),

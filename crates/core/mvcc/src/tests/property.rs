@@ -1,4 +1,5 @@
-//! Random histories, which are compared with the model after every group.
+//! Property tests: applies random histories, and compares the keyspace with the reference model
+//! after every batch.
 
 use alloc::vec::Vec;
 
@@ -195,7 +196,7 @@ fn check_changes(rng: &mut TestRng, world: &World, model: &Model) {
     assert!(log.next().is_none(), "a change is missing");
 }
 
-/// The state in memory equals the state that a start reads from the engine.
+/// Checks that the in-memory state equals the state that a restart would load from the engine.
 fn check_memory(world: &World) {
     let opened = Snapshot::open(world.snapshot.view().clone()).expect("no faults");
     let revisions = |snapshot: &Snapshot| {
@@ -206,7 +207,7 @@ fn check_memory(world: &World) {
     assert_eq!(blocks(&opened), blocks(&world.snapshot));
 }
 
-/// The cached heads equal those in the engine.
+/// Checks that the cached heads equal those in the engine.
 fn check_heads(world: &World) {
     for (key, head) in world.heads.all() {
         let value = crate::Unfolded(&**world.snapshot.view()).get(HEADS, key).expect("no faults");
@@ -252,8 +253,8 @@ fn a_compaction_keeps_exactly_the_readable_versions() {
     }
 }
 
-/// The versions that a compaction keeps. A tombstone at the compacted revision stays even if a put
-/// of the same revision superseded it.
+/// Returns the versions that a compaction to `to` keeps. A tombstone at the compacted revision
+/// stays even if a put in the same revision superseded it.
 fn retained_versions(model: &Model, to: i64) -> Vec<(i64, u32)> {
     let is_retained = |change: &&super::model::Change| {
         let superseded = model.log.iter().any(|other| {

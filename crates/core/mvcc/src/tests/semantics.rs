@@ -104,7 +104,7 @@ fn a_key_can_be_put_and_deleted_in_one_revision() {
     assert_eq!(world.count(&interval("k", "l"), 3), 0);
     let seen = changes[0].as_ref().expect("it changed");
     let read = world.snapshot.changes(Revision(3), Revision(3), usize::MAX).expect("no faults");
-    // Both events have the value before the whole revision.
+    // Both events carry the value from before the whole revision.
     for event in seen.events.iter().chain(&read[0].events) {
         let previous = world.snapshot.previous(Revision(3), event).expect("no faults");
         assert_eq!(previous.map(|kv| decode(&kv).value), Some("before".into()), "{event:?}");
@@ -177,8 +177,8 @@ fn a_watch_from_the_compacted_revision_receives_the_delete() {
     assert_eq!(world.history(5), ["6 put k"]);
 }
 
-/// If a command changes a key several times, every event has the value before the whole command.
-/// The events in memory and those read from the engine agree.
+/// If a command changes a key several times, every event carries the value from before the whole
+/// command, whether the event is in memory or read from the engine.
 #[test]
 fn previous_values_are_found_if_a_command_changes_a_key_many_times() {
     let mut world = World::new();
@@ -262,7 +262,7 @@ fn a_count_spans_many_blocks() {
         world.count_with_counter(&all_keys, world.snapshot.revision().0, 20).is_some(),
         "there are many blocks"
     );
-    // Deletes all keys, which removes all fences but the first.
+    // Delete and compact all keys, which merges their blocks again.
     world.run(&[Op::Delete("0".into(), vec![0])]);
     world.compact(world.snapshot.revision().0);
     world.run(&[put("x", "")]);
@@ -414,7 +414,8 @@ fn the_size_falls_as_soon_as_history_is_compacted() {
     assert!(world.snapshot.size() < 100, "{}", world.snapshot.size());
 }
 
-/// A directory without the size, or one that a program that does not know the size has changed.
+/// Covers a data directory without a stored size, and one that was modified by an older release
+/// that does not maintain the size.
 #[test]
 fn a_missing_or_stale_size_is_recomputed() {
     use crate::tables::{CURRENT, KEYSPACE, SIZE};
@@ -441,7 +442,8 @@ fn a_missing_or_stale_size_is_recomputed() {
     }
 }
 
-/// Released versions refuse a revision that does not have eight bytes.
+/// The marker is a suffix on the stored revision. Older releases reject a revision that is not
+/// exactly eight bytes long.
 #[test]
 fn a_long_key_marks_the_store_permanently() {
     use crate::tables::{CURRENT, KEYSPACE};

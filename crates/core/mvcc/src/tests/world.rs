@@ -1,4 +1,5 @@
-//! A keyspace over the in-memory engine, with short functions for tests.
+//! The test fixture: a keyspace on the in-memory engine, with shorthand methods for writes and
+//! reads.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -54,7 +55,8 @@ impl World {
         Self { disk, backend, snapshot, compaction, heads: Heads::new() }
     }
 
-    /// Crashes and opens the engine again. Only the first `surviving_batches` unsynced batches are kept.
+    /// Simulates a crash and reopens the engine. Only the first `surviving_batches` unsynced
+    /// batches are kept.
     pub(super) fn crash(self, surviving_batches: usize) -> Self {
         self.disk.crash(surviving_batches);
         let disk = self.disk.clone();
@@ -103,8 +105,8 @@ impl World {
         Ok(())
     }
 
-    /// Does one step of the compaction that is due, if there is one. Returns whether all are
-    /// finished.
+    /// Runs one step of the pending compaction, if there is one. Returns whether no compaction work
+    /// remains.
     pub(super) fn compact_step(&mut self, budget: Budget) -> bool {
         if self.compaction.is_none() {
             self.compaction = Compaction::pending(self.snapshot.store());
@@ -163,8 +165,8 @@ impl World {
         self.snapshot.reader().count(keys, Revision(at)).expect("no faults")
     }
 
-    /// Like [`count`](Self::count), but with a counter that has seen the first `read` keys. `None`
-    /// if there is no counter for this interval.
+    /// Like [`count`](Self::count), but uses a counter that has seen the first `read` keys. Returns
+    /// `None` if the reader offers no counter for this interval.
     pub(super) fn count_with_counter(&self, keys: &Interval, at: i64, read: usize) -> Option<u64> {
         let reader = self.snapshot.reader();
         let mut counter = reader.counter(keys, Revision(at))?;
@@ -174,7 +176,7 @@ impl World {
         Some(reader.count_on(keys, &counter).expect("no faults"))
     }
 
-    /// The events that a watcher from this revision on receives, as text.
+    /// Returns the events that a watcher starting at revision `from` receives, as text.
     pub(super) fn history(&self, from: i64) -> Vec<String> {
         let to = self.snapshot.revision();
         let changes = self.snapshot.changes(Revision(from), to, usize::MAX).expect("no faults");
@@ -201,7 +203,7 @@ pub(super) fn decode(bytes: &[u8]) -> KeyValue {
     KeyValue::decode(bytes).expect("a record is a KeyValue")
 }
 
-/// The changes as text, for example `5 put k` and `6 delete k`.
+/// Formats the changes as text, for example `5 put k` and `6 delete k`.
 pub(super) fn format_events(changes: &Changes) -> Vec<String> {
     let format_event = |event: &crate::Event| {
         let kind = if event.kind == crate::EventKind::Put { "put" } else { "delete" };
