@@ -1,4 +1,4 @@
-//! The inputs and outputs of the hub.
+//! The inputs and outputs of the watch [`Hub`](crate::Hub).
 
 use alloc::collections::BTreeMap;
 use alloc::sync::{Arc, Weak};
@@ -10,12 +10,12 @@ use units::Revision;
 
 use crate::{EventSpan, StreamItem};
 
-/// Identifies a stream of a client. The caller that opens the stream chooses the id, and never uses
-/// an id twice.
+/// Identifies a client's watch stream. The caller that opens the stream chooses the ID, and must
+/// never reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u64);
 
-/// Identifies a watcher within its stream, as etcd's clients see it. Negative ids are valid.
+/// Identifies a watcher within its stream: etcd's `watch_id`. Negative IDs are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatchId(pub i64);
 
@@ -24,16 +24,16 @@ pub struct WatchId(pub i64);
 pub enum Event {
     /// The client cancels a watcher. If the watcher does not exist, nothing happens.
     Cancel {
-        /// The stream of the watcher.
+        /// The watcher's stream.
         stream: StreamId,
         /// The watcher.
         id: WatchId,
     },
-    /// The state machine has applied these changes. They are in order and without gaps. This event
-    /// must be handled before readers can see the new revision, so that no client reads a revision
-    /// that a watcher could still miss.
+    /// The state machine has applied these changes, which are in order and have no gaps. This event
+    /// must be handled before the new revision becomes visible to reads. Otherwise a client could
+    /// read a revision that a watcher can still miss.
     Changed {
-        /// One for each revision.
+        /// The changes, one element per revision.
         changes: Vec<Arc<Changes>>,
     },
     /// The stream is closed, with all its watchers.
@@ -53,63 +53,67 @@ pub enum Event {
         /// The options of the watcher.
         create: Create,
     },
-    /// Sets how much memory the responses of all streams may take. Above it, each stream has only
-    /// a short queue, and its watchers fall behind sooner. At first there is no limit.
+    /// Sets the memory limit for the queued responses of all streams. Above the limit, each
+    /// stream's queue is kept short, so its watchers fall behind sooner. Initially there is no
+    /// limit.
     Limit {
-        /// The sum of the responses' [costs](StreamItem::cost).
+        /// The limit on the sum of the responses' [costs](crate::Response::cost).
         bytes: usize,
     },
     /// A client has opened a stream.
     Open {
-        /// The id of the stream.
+        /// The new stream's ID.
         stream: StreamId,
     },
-    /// The client asks for the progress of its stream. The hub answers immediately or not at all.
+    /// The client requests a progress notification for its stream. The hub responds immediately or
+    /// not at all.
     Progress {
         /// The stream.
         stream: StreamId,
     },
-    /// The answer to [`Effect::Read`].
+    /// An [`Effect::Read`] has completed.
     ReadDone {
         /// The [`ReadRequest::token`] of the request.
         token: u64,
         /// The result.
         outcome: ReadOutcome,
     },
-    /// Asks for a [receipt](StreamItem::Receipt), which shows that the stream's earlier
-    /// requests are handled. Some of them have no other answer.
+    /// Requests a [receipt](LazyResponse::is_receipt), which confirms that the stream's earlier
+    /// requests have been handled. Some of those produce no response of their own.
     Receipt {
         /// The stream.
         stream: StreamId,
     },
-    /// Asks for a [resume point](StreamItem::ResumePoint) immediately.
+    /// Requests a [resume point](LazyResponse::is_resume_point) now: a revision after which all of
+    /// the stream's watchers could be recreated without missing an event.
     ResumePoint {
         /// The stream.
         stream: StreamId,
     },
-    /// Asks for a resume point after each compaction.
+    /// Subscribes the stream to a resume point after each compaction.
     ResumePointsAfterCompactions {
         /// The stream.
         stream: StreamId,
     },
-    /// The store was replaced by a snapshot. The changes in between are only in the engine, if they
-    /// are not compacted.
+    /// The store was replaced by a snapshot. The changes that the snapshot skipped are available
+    /// only from the engine, unless they are compacted.
     Restored {
         /// The revision of the snapshot.
         revision: Revision,
         /// The lowest revision that can be read from it.
         compacted: Revision,
     },
-    /// A response has left the queue of the stream, so that there is room for another one.
+    /// A response has left the stream's queue, which frees capacity for another one.
     Dequeued {
         /// The stream.
         stream: StreamId,
         /// The [`cost`](StreamItem::cost) of the response.
         cost: usize,
     },
-    /// Like [`Changed`](Self::Changed), for a revision whose events are only in the engine.
+    /// Like [`Changed`](Self::Changed), for a revision that is too large for memory. Its events are
+    /// only in the engine.
     ChangedLarge {
-        /// The revision.
+        /// The revision and the range of keys that it changed.
         summary: LargeRevision,
         /// The state at that revision.
         snapshot: Snapshot,
@@ -119,7 +123,7 @@ pub enum Event {
 /// The options of a new watcher.
 #[derive(Clone, Debug)]
 pub struct Create {
-    /// The id of the watcher; 0 lets the hub choose one.
+    /// The watcher's ID; 0 lets the hub choose one.
     pub id: WatchId,
     /// The key, or the first key of a range. An empty key means the lowest possible key.
     pub key: Bytes,
@@ -132,7 +136,7 @@ pub struct Create {
     pub filters: Filters,
     /// Whether events contain the previous value of the key.
     pub previous: bool,
-    /// Whether the watcher gets a progress response from time to time if it has no events.
+    /// Whether the watcher gets periodic progress notifications while it has no events.
     pub progress: bool,
     /// Whether large responses may be split into several messages.
     pub fragment: bool,
@@ -141,9 +145,9 @@ pub struct Create {
 /// Kinds of events that a watcher does not receive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Filters {
-    /// Leave out puts.
+    /// Whether to omit puts.
     pub puts: bool,
-    /// Leave out deletions.
+    /// Whether to omit deletions.
     pub deletes: bool,
 }
 
@@ -167,8 +171,8 @@ pub enum Effect {
         /// The item to queue.
         item: StreamItem,
     },
-    /// Read old changes from the engine, without delaying writes. Report the result by
-    /// [`Event::ReadDone`]. [`ReadRequest::read`] does the reading.
+    /// Read old changes from the engine with [`ReadRequest::read`], without delaying writes. Report
+    /// the result with [`Event::ReadDone`].
     Read(ReadRequest),
 }
 
@@ -177,18 +181,19 @@ pub enum Effect {
 pub struct ReadRequest {
     /// Identifies the request in [`Event::ReadDone`].
     pub token: u64,
-    /// The changes that are needed, sorted by their first revision.
+    /// The changes that each watcher needs, sorted by their first revision.
     pub wanted: Vec<WantedChanges>,
-    /// The snapshot to read instead of the newest one, if it still exists.
+    /// A snapshot that was pinned before a compaction. If it still exists, it is read instead of
+    /// the newest one.
     pub pinned: Weak<Snapshot>,
     /// The first revision.
     pub from: Revision,
-    /// The last revision. The engine may not have it yet when it is read: a view that ends earlier
-    /// answers up to its own revision.
+    /// The last revision. If the snapshot being read does not include it yet, the result ends at
+    /// the snapshot's revision.
     pub to: Revision,
-    /// The number of event bytes after which to stop, at the end of a revision.
+    /// Stop after the revision in which the events exceed this many bytes.
     pub bytes_max: usize,
-    /// The most memory for the events of one revision.
+    /// The memory limit for the events of one revision.
     pub revision_bytes_max: usize,
 }
 
@@ -208,7 +213,7 @@ pub struct WantedChanges {
 /// The result of a [`ReadRequest`].
 #[derive(Clone, Debug)]
 pub enum ReadOutcome {
-    /// The matching changes, with all their events or only the matching ones.
+    /// The revisions with matching changes. Non-matching events may be omitted.
     Changes {
         /// The changes, in order.
         changes: Vec<Arc<Changes>>,
@@ -222,7 +227,8 @@ pub enum ReadOutcome {
     },
     /// The first requested revision is too large for memory.
     Large {
-        /// The positions of the events of each watcher that has some, by [`WantedChanges::token`].
+        /// The positions of each watcher's events, keyed by [`WantedChanges::token`]. Watchers
+        /// without events are omitted.
         spans: BTreeMap<u64, EventSpan>,
     },
 }

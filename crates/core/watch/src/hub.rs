@@ -1,4 +1,8 @@
-//! The hub, which owns all streams and watchers.
+//! The watch hub, which owns all streams and watchers and routes changes to them.
+//!
+//! A watcher is either *live* and receives each new revision directly, or *behind* and catches up
+//! in bounded steps. It catches up from a ring buffer of recent changes, or from the storage
+//! engine.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
@@ -23,11 +27,12 @@ use crate::{
     StoredEvents, StreamId, StreamItem, WatchId, WatchRejection,
 };
 
-/// Without watchers, the ring only serves a first one that starts just after its client's read.
+/// The ring buffer's size while there are no watchers. It then only has to serve a first watcher
+/// that starts just after its client's read.
 const UNWATCHED_RING_BYTES: usize = 1 << 20;
 
-/// Watchers and streams that one step passes over, or adds to the queue for the engine. Each takes
-/// some lookups, so the step stays well below a millisecond.
+/// The maximum number of watchers and streams that one catch-up step skips or queues for an engine
+/// read. Each costs a few map lookups, so a step takes well under a millisecond.
 const STEP_VISITS_MAX: usize = 1_024;
 
 /// The options of a hub.
@@ -35,17 +40,17 @@ const STEP_VISITS_MAX: usize = 1_024;
 pub struct Config {
     /// Bytes of recent changes that are kept in memory for watchers that are slightly behind.
     pub ring_bytes_max: usize,
-    /// The interval between progress responses. Up to a tenth of it is added at random, so that the
-    /// hub does not serve all streams at the same time.
+    /// The interval between progress notifications. Up to 10% of random jitter is added, so that
+    /// the streams' timers do not all fire at once.
     pub progress_every: Duration,
-    /// The seed for the random delays.
+    /// The seed for the jitter.
     pub seed: u64,
 }
 
 /// All streams and watchers. The crate's documentation lists the invariants.
 ///
-/// After each call, call [`poll`](Self::poll) until it returns `None`. Between other calls, when
-/// there is time, call [`catch_up`](Self::catch_up) until it returns `false`.
+/// After each call, call [`poll`](Self::poll) until it returns `None`. When idle, call
+/// [`catch_up`](Self::catch_up) until it returns `false`.
 #[derive(Debug)]
 pub struct Hub {
     config: Config,
@@ -56,21 +61,21 @@ pub struct Hub {
     ring: ChangeRing,
     streams: BTreeMap<StreamId, StreamState>,
     watchers: BTreeMap<WatcherKey, WatcherState>,
-    /// The watchers that have not ended, by the keys that they watch.
+    /// The active watchers, indexed by the keys that they watch.
     index: WatcherIndex,
-    /// Streams with watchers that are behind, in the order of their next steps. Some of them may
-    /// have been closed or have run out of room since they were added.
+    /// The round-robin queue of streams with watchers that are behind. A stream may have been
+    /// closed or have filled its response queue since it was added.
     catch_up_queue: VecDeque<StreamId>,
     queued: QueuedBytes,
     scans: SharedScans,
     pinned: PinnedSnapshots,
-    /// Streams by the time of their next progress responses.
+    /// The deadline of each stream's next periodic progress notifications.
     progress_timers: BTreeSet<(Time, StreamId)>,
     random: u64,
     effects: VecDeque<Effect>,
 }
 
-/// How many streams and watchers there are.
+/// Stream and watcher counts, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatcherCounts {
     /// The open streams.
@@ -105,10 +110,12 @@ impl Hub {
         }
     }
 
-    /// Continues with a store whose history is another one. Its revisions can be lower, so a client
-    /// that resumed would miss events. All watchers therefore end as compacted.
+    /// Switches to a store with a different history, as after a repair. Its revisions can be lower,
+    /// so a client that simply resumed would miss events. All watchers are therefore ended as
+    /// compacted.
     pub fn reset(&mut self, revision: Revision, compacted: Revision) {
-        // Clients recognize a compaction by a revision above 0. No event has a lower one than 1.
+        // Clients recognize a compaction by a `compact_revision` above 0. Raising it to 1 hides no
+        // event.
         (self.revision, self.compacted) = (revision, compacted.max(Revision(1)));
         self.ring.clear();
         self.pinned = PinnedSnapshots::default();
@@ -149,7 +156,7 @@ impl Hub {
         }
     }
 
-    /// The time at which to call [`handle_timeout`](Self::handle_timeout) next.
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         self.progress_timers
@@ -160,8 +167,8 @@ impl Hub {
             .min()
     }
 
-    /// Sends the progress responses that are due to watchers that have had no events, and releases
-    /// old snapshots.
+    /// Sends the periodic progress notifications that are due to idle watchers, and releases
+    /// expired pinned snapshots.
     pub fn handle_timeout(&mut self, now: Time) {
         self.pinned.release_expired(now);
         while let Some((_, stream_id)) =
@@ -182,13 +189,13 @@ impl Hub {
         }
     }
 
-    /// The next effect to execute.
+    /// Returns the next effect to execute.
     pub fn poll(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// Lets watchers that are behind catch up by one step. Returns `false` if no watcher can
-    /// continue at the moment. A step is bounded, so it can run between two changes.
+    /// Runs one catch-up step for the watchers that are behind. Returns `false` if none of them can
+    /// make progress at the moment. A step is bounded, so it can run between two writes.
     pub fn catch_up(&mut self) -> bool {
         let (served, stepped) = (self.serve_scan_result(), self.step_lagging_watcher());
         self.pinned.release_unused();
@@ -201,7 +208,7 @@ impl Hub {
         served || stepped || has_started_read
     }
 
-    /// The numbers of streams and watchers, for metrics. This looks at every watcher.
+    /// Counts the streams and watchers, for metrics. Takes time linear in the number of watchers.
     #[must_use]
     pub fn counts(&self) -> WatcherCounts {
         let is_behind = |watcher: &&WatcherState| {
@@ -325,19 +332,21 @@ impl Hub {
 
     fn send_resume_point(&mut self, stream_id: StreamId) {
         let Some(stream) = self.streams.get(&stream_id) else { return };
-        // A watcher that starts at the next revision resumes there, too.
+        // Compare with the next revision, because a watcher that starts there can also resume after
+        // the current one.
         let is_known = stream.is_synced(self.revision.next());
         self.enqueue(stream_id, StreamItem::ResumePoint(is_known.then_some(self.revision)));
     }
 
-    /// Queues a watcher for a step of catching up that begins with the revision `next`.
+    /// Marks a watcher as behind, and queues it to catch up from the revision `next`.
     fn fall_behind(&mut self, key: WatcherKey, next: Revision) {
         self.set_phase(key, WatcherPhase::Behind { next });
         self.streams.get_mut(&key.0).expect("a watcher's stream is open").behind.push_back(key.1);
         self.schedule_catch_up(key.0);
     }
 
-    /// Gives a stream a turn after all others, if it needs one and has room.
+    /// Appends a stream to the round-robin queue, if it has watchers that are behind and room for
+    /// more responses.
     fn schedule_catch_up(&mut self, stream_id: StreamId) {
         let stream = self.streams.get_mut(&stream_id).expect("turns are for open streams");
         if !stream.is_scheduled
@@ -349,7 +358,9 @@ impl Hub {
         }
     }
 
-    /// Uses the turn of a stream. Returns its next watcher that is behind, if the stream has room.
+    /// Takes the next watcher that is behind from a stream that has reached the front of the
+    /// round-robin queue, and requeues the stream. Returns `None` if the stream's response queue is
+    /// full, or if the entry is stale.
     fn next_lagging_watcher(&mut self, stream_id: StreamId) -> Option<(WatcherKey, Revision)> {
         let stream = self.streams.get_mut(&stream_id)?;
         stream.is_scheduled = false;
@@ -364,7 +375,7 @@ impl Hub {
         }
     }
 
-    /// Delivers the changes of a new revision to all live watchers that they concern.
+    /// Delivers a new revision to all live watchers that it matches.
     fn handle_changes(&mut self, changes: Arc<Changes>) {
         assert!(changes.revision > self.revision, "changes must be in order");
         self.revision = changes.revision;
@@ -376,7 +387,8 @@ impl Hub {
         for event in &changes.events {
             self.index.visit(&event.key, &mut |watcher| matched.push(watcher));
         }
-        // A command may change several keys of a watcher, which must get them in one response.
+        // A command may change several of a watcher's keys, and the watcher must get them in one
+        // response.
         matched.sort_unstable();
         matched.dedup();
         for key in matched {
@@ -384,8 +396,8 @@ impl Hub {
         }
     }
 
-    /// Delivers the newest revision to a watcher, if the watcher is live and has started. If its
-    /// stream has no room, the watcher falls behind.
+    /// Delivers the newest revision to a watcher, if it is live and has reached its start revision.
+    /// If its stream's queue is full, the watcher falls behind.
     fn notify_live(&mut self, key: WatcherKey, changes: &Arc<Changes>) {
         let watcher = self.watchers.get_mut(&key).expect("a matched watcher exists");
         if !matches!(watcher.phase, WatcherPhase::Live { from } if from <= changes.revision) {
@@ -394,7 +406,7 @@ impl Hub {
         let Some(picked) = watcher.select_events(changes) else {
             return;
         };
-        // The events are not kept for a watcher that waits, so a slow client takes no more memory.
+        // If the queue is full, the events are dropped so that a slow client uses no more memory.
         // The watcher reads them again once its stream has room.
         if self.streams[&key.0].has_room_for_live_events(self.queued)
             || self.has_room_or_fall_behind(key, changes.revision)
@@ -403,8 +415,9 @@ impl Hub {
         }
     }
 
-    /// Handles a revision whose events are only in the engine. Live watchers that it may concern
-    /// read it from there.
+    /// Handles a revision that is too large for memory. The live watchers that it may match fall
+    /// behind, and read it from the engine. Its snapshot is pinned, so that a compaction does not
+    /// end them.
     fn handle_large_revision(&mut self, now: Time, summary: &LargeRevision, snapshot: Snapshot) {
         let LargeRevision { revision, lowest, highest } = summary;
         assert_eq!(*revision, self.revision.next(), "changes must be without gaps");
@@ -420,6 +433,8 @@ impl Hub {
             } else if pinned.is_empty() {
                 continue;
             }
+            // Also reached for a watcher that is still behind because of an earlier large revision,
+            // which needs this snapshot too.
             pinned.retain(|previous| previous.strong_count() > 0);
             pinned.push(snapshot.clone());
         }
@@ -428,8 +443,8 @@ impl Hub {
         }
     }
 
-    /// Lets the next watcher that is behind catch up by one step. Those that need the engine join
-    /// its queue on the way. Returns `false` if no other watcher can continue.
+    /// Advances the next watcher that is behind by one step. Watchers that need an engine read are
+    /// queued for one along the way. Returns `false` if the round-robin queue is empty.
     fn step_lagging_watcher(&mut self) -> bool {
         for _ in 0..STEP_VISITS_MAX {
             let Some(stream_id) = self.catch_up_queue.pop_front() else { return false };
@@ -453,8 +468,8 @@ impl Hub {
         true
     }
 
-    /// Lets the next watcher of the last read catch up by one step. Returns `false` if there is
-    /// none.
+    /// Serves one step to the next watcher that is waiting for the last engine read's result.
+    /// Returns `false` if there is no such watcher.
     fn serve_scan_result(&mut self) -> bool {
         let Some(request) =
             self.scans.current_result().and_then(|result| result.requests.front().copied())
@@ -487,7 +502,8 @@ impl Hub {
         true
     }
 
-    /// Delivers a large revision, which the watcher's stream reads from the engine.
+    /// Delivers a large revision by reference. The stream reads its events from the engine when it
+    /// sends them.
     fn deliver_stored(&mut self, key: WatcherKey, revision: Revision, span: EventSpan) {
         let watcher = &self.watchers[&key];
         if revision < self.compacted && watcher.pinned_snapshot_with(revision).is_none() {
@@ -497,16 +513,17 @@ impl Hub {
         self.deliver_and_advance(key, Vec::new(), revision);
     }
 
-    /// Whether a compaction ends a watcher that needs this revision. A watcher that is behind only
-    /// because of an unlisted revision would be live in etcd, so it continues if it can.
+    /// Returns whether compaction ends a watcher that needs the revision `next`. A watcher that is
+    /// behind only because of a large revision would still be live in etcd, so it continues if the
+    /// ring or a pinned snapshot has the revision.
     fn is_compacted_for(&self, key: WatcherKey, next: Revision) -> bool {
         let watcher = &self.watchers[&key];
         let is_in_ring = !watcher.pinned.is_empty() && self.ring.covers(next);
         next < self.compacted && !is_in_ring && watcher.pinned_snapshot_with(next).is_none()
     }
 
-    /// Whether the stream of a watcher has room. If not, the watcher waits for it, and then
-    /// continues with the revision `next`.
+    /// Returns whether the watcher's stream has room for events. If not, the watcher falls behind,
+    /// and later continues from the revision `next`.
     fn has_room_or_fall_behind(&mut self, key: WatcherKey, next: Revision) -> bool {
         let has_room = self.streams[&key.0].has_room_for_events(self.queued);
         if !has_room {
@@ -521,7 +538,8 @@ impl Hub {
             ReadOutcome::Changes { .. } | ReadOutcome::Large { .. } => self.compacted,
         };
         for request in self.scans.finish_read(token, outcome) {
-            // After a reset no watcher waits for the read, whose revision is of another history.
+            // Skip watchers that have stopped waiting. After a reset that is all of them, so the
+            // old history's compacted revision is never applied to the new one.
             if waiting_watcher(&self.watchers, &request).is_none() {
                 continue;
             }
@@ -534,7 +552,8 @@ impl Hub {
         }
     }
 
-    /// Delivers the picked events, after which the watcher has received everything up to `through`.
+    /// Delivers `picked`, after which the watcher has received everything up to `through`. The
+    /// watcher then becomes live, or is queued for another step.
     fn deliver_and_advance(
         &mut self,
         key: WatcherKey,
@@ -547,12 +566,12 @@ impl Hub {
             let from = if planted!(LostWatchEvent) { from.next() } else { from };
             self.set_phase(key, WatcherPhase::Live { from });
         } else {
-            // The step was limited, or new revisions have come during the read.
+            // The step hit its limit, or new revisions arrived during the read.
             self.fall_behind(key, through.next());
         }
     }
 
-    /// Ends a watcher whose next revision is compacted. Its id stays in use until the client
+    /// Ends a watcher whose next revision is compacted. Its ID stays in use until the client
     /// cancels it.
     fn end_compacted(&mut self, key: WatcherKey) {
         self.set_phase(key, WatcherPhase::Ended);
@@ -560,14 +579,16 @@ impl Hub {
         self.deliver(key.0, key.1, Body::Compacted { revision: self.compacted });
     }
 
-    /// Handles the replacement of the store by a snapshot. The ring is cleared, because changes are
-    /// missing between its content and the snapshot.
+    /// Handles the replacement of the store by a snapshot. The ring is cleared, because it lacks
+    /// the changes that the snapshot skipped.
     fn handle_restore(&mut self, revision: Revision, compacted: Revision) {
-        // Only wrong data can be ahead of a snapshot. Its history ends here, as after a repair.
+        // The store can be ahead of a snapshot only if its data was wrong. Treat that as a change
+        // of history, like a repair.
         if revision < self.revision || compacted.max(Revision(1)) < self.compacted {
             return self.reset(revision, compacted);
         }
-        // Live watchers have received everything up to the revision before the snapshot.
+        // Live watchers have received everything up to the revision that the store had before the
+        // snapshot.
         let next = self.revision.next();
         (self.revision, self.compacted) = (revision, self.compacted.max(compacted));
         self.ring.clear();
@@ -583,8 +604,9 @@ impl Hub {
         }
     }
 
-    /// Answers a request for progress only if every watcher of the stream has received all events.
-    /// If the stream has no room, the request is dropped as in etcd, and the client asks again.
+    /// Responds to a progress request, but only if every watcher of the stream has received all
+    /// events. If the stream's queue is full, the request is dropped as in etcd, and the client
+    /// retries.
     fn handle_progress_request(&mut self, stream_id: StreamId) {
         let Some(stream) = self.streams.get(&stream_id) else {
             return;
@@ -594,6 +616,8 @@ impl Hub {
         }
     }
 
+    /// Sends a progress notification to a watcher that requested them, if it is up to date and has
+    /// had no events since the timer last fired.
     fn send_periodic_progress(&mut self, key: WatcherKey) {
         let revision = self.revision;
         let watcher = self.watchers.get_mut(&key).expect("a name in use has a watcher");
@@ -604,10 +628,10 @@ impl Hub {
         }
     }
 
-    /// Sets the time of the stream's next progress responses, unless it is already set.
+    /// Starts the stream's progress timer, unless it is already running.
     fn arm_progress_timer(&mut self, now: Time, stream_id: StreamId) {
         let every = self.config.progress_every;
-        // Marsaglia's xorshift is good enough to spread streams over time.
+        // A xorshift generator is good enough for jitter.
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;
         self.random ^= self.random << 17;
@@ -620,6 +644,7 @@ impl Hub {
         }
     }
 
+    /// Changes a watcher's phase, and keeps its stream's `not_live` count in step.
     fn set_phase(&mut self, key: WatcherKey, phase: WatcherPhase) {
         let watcher = self.watchers.get_mut(&key).expect("the watcher exists");
         let stream = self.streams.get_mut(&key.0).expect("a watcher's stream is open");
@@ -632,8 +657,8 @@ impl Hub {
         }
     }
 
-    /// Delivers events, if there are any. The response carries the store's revision. If these are
-    /// live events, that is also their own revision.
+    /// Delivers events, if there are any. The response header carries the store's revision, which
+    /// for live events is also their own.
     fn deliver_events(&mut self, key: WatcherKey, picked: Vec<RevisionEvents>) {
         if !picked.is_empty() {
             self.send(key, picked, None);
@@ -656,7 +681,7 @@ impl Hub {
 
     fn deliver(&mut self, stream_id: StreamId, watch_id: WatchId, body: Body) {
         let revision = match body {
-            // etcd's notice has no revision either.
+            // As in etcd, a compaction notice has no header revision.
             Body::Compacted { .. } => Revision(0),
             _ => self.revision,
         };
@@ -675,7 +700,7 @@ impl Hub {
     }
 }
 
-/// The watcher of a turn, unless it has ended or was canceled since.
+/// Returns the watcher that made `request`, unless it has since ended or been canceled.
 fn waiting_watcher<'a>(
     watchers: &'a BTreeMap<WatcherKey, WatcherState>,
     request: &ScanRequest,
@@ -685,8 +710,8 @@ fn waiting_watcher<'a>(
         .filter(|watcher| watcher.phase == WatcherPhase::Reading { token: request.token })
 }
 
-/// The interval that a request asks for. It follows the rules of range requests, except that an
-/// empty key means the lowest possible key. Returns `None` if the interval cannot contain a key.
+/// Returns the key interval of a create request, or `None` if it cannot contain a key. The rules
+/// are those of range requests, except that an empty key means the lowest possible key.
 fn interval(create: &Create) -> Option<Interval> {
     let lowest = || Bytes::from_static(b"\0");
     let key = if create.key.is_empty() { lowest() } else { create.key.clone() };

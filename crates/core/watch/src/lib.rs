@@ -1,18 +1,21 @@
-//! Watches: which streams watch which keys, and from which revision on.
+//! etcd's watch service as a state machine: tracks which streams watch which keys, and delivers
+//! their events.
 //!
 //! ```text
 //!   Create, Cancel, Progress (clients) ──┐           ┌─► Deliver (to a stream, in order)
 //!   Changed, Compacted, Restored (state)─┼──► Hub ───┤
-//!   Taken (a stream took a response) ────┘           └─► Read (off the write path) ─► ReadDone
+//!   Dequeued (a stream sent a response) ─┘           └─► Read (off the write path) ─► ReadDone
 //! ```
 //!
-//! The inputs are the requests of clients and the changes of the state machine. The outputs are
-//! responses, each for one stream, and requests to read old changes from the engine. A watcher that
-//! is up to date is *live*: each change is matched once against all watchers and shared by the live
-//! ones that it concerns. Any other watcher catches up in steps, from a ring of recent changes or,
-//! if the ring does not reach back far enough, from the engine. One read of the engine runs at a
-//! time, and serves all watchers that need its revisions. The events of a large revision stay in
-//! the engine until they are sent: see [`PendingResponse`].
+//! The inputs are client requests and the state machine's changes. The outputs are responses for
+//! individual streams, and requests to read old changes from the storage engine.
+//!
+//! A watcher that is up to date is *live* (etcd says synced). Each change is matched once against
+//! all watchers, and shared by the live ones that it matches. Any other watcher catches up in
+//! steps, from a ring buffer of recent changes or, if that does not go back far enough, from the
+//! engine. Only one engine read runs at a time, and it serves all watchers that need its revisions.
+//! The events of a very large revision stay in the engine until they are sent; see
+//! [`LazyResponse`].
 //!
 //! # The path of a watch
 //!
@@ -26,19 +29,19 @@
 //!
 //! # Invariants
 //!
-//! - A watcher receives every matching event from its start revision on, exactly once and in the
-//!   order of revisions. The events of one revision arrive together.
-//! - A stream's responses are delivered in the order in which they must be sent: the creation of a
-//!   watcher before its events, nothing for a watcher after its cancellation, and a progress
+//! - A watcher receives every matching event from its start revision on, exactly once and in
+//!   revision order. The events of one revision arrive together.
+//! - A stream's responses are delivered in the order in which they must be sent: a watcher's
+//!   creation before its events, nothing for a watcher after its cancellation, and a progress
 //!   response after all events up to its revision.
-//! - The responses that wait for a stream are bounded. A stream whose client does not read gets no
-//!   more responses, and its watchers fall behind without using more memory.
+//! - Each stream's response queue is bounded. If a client stops reading, its stream gets no more
+//!   responses, and its watchers fall behind without using more memory.
 //! - Reporting a change never waits for a client.
-//! - Streams take turns to catch up, however many watchers each has. A step is bounded.
+//! - Streams catch up round-robin, regardless of how many watchers each has. Each step is bounded.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Sockets, tasks, and how a response is encoded.
+//! Sockets, tasks and response encoding.
 //!
 //! # Where to start
 //!
@@ -73,7 +76,7 @@ pub use stored::{EventSpan, PendingResponse, StoredEvents};
 /// The change of one key in a [`Delivery`].
 pub use mvcc::Event as KeyEvent;
 
-// Released names, which programs may still use.
+// Aliases from earlier releases, kept for compatibility.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{RevisionEvents as Picked, WantedChanges as Wanted};
 

@@ -1,4 +1,4 @@
-//! Finds the watchers of a key.
+//! An index from a key to the watchers that watch it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -10,26 +10,28 @@ use mvcc::Interval;
 
 use crate::watcher::WatcherKey;
 
-/// Watchers by the keys that they watch. Watchers of a single key are found in a map. Ranges are in
-/// interval trees, each at most half as large as the one before. A lookup first builds a tree of
-/// the new ranges, together with the trees that would break this rule. So a client that creates and
-/// cancels watchers all the time seldom makes a change wait for a large tree.
+/// Indexes watchers by the keys that they watch. Single-key watchers are in a map. Ranges are in
+/// static interval trees, each at most half as large as the previous one.
+///
+/// A lookup first builds a tree from the newly added ranges, merging in any trees that would break
+/// the size rule. So a client that constantly creates and cancels watchers rarely makes a write
+/// wait for a large tree to be rebuilt.
 #[derive(Debug, Default)]
 pub(crate) struct WatcherIndex {
     keys: BTreeMap<Bytes, BTreeSet<WatcherKey>>,
-    /// Each of these ranges is either in one tree or in `fresh`.
+    /// The watchers of each range. Every range is either in exactly one tree or in `unindexed`.
     ranges: BTreeMap<WatchedRange, BTreeSet<WatcherKey>>,
-    /// The number of ranges without a watcher. They are removed when they are the majority.
+    /// The number of ranges that have no watcher. They are removed once they are the majority.
     unused: usize,
     trees: Vec<Vec<IntervalNode>>,
     unindexed: Vec<WatchedRange>,
 }
 
-/// The first key of a range, and the first key after it; `None` if the range has no upper bound.
+/// The inclusive start and exclusive end of a range. The end is `None` if the range is unbounded.
 type WatchedRange = (Bytes, Option<Bytes>);
 
-/// A range in the tree. The tree is a sorted array: its root is the middle element, the root's
-/// children are the middle elements of the two halves, and so on.
+/// A node of an interval tree. The tree is a sorted array: its root is the middle element, the
+/// root's children are the middle elements of the two halves, and so on.
 #[derive(Debug)]
 struct IntervalNode {
     range: WatchedRange,
@@ -103,14 +105,14 @@ impl WatcherIndex {
         while let Some(mut last) = self.trees.pop_if(|last| last.len() < 2 * tree.len()) {
             tree.append(&mut last);
         }
-        // The stable sort merges the parts that are sorted already.
+        // The stable sort is fast here, because the merged trees are already sorted runs.
         tree.sort_by(|one, other| one.range.0.cmp(&other.range.0));
         compute_max_end(&mut tree);
         self.trees.push(tree);
     }
 }
 
-/// Converts an interval of more than one key, which is not empty.
+/// Converts a non-empty interval that is not a single key.
 fn range(interval: &Interval) -> WatchedRange {
     let (start, end) = interval.bounds();
     let end = match end {
@@ -121,7 +123,7 @@ fn range(interval: &Interval) -> WatchedRange {
     (interval.start().clone(), end)
 }
 
-/// Computes the highest end of each subtree. Returns that of the whole tree.
+/// Computes `max_end` for every node, and returns the root's.
 fn compute_max_end(tree: &mut [IntervalNode]) -> Option<Bytes> {
     let middle = tree.len() / 2;
     let (left, rest) = tree.split_at_mut(middle);
@@ -136,6 +138,7 @@ fn compute_max_end(tree: &mut [IntervalNode]) -> Option<Bytes> {
     max_end
 }
 
+/// Returns the higher of two range ends, where `None` is unbounded.
 fn later_end(one: Option<Bytes>, other: Option<Bytes>) -> Option<Bytes> {
     Some(one?.max(other?))
 }

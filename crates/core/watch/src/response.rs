@@ -1,4 +1,4 @@
-//! Responses for streams.
+//! The responses that the hub sends on watch streams, before protobuf encoding.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -33,9 +33,8 @@ pub struct Response {
     /// The watcher that the response belongs to; −1 if it belongs to none, or to all watchers of
     /// the stream.
     pub id: WatchId,
-    /// The store's revision, for the response header. In a response with the events of one live
-    /// revision this is that revision. It is 0 in the notice that a watcher's next revision is
-    /// compacted.
+    /// The store's revision, for the response header. For live events, it is also their own
+    /// revision. It is 0 in a [`Body::Compacted`] response.
     pub revision: Revision,
     /// The content.
     pub body: Body,
@@ -51,7 +50,7 @@ pub enum Body {
         /// The lowest revision that can be watched.
         revision: Revision,
     },
-    /// The watcher is created.
+    /// The watcher was created.
     Created,
     /// Events for the watcher.
     Events(Delivery),
@@ -61,10 +60,10 @@ pub enum Body {
     Refused(WatchRejection),
 }
 
-/// Events for one watcher. A change is shared by all watchers that it concerns.
+/// Events for one watcher. A revision's changes are shared by all watchers that they match.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// In order of revisions.
+    /// The watcher's events, in revision order.
     pub picked: Vec<RevisionEvents>,
     /// Whether to include the previous value of each key.
     pub previous: bool,
@@ -72,19 +71,19 @@ pub struct Delivery {
     pub fragment: bool,
 }
 
-/// Events of one revision.
+/// A watcher's events in one revision.
 #[derive(Clone, Debug)]
 pub struct RevisionEvents {
-    /// The revision with its events. Those of other watchers may be missing.
+    /// The revision and its events. Events that do not match the watcher may be missing.
     pub changes: Arc<Changes>,
-    /// The indexes of the events that concern the watcher, ascending; `None` if all of them do.
+    /// The ascending indexes of the events that match the watcher; `None` if all of them do.
     pub places: Option<Vec<u32>>,
 }
 
 /// Why a watcher was not created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchRejection {
-    /// The id is in use on the stream.
+    /// The watch ID is already in use on the stream.
     DuplicateId,
     /// The range cannot contain a key.
     EmptyRange,
@@ -118,7 +117,7 @@ impl Response {
         Self { id: NO_WATCHER, revision, body: Body::Progress }
     }
 
-    /// The number of its events.
+    /// Returns the number of events in the response.
     #[must_use]
     pub fn events(&self) -> usize {
         match &self.body {
@@ -127,8 +126,8 @@ impl Response {
         }
     }
 
-    /// The bytes that the response counts while it waits in the stream's queue: roughly the memory
-    /// that it uses. This is never 0, so that the number of small responses is bounded too.
+    /// Returns the bytes that the response is charged while it is in the stream's queue: roughly
+    /// its memory use. The cost is never 0, so that the number of small responses is bounded too.
     #[must_use]
     pub fn cost(&self) -> usize {
         match &self.body {
@@ -145,7 +144,7 @@ impl Delivery {
         self.picked.iter().map(RevisionEvents::count).sum()
     }
 
-    /// The memory of the events in bytes.
+    /// Returns the events' memory use in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.picked.iter().flat_map(RevisionEvents::events).map(mvcc::Event::memory).sum()
@@ -153,18 +152,18 @@ impl Delivery {
 }
 
 impl RevisionEvents {
-    /// The number of events that concern the watcher.
+    /// Returns the number of events that match the watcher.
     #[must_use]
     pub fn count(&self) -> usize {
         self.places.as_ref().map_or(self.changes.events.len(), Vec::len)
     }
 
-    /// The events that concern the watcher.
+    /// Returns the events that match the watcher.
     pub fn events(&self) -> impl Iterator<Item = &mvcc::Event> {
         self.events_from(0)
     }
 
-    /// The same without so many of the first ones.
+    /// Like [`events`](Self::events), but starts at the index `first`.
     pub fn events_from(&self, first: usize) -> impl Iterator<Item = &mvcc::Event> {
         let all = &self.changes.events;
         (first..self.count()).map(move |at| match &self.places {

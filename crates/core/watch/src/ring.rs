@@ -1,4 +1,5 @@
-//! Recent changes, for watchers that are slightly behind.
+//! A ring buffer of recent changes, from which watchers that are slightly behind catch up without
+//! reading the storage engine.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -6,7 +7,7 @@ use alloc::sync::Arc;
 use mvcc::Changes;
 use units::Revision;
 
-/// The newest changes, without gaps, up to a total size in bytes.
+/// The newest revisions, without gaps, up to a total size in bytes.
 #[derive(Debug)]
 pub(crate) struct ChangeRing {
     changes: VecDeque<Arc<Changes>>,
@@ -25,12 +26,12 @@ impl ChangeRing {
         }
         self.bytes += cost(&changes);
         self.changes.push_back(changes);
-        // This may remove even the new change. Watchers that are behind then read it from the
+        // This may evict even the new revision. Watchers that are behind then read it from the
         // engine.
         self.shrink_to(self.bytes_max);
     }
 
-    /// Drops the oldest changes until the others fit into this many bytes.
+    /// Evicts the oldest revisions until the rest fit in `bytes_max`.
     pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
             let Some(oldest) = self.changes.pop_front() else { break };
@@ -43,12 +44,12 @@ impl ChangeRing {
         self.bytes = 0;
     }
 
-    /// Whether the ring contains this revision and all later ones.
+    /// Returns whether the ring contains this revision and all later ones.
     pub(crate) fn covers(&self, revision: Revision) -> bool {
         self.changes.front().is_some_and(|oldest| oldest.revision <= revision)
     }
 
-    /// The changes from this revision on, which the ring must [reach](Self::covers).
+    /// Returns the changes from this revision on, which the ring must [cover](Self::covers).
     pub(crate) fn changes_from(&self, revision: Revision) -> impl Iterator<Item = &Arc<Changes>> {
         assert!(self.covers(revision), "revision {revision} has left the ring");
         let oldest = self.changes.front().map_or(revision, |oldest| oldest.revision);
@@ -57,9 +58,9 @@ impl ChangeRing {
     }
 }
 
-/// The approximate memory that a revision's changes use.
+/// Returns the approximate memory use of a revision's changes.
 fn cost(changes: &Changes) -> usize {
-    /// Bytes of a revision besides its events.
+    /// The memory of a revision in addition to its events.
     const OVERHEAD: usize = 128;
     OVERHEAD + changes.events.iter().map(mvcc::Event::memory).sum::<usize>()
 }

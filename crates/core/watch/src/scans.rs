@@ -1,10 +1,12 @@
-//! Reads of the engine, shared by the watchers that are behind.
+//! Shares storage engine reads among the watchers that are catching up.
 //!
-//! Watchers wait in one queue. A read begins at the next revision of the first one, and keeps the
-//! changes that any of them needs. All watchers whose next revision it has passed are served from
-//! its result, and the others keep their places. Watchers with similar revisions therefore come to
-//! advance together. Every second read begins with a watcher of the next stream instead, so that a
-//! stream with many watchers does not make the others wait for all of them.
+//! Watchers wait in one queue. A read starts at the first watcher's next revision, and retains the
+//! changes that any queued watcher needs. Every watcher whose next revision the read covers is
+//! served from its result, and the others keep their position in the queue. Watchers at similar
+//! revisions therefore end up advancing together.
+//!
+//! Every second read instead starts with a watcher of the next stream, round-robin, so that a
+//! stream with many watchers cannot starve the others.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -17,22 +19,23 @@ use crate::matching::WatcherIndex;
 use crate::watcher::{WatcherKey, WatcherState};
 use crate::{EventSpan, ReadOutcome, ReadRequest, StreamId, WantedChanges, WatchId};
 
-/// Watchers that share a read. This bounds the time for which the hub prepares it.
+/// The maximum number of watchers that share a read. This bounds the time that the hub spends
+/// preparing it.
 const WATCHERS_PER_READ_MAX: usize = 4_096;
 
-/// Watchers among which the next stream is searched. Comparing their ids takes a fraction of a
-/// millisecond.
+/// The maximum number of queued watchers that are searched for the next stream. Comparing this many
+/// IDs takes a fraction of a millisecond.
 const ROTATION_SEARCH_MAX: usize = 128 << 10;
 
-/// Bytes of changes that one read examines, whether they match or not. This bounds the time for
-/// which other watchers wait.
+/// The maximum number of bytes that one read scans, matching or not. This bounds how long other
+/// watchers wait.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// The most memory for the events of one revision that are read from the engine. It is the size of
-/// a stream's queue, and more than that of the largest value by default.
+/// The memory limit for the events of one revision that is read from the engine. It equals the size
+/// of a stream's queue, and exceeds the default limit on a value.
 const REVISION_BYTES_MAX: usize = 4 << 20;
 
-/// A watcher that waits for changes from the engine.
+/// A watcher's request for changes from the engine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanRequest {
     pub(crate) key: WatcherKey,
@@ -42,16 +45,17 @@ pub(crate) struct ScanRequest {
     pub(crate) next: Revision,
 }
 
-/// The watchers that need the engine, and the state of the current read.
+/// The watchers that are waiting for an engine read, and the state of the current read.
 #[derive(Debug, Default)]
 pub(crate) struct SharedScans {
     /// Some of these watchers may have been canceled since they were added.
     queue: VecDeque<ScanRequest>,
     state: ScanStage,
     next_token: u64,
-    /// Whether the next read is for the stream after `favoured`, and not for the first watcher.
+    /// Whether the next read starts with the stream after `last_promoted`, instead of with the
+    /// first watcher in the queue.
     is_rotating: bool,
-    /// The stream that was moved to the front last.
+    /// The stream that was most recently moved to the front.
     last_promoted: Option<StreamId>,
 }
 
@@ -59,9 +63,9 @@ pub(crate) struct SharedScans {
 enum ScanStage {
     #[default]
     Idle,
-    /// A read from this revision on runs for so many of the first watchers in the queue.
+    /// A read starting at `from` is in flight for the first `batch_len` watchers in the queue.
     Reading { token: u64, from: Revision, batch_len: usize },
-    /// Watchers are served from the result.
+    /// Watchers are being served from the read's result.
     Serving(ScanResult),
 }
 
@@ -69,25 +73,27 @@ enum ScanStage {
 #[derive(Debug)]
 pub(crate) struct ScanResult {
     pub(crate) changes: Vec<Arc<Changes>>,
-    /// See [`ReadOutcome::Large`]. If there are some, `changes` is empty.
+    /// The event positions from [`ReadOutcome::Large`]. If there are any, `changes` is empty.
     pub(crate) spans: BTreeMap<u64, EventSpan>,
     /// The changes are complete up to this revision.
     pub(crate) through: Revision,
-    /// The watchers that have not received all of them yet.
+    /// The watchers that have not yet received all of these changes.
     pub(crate) requests: VecDeque<ScanRequest>,
 }
 
 impl SharedScans {
-    /// Adds a watcher to the queue. Returns the token of its turn.
+    /// Adds a watcher to the queue. Returns the token of its request.
     pub(crate) fn push(&mut self, key: WatcherKey, next: Revision) -> u64 {
         let token = self.new_token();
         self.queue.push_back(ScanRequest { key, token, next });
         token
     }
 
-    /// Begins a read up to the revision `to`, if a watcher waits and the former read is used up.
-    /// `waiting` returns the watcher of a turn, if it still waits for it. The read ends after
-    /// `bytes_max` of events, because what a stream has no room for would be read again.
+    /// Starts a read up to the revision `to`, if a watcher is waiting and the previous result has
+    /// been consumed. `waiting` returns a request's watcher, or `None` if the request is stale.
+    ///
+    /// The read stops after `bytes_max` of events, because events that do not fit in a stream's
+    /// queue would have to be read again.
     pub(crate) fn start_read<'a>(
         &mut self,
         to: Revision,
@@ -121,7 +127,7 @@ impl SharedScans {
         Some(ReadRequest { token, wanted, pinned, from, to, bytes_max, revision_bytes_max })
     }
 
-    /// Takes the result of the running read. Returns the watchers that leave the queue because
+    /// Accepts the result of the read in flight. Returns the watchers that leave the queue because
     /// their next revision is compacted.
     pub(crate) fn finish_read(
         &mut self,
@@ -148,7 +154,7 @@ impl SharedScans {
         VecDeque::new()
     }
 
-    /// The result of the last read, as long as a watcher needs it.
+    /// Returns the last read's result, as long as any watcher still needs it.
     pub(crate) fn current_result(&mut self) -> Option<&mut ScanResult> {
         if matches!(&self.state, ScanStage::Serving(result) if result.requests.is_empty()) {
             self.state = ScanStage::Idle;
@@ -159,7 +165,7 @@ impl SharedScans {
         }
     }
 
-    /// Moves the first watcher of the next stream, in the circle of their ids, to the front.
+    /// Moves the first watcher of the next stream, in cyclic ID order, to the front of the queue.
     fn promote_next_stream(&mut self, is_waiting: &dyn Fn(&ScanRequest) -> bool) {
         let last_promoted = self.last_promoted;
         let rank = |request: &ScanRequest| (Some(request.key.0) <= last_promoted, request.key.0);
@@ -183,12 +189,12 @@ impl SharedScans {
 }
 
 impl ReadRequest {
-    /// Reads the requested changes, up to the limits of one read. Changes of other keys take no
+    /// Reads the requested changes, up to the limits of one read. Changes to unwatched keys use no
     /// memory, however many a revision has.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn read(&self, newest: &Snapshot) -> Result<ReadOutcome, Fault> {
         let pinned = self.pinned.upgrade();
         let snapshot = pinned.as_deref().unwrap_or(newest);
@@ -199,7 +205,7 @@ impl ReadRequest {
             (WatcherIndex::default(), self.wanted.iter().peekable());
         let wants = &mut |revision: Revision, key: &[u8]| {
             while let Some(wanted) = not_started.next_if(|wanted| wanted.from <= revision) {
-                // It does not matter which watcher needs a key.
+                // Use a dummy watcher: it only matters whether any watcher needs the key.
                 started.insert(&wanted.interval, (StreamId(0), WatchId(0)));
             }
             let mut is_needed = false;
@@ -214,17 +220,19 @@ impl ReadRequest {
         };
         let to = self.to.min(snapshot.revision());
         let (changes, through) = snapshot.select(self.from, to, selection)?;
+        // The read made no progress, so the first revision exceeds `revision_bytes_max`.
         if through < to && through < self.from {
             return Ok(ReadOutcome::Large { spans: self.spans(snapshot)? });
         }
         Ok(ReadOutcome::Changes { changes, through })
     }
 
-    /// Finds the events of each watcher in the first revision, without keeping them.
+    /// Finds the positions of each watcher's events in the first revision, without buffering the
+    /// events.
     fn spans(&self, snapshot: &Snapshot) -> Result<BTreeMap<u64, EventSpan>, Fault> {
         let (mut index, mut filters) = (WatcherIndex::default(), BTreeMap::new());
         for wanted in self.wanted.iter().take_while(|wanted| wanted.from == self.from) {
-            // The token stands for the watcher.
+            // The index stores watcher keys, so pass the token as the stream ID.
             index.insert(&wanted.interval, (StreamId(wanted.token), WatchId(0)));
             filters.insert(wanted.token, wanted.filters);
         }

@@ -1,7 +1,8 @@
-//! Events that stay in the engine until they are sent.
+//! Watch events that stay in the storage engine until they are sent.
 //!
-//! One revision can be as large as the keyspace. A watcher then receives only the positions of its
-//! events, and its stream reads them while the client accepts them.
+//! One revision, such as a range deletion, can be as large as the keyspace. A watcher's response
+//! then holds only the positions of its events, and the stream reads the events as fast as the
+//! client consumes them.
 
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
@@ -14,20 +15,20 @@ use units::{Revision, Time};
 
 use crate::{Body, Filters, Response, RevisionEvents};
 
-/// The memory of the events that are read at once. A single event may exceed it.
+/// The memory limit for one batch of events. A single event may exceed it.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// The time for which a snapshot is kept. It keeps old files of the engine on the disk, so a client
-/// that does not read must not hold it for long.
+/// How long a snapshot stays pinned. A snapshot keeps obsolete engine files on disk, so a stalled
+/// client must not hold it for long.
 const PIN_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Snapshots that are kept at once. Each can keep the engine's write buffers in memory.
+/// The maximum number of pinned snapshots. Each can keep the engine's write buffers in memory.
 const PINNED_MAX: usize = 2;
 
 /// A response whose events may still be in the engine.
 #[derive(Clone, Debug)]
 pub struct PendingResponse {
-    /// The response. It has no events if they are `stored`.
+    /// The response. It contains no events if `stored` is set.
     pub response: Response,
     /// The events of a large revision.
     pub stored: Option<Arc<StoredEvents>>,
@@ -40,17 +41,18 @@ impl From<Response> for PendingResponse {
 }
 
 impl PendingResponse {
-    /// The number of its events, in memory or in the engine.
+    /// Returns the number of events, whether they are in memory or in the engine.
     #[must_use]
     pub fn events(&self) -> usize {
         self.stored.as_ref().map_or_else(|| self.response.events(), |stored| stored.span.count)
     }
 
-    /// The response with all its events in memory; `None` if they are compacted.
+    /// Returns the response with all its events loaded into memory, or `None` if they are
+    /// compacted.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine reports a fault.
     pub fn load(&self, newest: &Snapshot) -> Result<Option<Response>, Fault> {
         let mut response = self.response.clone();
         if let (Some(stored), Body::Events(delivery)) = (&self.stored, &mut response.body) {
@@ -67,19 +69,20 @@ impl PendingResponse {
     }
 }
 
-/// The events of one revision for one watcher, in the engine.
+/// A reference to one watcher's events in one revision, which are still in the engine.
 #[derive(Clone, Debug)]
 pub struct StoredEvents {
-    /// Their revision.
+    /// The revision of the events.
     pub revision: Revision,
     pub(crate) span: EventSpan,
     pub(crate) interval: Interval,
     pub(crate) filters: Filters,
-    /// A snapshot that contains them even after a compaction, as long as the hub keeps it.
+    /// A snapshot that contains the events even after a compaction, for as long as the hub pins it.
     pub(crate) pinned: Weak<Snapshot>,
 }
 
-/// Where a watcher's events are within their revision. Other events can be between them.
+/// The first and last sub revision of a watcher's events, and their count. Non-matching events may
+/// lie in between.
 #[derive(Clone, Copy, Debug)]
 pub struct EventSpan {
     pub(crate) first: u32,
@@ -88,7 +91,7 @@ pub struct EventSpan {
 }
 
 impl StoredEvents {
-    /// The snapshot from which to read the events; `None` if they are compacted.
+    /// Returns the snapshot to read the events from, or `None` if they are compacted.
     #[must_use]
     pub fn source(&self, newest: &Snapshot) -> Option<Snapshot> {
         let pinned = self.pinned.upgrade();
@@ -96,14 +99,15 @@ impl StoredEvents {
         has_revision(source, self.revision).then(|| source.clone())
     }
 
-    /// Whether there are events from this position in the revision on.
+    /// Returns whether any events remain at or after the sub revision `position`.
     #[must_use]
     pub fn reaches(&self, position: usize) -> bool {
         position <= self.span.last as usize
     }
 
-    /// Reads the events from a position on, each with the position after it. Call
-    /// [`Snapshot::resolve_previous`] for an event whose previous value is needed.
+    /// Reads the events from the sub revision `position` on. Each comes with the position at which
+    /// to resume after it. Call [`Snapshot::resolve_previous`] on an event whose previous value is
+    /// needed.
     pub fn read(
         &self,
         source: &Snapshot,
@@ -141,8 +145,8 @@ impl StoredEvents {
     }
 }
 
-/// Snapshots that protect watchers from a compaction, if they fell behind only because their events
-/// were too large for memory. Watchers and responses refer to them weakly.
+/// Snapshots that protect watchers from compaction if they fell behind only because a revision was
+/// too large for memory. Watchers and responses hold weak references to them.
 #[derive(Debug, Default)]
 pub(crate) struct PinnedSnapshots(VecDeque<(Time, Arc<Snapshot>)>);
 
@@ -171,7 +175,7 @@ impl PinnedSnapshots {
     }
 }
 
-/// Whether the changes of a revision can be read from the snapshot.
+/// Returns whether the changes of `revision` can be read from the snapshot.
 pub(crate) fn has_revision(snapshot: &Snapshot, revision: Revision) -> bool {
     (snapshot.compacted()..=snapshot.revision()).contains(&revision)
 }

@@ -1,4 +1,5 @@
-//! A client's stream: the ids of its watchers, and the room in its queue.
+//! The hub's state for one watch stream: its watch IDs, and the backpressure accounting for its
+//! response queue.
 
 use alloc::collections::{BTreeSet, VecDeque};
 
@@ -6,31 +7,31 @@ use units::{Revision, Time, planted};
 
 use crate::WatchId;
 
-/// Bytes of events after which a catch-up response ends, at the end of a revision. This is large
-/// enough to be efficient, and small enough that several responses fit into a stream's queue.
+/// A catch-up response ends with the revision that reaches this many bytes of events. This is large
+/// enough to be efficient, and small enough that several responses fit in a stream's queue.
 pub(crate) const CATCH_UP_BYTES_MAX: usize = 1 << 20;
 
-/// Responses that may wait in a stream's queue, as in etcd.
+/// The maximum number of responses in a stream's queue, as in etcd.
 const RESPONSES_MAX: usize = 128;
 
-/// Bytes of responses that may wait in a stream's queue; a single response may exceed it, and so
-/// may live events. It is enough for a few catch-up responses of [`CATCH_UP_BYTES_MAX`].
+/// The maximum size of a stream's queue, enough for a few catch-up responses of
+/// [`CATCH_UP_BYTES_MAX`]. A single response may exceed it, and so may live events.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] while memory is short. It is above 0, so that
-/// clients that do not read cannot stop those that do. A thousand streams then take about 64 MiB.
+/// Replaces [`BYTES_MAX`] and [`CATCH_UP_BYTES_MAX`] under memory pressure. It is above 0, so that
+/// stalled clients cannot block the others. A thousand streams then use about 64 MiB.
 const LOW_MEMORY_BYTES_MAX: usize = 32 << 10;
 
-/// The bytes in the queues of all streams.
+/// The total size of all streams' queues, and its limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueuedBytes {
     pub(crate) total: usize,
-    /// From this total on, memory is short.
+    /// The total at which memory pressure starts.
     pub(crate) limit: usize,
 }
 
 impl QueuedBytes {
-    /// The bytes of events after which a catch-up response ends.
+    /// Returns the current size limit of a catch-up response.
     pub(crate) fn step_bytes_max(self) -> usize {
         self.limit.saturating_sub(self.total).clamp(LOW_MEMORY_BYTES_MAX, CATCH_UP_BYTES_MAX)
     }
@@ -38,26 +39,27 @@ impl QueuedBytes {
 
 #[derive(Debug, Default)]
 pub(crate) struct StreamState {
-    /// All watchers, including those that ended because of a compaction: their ids stay in use
-    /// until the client cancels them.
+    /// All watchers, including those that a compaction ended: their IDs stay in use until the
+    /// client cancels them.
     pub(crate) watchers: BTreeSet<WatchId>,
     /// The number of watchers that are not live.
     pub(crate) not_live: usize,
-    /// The watchers that were created for a future revision, by that revision.
+    /// The watchers that were created with a future start revision, ordered by that revision.
     pub(crate) future_starts: BTreeSet<(Revision, WatchId)>,
-    /// Watchers that are behind, in the order of their next steps. Some of them may have been
-    /// canceled or have caught up since they were added.
+    /// The round-robin queue of watchers that are behind. A watcher may have been canceled or have
+    /// caught up since it was added.
     pub(crate) behind: VecDeque<WatchId>,
-    /// Whether the stream is among those that take turns to catch up.
+    /// Whether the stream is in the hub's catch-up queue.
     pub(crate) is_scheduled: bool,
-    /// The time of the next progress responses; `None` if no watcher has asked for them.
+    /// When the next periodic progress notifications are due; `None` if no watcher has requested
+    /// them.
     pub(crate) progress_at: Option<Time>,
     /// Whether the stream gets a resume point after each compaction.
     pub(crate) wants_resume_points: bool,
-    /// The responses in the queue, and their cost.
+    /// The number of responses in the queue. `bytes` is their total cost.
     responses: usize,
     bytes: usize,
-    /// The next id to assign.
+    /// The next watch ID to assign.
     next_id: i64,
 }
 
@@ -66,25 +68,27 @@ impl StreamState {
         self.responses < RESPONSES_MAX && self.bytes < BYTES_MAX
     }
 
-    /// Whether there is room for events. Without it, a response is in the queue, so the hub will
-    /// learn when to check again.
+    /// Returns whether the queue has room for events. An empty queue always has room, so a full one
+    /// is always followed by an [`Event::Dequeued`](crate::Event::Dequeued), on which the hub
+    /// checks again.
     pub(crate) fn has_room_for_events(&self, queued: QueuedBytes) -> bool {
         self.has_room() && (queued.total < queued.limit || self.bytes < LOW_MEMORY_BYTES_MAX)
     }
 
-    /// Whether live events of any size may wait, as in etcd. They then outlast a compaction.
-    /// They take at most half of the limit, so that one paused client does not slow the others.
+    /// Returns whether live events may be queued regardless of their size, as in etcd. Queued
+    /// events survive a compaction. They may use at most half of the global limit, so that one
+    /// stalled client does not slow down the others.
     pub(crate) fn has_room_for_live_events(&self, queued: QueuedBytes) -> bool {
         self.responses < RESPONSES_MAX && queued.total < queued.limit / 2
     }
 
-    /// The cost of the responses in the queue.
+    /// Returns the total cost of the queued responses.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether there are watchers, and all have started and received all events up to the newest
-    /// revision. The answer takes no longer with many watchers.
+    /// Returns whether the stream has watchers, and all of them have started and received all
+    /// events up to `newest`. Does not iterate over the watchers.
     pub(crate) fn is_synced(&self, newest: Revision) -> bool {
         debug_assert!(
             self.not_live <= self.watchers.len(),
@@ -108,8 +112,8 @@ impl StreamState {
         self.bytes -= cost;
     }
 
-    /// The requested id, or the next free one if `requested` is 0. Returns `None` if the requested id
-    /// is in use.
+    /// Returns the requested watch ID, or the next free one if `requested` is 0. Returns `None` if
+    /// the requested ID is in use.
     pub(crate) fn allocate_id(&mut self, requested: WatchId) -> Option<WatchId> {
         if requested != WatchId(0) {
             return (!self.watchers.contains(&requested)).then_some(requested);

@@ -1,4 +1,4 @@
-//! Tests of etcd's watch behaviour. The name of each test is the statement that it checks.
+//! Tests that the watch hub behaves like etcd's watch service.
 
 use alloc::string::String;
 use alloc::sync::{Arc, Weak};
@@ -21,10 +21,10 @@ use crate::{
 
 const STREAM: StreamId = StreamId(7);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
-/// Revisions that one read of the engine covers.
+/// The number of revisions that one simulated engine read covers.
 const REVISIONS_PER_READ: i64 = 2_000;
 
-/// A hub with the history that it was given, and its responses as text.
+/// A hub under test, with the history that it has been fed and its responses formatted as text.
 struct World {
     hub: Hub,
     history: Vec<Arc<Changes>>,
@@ -129,8 +129,9 @@ impl World {
         self.handle(Event::Changed { changes: vec![changes] });
     }
 
-    /// Deletes the keys `b` to `d` in revision 2, without events in memory. Returns the state of
-    /// the hub's snapshot.
+    /// Deletes the keys `b` to `d` in revision 2, as a large revision whose events are not in
+    /// memory. Returns a weak reference that stays alive while the hub pins the revision's
+    /// snapshot.
     fn apply_large_delete(&mut self) -> Weak<mvcc::Store> {
         let (revision, lowest, highest) = (Revision(2), "b".into(), "d".into());
         let events = ["b", "c", "d"].map(|key| event(key, Delete)).into();
@@ -151,7 +152,7 @@ impl World {
         self.write(&[(key, Put)]);
     }
 
-    /// Puts each key in a revision of its own.
+    /// Puts each key in a separate revision.
     fn put_each(&mut self, keys: impl IntoIterator<Item = &'static str>) {
         keys.into_iter().for_each(|key| self.put(key));
     }
@@ -169,7 +170,7 @@ impl World {
         self.handle(Event::Compacted { revision: Revision(revision) });
     }
 
-    /// Answers the requests to the engine from the history.
+    /// Completes the pending engine reads from the recorded history.
     fn complete_reads(&mut self) {
         for request in core::mem::take(&mut self.reads) {
             let outcome = if request.from < self.compacted && request.pinned.strong_count() == 0 {
@@ -192,7 +193,7 @@ impl World {
         }
     }
 
-    /// Lets all watchers catch up, as far as their streams have room.
+    /// Lets all watchers catch up, as far as their streams' queues allow.
     fn catch_up(&mut self) {
         loop {
             let worked = self.hub.catch_up();
@@ -204,14 +205,14 @@ impl World {
         }
     }
 
-    /// The client reads all responses that wait for it.
+    /// Simulates the client reading all queued responses.
     fn dequeue_all(&mut self) {
         for (stream, cost) in core::mem::take(&mut self.costs) {
             self.handle(Event::Dequeued { stream, cost });
         }
     }
 
-    /// The responses since the last call.
+    /// Returns the responses since the last call.
     fn take_responses(&mut self) -> Vec<String> {
         core::mem::take(&mut self.take_responses).into_iter().map(|(_, text)| text).collect()
     }
@@ -366,7 +367,7 @@ fn a_watcher_at_a_compacted_revision_is_created_and_then_ended() {
         responses,
         ["0 created (6)", "1 created (6)", "0 compacted 4 (0)", "1 put a@4 put a@5 put a@6 (6)"]
     );
-    // The id stays in use until the client cancels the watcher.
+    // The ID stays in use until the client cancels the watcher.
     world.create(Create { id: WatchId(0), ..create("a", "", 0) });
     world.cancel(0);
     assert_eq!(world.take_responses(), ["2 created (6)", "0 canceled (6)"]);
@@ -568,8 +569,8 @@ fn a_closed_stream_leaves_nothing_behind() {
     assert_eq!(world.take_responses(), ["0 created (1)", "1 created (1)"]);
 }
 
-/// Random watchers, writes and pauses: every watcher receives the events that a simple search of
-/// the history finds.
+/// With random watchers, writes and client stalls, every watcher receives exactly the events that a
+/// plain search of the history finds.
 #[test]
 fn random_watchers_receive_exactly_their_history() {
     let key = |random: &mut Rng| ["a", "b", "ba", "c", "d", "e"][random.usize(..6)];
@@ -630,7 +631,7 @@ fn watchers_that_are_behind_share_their_reads() {
     let mut world = World::with_ring(0);
     world.put_each((0..REVISIONS).map(|_| "other"));
     world.put("a");
-    // The first read has begun before the other watchers are created.
+    // The first read starts before the other watchers are created.
     for number in 0..WATCHERS {
         world.create(create("a", "", 1 + number % 7));
         world.hub.catch_up();
@@ -678,7 +679,7 @@ fn a_response_with_few_events_does_not_retain_the_whole_revision() {
 #[test]
 fn a_compaction_right_after_a_large_revision_ends_no_watcher_that_was_live() {
     let mut world = World::new();
-    // The read for this watcher finds the compaction while the others wait in its queue.
+    // This watcher's read discovers the compaction while the other watchers are queued behind it.
     world.create(create("z", "", 1));
     world.hub.catch_up();
     world.create(create("a", "c", 0));
@@ -748,7 +749,8 @@ fn streams_catch_up_round_robin() {
 fn engine_reads_rotate_among_streams() {
     let (mut world, other) = (World::with_ring(0), StreamId(8));
     world.put_each(repeat_n("a", 60));
-    // No read serves a watcher that starts before it.
+    // A read cannot serve a watcher with an earlier start revision, so each of these needs its own
+    // read.
     for start in (10..60).rev() {
         world.create(create("b", "", start));
     }

@@ -1,4 +1,4 @@
-//! One watcher and its progress.
+//! A single watcher: its options, how far it has caught up, and which events it matches.
 
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
@@ -9,14 +9,14 @@ use units::{Revision, planted};
 use crate::stored::has_revision;
 use crate::{Delivery, EventSpan, Filters, RevisionEvents, StoredEvents, StreamId, WatchId};
 
-/// Revisions in one catch-up response, as in etcd.
+/// The maximum number of revisions in one catch-up response, as in etcd.
 const CATCH_UP_REVISIONS_MAX: usize = 1_000;
 
-/// Events that one step of catching up examines, whether they concern the watcher or not. The step
-/// ends with the revision that reaches it. This bounds the delay of the next change.
+/// A catch-up step ends with the revision in which it has examined this many events, matching or
+/// not. This bounds how long the step delays the next write.
 const STEP_EVENTS_MAX: usize = 4_096;
 
-/// Identifies a watcher among those of all streams.
+/// Identifies a watcher across all streams.
 pub(crate) type WatcherKey = (StreamId, WatchId);
 
 #[derive(Debug)]
@@ -29,14 +29,14 @@ pub(crate) struct WatcherState {
     /// The requested start revision. Progress is not reported before it is reached.
     pub(crate) start: Revision,
     pub(crate) phase: WatcherPhase,
-    /// Whether the watcher has received no events since the last time at which progress was due.
+    /// Whether the watcher has received no events since its progress timer last fired.
     pub(crate) is_idle: bool,
-    /// The snapshots of the unlisted revisions since the watcher was last live, if the first of
-    /// them made it fall behind. Otherwise empty.
+    /// If the watcher fell behind because a revision was too large for memory, the snapshots of
+    /// that and any later large revisions, which protect it from compaction. Otherwise empty.
     pub(crate) pinned: Vec<Weak<Snapshot>>,
 }
 
-/// The progress of a watcher.
+/// How far a watcher has caught up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WatcherPhase {
     /// The watcher has received all events before `next`, but not all up to the newest revision.
@@ -44,7 +44,7 @@ pub(crate) enum WatcherPhase {
         /// The first revision that the watcher has not received.
         next: Revision,
     },
-    /// The watcher ended because of a compaction. Its id stays in use until the client cancels it.
+    /// A compaction ended the watcher. Its ID stays in use until the client cancels it.
     Ended,
     /// The watcher has received all events, and gets new ones directly. It skips revisions before
     /// `from`.
@@ -66,7 +66,7 @@ impl WatcherPhase {
 }
 
 impl WatcherState {
-    /// Selects the events of a revision that concern the watcher. Returns `None` if there are none.
+    /// Selects the events of a revision that match the watcher. Returns `None` if there are none.
     pub(crate) fn select_events(&self, changes: &Arc<Changes>) -> Option<RevisionEvents> {
         let is_match = |event: &mvcc::Event| {
             self.interval.contains(&event.key) && self.filters.allows(event.kind)
@@ -80,18 +80,20 @@ impl WatcherState {
         if count == changes.events.len() {
             return Some(RevisionEvents { changes: changes.clone(), places: None });
         }
+        // Share the revision's events if at least half of their memory is for this watcher.
         if 2 * bytes >= changes.events.iter().map(mvcc::Event::memory).sum() {
             let places = matching().map(|(index, _)| index).collect::<Vec<u32>>();
             return Some(RevisionEvents { changes: changes.clone(), places: Some(places) });
         }
-        // A response that waits must not keep many more events in memory than it counts.
+        // Copy the events instead of sharing the revision. A queued response must not retain much
+        // more memory than it is charged for.
         let events = matching().map(|(_, event)| event.clone()).collect();
         let changes = Arc::new(Changes { revision: changes.revision, events });
         Some(RevisionEvents { changes, places: None })
     }
 
-    /// Selects the events for one step of catching up. If the step ends before the last of the
-    /// changes, also returns the last revision that it has read.
+    /// Selects the events for one catch-up step. If the step hits a limit before the end of `all`,
+    /// also returns the last revision that it covered.
     pub(crate) fn select_step<'a>(
         &self,
         all: impl Iterator<Item = &'a Arc<Changes>>,
@@ -112,8 +114,7 @@ impl WatcherState {
         (picked, None)
     }
 
-    /// Whether the watcher has received all events up to the revision, and its start is not above
-    /// it.
+    /// Returns whether the watcher is live, and its start revision is at most `revision`.
     pub(crate) fn is_synced(&self, revision: Revision) -> bool {
         let is_live = self.phase.is_live() || planted!(ProgressTooEarly);
         is_live && self.start <= revision
@@ -123,14 +124,14 @@ impl WatcherState {
         Delivery { picked, previous: self.previous, fragment: self.fragment }
     }
 
-    /// Events that stay in the engine.
+    /// Creates a reference to the watcher's events in a large revision, which stay in the engine.
     pub(crate) fn stored_events(&self, revision: Revision, span: EventSpan) -> StoredEvents {
         let (interval, filters) = (self.interval.clone(), self.filters);
         let pinned = self.pinned_snapshot_with(revision).unwrap_or_default();
         StoredEvents { revision, span, interval, filters, pinned }
     }
 
-    /// A snapshot that is kept for the watcher and contains this revision.
+    /// Returns one of the watcher's pinned snapshots that contains `revision`.
     pub(crate) fn pinned_snapshot_with(&self, revision: Revision) -> Option<Weak<Snapshot>> {
         let contains_revision = |pinned: &&Weak<Snapshot>| {
             pinned.upgrade().is_some_and(|it| has_revision(&it, revision))
