@@ -1,4 +1,7 @@
-//! etcd's state and the watch hub, as one state machine.
+//! The state machine that combines etcd's replicated state with the watch hub.
+//!
+//! It also serves *upkeep*, the background maintenance that checks a member's data and repairs it
+//! by replacing it with a good copy.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -25,54 +28,54 @@ use crate::request::{MachineRequest, MachineResponse};
 use crate::step_size::CompactionStepSize;
 use crate::upkeep_filter::UpkeepTriggers;
 
-/// If applying a group takes at least this long, leases get more time, because clients could not
-/// renew them. This is half of the shortest TTL that clients can get.
+/// If applying a group of entries takes at least this long, leases get a grace period, because
+/// keep-alives could not be processed meanwhile. This is half of the minimum TTL.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Applies committed entries, sends changes to watchers, and uses idle time for background work.
-/// `S` is the reason why a member must stop.
+/// `S` is the error type that stops the member.
 pub struct EtcdMachine<S> {
     machine: Machine,
     cache_bytes_max: Option<usize>,
     hub: Hub,
     /// The latest term in which this member was the leader.
     term: Term,
-    /// Keep-alives that wait for the revocation of an expired lease, or for the removal of a
-    /// checkpoint. They are answered once that is applied or this member stops being the leader.
+    /// Keep-alives that are waiting for an expired lease's revocation, or for a lease checkpoint's
+    /// removal. They complete once that is applied, or when this member loses the leadership.
     blocked_keep_alives: Vec<(Ticket, LeaseId)>,
-    /// The limit for one step of a compaction.
+    /// The base budget of one compaction step.
     compaction_budget: Budget,
-    /// `None` if all steps have that limit.
+    /// Adapts the step size to the load; `None` if every step uses the base budget.
     compaction_growth: Option<CompactionStepSize>,
-    /// When the next step may begin.
+    /// When the next compaction step may start.
     compaction_due: Time,
-    /// Without it, steps follow each other at once.
+    /// Throttles background work in favor of client requests. Without it, steps run back to back.
     pacer: Option<Arc<dyn Pacer>>,
     compaction_pause: Option<Duration>,
-    /// Whether watchers have to catch up.
+    /// Whether any watchers have catch-up work to do.
     has_lagging_watchers: bool,
-    /// The index that upkeep waits for.
+    /// The applied index that upkeep is waiting for.
     awaited_index: Option<Index>,
     stop_reason: PhantomData<fn() -> S>,
 }
 
 /// Changes that are written to the engine, but not published yet.
 pub struct UnpublishedChanges {
-    /// `None` after a snapshot.
+    /// The applied entries; `None` if a snapshot was installed instead.
     entries: Option<AppliedEntries>,
 }
 
 struct AppliedEntries {
     applied: AppliedGroup,
     started_at: Time,
-    /// The facts before the entries.
+    /// The cluster state before the entries, to detect changes that upkeep must be notified of.
     facts_before: UpkeepTriggers,
-    /// The mark in the last entry.
+    /// Set if the last entry starts or ends a repair.
     mark: Option<RepairMark>,
 }
 
 impl<S> EtcdMachine<S> {
-    /// The machine over a newly opened state, with a hub without watchers.
+    /// Creates the state machine from a newly opened state and a hub without watchers.
     #[must_use]
     pub fn new(machine: Machine, hub: Hub, compaction_budget: Budget) -> Self {
         Self {
@@ -92,39 +95,41 @@ impl<S> EtcdMachine<S> {
         }
     }
 
-    /// Limits the state's cache of the newest versions of keys, also after a snapshot or a repair.
+    /// Limits the memory of the cache of recently written keys. The limit also applies after a
+    /// snapshot or a repair.
     #[must_use]
     pub fn with_cache_bytes_max(mut self, cache_bytes_max: usize) -> Self {
         self.machine.set_cache_limit(cache_bytes_max);
         Self { cache_bytes_max: Some(cache_bytes_max), ..self }
     }
 
-    /// Lets the member's scheduler decide when the steps of a compaction run.
+    /// Lets the member's scheduler decide when compaction steps run.
     #[must_use]
     pub fn with_pacer(self, pacer: Arc<dyn Pacer>) -> Self {
         Self { pacer: Some(pacer), ..self }
     }
 
-    /// Sets the rest between two steps of a compaction. With `None`, the scheduler decides it.
+    /// Sets the pause between compaction steps. With `None`, the scheduler decides.
     #[must_use]
     pub fn with_compaction_pause(self, compaction_pause: Option<Duration>) -> Self {
         Self { compaction_pause, ..self }
     }
 
-    /// Lets the steps of a compaction exceed their budget under a heavy load, and if they are fast.
+    /// Lets compaction steps exceed their base budget if they run fast, or if the write load is
+    /// heavy.
     #[must_use]
     pub fn with_growing_steps(self) -> Self {
         Self { compaction_growth: Some(CompactionStepSize::new()), ..self }
     }
 
-    /// Whether watchers have to catch up.
+    /// Returns whether any watchers have catch-up work to do.
     #[must_use]
     pub fn has_lagging_watchers(&self) -> bool {
         self.has_lagging_watchers
     }
 
-    /// Renews a lease without any I/O, and returns its TTL in seconds. After `None`, the caller
-    /// must send [`Request::KeepAlive`], which can wait and tells the reasons apart.
+    /// Renews a lease without any I/O, and returns its TTL in seconds. On `None`, the caller must
+    /// send [`Request::KeepAlive`], which can wait and reports the exact outcome.
     pub fn try_renew(&mut self, now: Time, id: LeaseId) -> Option<i64> {
         let RenewalOutcome::Renewed { ttl_s } = self.machine.keep_alive(now, id) else {
             return None;
@@ -162,8 +167,8 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         self.apply_with_urgent(context, entries, verdicts, &mut Vec::new)
     }
 
-    /// A group ends when it takes too much memory, and at a mark, because upkeep needs the state
-    /// directly after that entry.
+    /// Applies one group of entries. A group ends when it uses too much memory, or at an entry that
+    /// starts or ends a repair, because upkeep needs the state directly after that entry.
     fn apply_with_urgent(
         &mut self,
         context: &Self::Context,
@@ -301,14 +306,14 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         matches!(request, MachineRequest::KeepAlive { .. })
     }
 
-    /// Writes of keys change no lease. A keep-alive must not overtake a revocation, because a
-    /// follower may have applied it and answered its client.
+    /// Key writes do not change leases, so a keep-alive may overtake them. It must not overtake a
+    /// revocation, because a follower may already have applied that and responded to its client.
     fn can_be_overtaken(entry: &Entry) -> bool {
         use RoutineWrite::{Delete, Put, Txn};
         matches!(RoutineWrite::of(entry), Some(Put | Delete | Txn))
     }
 
-    /// Grants and revocations concern only their own lease.
+    /// A keep-alive may overtake the grant or revocation of a different lease.
     fn can_overtake(request: &MachineRequest, entry: &Entry) -> bool {
         let MachineRequest::KeepAlive { id, .. } = request else { return false };
         RoutineWrite::of(entry) == Some(RoutineWrite::Lease)
@@ -318,7 +323,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
             })
     }
 
-    /// Only the leader's lease deadlines count.
+    /// Starts or stops tracking lease expiry, which only the leader does.
     fn set_leading(&mut self, context: &Self::Context, term: Option<Term>) -> Result<(), S> {
         match term {
             Some(_) if self.machine.published().out_of_service().is_some() => return Ok(()),
@@ -332,7 +337,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         self.retry_keep_alives(context)
     }
 
-    /// Advances one watcher that is behind by one step.
+    /// Runs one catch-up step for the watchers that are behind.
     fn end_batch(&mut self, context: &Self::Context) -> Result<(), S> {
         self.has_lagging_watchers = self.hub.catch_up();
         self.flush_watch_effects(context)
@@ -347,7 +352,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Handles timers and does one step of a compaction.
+    /// Handles the lease and watch timers, and runs one compaction step.
     fn handle_timeout(&mut self, context: &Self::Context) -> Result<(), S> {
         let now = context.time();
         if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
@@ -368,7 +373,7 @@ impl<S: From<Fault> + From<Halt> + 'static> StateMachine for EtcdMachine<S> {
 }
 
 impl<S> EtcdMachine<S> {
-    /// Does one step of a compaction, if one is running, and decides when the next step is due.
+    /// Runs one compaction step, if a compaction is in progress, and schedules the next step.
     fn compact(&mut self, context: &dyn MachineContext<S>) -> Result<(), S>
     where
         S: From<Fault>,
@@ -449,7 +454,8 @@ impl<S> EtcdMachine<S> {
         if !doubts.is_empty() {
             context.notify_upkeep(upkeep::Event::EtcdMayDiverge);
         }
-        // A client that has its answer must find its write in the published state.
+        // Complete the commands only after publishing, so that a client can read its write as soon
+        // as it has the response.
         context.execute(Effect::Completed(completions))?;
         for command in proposals {
             let command = Box::new(command);
@@ -462,16 +468,16 @@ impl<S> EtcdMachine<S> {
         let published = Arc::clone(self.machine.published());
         let (revision, compacted) = (published.snapshot.revision(), published.snapshot.compacted());
         self.hub.handle(context.time(), watch::Event::Restored { revision, compacted });
-        // One of the entries that the snapshot replaces may have ended a token.
+        // Any of the entries that the snapshot skips may have invalidated an auth token.
         context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
         context.notify_upkeep(upkeep::Event::Replaced(published));
         self.retry_keep_alives(context)
     }
 
-    /// Continues with the copy of a repair, at the same applied position. The context applies
-    /// the last entries to the copy, replaces the engine's content with it atomically, and opens a
-    /// new state machine. After an inner error, nothing has changed.
+    /// Completes a repair by switching to the repaired copy, at the same applied index. The context
+    /// applies the remaining entries to the copy, atomically replaces the engine's contents with
+    /// it, and opens a new state. After an inner error, nothing has changed.
     fn switch_to_repaired_copy(
         &mut self,
         context: &dyn MachineContext<S>,
@@ -487,14 +493,16 @@ impl<S> EtcdMachine<S> {
         let published = Arc::clone(machine.published());
         self.machine = machine;
         self.hub.reset(published.snapshot.revision(), published.snapshot.compacted());
-        // A token may have been granted by a wrong password.
+        // The replaced data may have held a wrong password, so no token issued from it can be
+        // trusted.
         context.execute(Effect::Tokens(alloc::vec![TokenChange::AllEnded]))?;
         self.publish_state(context, &published)?;
         context.notify_upkeep(upkeep::Event::Replaced(published));
         self.retry_keep_alives(context).map(Ok)
     }
 
-    /// Reports the state after a group to upkeep, if that acts on it.
+    /// Reports the state after a group of entries to upkeep, if anything changed that upkeep acts
+    /// on.
     fn report_group(
         &mut self,
         context: &dyn MachineContext<S>,
@@ -525,11 +533,12 @@ impl<S> EtcdMachine<S> {
         context: &dyn MachineContext<S>,
         published: &Arc<Published>,
     ) -> Result<(), S> {
-        // A member with wrong leases must neither renew nor revoke them.
+        // An out-of-service member's leases may be wrong, so it must neither renew nor revoke them.
         if published.out_of_service().is_some() && self.machine.is_primary() {
             self.machine.demote();
         }
         let reads = self.deliver_watch_responses(context)?;
+        // Publish before starting the watchers' engine reads, which may need the new revision.
         context.execute(Effect::Publish(published))?;
         reads.into_iter().try_for_each(|read| context.execute(Effect::ReadChanges(read)))
     }
@@ -549,8 +558,8 @@ impl<S> EtcdMachine<S> {
         )
     }
 
-    /// Tries held keep-alives again, because their commands may be applied or this member may not
-    /// be the leader any more.
+    /// Retries the blocked keep-alives, because the commands that they wait for may have been
+    /// applied, or this member may have lost the leadership.
     fn retry_keep_alives(&mut self, context: &dyn MachineContext<S>) -> Result<(), S> {
         let now = context.time();
         for (ticket, id) in mem::take(&mut self.blocked_keep_alives) {
@@ -564,7 +573,8 @@ impl<S> EtcdMachine<S> {
         reads.into_iter().try_for_each(|read| context.execute(Effect::ReadChanges(read)))
     }
 
-    /// Sends responses to watchers. Returns the reads that other watchers need.
+    /// Sends the hub's pending responses to their streams. Returns the engine reads that the hub
+    /// has requested.
     fn deliver_watch_responses(
         &mut self,
         context: &dyn MachineContext<S>,
@@ -582,7 +592,8 @@ impl<S> EtcdMachine<S> {
     }
 }
 
-/// The records of a state. They keep the state alive for [`Context::snapshot_taken`].
+/// A snapshot's records, together with a reference that keeps the state alive for
+/// [`Context::snapshot_taken`].
 struct PinnedExport {
     records: StateExport,
     _state: Arc<Published>,
@@ -594,7 +605,8 @@ impl Records for PinnedExport {
     }
 }
 
-/// Responds to a keep-alive, or holds it until a command about its lease is applied.
+/// Responds to a keep-alive, or blocks it until its lease's revocation or checkpoint removal is
+/// applied.
 fn respond_or_block<S>(
     context: &dyn MachineContext<S>,
     blocked: &mut Vec<(Ticket, LeaseId)>,
@@ -612,7 +624,7 @@ fn verdict(is_accepted: bool) -> Verdict {
     if is_accepted || planted!(RejectedChangeTaken) { Verdict::Accepted } else { Verdict::Rejected }
 }
 
-/// The marker from which a log can continue if the engine holds this state.
+/// Returns the log position and membership of this state, from which the Raft log can continue.
 #[must_use]
 pub fn marker(published: &Published) -> Marker {
     Marker { position: published.applied, conf_state: (*published.conf_state).clone() }

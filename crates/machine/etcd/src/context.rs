@@ -1,4 +1,8 @@
-//! The interface between etcd's state machine and the program that runs it.
+//! The interface between etcd's state machine and its runtime, which is either the server or the
+//! simulator.
+//!
+//! *Upkeep* is the background maintenance that checks a member's data and repairs it by replacing
+//! it with a good copy.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -16,66 +20,65 @@ use watch::{ReadRequest, StreamId, StreamItem};
 
 use crate::request::MachineResponse;
 
-/// The context of one member's state machine: its clock, its engine, and the implementation of each
-/// [`Effect`]. `S` is the reason why a member must stop.
+/// The runtime services of one member's state machine: its clock, its engine, and the execution of
+/// each [`Effect`]. `S` is the error type that stops the member.
 pub trait MachineContext<S> {
-    /// The time by this member's clock.
+    /// Returns the current time on this member's clock.
     fn time(&self) -> Time;
 
-    /// Whether a client of this member waits for the answer to the command with this request id.
-    /// Records are read only for such answers.
+    /// Returns whether a local client is waiting for the response to the command with this request
+    /// ID. The records for a response are read only in that case.
     fn awaits_response(&self, _request: u64) -> bool {
         true
     }
 
-    /// Carries out the effect. Must not block, because that would delay all other work of this
-    /// member.
+    /// Executes an effect. Must not block, because that would delay all of the member's other work.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn execute(&self, effect: Effect<'_>) -> Result<(), S>;
 
-    /// Durably replaces the engine's content with a snapshot, and opens the state again.
+    /// Durably replaces the engine's contents with a snapshot, and reopens the state.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn install(&self, records: &mut dyn Records) -> Result<Machine, S>;
 
     /// Adds an event to the queue of [`Upkeep`](upkeep::Upkeep).
     fn notify_upkeep(&self, event: upkeep::Event);
 
-    /// Carries out an effect of upkeep, without blocking. [`run_upkeep`](crate::run_upkeep) itself
-    /// passes on `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `LeaveService`, `Replace`,
+    /// Executes one of upkeep's effects without blocking. [`run_upkeep`](crate::run_upkeep) itself
+    /// routes `AwaitIndex`, `HoldLog` and `ReleaseLog`, and the tasks `LeaveService`, `Replace`,
     /// `ReportState` and `Status`.
     fn perform_upkeep(&self, effect: upkeep::Effect);
 
-    /// Lets the copy of a repair [`replay`](crate::replay) the log up to `current`, durably
-    /// replaces the engine's content with it, and opens the state machine again. After an inner
-    /// error, nothing has changed.
+    /// [Replays](crate::replay) the log on the repaired copy up to `current`, durably replaces the
+    /// engine's contents with that copy, and reopens the state. After an inner error, nothing has
+    /// changed.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// The outer error means that the member must stop.
     fn install_repaired_copy(&self, current: &Marker) -> Result<Result<Machine, TaskError>, S>;
 
-    /// A snapshot of this state was taken for a peer, which may need it in another format. The
-    /// snapshot's records keep this `Arc` alive, so a `Weak` reference suffices to find the state.
+    /// Reports that a snapshot of this state was taken for a peer, which may need it in another
+    /// format. The snapshot's records keep this `Arc` alive, so a `Weak` reference is enough to
+    /// find the state later.
     fn snapshot_taken(&self, _to: NodeId, _published: &Arc<Published>) {}
 }
 
-/// Something that the context must do. It carries out effects in the order in which it receives
-/// them.
+/// An action for the context to execute. Effects must be executed in order.
 pub enum Effect<'a> {
-    /// Send this answer to the request with the ticket, if the request is still waiting.
+    /// Respond to a request, if it is still waiting.
     Respond {
-        /// The request.
+        /// Identifies the request.
         ticket: Ticket,
-        /// Its answer.
+        /// The response.
         response: MachineResponse,
     },
-    /// A group of entries was applied, but its result cannot be read yet. This is for log lines and
+    /// A group of entries was applied, but is not visible to reads yet. Used for logging and
     /// metrics.
     Applied {
         /// The entries.
@@ -85,13 +88,14 @@ pub enum Effect<'a> {
         /// How long applying them took.
         took: Duration,
     },
-    /// Answer the requests of these commands, if they are still waiting. Their results can be read.
+    /// Complete the requests for these commands, if they are still waiting. Their results are
+    /// visible to reads.
     Completed(Vec<Completion>),
-    /// A step of a compaction has removed old versions. This is for metrics.
+    /// A compaction step has removed old versions. Used for metrics.
     Compacted {
         /// The result of the step.
         step: &'a CompactionProgress,
-        /// How long it took. Other work of the state machine has waited for it.
+        /// How long the step took, during which it blocked the state machine's other work.
         took: Duration,
     },
     /// A compaction was scheduled, and the previous one is finished. The keyspace up to the new
@@ -111,11 +115,11 @@ pub enum Effect<'a> {
     },
     /// Ask the engine to merge its files soon, because many records were deleted.
     MergeSoon,
-    /// Propose the command. Checkpoints of leases must reach the node in their order.
+    /// Propose the command. Lease checkpoints must reach the Raft node in order.
     Propose {
         /// The command.
         command: Box<Command>,
-        /// If set, propose the command only while this member leads that term.
+        /// If set, propose the command only while this member is the leader of that term.
         leader_term: Option<Term>,
     },
     /// Make this state visible to reads.
@@ -123,7 +127,7 @@ pub enum Effect<'a> {
     /// Read old changes for a watcher without blocking, and pass them to the state machine as
     /// [`watch::Event::ReadDone`].
     ReadChanges(ReadRequest),
-    /// Accept these tokens from users, or stop to accept them. The state in which they were granted
-    /// is published afterwards.
+    /// Register or invalidate these auth tokens. The state in which they were issued is published
+    /// afterwards.
     Tokens(Vec<TokenChange>),
 }

@@ -1,4 +1,4 @@
-//! etcd's state machine, as a part of the contract `machine`.
+//! etcd's implementation of the `StateMachine` trait from the `machine` crate.
 //!
 //! ```text
 //!   entries, snapshots ──► EtcdMachine ──┬─► state: keys, leases, members, users
@@ -6,18 +6,19 @@
 //!                                        └─► Effect ──► Context ──► readers, clients, upkeep
 //! ```
 //!
-//! This crate decides in which order the state, the watchers, the steps of a compaction and a
-//! repair take their turns. `host` implements the [`MachineContext`] with threads and sockets, and `sim`
-//! with a seeded simulation.
+//! This crate sequences the work on etcd's replicated state: applying entries, notifying watchers,
+//! compaction steps, and requests from *upkeep*, the background maintenance that checks and repairs
+//! a member's data. `host` implements the [`MachineContext`] with threads and sockets, and `sim` with a
+//! seeded simulation.
 //!
 //! # Invariants
 //!
-//! - Watchers are sent a revision before it can be read.
-//! - A command is answered after its result can be read.
+//! - A revision is sent to watchers before it becomes visible to reads.
+//! - A command completes only after its result is visible to reads.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Threads, clocks, sockets, and which engine the member uses.
+//! Threads, clocks, sockets and the choice of storage engine.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,5 @@
-//! Requests to one member's state machine, and their answers.
+//! Local requests to a member's state machine, and their responses. Some come from *upkeep*, the
+//! background maintenance that checks and repairs the member's data.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,10 +9,10 @@ use state::{RemainingTtl, RenewalOutcome};
 use units::{Index, LeaseId};
 use upkeep::TaskId;
 
-/// Work for the state machine that does not go through the log.
+/// A request to the local state machine that does not go through the Raft log.
 #[derive(Debug)]
 pub enum MachineRequest {
-    /// See [`upkeep::Effect::AwaitIndex`].
+    /// Notify upkeep once this index is applied. See [`upkeep::Effect::AwaitIndex`].
     AwaitIndex(Index),
     /// Respond without doing anything. The state machine handles its work in order, so the response
     /// shows that it has finished all earlier work.
@@ -21,27 +22,28 @@ pub enum MachineRequest {
     },
     /// Renew a lease.
     KeepAlive {
-        /// The request.
+        /// Identifies the request in its response.
         ticket: Ticket,
         /// The lease.
         id: LeaseId,
     },
     /// List all leases.
     Leases {
-        /// The request.
+        /// Identifies the request in its response.
         ticket: Ticket,
     },
-    /// See [`upkeep::Task::LeaveService`].
+    /// Take the state out of service for this reason. See [`upkeep::Task::LeaveService`].
     LeaveService(TaskId, String),
-    /// See [`state::Machine::bootstrap_as_mixed`].
+    /// Make a cluster whose kind is still undecided a mixed cluster with this etcd version. See
+    /// [`state::Machine::bootstrap_as_mixed`].
     BootstrapAsMixed(state::Version),
-    /// See [`upkeep::Task::ReplaceData`].
+    /// Replace the state with its repaired copy. See [`upkeep::Task::ReplaceData`].
     Replace(TaskId),
-    /// See [`upkeep::Task::ReportState`].
+    /// Send the current state to upkeep. See [`upkeep::Task::ReportState`].
     ReportState(TaskId),
     /// Return the remaining time of a lease.
     TimeToLive {
-        /// The request.
+        /// Identifies the request in its response.
         ticket: Ticket,
         /// The lease.
         id: LeaseId,
@@ -50,29 +52,29 @@ pub enum MachineRequest {
     Watch(watch::Event),
     /// Count the watchers.
     Watchers {
-        /// The request.
+        /// Identifies the request in its response.
         ticket: Ticket,
     },
-    /// Forget the keep-alive with this ticket, because the request has ended.
+    /// Drop a waiting keep-alive, because its request has been canceled.
     CancelKeepAlive {
-        /// The request.
+        /// The keep-alive's ticket.
         ticket: Ticket,
     },
 }
 
-/// The answer to a [`MachineRequest`].
+/// The response to a [`MachineRequest`].
 #[derive(Debug)]
 pub enum MachineResponse {
     /// The response to [`MachineRequest::Barrier`].
     BarrierReached,
-    /// All leases that this member knows.
+    /// The IDs of all leases on this member.
     Leases(Vec<LeaseId>),
     /// The remaining time of a lease. The outer `None` means that this member is not the leader,
     /// the inner `None` that the lease does not exist.
     Remaining(Option<Option<RemainingTtl>>),
     /// The result of a keep-alive. It is never `Expired` or `NeedsCheckpoint`, because the state
-    /// machine holds such keep-alives until it can answer them.
+    /// machine delays such keep-alives until their outcome is final.
     Renewal(RenewalOutcome),
-    /// The numbers of watch streams and watchers.
+    /// The watch stream and watcher counts.
     Watchers(watch::WatcherCounts),
 }

@@ -1,4 +1,4 @@
-//! Decides how large the next step of a compaction is.
+//! Adapts the size of compaction steps to the scheduler's time slice and to the write load.
 
 use core::mem;
 use core::time::Duration;
@@ -6,19 +6,21 @@ use core::time::Duration;
 use mvcc::Budget;
 use scheduler::Priority;
 
-/// A step grows to at most this many times its budget, because it is one batch in memory.
+/// A step grows to at most this multiple of the base budget, because it is one batch in memory.
 const GROWTH_MAX: usize = 16;
 
-/// Sizes are counted in so many parts of the budget, so that a step fits its stretch closely.
+/// The fixed-point scale that equals the base budget. Sizes change in eighths of it, so that a step
+/// can fit its time slice closely.
 const SCALE_ONE: usize = 8;
 
-/// A step fills the stretch that the scheduler allows. It also reads twice the versions that were
-/// written since the last one. Steps can so be short, and still overtake a heavy load.
+/// Sizes each step to fill the time slice that the scheduler allows, plus twice the versions
+/// written since the previous step. Steps can therefore be short and still outpace a heavy write
+/// load.
 #[derive(Debug)]
 pub(crate) struct CompactionStepSize {
-    /// The size that fills a stretch, in [`SCALE_ONE`] of the budget.
+    /// The size that fills a time slice, where [`SCALE_ONE`] is the base budget.
     scale: usize,
-    /// The number of versions since the last step, and their bytes.
+    /// The count and total size of the versions written since the last step.
     written: (usize, usize),
 }
 
@@ -27,22 +29,23 @@ impl CompactionStepSize {
         Self { scale: SCALE_ONE, written: (0, 0) }
     }
 
-    /// Records a group of entries that has written versions of these sizes.
+    /// Records newly written versions of these sizes.
     pub(crate) fn record_writes(&mut self, sizes: impl Iterator<Item = usize>) {
         self.written = sizes.fold(self.written, |(count, bytes), size| (count + 1, bytes + size));
     }
 
-    /// Records how long a step has taken, and how long the next one may take.
+    /// Adjusts the size, given how long the last step took and how long the next one may take.
     pub(crate) fn record_step(&mut self, elapsed: Duration, time_slice: Duration) {
         let change = self.scale / SCALE_ONE;
         let scale = if elapsed < time_slice { self.scale + change } else { self.scale - change };
-        // After an idle time, the first step beside clients is far too long.
+        // Back off quickly if the step was far too long, as happens when client requests resume
+        // after an idle period.
         let scale = if elapsed > time_slice * 2 { scale / 2 } else { scale };
         self.scale = scale.clamp(SCALE_ONE, SCALE_ONE * GROWTH_MAX);
     }
 
-    /// The budget of a step that begins. It is urgent if the largest step cannot overtake the
-    /// writes.
+    /// Returns the next step's budget and priority. The priority is urgent if even the largest step
+    /// cannot outpace the writes.
     pub(crate) fn next_budget(&mut self, base: Budget) -> (Budget, Priority) {
         let (versions, bytes) = mem::take(&mut self.written);
         let grow = |base: usize, written: usize| {

@@ -1,4 +1,5 @@
-//! Connects upkeep to the pipeline, and has the steps of a repair that use the log.
+//! Connects *upkeep*, the background maintenance that checks and repairs a member's data, to the
+//! request pipeline. Also replays the Raft log on the new copy of the data during a repair.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -14,10 +15,11 @@ use upkeep::{Effect, Event, Task, TaskError, TaskId, TaskOutput, Upkeep};
 use crate::apply::{EtcdMachine, marker};
 use crate::request::MachineRequest;
 
-/// How many bytes of entries a copy reads and applies at once. This limits the memory of a repair.
+/// The maximum size of the entries that a replay reads and applies at once. This limits a repair's
+/// memory use.
 const REPLAY_BYTES_MAX: usize = 4 << 20;
 
-/// The event that upkeep must receive before an effect of the pipeline is carried out.
+/// Returns the event, if any, that upkeep must receive before this pipeline effect is executed.
 #[must_use]
 pub fn upkeep_event(effect: &pipeline::Effect<'_>) -> Option<Event> {
     match *effect {
@@ -31,8 +33,8 @@ pub fn upkeep_event(effect: &pipeline::Effect<'_>) -> Option<Event> {
     }
 }
 
-/// Runs on the thread for upkeep. Handles the queued events and the timers, and distributes the
-/// effects to the other owners and to the environment.
+/// Runs one iteration of the upkeep thread. Handles the queued events and the timers, and routes
+/// the resulting effects to the pipeline's queues or to the environment.
 pub fn run_upkeep<S, E>(
     environment: &E,
     upkeep: &mut Upkeep,
@@ -69,11 +71,13 @@ pub fn run_upkeep<S, E>(
     }
 }
 
-/// Applies a member's log to the copy of a repair, up to a position that the member has applied.
+/// Applies the member's Raft log to a repaired copy of its state, up to `to`, a position that the
+/// member has applied.
 ///
 /// # Errors
 ///
-/// When the log lacks entries, or when the copy fails or does not reach that position.
+/// Returns an error if the log lacks entries, if applying them fails, or if the copy does not end
+/// at `to`.
 pub fn replay(
     now: Time,
     copy: &mut Machine,

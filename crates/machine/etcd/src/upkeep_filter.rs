@@ -1,19 +1,22 @@
-//! Decides which groups of entries upkeep is told of. To tell it of all would wake its thread for
-//! every write.
+//! Decides whether newly applied entries must be reported to *upkeep*, the background maintenance
+//! that checks and repairs a member. Reporting all of them would wake its thread on every write.
 
 use alloc::sync::Arc;
 
 use state::{Alarms, Level, Members, Published, Version};
 
-/// The part of a state whose changes upkeep acts on.
+/// The fields of the replicated state whose changes upkeep acts on.
 pub(crate) struct UpkeepTriggers {
     members: Arc<Members>,
     alarms: Arc<Alarms>,
     versions: (Option<Version>, Option<Version>, Level),
+    /// The etcd version of a mixed cluster, which etcd members can join. Otherwise `None`.
     open_version: Option<Version>,
+    /// The version of the autopilot's replicated membership and certificate records.
     registry_version: u64,
+    /// Whether the cluster's history has an ID yet.
     has_timeline: bool,
-    /// The revision of users and roles, and whether they are enabled. Only in an open cluster.
+    /// The auth revision, and whether authentication is enabled. Tracked only in a mixed cluster.
     auth_state: Option<(u64, bool)>,
     is_out_of_service: bool,
 }
@@ -36,7 +39,8 @@ impl UpkeepTriggers {
         }
     }
 
-    /// Whether a later state has other facts. States share what has not changed.
+    /// Returns whether any of the fields differs in `state`. Successive states share unchanged
+    /// data, so comparing pointers is enough.
     pub(crate) fn has_changed_in(&self, state: &Published) -> bool {
         !Arc::ptr_eq(&self.members, &state.members)
             || !Arc::ptr_eq(&self.alarms, &state.alarms)

@@ -1,4 +1,5 @@
-//! Runs the suite of the contract on etcd's state machine, and tests what the suite does not know.
+//! Runs the `StateMachine` contract's test suite on etcd's state machine, plus etcd-specific tests
+//! of snapshots and keep-alives.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -59,7 +60,7 @@ struct InMemoryMember {
     now: Cell<Time>,
     proposed: RefCell<Vec<Command>>,
     renewals: RefCell<Vec<RenewalOutcome>>,
-    /// The published index at the last of them.
+    /// The published index at the time of the last renewal.
     renewed_at: Cell<Index>,
 }
 
@@ -239,7 +240,8 @@ fn apply(member: &InMemoryMember, machine: &mut EtcdMachine<Halt>, command: &Com
     machine.publish(member.context(), group).expect("no faults");
 }
 
-/// A new leader that has proposed a checkpoint, and has then received a keep-alive for that lease.
+/// Creates a new leader that has proposed a lease checkpoint, and has then received a keep-alive
+/// for that lease.
 fn with_blocked_keep_alive() -> (InMemoryMember, EtcdMachine<Halt>) {
     let mut member = InMemoryMember::create();
     let mut machine = member.open();
@@ -277,7 +279,7 @@ fn a_blocked_keep_alive_is_refused_when_the_leader_steps_down() {
 
 type Work = StateWork<MachineRequest>;
 
-/// A queue without a thread. Its work arrives after its owner has looked for work so many times.
+/// A work queue without a thread. Its work becomes visible only after `empty_polls` polls.
 struct DelayedQueue<O: Owner> {
     work: RefCell<VecDeque<O::Work>>,
     empty_polls: Cell<usize>,
@@ -316,7 +318,7 @@ impl<O: Owner> OwnerQueue<O> for DelayedQueue<O> {
     }
 }
 
-/// The environment of an applier that runs alone.
+/// A pipeline environment in which only the applier runs.
 struct ApplierOnlyEnvironment {
     member: InMemoryMember,
     applier: DelayedQueue<Applier<EtcdMachine<Halt>>>,
@@ -369,8 +371,9 @@ impl Environment for ApplierOnlyEnvironment {
     }
 }
 
-/// Runs a batch on a leader that has granted lease 7 at index 1. `queued` arrives when the applier
-/// has looked for it `empty_polls` times. Returns the one renewal, and the index at that time.
+/// Runs `batch` on a leader that has granted lease 7 at index 1. `queued` arrives after the applier
+/// has polled its queue `empty_polls` times. Returns the result of the single keep-alive, and the
+/// published index at which it completed.
 fn run_with_keep_alive(
     batch: Vec<Work>,
     queued: Vec<Work>,
@@ -398,7 +401,7 @@ fn entries(indexes: RangeInclusive<u64>, command: &Command) -> Work {
     Work::Entries(indexes.map(entry).collect())
 }
 
-/// Puts of which 32 fill a group.
+/// Returns puts that are sized so that 32 of them fill one apply group.
 fn puts(indexes: RangeInclusive<u64>) -> Work {
     let value = vec![0; 16 << 10].into();
     let put = Some(PutRequest { key: "a".into(), value, ..PutRequest::default() });
@@ -427,7 +430,7 @@ fn a_keep_alive_that_arrives_during_a_batch_waits_for_one_group() {
 
 #[test]
 fn a_keep_alive_completes_during_a_large_delete_unless_its_lease_is_revoked_next() {
-    // So many long keys are deleted in several pieces.
+    // The keys are long enough that deleting them takes several write batches.
     let put = |index: u64| {
         let key = format!("a{index:020000}").into();
         let put = Some(PutRequest { key, ..PutRequest::default() });
