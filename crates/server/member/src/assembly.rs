@@ -1,4 +1,4 @@
-//! What a member is assembled from, besides its configuration.
+//! A builder for members with custom components or additional HTTP routes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use crate::plan::CheckedConfig;
 use crate::serving::RoutesFactory;
 use crate::{BadConfig, Config, Error, Member, Parts};
 
-/// What a member is assembled from: the available parts, and the routes that it serves besides
-/// etcd's API. The program uses [`Assembly::usual`]. Programs that embed members can choose other
-/// parts and routes.
+/// The inputs of a member other than its configuration: the available components, and the routes
+/// that it serves in addition to etcd's API. The `etcdd` binary uses [`Assembly::usual`]. An
+/// application that embeds a member can choose other components and routes.
 pub struct Assembly {
     parts: Parts,
     journals: Journals,
@@ -24,79 +24,83 @@ pub struct Assembly {
 }
 
 impl Assembly {
-    /// The parts that are compiled in, and etcd's API alone.
+    /// Creates the default assembly, with the compiled-in components and no additional routes.
     #[must_use]
     pub fn usual() -> Self {
         Self::of(Parts::compiled_in())
     }
 
-    /// These parts, and etcd's API alone.
+    /// Creates an assembly with the given components and no additional routes.
     #[must_use]
     pub fn of(parts: Parts) -> Self {
         let journals = Journals::compiled_in();
         Self { parts, journals, routes: None, commands: &[], release: RELEASE }
     }
 
-    /// Also offers this part for `--journal`, if its URL has this scheme. `--consensus=journal`
-    /// needs the feature `consensus-journal`.
+    /// Registers a journal implementation for `--journal` URLs with the given scheme. A journal is
+    /// an external database that replaces the Raft log. `--consensus=journal` needs the
+    /// `consensus-journal` feature.
     ///
     /// # Panics
     ///
-    /// When the scheme is not a [valid name](crate::Choices::offer) of a part.
+    /// Panics if the scheme is not a [valid component name](crate::Choices::offer).
     #[must_use]
     pub fn with_journal(mut self, scheme: &str, part: Arc<dyn JournalPart>) -> Self {
         self.journals.offer(scheme, part);
         self
     }
 
-    /// Also serves these routes on the client URLs. They replace the routes of an earlier call.
-    /// They can be gRPC services (a `tonic` server has the route `/package.Service/{method}`) or
-    /// pages. `make_routes` is called once, before the member has joined its cluster. The router may keep
+    /// Adds routes to the client URLs, replacing those of an earlier call. They can be gRPC
+    /// services (a `tonic` server has the route `/package.Service/{method}`) or HTTP endpoints.
+    /// `make_routes` is called once, before the member has joined its cluster. The router may keep
     /// the handle.
     ///
-    /// etcd's API answers at all of its own paths. If `make_routes` returns a page at exactly such a path,
-    /// the member panics when it starts, after it has created its directory.
+    /// etcd's API serves all of its own paths. If `make_routes` returns an endpoint at exactly such
+    /// a path, the member panics at startup, after it has created its data directory.
     #[must_use]
     pub fn serving(self, make_routes: impl FnOnce(&Handle) -> Router + Send + 'static) -> Self {
         Self { routes: Some(Box::new(make_routes)), ..self }
     }
 
-    /// Lists these commands in the help of [`run_of`](crate::run_of), each with its arguments and
-    /// its purpose. The program runs them itself, instead of calling that function.
+    /// Lists subcommands in the help text of [`run_of`](crate::run_of), each with its arguments and
+    /// a description. The application must run these subcommands itself, instead of calling that
+    /// function.
     #[must_use]
     pub fn listing(self, commands: &'static [(&'static str, &'static str)]) -> Self {
         Self { commands, ..self }
     }
 
-    /// Shows this release in the version, the log, the metrics and the page `/version`: a number,
-    /// and optionally `+` and a commit. The default is the number of etcdd's release.
+    /// Sets the release that appears in `--version`, the log, the metrics and the `/version`
+    /// endpoint: a version number, optionally followed by `+` and a commit. The default is etcdd's
+    /// release number.
     #[must_use]
     pub fn with_release(self, release: &'static str) -> Self {
         Self { release, ..self }
     }
 
-    /// Starts a member, and returns when it has joined its cluster and serves clients. This takes
-    /// until a majority of the members runs, or until the journal answers. If the future is
-    /// dropped, the member ends.
+    /// Starts a member, and returns once it has joined its cluster and serves clients. This waits
+    /// until a majority of the members is running, or until the journal responds. Dropping the
+    /// future stops the member.
     ///
     /// # Errors
     ///
-    /// Every error that prevents the start. The member has not changed any data of other programs.
+    /// Returns any error that prevents startup. In that case, the member has not modified data that
+    /// belongs to other software.
     pub async fn start(self, config: Config) -> Result<Member, Error> {
         let (checked, routes) = self.resolve(config)?;
         Member::assemble(checked, routes).await.map_err(|end| end.error)
     }
 
-    /// Checks a configuration against the parts, without any access to files.
+    /// Checks a configuration against the available components, without accessing any file.
     ///
     /// # Errors
     ///
-    /// When [`start`](Self::start) would refuse it.
+    /// Returns an error if [`start`](Self::start) would reject the configuration.
     pub fn check(self, config: &Config) -> Result<(), BadConfig> {
         self.resolve(config.clone()).map(drop)
     }
 
-    /// Chooses the parts, and adapts the configuration to them.
+    /// Chooses the components, and adapts the configuration to them.
     pub(crate) fn resolve(
         self,
         config: Config,
@@ -112,7 +116,7 @@ impl Assembly {
     }
 }
 
-/// Refuses a setting that asks for a front end, or other code, that is not compiled in.
+/// Rejects a setting that needs a front end, or another feature, that is not compiled in.
 fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Result<(), BadConfig> {
     let lacks_gateway = http.enable_grpc_gateway && !cfg!(feature = "front-gateway");
     let lacks_profiles = diagnostics.profiles && !cfg!(feature = "profile");
@@ -137,11 +141,13 @@ fn check_front_ends(Config { cluster, http, diagnostics, .. }: &Config) -> Resul
 }
 
 impl Member {
-    /// Starts a member as the program does; see [`Assembly::start`].
+    /// Starts a member with the default components, as the `etcdd` binary does. See
+    /// [`Assembly::start`].
     ///
     /// # Errors
     ///
-    /// Every error that prevents the start. The member has not changed any data of other programs.
+    /// Returns any error that prevents startup. In that case, the member has not modified data that
+    /// belongs to other software.
     pub async fn start(config: Config) -> Result<Self, Error> {
         Assembly::usual().start(config).await
     }

@@ -1,4 +1,7 @@
-//! Joins the pages, calls and tasks of the crate `autopilot` to a member.
+//! Connects the `autopilot` crate to a running member: its RPCs, metrics and background tasks.
+//!
+//! The autopilot is etcdd's self-managing mode, in which the cluster adds and replaces members,
+//! renews certificates and schedules backups by itself.
 
 use std::sync::Arc;
 
@@ -15,7 +18,7 @@ use urls::Scheme;
 use crate::parts::ChosenParts;
 use crate::plan::MemberPlan;
 
-/// The autopilot of a running member. Dropping it ends its tasks.
+/// The autopilot state and background tasks of a running member. Dropping it aborts the tasks.
 pub(crate) struct AutopilotTasks {
     pub(crate) pilot: Pilot,
     #[cfg(feature = "backups")]
@@ -23,7 +26,7 @@ pub(crate) struct AutopilotTasks {
     tasks: JoinSet<()>,
 }
 
-/// Refuses the flags that do not work with these parts.
+/// Rejects autopilot flags that are inconsistent, or that the chosen components do not support.
 pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<(), BadConfig> {
     let settings = &config.cluster.autopilot;
     #[cfg(feature = "backups")]
@@ -45,7 +48,7 @@ pub(crate) fn check_config(config: &Config, components: &ChosenParts) -> Result<
 }
 
 impl AutopilotTasks {
-    /// Begins to apply revocations. This must precede the first connection of a peer.
+    /// Starts applying certificate revocations. Must be called before the first peer connects.
     pub(crate) fn new(handle: &Handle, MemberPlan { config, security, .. }: &MemberPlan) -> Self {
         let [clients, metrics, peers] = [&security.clients, &security.metrics, &security.peers]
             .map(|it| it.as_ref().map(|it| it.revocations().clone()).unwrap_or_default());
@@ -69,7 +72,7 @@ impl AutopilotTasks {
         }
     }
 
-    /// Adds the calls and the metrics.
+    /// Adds the autopilot's RPCs and metrics to the API.
     pub(crate) fn extend_api(&self, api: Api) -> Api {
         #[cfg(feature = "backups")]
         let schedule = self.schedule.clone();
@@ -84,7 +87,7 @@ impl AutopilotTasks {
         api.with_autopilot(Arc::new(self.pilot.clone()))
     }
 
-    /// Starts the tasks of a member that has caught up, and is about to serve clients.
+    /// Starts the remaining tasks, once the member has caught up and is about to serve clients.
     #[cfg_attr(not(feature = "backups"), expect(unused_variables, reason = "only backups call it"))]
     pub(crate) fn start_after_join(&mut self, handle: &Handle, plan: &Arc<MemberPlan>, api: &Api) {
         handle.start_recording_changes();
@@ -95,6 +98,8 @@ impl AutopilotTasks {
         if !plan.config.cluster.autopilot.is_on {
             return;
         }
+        // Stop the member if the machine's credential is revoked, or if the cluster has removed the
+        // member while it was partitioned.
         let (handle, plan, pilot) = (handle.clone(), Arc::clone(plan), self.pilot.clone());
         self.tasks.spawn(async move {
             let connector = plan.dialer().connector;
@@ -108,7 +113,7 @@ impl AutopilotTasks {
         });
     }
 
-    /// Ends the tasks.
+    /// Aborts the tasks, and waits for them to finish.
     pub(crate) async fn shutdown(&mut self) {
         self.tasks.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! Converts a data directory to other parts.
+//! Converts a data directory to another storage engine or Raft log implementation.
 
 use std::path::PathBuf;
 
@@ -6,20 +6,20 @@ use datadir::{Converted, Progress};
 
 use crate::{Error, Parts};
 
-/// A data directory to convert, its destination, and the new parts. This is [`datadir::Conversion`]
-/// with this crate's [`Parts`] and [`Error`].
+/// The source, the destination and the target components of a conversion. This is
+/// [`datadir::Conversion`] with this crate's [`Parts`] and [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conversion {
-    /// The source. It is only read, and no server may use it meanwhile.
+    /// The source data directory. It is only read, and no server may use it during the conversion.
     pub data_dir: PathBuf,
-    /// The directory of the source's raft log, if this is not in the data directory (`--wal-dir`).
+    /// The directory of the source's Raft log, if that is outside the data directory (`--wal-dir`).
     pub wal_dir: Option<PathBuf>,
     /// The new data directory. It must be empty or missing, and needs twice the space of the
     /// source.
     pub output_dir: PathBuf,
-    /// The new engine. `None` keeps the source's engine.
+    /// The name of the new storage engine. `None` keeps the source's engine.
     pub backend: Option<String>,
-    /// The new raft log. `None` keeps the source's raft log.
+    /// The name of the new Raft log implementation. `None` keeps the source's.
     pub raft_log: Option<String>,
 }
 
@@ -28,7 +28,7 @@ impl Conversion {
     ///
     /// # Errors
     ///
-    /// As [`datadir::Conversion::run`].
+    /// Returns the errors of [`datadir::Conversion::run`].
     pub fn run(
         &self,
         parts: &Parts,

@@ -1,4 +1,5 @@
-//! The program: reads arguments, runs a member, and returns an exit code.
+//! The entry point of the `etcdd` process: parses arguments, runs a member, and returns an exit
+//! code.
 
 mod notify;
 
@@ -28,20 +29,22 @@ use crate::plan::CheckedConfig;
 use crate::serving::RoutesFactory;
 use crate::{Assembly, Member};
 
-/// The pause before the program restarts, so that a disk that damages every copy does not keep the
-/// other members busy without a break.
+/// The delay before the process restarts itself. Without it, a disk that corrupts every repaired
+/// copy would keep the other members constantly busy.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// The exit code of Go's programs when a flag is invalid.
+/// The exit code for an invalid flag, as in Go's `flag` package.
 const EXIT_SYNTAX: u8 = 2;
 
-/// The exit code of Go's programs when they panic.
+/// The exit code of a Go panic.
 const EXIT_PANIC: u8 = 2;
 
-/// Does what the arguments (without the program's name) and the environment ask for: shows the help
-/// or the version, or runs a member until it receives SIGTERM or SIGINT. With `--auto-repair` or
-/// a journal, a damaged engine makes the process execute its own program again. A journal's member
-/// that has expired starts again with a new ID.
+/// Runs etcdd with the given arguments (excluding the binary name) and environment variables. It
+/// prints the help or the version, or runs a member until SIGTERM or SIGINT.
+///
+/// With `--auto-repair` or `--consensus=journal`, a damaged storage engine makes the process
+/// re-execute its own binary. With `--consensus=journal`, a member that the leader has removed as
+/// unresponsive restarts with a new ID.
 #[must_use]
 pub fn run(
     arguments: impl IntoIterator<Item = String>,
@@ -80,7 +83,7 @@ pub fn run_of(
         .and_then(|log| Logger::open(&log).map_err(|why| Error::Log(why.to_string())))
         .and_then(|log| Ok((log, Config::from_settings(&settings)?)))
         .and_then(|(log, config)| {
-            // A part that is not available is reported like an invalid flag.
+            // A missing component is reported like an invalid flag.
             Ok((log, assembly.resolve(config)?))
         });
     let (log, (checked, routes)) = match configured {
@@ -101,7 +104,7 @@ pub fn run_of(
         Err(error) => return reject_flags(&error.to_string()),
     };
     let log = Arc::new(log);
-    // A program that embeds members may have installed a log. That log is used then.
+    // An embedding application may already have installed a subscriber, which then stays in use.
     drop(tracing::dispatcher::set_global_default(Dispatch::from(Arc::clone(&log))));
     info!("args" = ?redact_arguments(&arguments), "Running: ");
     log_remarks(&settings, &checked.config);
@@ -109,10 +112,11 @@ pub fn run_of(
         .map_or_else(|exit| exit_or_restart(exit, &log), |()| ExitCode::SUCCESS)
 }
 
-/// Reports how the member has ended, or executes the program again.
+/// Logs why the member has stopped and returns the exit code, or re-executes the binary.
 fn exit_or_restart(MemberExit { error, next }: MemberExit, log: &Logger) -> ExitCode {
     match next {
-        // It has expired during its start, or has routes that cannot be made again.
+        // The member could not restart within this process: it was removed during startup, or it
+        // has custom routes, which can be built only once.
         ExitAction::Rejoin | ExitAction::Force => {
             log_restart(next);
             let error = reexec().to_string();
@@ -139,15 +143,16 @@ fn exit_or_restart(MemberExit { error, next }: MemberExit, log: &Logger) -> Exit
     ExitCode::FAILURE
 }
 
-/// The monitor has logged why a force is due.
+/// Logs a restart with a new ID. A restart that forces a new cluster has already been logged by the
+/// timeline monitor.
 fn log_restart(next: ExitAction) {
     if next == ExitAction::Rejoin {
         warn!("starting again as a new member");
     }
 }
 
-/// Replaces this process with a new start of the same program. That ends all threads, also those of
-/// a failed engine, and keeps the process id. Returns only if it fails.
+/// Re-executes the current binary with the same arguments. That terminates all threads, including
+/// those of a failed engine, and keeps the process ID. Returns only on failure.
 fn reexec() -> io::Error {
     thread::sleep(RESTART_DELAY);
     match env::current_exe() {
@@ -156,16 +161,16 @@ fn reexec() -> io::Error {
     }
 }
 
-/// Runs another service than a member, such as a proxy, as the program: with the log in etcd's
-/// format on standard error, and with a notice to systemd when it is ready. The log has debug lines
+/// Runs a service other than a member, such as a proxy, as the main task of the process. It logs to
+/// standard error in etcd's format, and notifies systemd when it is ready. Debug lines are logged
 /// if `level` includes them.
 ///
-/// `start` returns the future that serves. Its argument becomes true after SIGTERM or SIGINT, and
-/// that future must end then.
+/// `start` resolves to the future that serves. Its argument becomes true on SIGTERM or SIGINT, and
+/// the serving future must then complete.
 ///
 /// # Errors
 ///
-/// When `start` fails, or when the system refuses threads or signal handlers.
+/// Returns an error if `start` fails, or if threads or signal handlers cannot be created.
 pub fn run_service<F, S>(
     level: Level,
     start: impl FnOnce(tokio::sync::watch::Receiver<bool>) -> F,
@@ -178,7 +183,7 @@ where
     let level = if level >= Level::DEBUG { LogLevel::Debug } else { LogLevel::Info };
     let log = Logger::open(&LogConfig { level, ..LogConfig::default() })
         .map_err(|error| error.to_string())?;
-    // A program may have installed a log. That log is used then.
+    // The application may already have installed a subscriber, which then stays in use.
     drop(tracing::dispatcher::set_global_default(Dispatch::new(log)));
     build_runtime().map_err(|error| error.to_string())?.block_on(async {
         let mut shutdown = pin!(stop_signal().map_err(|error| error.to_string())?);
@@ -204,7 +209,7 @@ fn print_stdout(text: &str) -> ExitCode {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
-        // Shells report this status for etcd, which dies by SIGPIPE.
+        // etcd is killed by SIGPIPE in this case, which shells report as status 141.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(141),
         Err(_) => ExitCode::FAILURE,
     }
@@ -215,7 +220,7 @@ fn reject_flags(text: &str) -> ExitCode {
     fail_early(LogLevel::Warn, "failed to verify flags", ("error", text))
 }
 
-/// Reports an error with the log's default settings, because the configured log is not open.
+/// Logs an error with the default log settings, because the configured log is not open yet.
 #[track_caller]
 fn fail_early(level: LogLevel, message: &str, field: (&str, &str)) -> ExitCode {
     match Logger::open(&LogConfig::default()) {
@@ -263,20 +268,22 @@ fn log_remarks(settings: &RawSettings, config: &Config) {
     settings.warn(config);
 }
 
+/// Runs a member until a signal arrives or the member stops. Restarts it within the process if it
+/// must rejoin with a new ID, or force a new cluster.
 fn serve(
     checked: CheckedConfig,
     mut routes: Option<RoutesFactory>,
     notify: Option<&str>,
 ) -> Result<(), MemberExit> {
-    // Routes can be made only once.
+    // `RoutesFactory` is an `FnOnce`, so a member with custom routes cannot restart in the same process.
     let can_restart = routes.is_none();
     build_runtime()?.block_on(async {
-        // Without these handlers, a signal during the start would kill the process.
+        // Install the handlers first, so that a signal during startup does not kill the process.
         let mut shutdown = pin!(stop_signal()?);
         loop {
             let member = tokio::select! {
                 member = Member::assemble(checked.clone(), routes.take()) => member?,
-                // The member serves no clients yet, so it can end at once.
+                // The member serves no clients yet, so it can exit immediately.
                 () = &mut shutdown => return Ok(()),
             };
             notify::ready(notify);
@@ -327,7 +334,7 @@ fn install_handler(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Erro
         .map_err(|error| Error::System(format!("the signal handlers cannot be installed: {error}")))
 }
 
-/// Four lines as in etcd, because tools read the version from them.
+/// Returns the output of `--version`. It has the same four lines as etcd's, because tools parse it.
 fn version_text(release: &str) -> String {
     let sha = git_sha(release);
     let (os, arch) = (env::consts::OS, architecture());

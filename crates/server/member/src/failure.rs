@@ -1,18 +1,19 @@
-//! Why a member does not start or has ended, and what follows from that.
+//! The errors that prevent a member from starting or that stop it, and what the process does next.
 
 use backend::Fault;
 use config::{BadConfig, Error};
 use lifecycle::{ExitAction, FailureCause, StopReason};
 
-/// Why an effect of the life cycle has failed. [`Error`] is the released form.
+/// Why a startup step or a running member has failed. The public API reports it as an [`Error`].
 #[derive(Clone, Debug)]
 pub(crate) enum MemberFailure {
-    /// The running member has stopped.
+    /// The member was running, and has stopped.
     Stopped(StopReason),
     Other(Error),
 }
 
-/// A failure whose consequences are noted, and what the process does next.
+/// The final result of a failed member: its error, and what the process does next. Any state that
+/// the next start needs has already been written to the data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberExit {
     pub(crate) error: Error,
@@ -20,6 +21,7 @@ pub(crate) struct MemberExit {
 }
 
 impl MemberFailure {
+    /// Classifies the failure for the [`Lifecycle`](lifecycle::Lifecycle) state machine.
     pub(crate) fn cause(&self) -> FailureCause {
         match self {
             Self::Stopped(reason) => FailureCause::Stopped(reason.clone()),
@@ -30,7 +32,8 @@ impl MemberFailure {
         }
     }
 
-    /// The failure without a remedy, for a note in the data directory.
+    /// Returns the error message without advice for the operator, to be stored in a repair note (a
+    /// marker file in the data directory).
     pub(crate) fn message(&self) -> String {
         match self {
             Self::Stopped(reason) => reason.to_string(),

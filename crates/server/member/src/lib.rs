@@ -1,55 +1,59 @@
-//! Assembles a member of a cluster from a configuration, and runs it.
+//! Builds a cluster member from its configuration, and runs it.
 //!
 //! ```text
-//!   arguments, environment ──► Config ──► parts, DataDir, Lifecycle ──► start ──► Member
-//!                                       peer port: transport, pages ◄──┤
+//!   arguments, environment ──► Config ──► Parts, DataDir, Lifecycle ──► start ──► Member
+//!                                   peer port: transport, endpoints ◄──┤
 //!                          client port: front ends, once joined     ◄──┘
 //! ```
 //!
-//! The input is what etcd's flags say. The output is a running member, or an error of one line.
-//! Other programs can embed members with [`Config`] and [`Member`]. The crate `datadir` contains
-//! data directories and the parts that write them.
+//! The input is etcd's flags. The output is a running member, or a one-line error. Applications can
+//! embed a member with [`Config`] and [`Member`]. The Raft log, storage engine, transport and
+//! consensus implementation are pluggable components, which this API calls [`Parts`]. The `datadir`
+//! crate manages data directories and the components that write to them.
 //!
 //! # The path of a restart
 //!
-//! 1. `lifecycle::start` decides each step from the directory and the flags. `start.rs` executes
-//!    its effects with files and sockets.
-//! 2. `datadir` checks that the chosen components wrote the directory, or converts etcd's in place.
-//! 3. `pipeline::reconcile` compares the engine with the log. The engine is ahead only after a
-//!    crash during a snapshot installation; the log then takes the snapshot's position. `host`
-//!    refuses a log that ends before the high-water mark.
+//! 1. `lifecycle::start` decides each step from the data directory and the flags. `start.rs`
+//!    performs the file and network I/O for those steps.
+//! 2. `datadir` checks that the chosen components wrote the directory, or converts an etcd data
+//!    directory in place.
+//! 3. `pipeline::reconcile` compares the engine with the Raft log. The engine is ahead only after a
+//!    crash during a snapshot installation; the log is then reset to the snapshot's position.
+//!    `host` rejects a log that ends before the high-water mark, an index that the member is known
+//!    to have synced.
 //! 4. This crate creates the transport, and `host` starts the node. Entries that the engine lacks
 //!    are applied again.
-//! 5. The member serves peers at once, and clients when it has joined its cluster.
-//!    `lifecycle::bootstrap_check` stops it if its peers later reveal a wrong start.
+//! 5. The member serves peers immediately, and clients once it has joined its cluster.
+//!    `lifecycle::bootstrap_check` stops it if its peers later reveal that it should not have
+//!    started, for example because its data directory was wiped.
 //!
 //! # Invariants
 //!
 //! - A new member creates its data only after its flags and its cluster have been checked.
-//!   Certificates that it makes itself are the only exception.
+//!   Self-signed certificates are the only exception.
 //! - The member serves clients if, and only if, it has joined its cluster.
-//! - Only this crate and `datadir` know which parts exist.
+//! - Only this crate and `datadir` know which components exist.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The meaning of requests.
+//! This crate does not interpret client requests.
 //!
 //! # Where to start
 //!
-//! [`run()`], the program's entry point, then [`Member`]. The crate `server` offers this crate with
-//! all front ends. A module imports only modules in the rows below its own.
+//! Read [`run()`], the binary's entry point, then [`Member`]. The `server` crate re-exports this
+//! crate with all front ends enabled. A module imports only modules in the rows below its own.
 //!
 //! | modules | job |
 //! |---|---|
-//! | `program` | arguments, signals, the log, and exit codes |
-//! | `assembly`, `member`, `conversion` | what other programs use |
-//! | `start` | the effects of [`lifecycle::start`], which decides how a member starts |
-//! | `serving` | the servers, and the front ends that features choose |
-//! | `autopilot_tasks` | joins the crate `autopilot` to a running member |
-//! | `timelines` | the effects of [`lifecycle::timeline_monitor`] |
-//! | `plan` | makes the parts from the configuration |
-//! | `peer_client`, `security`, `failure` | questions to peers over HTTP; TLS; why a member ends |
-//! | `parts` | the available parts |
+//! | `entry_point` | arguments, signals, logging and exit codes |
+//! | `assembly`, `member`, `conversion` | the embedding API |
+//! | `start` | executes the effects of [`lifecycle::start`], which decides how a member starts |
+//! | `serving` | the servers, and the front ends that Cargo features enable |
+//! | `autopilot_tasks` | connects the `autopilot` crate to a running member |
+//! | `timelines` | executes the effects of [`lifecycle::timeline_monitor`] |
+//! | `plan` | creates the components from the configuration |
+//! | `peer_client`, `security`, `failure` | HTTP requests to peers; TLS; why a member exits |
+//! | `parts` | the available components |
 
 mod assembly;
 mod autopilot_tasks;
@@ -94,6 +98,6 @@ pub use tls;
 /// The URLs that a [`TransportPart`] connects to.
 pub use urls::{Scheme, Url};
 
-// Released names, which programs may still use.
+// Released aliases, kept for compatibility.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{IncomingTunnels as Visitors, OpeningTunnel as Visiting, Tunnel as Passage};

@@ -1,7 +1,7 @@
-//! Writes the log in etcd's format.
+//! Writes the process log in etcd's format.
 //!
-//! Other crates log by `tracing`. Their messages and the names of their fields are etcd's. This
-//! module writes each event as a line: time, level, place in the source code, message, fields.
+//! Other crates log through `tracing`, with etcd's messages and field names. This module writes
+//! each event as one line: time, level, source location, message and fields.
 
 pub(crate) mod audit;
 mod error;
@@ -27,12 +27,12 @@ use self::journal::SystemdJournal;
 use self::rotation::RotatingFile;
 use config::{LogConfig, LogFormat, LogLevel, LogOutput, Rotation};
 
-/// The name of a field whose value is a JSON object with at least one field. The line contains the
-/// object's fields instead of the object. The reason is that an event of `tracing` has room for 32
-/// fields, and some lines of etcd have more.
+/// The name of a special field whose value is a non-empty JSON object. The object's fields are
+/// flattened into the log line. This is needed because a `tracing` event can have at most 32
+/// fields, and some of etcd's log lines have more.
 pub(crate) const FLATTENED_FIELD: &str = "fields";
 
-/// A subscriber that writes each event as a line. It does not use spans.
+/// A `tracing` subscriber that writes each event as one line. It ignores spans.
 pub(crate) struct Logger {
     level: LogLevel,
     format: LogFormat,
@@ -48,7 +48,7 @@ enum LogSink {
 }
 
 impl Logger {
-    /// Opens the outputs. The error has etcd's words.
+    /// Opens the configured outputs. Error messages match etcd's.
     pub(crate) fn open(config: &LogConfig) -> Result<Self, LogOutputError> {
         let open =
             |output| LogSink::open(output, config.rotation.as_ref(), &mut OpenOptions::new());
@@ -64,6 +64,7 @@ impl Logger {
             LogFormat::Json => line.to_json(),
         };
         for output in &mut *self.outputs.lock() {
+            // Fall back to standard error if the systemd journal is unavailable.
             if output.write(line.level, line.caller, text.as_bytes()).is_err()
                 && matches!(output, LogSink::Journal(_))
             {
@@ -74,7 +75,7 @@ impl Logger {
 }
 
 impl LogSink {
-    /// `options` apply to a file that is not rotated.
+    /// Opens one output. `options` apply only to a file that is not rotated.
     fn open(
         output: &LogOutput,
         rotation: Option<&Rotation>,
@@ -119,7 +120,7 @@ impl Subscriber for Logger {
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
-        // All spans share this id, because the log does not use them. An id must not be 0.
+        // All spans share one ID, because the logger ignores them. A span ID must not be 0.
         Id::from_u64(1)
     }
 
@@ -140,18 +141,19 @@ impl Subscriber for Logger {
     fn exit(&self, _: &Id) {}
 }
 
-/// The folder of etcdd's crates, as the compiler names it. The path is relative if this workspace
-/// is built, and absolute if another workspace uses these crates.
+/// The directory of etcdd's crates, as it appears in `file!()`. The path is relative when this
+/// workspace is built, and absolute when another workspace depends on these crates.
 const CRATES_DIR: &str = file!().split_at(file!().len() - "server/member/src/log.rs".len()).0;
 
-/// Whether a source file belongs to etcdd, or to a program that is built on it. The paths of such a
-/// program are relative to its workspace. Those of libraries are absolute.
+/// Returns whether a source file belongs to etcdd or to an application that embeds it, rather than
+/// to a third-party library. An application's paths are relative to its workspace, while library
+/// paths are absolute.
 fn is_first_party(file: &str) -> bool {
     file.starts_with(CRATES_DIR) || Path::new(file).is_relative()
 }
 
-/// The level of an event. Information from other libraries has the level `Debug`, because it only
-/// helps to find a fault.
+/// Maps an event to a log level. Info events from third-party libraries are demoted to `Debug`,
+/// because they only help with debugging.
 fn level_of(metadata: &Metadata<'_>) -> LogLevel {
     let is_first_party = metadata.file().is_some_and(is_first_party);
     match *metadata.level() {
@@ -162,7 +164,8 @@ fn level_of(metadata: &Metadata<'_>) -> LogLevel {
     }
 }
 
-/// `crate/file.rs:line` for a file in a crate's `src`, otherwise `file.rs:line`.
+/// Formats a source location as `crate/file.rs:line` for a file in a crate's `src`, and otherwise
+/// as `file.rs:line`.
 fn caller(file: &str, line: u32) -> String {
     let segments: Vec<&str> = file.split('/').collect();
     let name = segments.last().unwrap_or(&file);
@@ -173,13 +176,13 @@ fn caller(file: &str, line: u32) -> String {
     }
 }
 
-/// A line that is being built.
+/// A log line that is being built.
 struct LogLine<'a> {
     level: LogLevel,
     time: String,
     caller: &'a str,
     message: String,
-    /// The fields, each after a comma.
+    /// The fields as JSON `"name":value` pairs, each preceded by a comma.
     fields: String,
 }
 
@@ -234,7 +237,7 @@ impl Visit for LogLine<'_> {
             self.fields.push_str(fields);
             return;
         }
-        // A list of strings or numbers has the same text in Rust and in JSON.
+        // The `Debug` output of a list of strings or numbers is valid JSON, so it needs no quoting.
         let is_list = text.starts_with('[') && serde_json::from_str::<Value>(&text).is_ok();
         let value = if is_list { text } else { json_string(&text) };
         self.add_field(field.name(), &value);
@@ -269,8 +272,8 @@ fn json_string(text: &str) -> String {
     Value::from(text).to_string()
 }
 
-/// Writes why the program ends, even if the configured level excludes the line. The line names the
-/// caller's place in the source code.
+/// Logs why the process exits, regardless of the configured level. The line has the caller's source
+/// location.
 #[track_caller]
 pub(crate) fn log_exit(log: &Logger, level: LogLevel, message: &str, (name, value): (&str, &str)) {
     let location = Location::caller();

@@ -1,4 +1,4 @@
-//! A running member.
+//! The [`Member`] type, which starts, supervises and stops one cluster member.
 
 use std::sync::{Arc, OnceLock};
 
@@ -18,25 +18,29 @@ use crate::serving::{BoundListeners, MemberServers, RoutesFactory, log_lines};
 use crate::start::{self, RunningMember};
 use crate::time_sampler::TimeSampler;
 
-/// A running member. It serves its peers from the start, and its clients after it has joined its
-/// cluster. If it is dropped before [`stop`](Self::stop) is called, it ends as if its process was
-/// killed.
+/// A running member. It serves its peers from startup, and its clients once it has joined its
+/// cluster. Dropping it without calling [`stop`](Self::stop) has the same effect as killing its
+/// process.
 pub struct Member {
     plan: Arc<MemberPlan>,
     running: RunningMember,
     servers: MemberServers,
     time_sampler: TimeSampler,
     lifecycle: Mutex<Lifecycle>,
-    /// Is set when the member has ended by itself, and the consequences are noted.
+    /// Set once the member has stopped by itself, and the state for its next start has been
+    /// written.
     exit: OnceLock<MemberExit>,
 }
 
 impl Member {
+    /// Starts a member. If a repeated `--force-new-cluster` takes effect during startup, starts it
+    /// a second time to force the new cluster.
     pub(crate) async fn assemble(
         checked: CheckedConfig,
         routes: Option<RoutesFactory>,
     ) -> Result<Self, MemberExit> {
-        // Routes can be made only once.
+        // `RoutesFactory` is an `FnOnce`, so a member with custom routes cannot restart in the same
+        // process.
         let can_restart = routes.is_none();
         match Box::pin(Self::start_once(checked.clone(), routes)).await {
             Err(exit) if exit.next == ExitAction::Force && can_restart => {
@@ -105,34 +109,36 @@ impl Member {
         })
     }
 
-    /// The interface for programs that embed the member: propose, read, watch, and query its state.
+    /// Returns the low-level interface for embedders, which proposes, reads, watches and queries
+    /// the member's state.
     #[must_use]
     pub fn handle(&self) -> &Handle {
         &self.running.handle
     }
 
-    /// etcd's API of this member, without a socket. `client::Client::over` makes a client of it.
-    /// Calls are checked like those of other clients, so they need a token if authentication is
-    /// enabled. Like a clone of the [handle](Self::handle), the result keeps the member's threads
-    /// running if the member is dropped without [`stop`](Self::stop).
+    /// Returns the member's etcd API for in-process calls. `client::Client::over` wraps it in a
+    /// client. Calls are checked like those of any other client, so they need a token if
+    /// authentication is enabled. Like a clone of the [handle](Self::handle), the result keeps the
+    /// member's threads running if the member is dropped without [`stop`](Self::stop).
     #[must_use]
     pub fn services(&self) -> Services {
         self.running.api.as_ref().expect("the member has started").services()
     }
 
-    /// Waits until the member has ended by itself: it was removed from its cluster, or it failed.
+    /// Waits until the member stops by itself, because it has failed or was removed from its
+    /// cluster.
     ///
     /// # Errors
     ///
-    /// When it failed. With a journal or the autopilot, [`Removed`](host::Ending::Removed) is an
-    /// error too, because the member may return. It can start again after [`stop`](Self::stop).
-    /// Also call `stop` after a [loss](host::Ending::is_journal_loss), so that the member's data is
-    /// on its disk.
+    /// Returns an error if the member has failed. With `--consensus=journal` or `--autopilot`,
+    /// [`Removed`](host::Ending::Removed) is an error too, because the member may rejoin: call
+    /// [`stop`](Self::stop), and start it again. Also call `stop` after the journal has [lost
+    /// entries](host::Ending::is_journal_loss), so that the member's data is synced to disk.
     pub async fn ended(&self) -> Result<(), Error> {
         self.wait_for_exit().await.map_err(|exit| exit.error)
     }
 
-    /// Like [`ended`](Self::ended), with what the process must do next.
+    /// Like [`ended`](Self::ended), but the error also says what the process must do next.
     pub(crate) async fn wait_for_exit(&self) -> Result<(), MemberExit> {
         let reason = match self.running.handle.stopped().await {
             StopReason::Requested => return Ok(()),
@@ -152,12 +158,12 @@ impl Member {
         Ok(())
     }
 
-    /// Stops the member. It answers the requests in progress, transfers leadership to another
-    /// member if there is one, and ends.
+    /// Stops the member gracefully. It completes in-flight requests, transfers leadership to
+    /// another member if there is one, and shuts down.
     ///
     /// # Errors
     ///
-    /// When the member fails while it stops.
+    /// Returns an error if the member fails during the shutdown.
     pub async fn stop(self) -> Result<(), Error> {
         let Self { plan, mut running, mut servers, time_sampler, .. } = self;
         let config = &plan.config;
@@ -172,8 +178,8 @@ impl Member {
         };
         log_closing("closing etcd server");
         running.autopilot_tasks.shutdown().await;
-        // Requests in progress need the member, so the clients' server ends first. The member needs
-        // its peers to complete them, so the peers' server ends after it.
+        // Stop the client servers first, because in-flight requests need the node. Stop the peer
+        // server after the node, which needs its peers to complete those requests.
         servers.stop_clients().await;
         running.handle.stop().await;
         time_sampler.stop().await;

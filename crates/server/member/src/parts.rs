@@ -1,9 +1,10 @@
-//! The available parts, and the choice of one part of each kind.
+//! The pluggable components of a member, and how flags choose one of each kind. The public API
+//! calls a component a *part*.
 //!
 //! ```text
-//!   features ──► Parts::compiled_in ─┐
-//!   custom parts ──► offer ──────────┴─► Parts ──┐
-//!   flags, environment ──► Config ───────────────┴─► ChosenParts ──► assemble
+//!   features ──► Parts::compiled_in ──┐
+//!   custom components ──► offer ──────┴─► Parts ──┐
+//!   flags, environment ──► Config ────────────────┴─► ChosenParts ──► assemble
 //! ```
 
 mod consensus;
@@ -26,31 +27,31 @@ pub use self::transport::{
 use crate::Config;
 use config::BadConfig;
 
-/// The available parts of a member. If the configuration names no part of a kind, the first one is
-/// chosen.
+/// The components that are available to a member. For each kind, the first one is the default.
 #[derive(Clone, Debug)]
 pub struct Parts {
-    /// The raft logs, for the flag `--raft-log`.
+    /// The Raft log implementations, for `--raft-log`.
     pub logs: Choices<dyn LogPart>,
-    /// The engines, for the flag `--backend`.
+    /// The storage engines, for `--backend`.
     pub engines: Choices<dyn EnginePart>,
-    /// The transports between members, for the flag `--peer-transport`.
+    /// The peer transports, for `--peer-transport`.
     pub transports: Choices<dyn TransportPart>,
-    /// The consensus implementations, for the flag `--consensus`.
+    /// The consensus implementations, for `--consensus`.
     pub consensus: Choices<dyn ConsensusPart>,
 }
 
-/// The chosen part of each kind.
+/// The chosen component of each kind.
 #[derive(Clone)]
 pub(crate) struct ChosenParts {
     pub(crate) stores: datadir::ChosenStores,
     pub(crate) transport: Arc<dyn TransportPart>,
     pub(crate) consensus: ChosenConsensus,
-    /// The journal for `--consensus=journal`. The [`Assembly`](crate::Assembly) chooses it.
+    /// With `--consensus=journal`, the connector for the external database that stores the log. The
+    /// [`Assembly`](crate::Assembly) sets it.
     pub(crate) journal: Option<JournalConnector>,
 }
 
-/// The chosen consensus.
+/// The chosen consensus implementation.
 #[derive(Clone)]
 pub(crate) enum ChosenConsensus {
     Journaled(JournalConsensusFactory),
@@ -86,7 +87,7 @@ impl From<&Parts> for datadir::Parts {
 }
 
 impl Parts {
-    /// The parts that this crate's features have compiled in.
+    /// Returns the components that this crate's Cargo features have compiled in.
     #[must_use]
     pub fn compiled_in() -> Self {
         let datadir::Parts { logs, engines } = datadir::Parts::compiled_in();
@@ -94,21 +95,21 @@ impl Parts {
         Self { logs, engines, transports, consensus }
     }
 
-    /// Checks that the configuration's parts are available and support its other settings. A
-    /// journal's URL is checked only when the member starts.
+    /// Checks that the configured components are available, and support the other settings. The
+    /// `--journal` URL is checked only when the member starts.
     ///
     /// # Errors
     ///
-    /// When a part is not available, or does not support a setting.
+    /// Returns an error if a component is not available, or does not support a setting.
     pub fn check(&self, config: &Config) -> Result<(), BadConfig> {
         self.resolve(config.clone()).map(drop)
     }
 
-    /// Chooses the parts for a configuration.
+    /// Chooses the components for a configuration.
     ///
     /// # Errors
     ///
-    /// When a named part is not available, or when there is no part of a kind.
+    /// Returns an error if a named component is not available, or if there is none of some kind.
     pub(crate) fn choose(&self, config: &Config) -> Result<ChosenParts, BadConfig> {
         let stores = datadir::Parts::from(self);
         if let Some(make) =
@@ -135,11 +136,11 @@ impl Parts {
         Ok(ChosenParts { stores, transport, consensus, journal: None })
     }
 
-    /// Chooses the parts, and adapts the configuration to them.
+    /// Chooses the components, and adapts the configuration to them.
     ///
     /// # Errors
     ///
-    /// As [`Self::choose`], and when a part does not support another setting.
+    /// Fails like [`Self::choose`], and also if a component does not support another setting.
     pub(crate) fn resolve(&self, config: Config) -> Result<(Config, ChosenParts), BadConfig> {
         let chosen = self.choose(&config)?;
         let schemes = chosen.transport.schemes();
@@ -157,8 +158,8 @@ impl Parts {
         Ok((config, chosen))
     }
 
-    /// The named transport, or the first one that supports the peer URLs. If no flag sets peer
-    /// URLs, the default URLs are adapted to the transport later.
+    /// Returns the transport that `--peer-transport` names, or else the first one that supports the
+    /// peer URLs. If no flag sets peer URLs, the default URLs are adapted to the transport later.
     fn choose_transport(&self, config: &Config) -> Result<Arc<dyn TransportPart>, BadConfig> {
         let requested = match config.peer_transport.as_deref() {
             Some(requested) => Some(requested),
@@ -178,8 +179,9 @@ impl Parts {
         }
     }
 
-    /// The first transport that supports all peer URLs. If no transport supports any of them, the
-    /// name of etcdd's own transport for them, so that the error says which feature it needs.
+    /// Returns the name of the first transport that supports all peer URLs. If no available
+    /// transport supports them, returns the name of the built-in transport for their scheme, so
+    /// that the error names the missing feature.
     fn infer_transport(&self, config: &Config) -> Result<Option<&str>, BadConfig> {
         let first_for = |url: &Url| {
             let found = self.transports.first_that(|part| part.schemes().contains(&url.scheme()));
@@ -222,7 +224,7 @@ impl Parts {
     }
 }
 
-/// A peer URL with none of these schemes.
+/// Returns the first peer URL whose scheme is not in `schemes`.
 fn unsupported_url<'a>(schemes: &[Scheme], config: &'a Config) -> Option<&'a Url> {
     config.peer_urls().find(|url| !schemes.contains(&url.scheme()))
 }

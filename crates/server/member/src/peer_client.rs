@@ -1,4 +1,8 @@
-//! Asks other members over HTTP for the list of members, and for the programs that they run.
+//! HTTP requests to the peer ports of other members: their member lists, the software that they run
+//! (etcd or etcdd), and their timelines.
+//!
+//! A timeline identifies one history of a cluster, which starts with a bootstrap, restore or forced
+//! start. These requests do not need a running node, so they also work during startup.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -27,18 +31,18 @@ use urls::{EndpointTarget, Scheme, Url};
 use crate::Config;
 use crate::parts::TransportPart;
 
-/// Limit of an answer, in bytes. It has room for thousands of members.
+/// The size limit of a response body, in bytes. It is enough for thousands of members.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a joining member waits for each of its peers, as in etcd.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The cluster whose members count in a probe.
+/// The cluster that a probed member must belong to. Members of other clusters count as absent.
 #[derive(Debug)]
 #[cfg_attr(not(feature = "transport-etcd"), expect(dead_code, reason = "nothing probes"))]
 pub(crate) enum ProbeScope {
     Id(ClusterId),
-    /// A cluster that has at least one of these members.
+    /// A cluster that contains at least one of these members.
     WithOneOf(Vec<NodeId>),
 }
 
@@ -48,7 +52,8 @@ impl ProbeScope {
     }
 }
 
-/// The text with which a member answers all requests of its peers. They compare it.
+/// Returns the response body with which a member rejects all peer requests while it converts etcd's
+/// data directory. Peers match the exact text to detect the status.
 pub(crate) fn status_text(status: ConversionStatus) -> &'static str {
     match status {
         ConversionStatus::Starting => "etcdd has not started yet",
@@ -58,16 +63,15 @@ pub(crate) fn status_text(status: ConversionStatus) -> &'static str {
     }
 }
 
-/// How to connect to other members.
+/// The connection settings for requests to other members.
 pub(crate) struct PeerDialer<'a> {
-    /// Connects to URLs for TCP and for Unix sockets.
+    /// Connects to TCP and Unix socket URLs.
     pub(crate) connector: Connector,
-    /// Connects to URLs with the transport's own schemes. It uses the TLS settings and the local
-    /// address below.
+    /// Opens tunnels to URLs with the transport's own schemes, using `tls` and `local_address`.
     pub(crate) transport: &'a dyn TransportPart,
     pub(crate) tls: &'a tls::Settings,
     pub(crate) local_address: Option<IpAddr>,
-    /// How long a member may take to answer.
+    /// How long a member may take to respond.
     pub(crate) timeout: Duration,
 }
 
@@ -84,14 +88,14 @@ impl<'a> PeerDialer<'a> {
         Self { connector, transport, tls, local_address, timeout: config.connect_timeout() }
     }
 
-    /// The same, with the time that etcd takes to ask so many peers one after the other.
+    /// Extends the timeout to the time that etcd would take to query `peers` members sequentially.
     fn for_slow_peers(self, peers: usize) -> Self {
         let timeout = self.timeout.max(JOIN_TIMEOUT) * u32::try_from(peers).unwrap_or(u32::MAX);
         Self { connector: self.connector.with_connect_timeout(timeout), timeout, ..self }
     }
 }
 
-/// Asks all these members at the same time which programs they run.
+/// Probes the members concurrently, to find out whether each runs etcd or etcdd.
 pub(crate) async fn probe_members(
     members: Vec<Member>,
     expected: &ProbeScope,
@@ -107,7 +111,8 @@ pub(crate) async fn probe_members(
     join_all(probes).await
 }
 
-/// Like [`probe_members`]. If none of them responds in time, it waits for the first one that does.
+/// Like [`probe_members`], but if no member responds in time, retries with a longer timeout, and
+/// returns after the first response.
 pub(crate) async fn probe_members_to_join(
     members: Vec<Member>,
     cluster: ClusterId,
@@ -130,7 +135,8 @@ pub(crate) async fn probe_members_to_join(
     found
 }
 
-/// Like [`fetch_membership`]. If no member has a list in time, it waits for the first one that has.
+/// Like [`fetch_membership`], but if no member returns a list in time, retries with a longer
+/// timeout, and returns the first list.
 pub(crate) async fn fetch_membership_to_join(
     urls: &[Url],
     dialer: PeerDialer<'_>,
@@ -150,7 +156,7 @@ pub(crate) async fn fetch_membership_to_join(
     None
 }
 
-/// Asks one member after the other for the list of members. Returns `None` if none of them has one.
+/// Queries the URLs in order, and returns the first non-empty member list.
 pub(crate) async fn fetch_membership(urls: &[Url], dialer: &PeerDialer<'_>) -> Option<Membership> {
     for url in urls {
         match members_at(url, dialer).await {
@@ -165,8 +171,8 @@ pub(crate) async fn fetch_membership(urls: &[Url], dialer: &PeerDialer<'_>) -> O
     None
 }
 
-/// The list of members that this one has; `None` if it does not answer, has no list yet, or is
-/// a leaderless remnant from before the restore that began the timeline `own`.
+/// Fetches the member list from `member`. Returns `None` if that member does not respond, has no
+/// list yet, or is a leaderless remnant from before the restore that started the timeline `own`.
 pub(crate) async fn fetch_current_membership(
     member: &Member,
     own: &Timeline,
@@ -191,7 +197,8 @@ pub(crate) async fn fetch_current_membership(
     None
 }
 
-/// The timeline at a peer URL; `None` if no member with timelines responds in time.
+/// Fetches the timeline report at a peer URL. Returns `None` if no member that supports timelines
+/// responds in time.
 pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option<TimelineReport> {
     let fetch = async {
         let url = url.parse::<Url>().map_err(error_text)?;
@@ -201,7 +208,8 @@ pub(crate) async fn fetch_timeline(url: &str, dialer: &PeerDialer<'_>) -> Option
     fetch.await.inspect_err(|error| tracing::debug!("error" = %error, "found no timeline")).ok()
 }
 
-/// Sends this member's report to a peer URL. The monitor repeats that, so it may fail.
+/// Sends this member's timeline report to a peer URL. Failures are only logged, because the
+/// timeline monitor sends the report again.
 pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer: &PeerDialer<'_>) {
     let sent = async {
         let url = url.parse::<Url>().map_err(error_text)?;
@@ -214,6 +222,7 @@ pub(crate) async fn announce_timeline(url: &str, report: &TimelineReport, dialer
     }
 }
 
+/// Probes one member at its peer URLs.
 #[cfg_attr(not(feature = "transport-etcd"), expect(unused_variables, reason = "nothing probes"))]
 async fn probe(
     urls: &[String],
@@ -254,8 +263,8 @@ async fn probe(
         };
     }
     for url in urls {
-        // A member without etcd's protocol asks only to explain why it cannot reach its peers.
-        // Every other member answers with an error.
+        // This transport lacks etcd's peer protocol, so the probe only serves to explain why peers
+        // are unreachable. A peer that does not serve that protocol responds with an error.
         if let Ok(url) = url.parse::<Url>()
             && url.scheme() != Scheme::Quic
             && let Ok(Ok(version)) = time::timeout(timeout, fetch_etcd_version(&url, dialer)).await
@@ -281,7 +290,7 @@ enum PeerHttpError {
     Status { url: String, path: String, status: StatusCode },
 }
 
-/// The version of a member that serves etcd's protocol.
+/// Fetches the version of a member. Fails unless the member serves etcd's peer protocol.
 async fn fetch_etcd_version(url: &Url, dialer: &PeerDialer<'_>) -> Result<String, PeerHttpError> {
     get(url, "/raft/probing", dialer).await?;
     let (response, _) = get(url, "/version", dialer).await?;
@@ -306,7 +315,7 @@ async fn get(
     request(url, path, None, dialer).await
 }
 
-/// Connects to a member, and returns what [`exchange`] returns.
+/// Connects to a member, and sends one request with [`exchange`].
 async fn request(
     url: &Url,
     path: &str,
@@ -337,7 +346,8 @@ async fn request(
     }
 }
 
-/// Sends a GET request, or a PUT with a body. Returns the body, and the cluster in the headers.
+/// Sends a PUT request if there is a body, and a GET request otherwise. Returns the response body,
+/// and the cluster ID from the response headers.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     url: &Url,

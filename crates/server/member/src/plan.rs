@@ -1,4 +1,8 @@
-//! Makes the parts of a member from its configuration, and runs them.
+//! Turns a member's configuration into running components: the storage engine, the Raft log, the
+//! transport and the node.
+//!
+//! [`MemberPlan`] holds the settings that all startup steps share. Some settings differ for a
+//! member that uses a *journal*: an external database that replaces the Raft log.
 
 use std::net::UdpSocket;
 use std::num::NonZeroU64;
@@ -35,7 +39,7 @@ use crate::parts::{Carrier, ChosenParts, IncomingTunnels, TransportOptions, Tran
 use crate::peer_client::PeerDialer;
 use crate::security::MemberTls;
 
-/// The configuration and the chosen parts of a member, after all checks.
+/// A validated configuration, with the components that it chooses.
 #[derive(Clone)]
 pub(crate) struct CheckedConfig {
     pub(crate) config: Config,
@@ -43,7 +47,8 @@ pub(crate) struct CheckedConfig {
     pub(crate) release: &'static str,
 }
 
-/// The configuration, data directory, parts and TLS settings of a member.
+/// The configuration, data directory, components and TLS settings that a member starts and runs
+/// with.
 pub(crate) struct MemberPlan {
     pub(crate) config: Config,
     pub(crate) data: DataDir,
@@ -51,61 +56,61 @@ pub(crate) struct MemberPlan {
     pub(crate) security: MemberTls,
     pub(crate) resources: MemberResources,
     pub(crate) audit: Option<AuditWriter>,
-    /// The map from time to revision.
+    /// The map from wall-clock time to revision.
     pub(crate) times: Arc<Mutex<TimeMap>>,
     pub(crate) release: &'static str,
 }
 
-/// The engine and log with which a member starts.
+/// The open engine and Raft log that a member starts with.
 pub(crate) struct OpenedStorage {
     pub(crate) engine: OpenedEngine,
     pub(crate) log: Opened,
-    /// The other members, if its own state does not know them yet.
+    /// The other members, if the stored state does not list them yet.
     pub(crate) peers: Vec<Peer>,
-    /// Whether it first removes all other members.
+    /// Whether the member first removes all other members (`--force-new-cluster`).
     pub(crate) force_new_cluster: bool,
 }
 
-/// How often the engine is synced by default. After a crash, a member applies the entries of about
-/// this time again. `host` waits longer in a quiet cluster, or syncs incrementally.
+/// The default interval between engine syncs. After a crash, a member replays about this much of
+/// its log. `host` waits longer in an idle cluster, or syncs incrementally.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How often the remaining time of long leases is recorded, if a feature gate enables this. The
+/// How often the remaining TTL of long leases is checkpointed, if a feature gate enables that. The
 /// interval is etcd's.
 const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The largest snapshot that a member accepts, in bytes. No engine should ever be larger.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
 
-/// Limit of long reads that run at the same time. This many keep a disk busy, and leave processors
-/// to other work.
+/// The maximum number of concurrent long reads. This many saturate a disk, and leave CPUs for other
+/// work.
 const READS_MAX: usize = 16;
 
-/// By default, every member keeps etcd's number of entries, up to this size. A leader keeps more
-/// only while a peer needs them.
+/// By default, every member retains as many log entries as etcd does, up to this many bytes. A
+/// leader retains more only while a peer needs them.
 const RETAINED_ENTRIES: u64 = 5_000;
 const RETAINED_BYTES_MAX: u64 = 64 << 20;
 
-/// The log that one file descriptor holds, with the default component.
+/// The bytes of Raft log per open file descriptor, with the default log implementation.
 const LOG_BYTES_PER_DESCRIPTOR: u64 = 8_000_000;
 
-/// The log is also trimmed when this many bytes can go, although fewer than `--snapshot-count`
-/// entries can. It is not trimmed more often, because each trim costs a sync.
+/// The log is also trimmed once this many bytes can be removed, even if that is fewer than
+/// `--snapshot-count` entries. It is not trimmed more often, because each trim costs an fsync.
 const TRIM_STEP_BYTES: u64 = 16 << 20;
 
-/// A journal's member has its log in memory, and peers that lag read the journal. A trim costs no
-/// sync.
+/// The trim policy with a journal. The local log is in memory, so a trim costs no fsync. No entries
+/// are retained, because lagging peers read the journal.
 const JOURNAL_TRIM: TrimPolicy =
     TrimPolicy { kept_entries_max: 0, kept_bytes_max: 0, step_entries: 1_000, step_bytes: 1 << 20 };
 
-/// The largest frame between members, in bytes. This is far more than this member's requests may
-/// have, because another member may allow larger ones. An entry that cannot be sent would block all
+/// The size limit of a peer frame, in bytes. It is far above this member's request size limit,
+/// because another member may allow larger requests. An entry that cannot be sent would block all
 /// later ones.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
-/// Limits for a message, a peer and a group of entries, with etcd's numbers where it has some.
-/// Entries are kept in memory for peers that are seconds behind. Entries for other peers are read
-/// from the log.
+/// Flow control and memory limits for consensus, with etcd's values where etcd has them. The entry
+/// cache serves peers that are a few seconds behind. Entries for slower peers are read from the
+/// log.
 const LIMITS: Limits = Limits {
     message_bytes_max: 1 << 20,
     inflight_messages_max: 512,
@@ -117,28 +122,30 @@ const LIMITS: Limits = Limits {
     apply_bytes_max: 4 << 20,
 };
 
-/// The least room for uncommitted entries, in bytes. It must hold the proposals that all members
-/// have in flight, because a leader drops forwarded proposals beyond it.
+/// The lower bound of the limit for uncommitted entries, in bytes. It must cover the in-flight
+/// proposals of all members, because a leader drops forwarded proposals beyond the limit.
 const UNCOMMITTED_BYTES_MIN: usize = 32 << 20;
 
-/// The runtime for a transport, and the sockets on which it receives datagrams.
+/// The runtime for a transport's I/O, and the UDP sockets that it receives on.
 pub(crate) struct PeerIo {
     pub(crate) runtime: Runtime,
     pub(crate) sockets: Vec<UdpSocket>,
 }
 
-/// What the member serves for its transport.
+/// The routes and connections that the peer server must serve.
 pub(crate) struct PeerServices {
-    /// Routes on the peer port, beside its other paths.
+    /// Routes for the peer port.
     pub(crate) routes: Router,
-    /// Connections that the transport accepts itself. They are served like those to the peer port.
+    /// Connections that the transport accepts on its own sockets. They are served like connections
+    /// to the peer port.
     pub(crate) tunnels: Option<IncomingTunnels>,
-    /// The only routes for machines without a certificate, if these may connect.
+    /// The enrollment endpoints, which are the only routes that machines without a certificate can
+    /// reach. Set only with `--machine-dir`.
     pub(crate) enrollment_routes: Option<Router>,
 }
 
 impl MemberPlan {
-    /// Checks the files for TLS, and makes the missing certificates.
+    /// Starts the audit log, checks the TLS files, and generates missing self-signed certificates.
     pub(crate) fn new(
         CheckedConfig { config, chosen, release }: CheckedConfig,
     ) -> Result<Self, Error> {
@@ -172,7 +179,7 @@ impl MemberPlan {
         })
     }
 
-    /// What decides how the member starts.
+    /// Returns the settings from which the `lifecycle` crate decides how the member starts.
     pub(crate) fn flags(&self) -> StartFlags {
         let Self { config, chosen, .. } = self;
         StartFlags {
@@ -191,7 +198,8 @@ impl MemberPlan {
         }
     }
 
-    /// The settings for a conversion of etcd's directory; `None` if the member refuses one.
+    /// Returns the settings for converting an etcd data directory in place. Returns `None` with a
+    /// journal, which does not support that.
     pub(crate) fn etcd_conversion(&self) -> Option<Adoption> {
         self.chosen.journal.is_none().then(|| Adoption {
             data_dir: self.config.data_dir.clone(),
@@ -201,12 +209,12 @@ impl MemberPlan {
         })
     }
 
-    /// The journal of a member that has one.
+    /// Returns the journal connector. Panics if the member does not use a journal.
     pub(crate) fn journal(&self) -> &JournalConnector {
         self.chosen.journal.as_ref().expect("only a journal's member uses a journal")
     }
 
-    /// The settings for the crate `host`.
+    /// Builds the configuration for the `host` crate.
     pub(crate) fn host_config(&self) -> host::Config {
         let (members_max, memory) = (self.chosen.consensus.members_max(), &self.resources.memory);
         let mut config = host_config(&self.config, &self.data.spool, members_max, memory.shares());
@@ -220,12 +228,12 @@ impl MemberPlan {
         RecoveryFiles::at(&self.config.data_dir)
     }
 
-    /// The end of each error about damaged data.
+    /// Returns advice on salvaging data, which is appended to every error about damaged data.
     pub(crate) fn salvage_hint(&self) -> String {
         datadir::salvage_hint(&self.config.data_dir, self.config.wal_dir.as_deref())
     }
 
-    /// Where a repair stores its copy.
+    /// Returns the scratch location where a repair stores the copy that it fetches from a peer.
     pub(crate) fn repair_scratch(&self) -> Scratch {
         let component = Arc::clone(&self.chosen.stores.engine);
         Scratch {
@@ -235,7 +243,8 @@ impl MemberPlan {
     }
 }
 
-/// [`LIMITS`], lowered so that the entries of a leader with two peers fit into this many bytes.
+/// Returns [`LIMITS`], lowered so that the entries that a leader with two peers buffers fit into
+/// `bytes`.
 fn limits_within(bytes: usize) -> Limits {
     let uncommitted = (bytes / 2).max(UNCOMMITTED_BYTES_MIN);
     Limits {
@@ -257,7 +266,7 @@ fn host_config(
         client_urls: config.advertise_client_urls.to_strings(),
         version: api::VERSION.parse().expect("it has three numbers"),
         consensus: consensus::Config {
-            // `host` replaces both values.
+            // Placeholders: `host` sets the real ID and seed.
             id: NodeId(u64::MAX),
             seed: 0,
             heartbeat: config.heartbeat,
@@ -320,24 +329,27 @@ fn trim_policy(config: &Config) -> TrimPolicy {
     }
 }
 
-/// Whether the user has chosen how many entries are kept. An embedding program sets only the field.
+/// Returns whether the user has set `--snapshot-catchup-entries`. The value is compared too,
+/// because an embedding application sets only the field.
 fn has_custom_catchup_entries(config: &Config) -> bool {
     config.cluster.sets_catchup_entries || config.snapshot_catchup_entries != RETAINED_ENTRIES
 }
 
-/// The longest log for which the process has file descriptors.
+/// Returns the largest Raft log size for which the process has enough file descriptors.
 fn log_bytes_within_fd_limit() -> u64 {
     RETAINED_BYTES_MAX + listen::log_descriptors() * LOG_BYTES_PER_DESCRIPTOR
 }
 
-/// A journal's member has no log, so only its engine can show that the journal has lost entries.
+/// Returns the interval between engine syncs. With a journal, `--backend-batch-interval` is
+/// ignored: the member has no durable log, so only its engine can reveal that the journal has lost
+/// entries.
 fn sync_interval(config: &Config) -> Duration {
     let requested =
         config.cluster.backend_batch_interval.filter(|_| config.cluster.journal.is_none());
     requested.unwrap_or_default().clamp(SYNC_INTERVAL, host::SYNC_GAP_MAX)
 }
 
-/// The shortest TTL of a lease in seconds: one and a half election timeouts, rounded as in etcd.
+/// Returns the minimum lease TTL in seconds: one and a half election timeouts, rounded as in etcd.
 fn ttl_min_s(config: &Config) -> i64 {
     let ticks = config.election_timeout.as_nanos() / config.heartbeat.as_nanos().max(1);
     let shortest = config.heartbeat * u32::try_from(3 * ticks / 2).unwrap_or(u32::MAX);
@@ -345,10 +357,10 @@ fn ttl_min_s(config: &Config) -> i64 {
     i64::try_from(seconds).unwrap_or(i64::MAX)
 }
 
-/// The engine, and the disks that contain the member's data.
+/// An open storage engine, and the free-space tracker for the member's disks.
 pub(crate) type OpenedEngine = (Arc<dyn Backend>, SpaceMonitor);
 
-/// Defragments the engine if this frees at least so many bytes.
+/// Defragments the engine if that frees at least `freed_bytes_min` bytes.
 fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
     let Stats { disk_bytes, live_bytes, .. } = engine.stats();
     if disk_bytes.saturating_sub(live_bytes) < freed_bytes_min {
@@ -377,23 +389,25 @@ fn defragment(engine: &dyn Backend, freed_bytes_min: u64) -> Result<(), Fault> {
 }
 
 impl MemberPlan {
-    /// Opens the engine or creates it, and thereby locks it. Before this, the disks are checked. If
-    /// one is nearly full, its reserve is freed, so that files on it can be opened.
+    /// Checks the disks, and then opens or creates the engine, which locks it. If a disk is nearly
+    /// full, its reserved space is released first, so that files on it can be opened.
     pub(crate) fn prepare_engine(&self) -> Result<OpenedEngine, Error> {
         let space = self.check_disks();
         Ok((self.open_engine().map_err(Error::Engine)?, space))
     }
 
-    /// The first step of [`engine`](Self::engine).
+    /// Runs the first step of [`prepare_engine`](Self::prepare_engine), and returns the free-space
+    /// tracker.
     pub(crate) fn check_disks(&self) -> SpaceMonitor {
         let data = &self.data;
-        // If the log is on another disk, that disk's reserve is in the log's directory. The
-        // directory above it may not belong to this member.
+        // If the log is on another disk, that disk's space is reserved in the log directory,
+        // because the parent directory may not belong to this member.
         let directories = [&data.member, &data.log, &data.engine, &data.spool].map(Clone::clone);
         SpaceMonitor::for_directories(&directories)
     }
 
-    /// The second step of [`engine`](Self::engine).
+    /// Runs the second step of [`prepare_engine`](Self::prepare_engine): opens the engine, and
+    /// defragments it if configured.
     pub(crate) fn open_engine(&self) -> Result<Arc<dyn Backend>, Fault> {
         let Shares { engine_cache, memtables, .. } = self.resources.memory.shares();
         let component = &self.chosen.stores.engine;
@@ -404,23 +418,24 @@ impl MemberPlan {
         Ok(engine)
     }
 
-    /// Opens the existing log.
+    /// Opens the existing Raft log.
     pub(crate) fn open_log(&self) -> Result<Opened, Error> {
         self.chosen.stores.log.open(&self.data.log_site()).map_err(Error::Raftlog)
     }
 
-    /// Opens the existing log of this engine.
+    /// Opens the existing Raft log that belongs to `engine`.
     pub(crate) fn open_log_for(&self, engine: &dyn Backend) -> Result<Opened, Error> {
         Ok(self.data.open_log(&self.chosen.stores, engine)?)
     }
 
-    /// How to connect to other members before the transport runs.
+    /// Returns the settings for HTTP requests to other members, which work before the transport
+    /// runs.
     pub(crate) fn dialer(&self) -> PeerDialer<'_> {
         PeerDialer::new(&self.config, &*self.chosen.transport, &self.security.peer_settings)
     }
 
-    /// Starts the member. Also returns what the peer port serves for the transport. Must be called
-    /// on a thread of the member's runtime that may block.
+    /// Starts the transport and the node. Also returns the routes that the peer port must serve for
+    /// the transport. Must be called on a blocking thread of the member's runtime.
     pub(crate) fn start(
         &self,
         storage: OpenedStorage,
@@ -462,7 +477,6 @@ impl MemberPlan {
         Some(journaling)
     }
 
-    /// Starts the transport.
     pub(crate) fn start_transport(
         &self,
         identity: Identity,
@@ -497,7 +511,7 @@ impl MemberPlan {
     }
 }
 
-/// Runs a function that blocks on the disk.
+/// Runs blocking disk I/O on Tokio's blocking thread pool.
 pub(crate) async fn run_blocking<T: Send + 'static, E: From<Error> + Send + 'static>(
     plan: &Arc<MemberPlan>,
     work: impl FnOnce(&MemberPlan) -> Result<T, E> + Send + 'static,
@@ -507,8 +521,8 @@ pub(crate) async fn run_blocking<T: Send + 'static, E: From<Error> + Send + 'sta
     done.unwrap_or_else(|error| Err(Error::System(error.to_string()).into()))
 }
 
-/// Runs a function on a thread of its own. The runtime would wait for a blocking task, but a signal
-/// must end the start at once.
+/// Runs a function on a dedicated thread. Unlike a blocking task, the thread does not delay the
+/// runtime's shutdown, so a signal can abort startup immediately.
 pub(crate) fn run_detached<T: Send + 'static>(
     name: &'static str,
     work: impl FnOnce() -> T + Send + 'static,
@@ -538,12 +552,12 @@ mod tests {
     use super::{LIMITS, defragment, host_config, limits_within};
     use crate::Config;
 
-    /// An engine of which only the size matters.
+    /// An engine that only reports its size.
     struct FakeEngine {
         disk_bytes: AtomicU64,
     }
 
-    /// What the records of [`FakeEngine`] need.
+    /// The size of [`FakeEngine`] after defragmentation.
     const LIVE_BYTES: u64 = 100;
 
     impl Backend for FakeEngine {

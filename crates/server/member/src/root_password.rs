@@ -1,4 +1,5 @@
-//! `--root-password-file`: enables authentication before the member serves its first client.
+//! Implements `--root-password-file`, which enables authentication before the member serves its
+//! first client.
 
 use std::time::Duration;
 
@@ -11,17 +12,18 @@ use state::auth::ROOT;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-/// The pause after a failed attempt. Another member needs less time for its own.
+/// The delay after a failed attempt. It is long enough for another member to finish its own
+/// attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The password, without a line break at its end.
+/// Reads the password file, if one is configured, and strips the trailing newline.
 pub(crate) fn read(config: &Config) -> Result<Option<String>, Error> {
     let password = config.cluster.root_password_file.as_deref().map(pki::read_password).transpose();
     password.map_err(|error| Error::Bootstrap(format!("--root-password-file: {error}")))
 }
 
-/// Returns when authentication is enabled, or when the member has stopped. Other members may do
-/// the same at the same time, so a failed attempt is usual.
+/// Retries until authentication is enabled, or the member has stopped. Other members may be
+/// enabling it concurrently, so a failed attempt is normal.
 pub(crate) async fn enable_auth(handle: &Handle, api: &Api, password: &str) {
     let services = api.services_as_root();
     while !handle.published().auth.is_enabled() {
@@ -35,6 +37,8 @@ pub(crate) async fn enable_auth(handle: &Handle, api: &Api, password: &str) {
     }
 }
 
+/// Creates the root user and role if they are missing, sets the password, and enables
+/// authentication.
 async fn try_enable_auth(
     handle: &Handle,
     services: &Services,

@@ -1,4 +1,4 @@
-//! The TLS settings of a member, with configured certificates or with its own.
+//! Builds a member's TLS acceptors and settings, from configured or self-signed certificates.
 
 use tls::{Acceptor, Connector};
 use tracing::field::display;
@@ -8,37 +8,38 @@ use urls::{Url, Urls};
 use crate::parts::TransportPart;
 use crate::{Config, Error};
 
-/// The protocols over TLS, in the order of preference.
+/// The ALPN protocols, in order of preference.
 const ALPN_PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// The TLS settings of a member. Their files have been checked.
+/// A member's TLS acceptors and settings. Their certificate files have been checked.
 #[derive(Debug)]
 pub(crate) struct MemberTls {
     /// Accepts clients, if a client URL uses TLS.
     pub(crate) clients: Option<Acceptor>,
-    /// Accepts connections to the metrics URLs, if one of these uses TLS.
+    /// Accepts connections to the metrics URLs, if one of them uses TLS.
     pub(crate) metrics: Option<Acceptor>,
     /// Accepts peers, if a peer URL of this member uses TLS.
     pub(crate) peers: Option<Acceptor>,
-    /// The revocations for the connections that this member opens to its peers.
+    /// The certificate revocations that apply to outbound peer connections.
     pub(crate) outbound_revocations: tls::Revocations,
-    /// The settings for connections between peers, whichever transport uses them.
+    /// The TLS settings for peer connections, for any transport.
     pub(crate) peer_settings: tls::Settings,
 }
 
-/// A kind of connection, and its name in flags and in the log.
+/// The TLS configuration of the client port or of the peer port. `name` is `client` or `peer`, as
+/// in flags and log lines.
 #[derive(Clone, Copy)]
 struct PortTls<'a> {
     name: &'static str,
     urls: &'a Urls,
     settings: &'a tls::Settings,
     has_auto_tls: bool,
-    /// Whether connections are encrypted, even if the URLs do not ask for it.
+    /// Whether connections are encrypted regardless of the URL scheme.
     always_encrypts: bool,
 }
 
 impl MemberTls {
-    /// Checks the configured files, and makes the missing certificates.
+    /// Checks the configured files, and generates missing self-signed certificates.
     pub(crate) fn open(config: &Config, transport: &dyn TransportPart) -> Result<Self, Error> {
         // Clients and peers have the same cipher suites.
         let unsupported = config.client_tls.protocol.unsupported_suites();
@@ -50,7 +51,8 @@ impl MemberTls {
         }
         let (peers, peer_settings) = PortTls::for_peers(config, transport).open(config)?;
         if peer_settings.own.is_some() {
-            // The member also connects to its peers, and their URLs may not be known yet.
+            // Check the settings for outbound connections too, because the member dials peers whose
+            // URLs may not be known yet.
             Connector::new(&peer_settings, &[]).config().map_err(Error::Tls)?;
         }
         let client_port = PortTls {
@@ -75,8 +77,9 @@ impl MemberTls {
         })
     }
 
-    /// Warns if a program that is no member can use a peer URL. It could send what a member sends,
-    /// and so bypass users and roles. The permissions of a Unix socket keep such programs out.
+    /// Warns about each peer URL that accepts unauthenticated connections. Any process could
+    /// impersonate a member there, and bypass users and roles. Unix sockets are protected by their
+    /// file permissions.
     pub(crate) fn warn_if_peers_unauthenticated(&self, urls: &Urls) {
         let verifies = self.peer_settings.asks_clients || self.peer_settings.trusted.is_some();
         let is_protected = |url: &Url| {
@@ -114,7 +117,7 @@ impl<'a> PortTls<'a> {
             );
         }
         self.warn_about_plaintext_urls(&settings);
-        // The transport makes its own acceptor later. This one only checks the files, before the
+        // The transport creates its own acceptor later. This one only checks the files, before the
         // member creates any data.
         if self.always_encrypts {
             Acceptor::new(&settings, &[]).config().map_err(Error::Tls)?;
@@ -127,8 +130,8 @@ impl<'a> PortTls<'a> {
         Ok((Some(acceptor), settings))
     }
 
-    /// The configured settings. If the member makes its own certificate, settings with this
-    /// certificate that trust any server.
+    /// Returns the configured settings. If the member needs a self-signed certificate instead,
+    /// generates it, and returns settings that use it and skip server verification.
     fn effective_settings(self, config: &Config) -> Result<tls::Settings, Error> {
         let lacks_certificate = self.settings.own.is_none() && self.always_encrypts;
         if !self.has_auto_tls && !lacks_certificate {

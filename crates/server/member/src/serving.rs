@@ -1,4 +1,7 @@
-//! The servers of a member: for clients, for metrics and for peers.
+//! A member's servers for its client URLs, metrics URLs and peer URLs.
+//!
+//! The client and metrics servers accept connections early in startup, so that health checks can
+//! report what the member is waiting for. Their services are filled in later, through `OnceLock`s.
 
 mod diagnostics;
 mod front_ends;
@@ -32,39 +35,40 @@ use self::startup_status::StartupStatus;
 use crate::autopilot_tasks::AutopilotTasks;
 use crate::plan::{MemberPlan, PeerIo, PeerServices};
 
-/// Creates the additional routes from the member's handle.
+/// Creates an embedder's additional routes from the member's handle.
 pub(crate) type RoutesFactory = Box<dyn FnOnce(&Handle) -> Router + Send>;
 
-/// The addresses of a member. Clients can connect from here on, and wait as they do with etcd.
+/// The client and metrics listeners of a member that is starting. Clients can already connect, and
+/// wait until the member serves, as with etcd.
 pub(crate) struct BoundListeners {
     logins: Logins,
     diagnostics: MemberDiagnostics,
     clients: Listeners,
-    /// `--listen-client-http-urls`
+    /// The listeners for `--listen-client-http-urls`.
     http: Option<Listeners>,
     metrics: Option<Listeners>,
 }
 
-/// The servers of a member. They accept connections before it serves, to say what it waits for.
+/// The running servers of a member.
 pub(crate) struct MemberServers {
     status: Option<StartupStatus>,
-    /// What the API is made from, until the member runs.
+    /// The inputs of the API, which are taken when the API is created.
     api_inputs: parking_lot::Mutex<Option<(Logins, Option<RoutesFactory>)>>,
     diagnostics: MemberDiagnostics,
-    /// The servers for the client URLs, and their services. The first one has the calls.
+    /// The servers for the client URLs, each with its service. The first one serves gRPC.
     clients: Vec<(ServerTask, Arc<OnceLock<ClientPort>>)>,
     metrics: Option<(ServerTask, Arc<OnceLock<Router>>)>,
     peers: Option<ServerTask>,
 }
 
-/// A running server, and the channel that stops it.
+/// A running server task, and the channel that stops it.
 pub(crate) struct ServerTask {
     stop_signal: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
 impl BoundListeners {
-    /// Binds all URLs. Also returns the peer URLs, which do not listen yet.
+    /// Binds all URLs. Also returns the peer sockets, which are bound but not listening yet.
     pub(crate) async fn bind(config: &Config) -> Result<(Self, BoundSockets), Error> {
         let logins = member_api::load_logins(config)?;
         let diagnostics = MemberDiagnostics::start(&config.diagnostics)?;
@@ -82,7 +86,7 @@ impl BoundListeners {
         Ok((Self { logins, diagnostics, clients, http, metrics }, peers))
     }
 
-    /// Starts to accept connections.
+    /// Starts accepting connections.
     pub(crate) fn serve(self, plan: &MemberPlan, routes: Option<RoutesFactory>) -> MemberServers {
         let Self { logins, diagnostics, clients, http, metrics } = self;
         let status = StartupStatus::new(plan.config.advertise_peer_urls.to_strings());
@@ -103,12 +107,12 @@ impl BoundListeners {
 }
 
 impl MemberServers {
-    /// Shows what the member waits for. With `None`, it serves clients from here on.
+    /// Publishes what the member is waiting for. `None` starts serving clients.
     pub(crate) fn set_wait_reason(&self, wait: Option<&WaitReason>) {
         self.status.iter().for_each(|status| status.set_reason(wait));
     }
 
-    /// Makes the API of a running member, and serves the peer URLs and the metrics URLs.
+    /// Creates the API of a running member, and starts serving the peer URLs and the metrics URLs.
     pub(crate) fn serve_peers(
         &mut self,
         (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
@@ -150,9 +154,9 @@ impl MemberServers {
         Ok(api)
     }
 
-    /// Answers the requests in progress, and accepts no further clients.
+    /// Stops accepting clients, and waits for in-flight requests to complete.
     pub(crate) async fn stop_clients(&mut self) {
-        // This closes the connections that still wait.
+        // This closes the connections that are still waiting for startup to finish.
         self.status = None;
         for (serving, _) in self.clients.drain(..) {
             serving.stop().await;
@@ -165,7 +169,7 @@ impl MemberServers {
         }
     }
 
-    /// Ends all servers. Their addresses are free afterwards.
+    /// Stops all servers, which frees their addresses.
     pub(crate) async fn stop(mut self) {
         self.stop_clients().await;
         self.stop_peers().await;
@@ -176,12 +180,12 @@ impl MemberServers {
     }
 }
 
-/// Whether other processes may bind the member's ports.
+/// Returns whether other processes may bind the member's ports (`--socket-reuse-port`).
 pub(crate) fn port_sharing(config: &Config) -> PortSharing {
     if config.socket_reuse_port { PortSharing::Shared } else { PortSharing::Exclusive }
 }
 
-/// Starts the thread for peers, and takes the sockets that belong to the transport.
+/// Starts the thread for peer traffic, and takes the UDP sockets, which belong to the transport.
 pub(crate) fn start_peer_thread(
     peers: &mut BoundSockets,
 ) -> Result<(ConnectionThreads, PeerIo), Error> {
@@ -206,13 +210,13 @@ pub(crate) fn serve_peers(
         workers,
         options,
         stop.subscribe(),
-        // Streams to peers never end by themselves, so there is no point in waiting for them.
+        // Peer streams never finish by themselves, so there is no point in draining them.
         Duration::ZERO,
     );
     Ok(ServerTask::spawn(stop, serving))
 }
 
-/// Serves clients with the service that is set before the member lets them in.
+/// Starts a client server. The returned service must be set before the member admits clients.
 fn serve_clients(
     listening: Listeners,
     plan: &MemberPlan,
@@ -232,8 +236,8 @@ fn serve_clients(
     };
     let (stopping, drain) = (stop.subscribe(), config.request_timeout());
     let memory = plan.resources.memory.clone();
-    // The default limit leaves at least a third of itself unused. Idle connections may take most of
-    // that, so that a small container serves thousands of clients.
+    // With the default memory budget, spare memory of at least a third of the budget remains. Idle
+    // connections may use most of it, so that a small container can serve thousands of clients.
     let spare = config.cluster.memory_limit.map_or(memory.limit() / 4, |_| 0);
     let listening = listening
         .with_memory_budget(memory)
@@ -248,7 +252,7 @@ fn serve_clients(
     (ServerTask::spawn(stop, serving), service)
 }
 
-/// Serves the metrics URLs with the pages that are set when the member runs.
+/// Starts the server for the metrics URLs. The returned router must be set once the member runs.
 fn serve_metrics(listening: Listeners, plan: &MemberPlan) -> (ServerTask, Arc<OnceLock<Router>>) {
     let (service, stop) = (Arc::new(OnceLock::<Router>::new()), watch::Sender::new(false));
     let (router, stopping) = (Arc::clone(&service), stop.subscribe());
@@ -283,7 +287,9 @@ impl Drop for ServerTask {
     }
 }
 
-/// Lets a peer port accept guests, if there are pages for them. They reach no other page.
+/// Returns the options of a peer port, and a function that picks the router for each connection. If
+/// there are `enrollment` routes, machines without a certificate may connect, and can reach only
+/// those routes.
 pub(crate) fn peer_routes(
     served: Router,
     enrollment: Option<Router>,

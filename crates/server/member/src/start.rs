@@ -1,5 +1,8 @@
-//! Carries out the effects of a [`Lifecycle`], up to the moment at which the member serves clients.
-//! That machine makes all decisions; its module `start` has a table of them.
+//! Drives a member's startup: executes the effects of the [`Lifecycle`] state machine until the
+//! member can serve clients.
+//!
+//! The state machine makes all decisions, which [`lifecycle::start`] lists in a table. This module
+//! and its submodules only perform the I/O.
 
 mod autopilot_effects;
 mod bootstrap;
@@ -38,24 +41,27 @@ use crate::peer_client::{self, ProbeScope};
 use crate::plan::{MemberPlan, run_blocking};
 use crate::serving::{MemberServers, log_lines};
 
-/// A conversion drops the registry, because etcd has not kept it current.
+/// The error for an autopilot machine that finds an etcd data directory. A conversion would drop
+/// the registry (the autopilot's replicated state, including revocations), because etcd does not
+/// keep it up to date.
 const REGISTRY_LOST_ERROR: &str = "the data directory was written by etcd or its etcdutl, so revoked \
      certificates would be valid again; restore the snapshot with etcdd's etcdutl";
 
-/// What a start has opened so far.
+/// Executes startup effects, and holds the resources that they have opened so far.
 struct StartupDriver<'a> {
     plan: &'a Arc<MemberPlan>,
     servers: &'a mut MemberServers,
     peer_port: EarlyPeerPort,
     conversion: Option<InPlaceConversion>,
-    /// The configuration with the members that discovery has found.
+    /// The configuration, with `initial_cluster` set to the members that discovery has found.
     discovered: Config,
     files: Arc<Mutex<StartupStorage>>,
     is_repaired: bool,
     running: Option<RunningMember>,
 }
 
-/// Starts a member, and returns when it may serve clients. The machine waits for its end then.
+/// Starts a member, and returns once it may serve clients. Also returns the state machine, which
+/// later handles the member's failure.
 pub(crate) async fn run(
     plan: &Arc<MemberPlan>,
     peer_listeners: BoundSockets,
@@ -105,14 +111,15 @@ pub(crate) async fn run(
     if let Some(running) = &driver.running
         && matches!(exit.next, ExitAction::Rejoin | ExitAction::SyncAndFail | ExitAction::Force)
     {
-        // The stop frees the locks for the next start. It also syncs the engine, which is all that
-        // a journal's member stores.
+        // Stopping releases the locks for the next start. It also syncs the engine, which is the
+        // only durable state of a member with `--consensus=journal`.
         running.handle.stop().await;
     }
     Err(exit)
 }
 
-/// Tells the machine of a failure, and writes what it asks for. This blocks on the disk.
+/// Reports a failure to the state machine, and writes the records that it requests for the next
+/// start. Blocks on disk I/O.
 pub(crate) fn handle_failure(
     lifecycle: &mut Lifecycle,
     plan: &MemberPlan,
@@ -152,7 +159,8 @@ fn write_repair_note(
     note: RepairNote,
     failure: &MemberFailure,
 ) -> Result<(), datadir::Error> {
-    // An emptied member may have bootstrapped a timeline. That has no data, so a repair may end it.
+    // A wiped member may have bootstrapped a new timeline (cluster history). That timeline has no
+    // data, so clear its record, and let a repair replace it.
     if matches!(
         failure,
         MemberFailure::Stopped(StopReason::Emptied { .. } | StopReason::NotRestored(_))
@@ -246,7 +254,8 @@ impl StartupDriver<'_> {
         Ok(Event::Discovered(bootstrap::initial_cluster(&self.discovered).await?))
     }
 
-    /// A founder does not wait for slow peers, because it can start without a list.
+    /// Fetches the member list from a peer. A bootstrap member does not wait for slow peers,
+    /// because it can start without the list.
     async fn fetch_members(&mut self) -> Event {
         let (urls, reach) = (bootstrap::other_peer_urls(&self.discovered), self.plan.dialer());
         Event::MembersListed(match self.plan.config.initial_cluster_state {

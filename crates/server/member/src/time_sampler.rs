@@ -1,7 +1,8 @@
-//! Keeps the member's map from time to revision.
+//! Maintains the member's map from wall-clock time to revision, by sampling the revision every
+//! second.
 //!
 //! A partitioned or lagging member applies writes late, and would record wrong times for them. So a
-//! sample counts only if a linearizable read has succeeded in the second before it.
+//! sample counts only if a linearizable read has succeeded in the preceding second.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use tracing::warn;
 
 use crate::plan::MemberPlan;
 
-/// Takes a sample each second until it is dropped.
+/// A background task that takes one sample per second until it is dropped.
 pub(crate) struct TimeSampler {
     recorder: Arc<TimeRecorder>,
     task: JoinSet<()>,
@@ -27,14 +28,16 @@ pub(crate) struct TimeSampler {
 struct TimeRecorder {
     handle: Handle,
     map: Arc<Mutex<TimeMap>>,
-    /// The timeline of the samples.
+    /// The timeline (cluster history) that the samples belong to.
     timeline: Mutex<Timeline>,
-    /// The file, and whether its last write has failed. A member without durable data has none.
+    /// The file that stores the map, and whether its last write has failed. `None` if the member
+    /// has no durable storage.
     file: Option<Arc<tokio::sync::Mutex<(TimesFile, bool)>>>,
 }
 
 impl TimeSampler {
-    /// Loads the saved map. The member must have just caught up with its cluster.
+    /// Loads the saved map, and starts sampling. The member must have just caught up with its
+    /// cluster.
     pub(crate) fn start(handle: &Handle, plan: &MemberPlan) -> Self {
         let stores = &plan.chosen.stores;
         let is_durable = stores.engine.is_durable() || stores.log.is_durable();
@@ -57,7 +60,8 @@ impl TimeSampler {
         Self { recorder, task }
     }
 
-    /// Saves a last sample, so that the downtime is a gap only if the cluster changes meanwhile.
+    /// Stops sampling, and saves a final sample. The downtime then leaves a gap in the map only if
+    /// the cluster has writes meanwhile.
     pub(crate) async fn stop(mut self) {
         self.task.shutdown().await;
         let (recorder, second) = (&self.recorder, Timestamp::now().as_second() + 1);
@@ -67,7 +71,8 @@ impl TimeSampler {
         }
         recorder.map.lock().flush();
         if let Some(file) = &recorder.file {
-            // A write holds the lock until it is done.
+            // A save holds the lock until it finishes. Wait for a running save, and then for the
+            // final one.
             drop(file.lock().await);
             recorder.save_in_background();
             drop(file.lock().await);
@@ -89,7 +94,8 @@ impl TimeRecorder {
             let (now, now_instant) = (Timestamp::now(), Instant::now());
             let elapsed_s = (now_instant - previous_instant).as_secs_f64();
             let drift_s = now.duration_since(previous).as_secs_f64() - elapsed_s;
-            // After a jump or a pause of the process, the read may be long past.
+            // Skip the sample after a clock jump or a process pause, because the read may be long
+            // past.
             if drift_s.abs() > TOLERANCE_S as f64 {
                 follows_jump = true;
             } else if is_caught_up && elapsed_s < TOLERANCE_S as f64 {
@@ -104,7 +110,8 @@ impl TimeRecorder {
         TimeSample::new(second, self.handle.peek(|state| state.snapshot.revision().0))
     }
 
-    /// Adds a sample. After a restore or a force, only the shared revisions keep their times.
+    /// Adds a sample. After a restore or a forced start, drops the samples of revisions that the
+    /// new timeline does not share with the old one.
     fn record(&self, sample: TimeSample) {
         let current = self.handle.peek(|state| Timeline::clone(state.timeline()));
         let (mut timeline, mut map) = (self.timeline.lock(), self.map.lock());
@@ -116,7 +123,7 @@ impl TimeRecorder {
         map.record(sample);
     }
 
-    /// Saves new samples in the background, unless the disk is still busy with earlier ones.
+    /// Saves new samples in the background, unless an earlier save is still running.
     fn save_in_background(&self) {
         let Some(mut guard) = self.file.clone().and_then(|it| it.try_lock_owned().ok()) else {
             return;

@@ -1,4 +1,8 @@
-//! Carries out the effects of [`lifecycle::timeline_monitor`], and asks peers for their timelines.
+//! Executes the effects of [`lifecycle::timeline_monitor`], and fetches timelines from peers.
+//!
+//! A timeline identifies one history of a cluster, which starts with a bootstrap, restore or forced
+//! start. The monitor detects peers on other timelines, and stops (*fences*) this member if its
+//! cluster has been replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +23,7 @@ use tracing::warn;
 use crate::peer_client;
 use crate::plan::{MemberPlan, run_blocking};
 
-/// What the monitor's effects use.
+/// The task that drives a [`TimelineMonitor`], with the resources that its effects need.
 pub(crate) struct MonitorTask {
     pub(crate) plan: Arc<MemberPlan>,
     pub(crate) handle: Handle,
@@ -28,7 +32,7 @@ pub(crate) struct MonitorTask {
 }
 
 impl MonitorTask {
-    /// Runs until it has stopped the member, or is dropped.
+    /// Runs the monitor until it stops the member, or until the future is dropped.
     pub(crate) async fn run(self, mut monitor: TimelineMonitor) {
         let (started_at, mut changes) = (Instant::now(), self.handle.watch_cluster());
         let (mut observed_at, mut requests) = (started_at, FuturesUnordered::new());
@@ -82,7 +86,8 @@ impl MonitorTask {
                 }
                 Effect::CheckQuorum => Event::QuorumChecked(self.pilot.has_quorum().await),
                 Effect::Announce(url) => {
-                    // An announcement fences no member, and its size is limited.
+                    // Omit the removed member IDs: they only matter for fencing, which an
+                    // announcement never causes, and the request size is limited.
                     let report = TimelineReport { removed: None, ..self.pilot.timeline_report() };
                     peer_client::announce_timeline(&url, &report, &self.plan.dialer()).await;
                     return None;
@@ -94,7 +99,7 @@ impl MonitorTask {
     }
 }
 
-/// What the member knows, except whether it has joined.
+/// Returns the member's current view of itself and its cluster. `has_joined` is always false.
 pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
     let mut view = handle.peek(|state| MemberView::of(handle.identity(), state));
     view.has_leader = handle.leading().leadership.leader.is_some();
@@ -106,6 +111,7 @@ pub(crate) fn member_view(handle: &Handle) -> Box<MemberView> {
     Box::new(view)
 }
 
+/// Returns the members on which a restore counts as replacing the cluster.
 pub(crate) fn restore_sites(config: &Config) -> RestoreScope {
     match config.cluster.autopilot.machine_dir {
         Some(_) => RestoreScope::AllMembers,
@@ -113,7 +119,8 @@ pub(crate) fn restore_sites(config: &Config) -> RestoreScope {
     }
 }
 
-/// Refuses a repair at once if no voter could send a copy, because all are on other timelines.
+/// Fails if all other voters are on other timelines, because none of them could send a copy for a
+/// repair.
 pub(crate) async fn check_repair(plan: &MemberPlan, record: &TimelineRecord) -> Result<(), Error> {
     let mut conflicts = fetch_reports(plan, record.voters.clone()).await;
     conflicts.retain(|(url, report)| record.conflicts_with(url, report));
@@ -128,7 +135,7 @@ pub(crate) async fn check_repair(plan: &MemberPlan, record: &TimelineRecord) -> 
     )))
 }
 
-/// The reports at these peer URLs, each with its URL.
+/// Fetches the timeline reports at `urls` concurrently, and returns each with its URL.
 pub(crate) async fn fetch_reports(
     plan: &MemberPlan,
     urls: Vec<String>,
@@ -140,7 +147,8 @@ pub(crate) async fn fetch_reports(
     join_all(BTreeSet::from_iter(urls).into_iter().map(fetch)).await.into_iter().flatten().collect()
 }
 
-/// Stores the record, and returns whether that has succeeded. A full disk must not stop the member.
+/// Stores the record, and returns whether that has succeeded. An error is only logged, because a
+/// full disk must not stop the member.
 pub(crate) fn save_record(plan: &MemberPlan, record: &TimelineRecord) -> bool {
     if !plan.chosen.stores.log.is_durable() {
         return true;

@@ -1,4 +1,4 @@
-//! Tells systemd that the member serves clients, for a unit of `Type=notify`.
+//! Notifies systemd that the member is ready to serve clients, for units with `Type=notify`.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -11,8 +11,8 @@ pub(crate) const SOCKET_ENV_VAR: &str = "NOTIFY_SOCKET";
 /// The message that systemd waits for.
 const READY: &[u8] = b"READY=1";
 
-/// Sends the message to this socket, if there is one. A failure does not end the member, because it
-/// already serves clients.
+/// Sends the readiness message to `socket`, if there is one. A failure is only logged, because the
+/// member is already serving clients.
 pub(crate) fn ready(socket: Option<&str>) {
     info!("notifying init daemon");
     // Like etcd, this reports success if no daemon waits for the message.
@@ -30,7 +30,7 @@ fn send_ready(socket: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// The address of the socket: a path, or an abstract name after `@`.
+/// Parses a socket address: a path, or an abstract name prefixed with `@`.
 fn address(socket: &str) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.strip_prefix('@') {

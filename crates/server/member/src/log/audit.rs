@@ -1,7 +1,7 @@
-//! Writes the audit log to its outputs.
+//! Writes the audit log to its outputs, on background threads.
 //!
-//! Each output has a thread that writes, and can block for any time. Another one reports dropped
-//! records, because the main log can block too.
+//! Each output has a writer thread, which can block indefinitely. A second thread warns about
+//! dropped records, because the main log can block too.
 
 mod output;
 
@@ -21,8 +21,8 @@ use tracing::warn;
 use self::output::AuditOutput;
 use crate::log::error::LogOutputError;
 
-/// The pause between writes, so that a busy member needs few system calls. A crash loses the
-/// records of this time.
+/// The delay between writes, which batches records so that a busy member makes few system calls. A
+/// crash loses the records of this interval.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// How often an idle writer checks whether it must stop, or report dropped records.
@@ -34,7 +34,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a stopping member waits for a slow output.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The threads of an audit log. They exit when this is dropped.
+/// Owns the audit log's threads, which exit when this is dropped.
 pub(crate) struct AuditWriter {
     log: Arc<AuditLog>,
     outputs: Vec<Arc<AuditOutputState>>,
@@ -43,17 +43,17 @@ pub(crate) struct AuditWriter {
 #[derive(Default)]
 struct AuditOutputState {
     queue: Arc<AuditQueue>,
-    /// The lines that were taken from the queue last.
+    /// The batch of lines that the writer thread is writing.
     in_flight: Mutex<Arc<Vec<u8>>>,
     is_stopping: AtomicBool,
     stopped: Notify,
     last_error: Mutex<Option<io::Error>>,
-    /// The dropped records that the main log has counted.
+    /// The number of dropped records that have been reported in the main log.
     reported_drops: AtomicU64,
 }
 
 impl AuditWriter {
-    /// Opens the outputs, if there are any.
+    /// Opens the outputs, and starts their threads. Returns `None` if no output is configured.
     pub(crate) fn start(config: &AuditConfig) -> Result<Option<Self>, LogOutputError> {
         let mut filter = AuditFilter::default();
         filter.includes_reads = config.includes_reads;
@@ -82,7 +82,7 @@ impl AuditWriter {
         Arc::clone(&self.log)
     }
 
-    /// Writes the remaining records, or counts them as dropped.
+    /// Flushes the remaining records. Those that cannot be written in time count as dropped.
     pub(crate) async fn stop(&self) {
         join_all(self.outputs.iter().map(|state| state.stop())).await;
     }
@@ -111,6 +111,8 @@ impl AuditOutputState {
                 self.count_dropped(unwritten);
             }
             *self.in_flight.lock() = Arc::default();
+            // Record the number of dropped records in the audit log itself, so that the gap is
+            // visible.
             let dropped = self.queue.dropped() - noted_drops;
             if dropped > 0 && output.write(&mut &AuditQueue::dropped_line(dropped)[..]).is_ok() {
                 noted_drops += dropped;

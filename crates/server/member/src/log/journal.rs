@@ -1,4 +1,5 @@
-//! Writes to the journal of systemd, with its native protocol: a datagram of fields for each line.
+//! Writes log lines to the systemd journal with its native protocol: one datagram of fields per
+//! line.
 
 use std::io;
 use std::os::unix::net::UnixDatagram;
@@ -8,28 +9,28 @@ use config::LogLevel;
 
 use crate::log::error::LogOutputError;
 
-/// The socket of the journal.
+/// The path of journald's socket.
 pub(super) const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// The name under which `journalctl --identifier` finds the lines. As in etcd, it is that of the
-/// program's file.
+/// Returns the syslog identifier, for `journalctl --identifier`. As in etcd, it is the binary's
+/// file name.
 fn identifier() -> String {
     let binary = std::env::args_os().next().map(PathBuf::from);
     let name = binary.as_deref().and_then(Path::file_name);
     name.map_or_else(|| "etcdd".to_owned(), |name| name.to_string_lossy().into_owned())
 }
 
-/// The journal behind a socket.
+/// A client of the systemd journal.
 #[derive(Debug)]
 pub(super) struct SystemdJournal {
-    /// Not connected, so that it also reaches a journal that was started again.
+    /// Left unconnected, so that messages still arrive after journald restarts.
     socket: UnixDatagram,
     path: PathBuf,
     identifier: String,
 }
 
 impl SystemdJournal {
-    /// Checks that the journal exists. The error has etcd's words.
+    /// Checks that journald listens at `path`. The error message matches etcd's.
     pub(super) fn open(path: &Path) -> Result<Self, LogOutputError> {
         let connected = UnixDatagram::unbound().and_then(|socket| socket.connect(path));
         let socket = connected.and_then(|()| UnixDatagram::unbound()).map_err(|error| {
@@ -39,7 +40,7 @@ impl SystemdJournal {
         Ok(Self { socket, path: path.to_owned(), identifier: identifier() })
     }
 
-    /// Sends a line of the log. `caller` is the crate and the place in its source code.
+    /// Sends one log line. `caller` is its source location, as `crate/file.rs:line`.
     pub(super) fn send(&self, level: LogLevel, caller: &str, line: &str) -> io::Result<()> {
         let (package, _) = caller.rsplit_once('/').unwrap_or((".", caller));
         let mut message = Vec::new();
@@ -58,8 +59,8 @@ impl SystemdJournal {
         }
     }
 
-    /// Sends fields that are too long for a datagram, in a file without a name. The journal accepts
-    /// it if its content can no longer change.
+    /// Sends a message that is too large for a datagram, by passing a memfd. journald accepts the
+    /// memfd only if it is sealed.
     #[cfg(target_os = "linux")]
     fn send_file(&self, message: &[u8]) -> io::Result<()> {
         use std::io::Write as _;
@@ -94,7 +95,7 @@ fn is_too_long(error: &io::Error) -> bool {
     errors.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// The level as a number of syslog.
+/// Returns the syslog priority of a level.
 fn priority(level: LogLevel) -> &'static str {
     match level {
         LogLevel::Debug => "7",
@@ -105,7 +106,7 @@ fn priority(level: LogLevel) -> &'static str {
     }
 }
 
-/// Adds a field. A value of several lines has its length before it.
+/// Appends a field to a message. A multiline value is prefixed with its length.
 fn push_field(message: &mut Vec<u8>, name: &str, value: &str) {
     message.extend(name.as_bytes());
     if value.contains('\n') {
@@ -143,7 +144,7 @@ mod tests {
         assert_eq!(fields, "PRIORITY=4\nMESSAGE={\"a\":1}\nPACKAGE=server\n");
         assert!(identifier.len() > 1 && identifier.ends_with('\n'), "{identifier}");
 
-        // A journal that was started again has another socket at the same path.
+        // After a restart, journald has a new socket at the same path.
         drop(listener);
         std::fs::remove_file(&path).expect("it exists");
         journal.send(LogLevel::Info, "a.rs:1", "lost").expect_err("no journal listens").to_string();

@@ -1,8 +1,8 @@
-//! A log file that begins anew when it is full.
+//! Log rotation: a log file is renamed when it reaches its size limit, and a new one is started.
 //!
-//! Full files get the names that the library of etcd gives them: `etcd.log` becomes
-//! `etcd-2026-01-31T23-59-59.000.log`, with the time at which it was full. So tools and settings
-//! for etcd's log files apply to these, too.
+//! Rotated files are named as by lumberjack, the library that etcd uses: `etcd.log` becomes
+//! `etcd-2026-01-31T23-59-59.000.log`, with the time of the rotation. So tools and settings for
+//! etcd's log files work unchanged.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,13 +20,12 @@ use jiff::{SignedDuration, Timestamp};
 
 use config::Rotation;
 
-/// The time in the name of a full file.
+/// The format of the timestamp in a rotated file's name.
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 
-/// The end of the name of a compressed file.
 const COMPRESSED_SUFFIX: &str = ".gz";
 
-/// The log file, and what happens to it when it is full.
+/// A log file that is rotated when it reaches `bytes_max`.
 #[derive(Debug)]
 pub(super) struct RotatingFile {
     path: PathBuf,
@@ -34,26 +33,26 @@ pub(super) struct RotatingFile {
     bytes: u64,
     bytes_max: u64,
     is_local_time: bool,
-    /// Wakes the thread that compresses and deletes full files.
+    /// Wakes the thread that compresses and deletes rotated files.
     wake: SyncSender<()>,
 }
 
 impl RotatingFile {
-    /// Opens or creates the file, and the directories above it.
+    /// Opens or creates the file, and creates its parent directories.
     pub(super) fn open(path: &Path, config: &Rotation) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o755).create(directory(path))?;
         let mut options = OpenOptions::new();
         let file = options.create(true).append(true).mode(0o600).open(path)?;
         let bytes = file.metadata()?.len();
         let rotated = RotatedFiles::new(path, config);
-        // The thread looks at all files each time, so one message covers those that follow soon.
+        // The thread scans all files on each wakeup, so one pending wakeup is enough.
         let (wake, wakeups) = sync_channel(1);
         thread::Builder::new().name("log-files".to_owned()).spawn(move || {
-            // Errors are ignored, because a member must not stop if its log files cannot be
-            // changed. The next full file leads to another attempt.
+            // Errors are ignored, because a member must not stop if its log files cannot be cleaned
+            // up. The next rotation retries.
             wakeups.iter().for_each(|()| drop(rotated.clean_up(Timestamp::now())));
         })?;
-        // An earlier run may have ended before its files were compressed.
+        // An earlier run may have exited before it compressed its rotated files.
         wake.send(()).expect("the thread has just begun");
         let (bytes_max, is_local_time) = (config.bytes_max, config.is_local_time);
         Ok(Self { path: path.to_owned(), file, bytes, bytes_max, is_local_time, wake })
@@ -63,11 +62,11 @@ impl RotatingFile {
         &self.file
     }
 
-    /// Writes a line. A line that is longer than the limit has a file of its own.
+    /// Writes a line. A line that exceeds the size limit gets a file of its own.
     pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
         let bytes = u64::try_from(line.len()).expect("a length has 64 bits");
         if self.bytes > 0 && self.bytes + bytes > self.bytes_max {
-            // If the file cannot be renamed, the log continues in it.
+            // If the rotation fails, keep writing to the current file.
             drop(self.rotate());
         }
         self.file.write_all(line)?;
@@ -75,7 +74,7 @@ impl RotatingFile {
         Ok(())
     }
 
-    /// Renames the file, and begins a new one with the same owner and permissions.
+    /// Renames the file, and creates a new one with the same owner and permissions.
     fn rotate(&mut self) -> io::Result<()> {
         let metadata = self.file.metadata()?;
         match fs::rename(&self.path, unused_name(&self.path, self.is_local_time, Timestamp::now()))
@@ -90,14 +89,14 @@ impl RotatingFile {
         options.create(true).append(true).mode(metadata.mode());
         self.file = options.open(&self.path)?;
         self.bytes = 0;
-        // This fails if the thread is awake already.
+        // This fails if a wakeup is already pending.
         let _ = self.wake.try_send(());
         chown(&self.path, Some(metadata.uid()), Some(metadata.gid()))
     }
 }
 
-/// The name that a file gets when it is full. If another file became full in the same millisecond,
-/// the name has the next one.
+/// Returns an unused name for a rotated file. If another file was rotated in the same millisecond,
+/// the timestamp is advanced.
 fn unused_name(path: &Path, is_local_time: bool, mut now: Timestamp) -> PathBuf {
     loop {
         let name = rotated_name(path, is_local_time, now);
@@ -120,20 +119,20 @@ fn rotated_name(path: &Path, is_local_time: bool, now: Timestamp) -> PathBuf {
     path.with_file_name(format!("{beginning}{}{end}", now.to_zoned(zone).strftime(TIME_FORMAT)))
 }
 
-/// The directory of a file. It is `.` for a name alone.
+/// Returns the parent directory of a file, or `.` for a bare file name.
 fn directory(path: &Path) -> &Path {
     let parent = path.parent().filter(|parent| *parent != Path::new(""));
     parent.unwrap_or(Path::new("."))
 }
 
-/// The parts of a full file's name before and after the time.
+/// Returns the text before and after the timestamp in a rotated file's name.
 fn name_affixes(path: &Path) -> (String, String) {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let (stem, suffix) = name.split_at(name.rfind('.').unwrap_or(name.len()));
     (format!("{stem}-"), suffix.to_owned())
 }
 
-/// The full files of a log, and how long they are kept.
+/// The location, name pattern and retention policy of a log's rotated files.
 #[derive(Debug)]
 struct RotatedFiles {
     directory: PathBuf,
@@ -157,7 +156,8 @@ impl RotatedFiles {
         }
     }
 
-    /// Deletes the files that are too old or too many, and compresses the others.
+    /// Deletes the files that exceed the age or count limit, and compresses the others if
+    /// configured.
     fn clean_up(&self, now: Timestamp) -> io::Result<()> {
         if self.files_max == usize::MAX && self.age_max.is_none() && !self.compresses {
             return Ok(());
@@ -175,7 +175,8 @@ impl RotatedFiles {
         files.sort_unstable_by(|a, b| b.cmp(a));
         let oldest = self.age_max.and_then(|age| now.checked_sub(age).ok());
         let oldest = oldest.map(|oldest| oldest.to_zoned(TimeZone::UTC).datetime());
-        // A file can exist twice if its compression was interrupted.
+        // After an interrupted compression, a file exists both compressed and uncompressed. Count
+        // it once.
         let (mut count, mut previous) = (0, None);
         for (time, name) in files {
             if previous.replace(time) != Some(time) {
@@ -191,7 +192,8 @@ impl RotatedFiles {
         Ok(())
     }
 
-    /// The time in a full file's name, or `None` if the file does not belong to this log.
+    /// Parses the timestamp in a rotated file's name. Returns `None` if the file does not belong to
+    /// this log.
     fn parse_time(&self, name: &str) -> Option<DateTime> {
         let name = name.strip_prefix(&self.prefix)?;
         let time =

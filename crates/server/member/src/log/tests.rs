@@ -8,9 +8,9 @@ use tracing::{debug, info, warn};
 use super::{CRATES_DIR, Logger, caller, is_first_party, log_exit};
 use config::{LogConfig, LogFormat, LogLevel, LogOutput};
 
-/// The lines that `emit` logs in this format.
+/// Returns the text that `emit` logs with the given level and format.
 fn capture(level: LogLevel, format: LogFormat, emit: impl FnOnce(Logger)) -> String {
-    // All threads share the cache in which `tracing` notes whether a line is enabled.
+    // Run one test at a time, because `tracing` caches globally whether a call site is enabled.
     static LOCK: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _guard = LOCK.lock();
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -1,4 +1,4 @@
-//! The consensus implementations to choose from.
+//! The consensus implementations that `--consensus` can choose.
 
 use ::consensus::{Config, Consensus, Start};
 use datadir::{Choices, PartKind};
@@ -10,13 +10,13 @@ const KIND: PartKind = PartKind {
     features: &[("raft", "raft"), ("raftrs", "consensus-raftrs"), ("solo", "solo")],
 };
 
-/// A consensus implementation that `--consensus` can choose.
+/// A factory for one consensus implementation.
 pub trait ConsensusPart: Send + Sync {
-    /// Creates a machine that continues from the state of the log and the engine.
+    /// Creates a consensus state machine that resumes from the recovered Raft log and engine state.
     fn make(&self, now: Time, config: Config, start: Start) -> Box<dyn Consensus>;
 
-    /// The largest number of members that it supports; `None` means no limit. A member rejects
-    /// additions beyond this number, and does not start in a larger cluster.
+    /// Returns the largest supported cluster size, or `None` for no limit. A member rejects
+    /// additions beyond this size, and does not start in a larger cluster.
     fn members_max(&self) -> Option<usize> {
         None
     }

@@ -1,15 +1,17 @@
-//! `--consensus=journal`: the settings that it excludes, and its machine.
+//! Validates the flags for `--consensus=journal`, and creates its consensus implementation.
+//!
+//! In this mode an external database, the *journal*, orders and stores the entries instead of Raft.
 
 use ::consensus::{Consensus, Start};
 use units::{ClusterId, Time};
 
 use crate::Config;
 
-/// The value of `--consensus`. This consensus is no [`ConsensusPart`](super::ConsensusPart),
-/// because it also needs a journal and its cluster's ID.
+/// The value of `--consensus` for this mode. It is not a [`ConsensusPart`](super::ConsensusPart),
+/// because it also needs a journal and the cluster ID.
 const NAME: &str = "journal";
 
-/// Creates the machine.
+/// Creates the consensus state machine.
 pub(super) type JournalConsensusFactory =
     fn(Time, ::consensus::Config, Start, ClusterId) -> Box<dyn Consensus>;
 
@@ -36,7 +38,8 @@ pub(super) enum JournalFlagError {
     Conflict { flag: String, why: String },
 }
 
-/// The machine for a configuration with a journal; `None` for other configurations.
+/// Returns the factory if the configuration uses a journal, and `None` if it does not. Fails if the
+/// flags are inconsistent.
 pub(super) fn choose(config: &Config) -> Result<Option<JournalConsensusFactory>, JournalFlagError> {
     let journal = match (config.consensus.as_deref() == Some(NAME), &config.cluster.journal) {
         (false, None) => return Ok(None),
@@ -58,7 +61,8 @@ pub(super) fn choose(config: &Config) -> Result<Option<JournalConsensusFactory>,
     }
 }
 
-/// A setting that assumes raft, and why a journal's member has no use for it.
+/// Returns a flag that is set but only applies to Raft, and the reason why it does not apply to a
+/// journal.
 fn conflicting_flag(config: &Config) -> Option<(&'static str, &'static str)> {
     const SELF_REGISTRATION: &str = "members find each other through the journal";
     const NO_LOG: &str = "the journal is the log";

@@ -11,7 +11,7 @@ fn choice_error(parts: &Parts, flags: &[&str]) -> String {
     }
 }
 
-/// A part that etcdd does not have, for clusters of two members.
+/// A custom consensus component that supports at most two members.
 struct PairConsensus;
 
 impl ConsensusPart for PairConsensus {
@@ -102,11 +102,11 @@ fn custom_components_are_chosen_like_built_in_ones() {
     for name in ["raft", "raftrs", "solo"] {
         parts.consensus.withdraw(name);
     }
-    // If there is only one, it is the default.
+    // The only remaining implementation is the default.
     assert!(choice_error(&parts, &[cluster]).starts_with("--consensus=pair"));
 }
 
-/// The peer URLs of the configuration with these flags, adapted to the transport.
+/// Returns the peer URLs for the given flags, after they are adapted to the transport.
 #[cfg(feature = "parts-in-rust")]
 fn peer_urls(parts: &Parts, flags: &[&str]) -> Vec<String> {
     let config = Config::from_flags(flags.iter().copied()).expect("the flags are valid");
@@ -168,7 +168,7 @@ fn raft_flags_are_rejected_with_a_journal() {
     assert!(!format!("{:?}", Config::from_flags(journal)).contains("secret"));
 }
 
-/// The default of `--initial-cluster` would need another transport.
+/// The default `--initial-cluster` has an `http://` URL, which would need another transport.
 #[test]
 #[cfg(feature = "parts-in-rust")]
 fn a_journal_accepts_quic_without_an_initial_cluster() {

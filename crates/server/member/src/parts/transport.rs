@@ -1,4 +1,7 @@
-//! The transports between members to choose from.
+//! The peer transports that `--peer-transport` can choose.
+//!
+//! A transport that listens on its own sockets, such as QUIC, also carries plain HTTP requests
+//! between members. It does so through *tunnels*: byte streams that stand in for TCP connections.
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
@@ -20,21 +23,23 @@ const KIND: PartKind = PartKind {
     features: &[("grpc", "transport-grpc"), ("quic", "transport-quic")],
 };
 
-/// A transport that `--peer-transport` can choose.
+/// A factory for one peer transport.
 pub trait TransportPart: Send + Sync {
-    /// Starts a transport without peers. It passes received frames to the sink.
+    /// Starts a transport that has no peers yet. It passes received frames to `sink`.
     ///
     /// # Errors
     ///
-    /// When the transport cannot listen on its own sockets. The member does not start then.
+    /// Returns an error if the transport cannot listen on its own sockets. The member then fails to
+    /// start.
     fn start(&self, site: TransportSite, sink: Arc<dyn Sink>) -> io::Result<Carrier>;
 
     /// Like [`start`](Self::start), but the transport keeps no connection to a peer whose
-    /// certificate is revoked. Only the autopilot revokes any. The default ignores them.
+    /// certificate is revoked. Only the autopilot revokes certificates. The default implementation
+    /// ignores revocations.
     ///
     /// # Errors
     ///
-    /// Those of `start`.
+    /// Returns the same errors as `start`.
     fn start_with_revocations(
         &self,
         site: TransportSite,
@@ -44,20 +49,21 @@ pub trait TransportPart: Send + Sync {
         self.start(site, sink)
     }
 
-    /// The schemes of the peer URLs that it supports. The default is for transports over HTTP that
-    /// do not connect to Unix sockets.
+    /// Returns the supported peer URL schemes. The default suits HTTP-based transports that do not
+    /// support Unix sockets.
     fn schemes(&self) -> &'static [Scheme] {
         &[Scheme::Http, Scheme::Https]
     }
 
-    /// Whether it encrypts all connections, even if their URLs do not ask for it. A member without
-    /// certificates then makes its own.
+    /// Returns whether the transport encrypts all connections, regardless of their URLs. If so, a
+    /// member without certificates generates a self-signed one.
     fn always_encrypts(&self) -> bool {
         self.schemes().iter().any(|scheme| scheme.always_encrypts())
     }
 
-    /// What [`Transport::speaks_etcd`] returns for its transports. Only then does a member join a
-    /// cluster with etcd, or convert its directory for such a cluster.
+    /// Returns whether the transport supports etcd's peer protocol, like
+    /// [`Transport::speaks_etcd`]. A member needs that to join a mixed cluster with etcd, or to
+    /// convert its data directory for one.
     fn speaks_etcd(&self) -> bool {
         false
     }
@@ -66,7 +72,7 @@ pub trait TransportPart: Send + Sync {
     ///
     /// # Errors
     ///
-    /// When it does not. The text gives the reason, and names the flag.
+    /// Returns an error if it does not. The message gives the reason, and names the flag.
     fn check(&self, tls: &tls::Settings) -> Result<(), String> {
         match self.schemes().iter().find(|scheme| scheme.always_encrypts()) {
             Some(scheme) if !tls.protocol.has_13() => Err(format!(
@@ -76,8 +82,9 @@ pub trait TransportPart: Send + Sync {
         }
     }
 
-    /// Connects to a member at a URL with one of this transport's own schemes, for an HTTP/1
-    /// request. A transport that cannot choose its local address ignores `local_address`.
+    /// Opens a tunnel for an HTTP/1 request to the member at `url`, which has one of this
+    /// transport's own schemes. A transport that cannot choose its source address ignores
+    /// `local_address`.
     fn open_tunnel<'a>(
         &'a self,
         local_address: Option<IpAddr>,
@@ -88,8 +95,8 @@ pub trait TransportPart: Send + Sync {
         self.visit_from(local_address, url, tls)
     }
 
-    /// The released form of [`open_tunnel`](Self::open_tunnel) without a local address.
-    /// [`visit_from`](Self::visit_from) calls it by default.
+    /// Like [`open_tunnel`](Self::open_tunnel), but without a source address. Kept for
+    /// compatibility: [`visit_from`](Self::visit_from) calls it by default.
     #[deprecated(since = "0.1.5", note = "use `open_tunnel`")]
     fn visit<'a>(&'a self, url: &'a Url, _tls: &'a tls::Settings) -> OpeningTunnel<'a> {
         let scheme = url.scheme();
@@ -97,7 +104,8 @@ pub trait TransportPart: Send + Sync {
         Box::pin(async move { Err(io::Error::other(why)) })
     }
 
-    /// The released name of [`open_tunnel`](Self::open_tunnel), which calls this method by default.
+    /// An alias of [`open_tunnel`](Self::open_tunnel), kept for compatibility. `open_tunnel` calls
+    /// it by default.
     #[deprecated(since = "0.1.5", note = "use `open_tunnel`")]
     fn visit_from<'a>(
         &'a self,
@@ -110,36 +118,36 @@ pub trait TransportPart: Send + Sync {
     }
 }
 
-/// A connection that [`TransportPart::open_tunnel`] is making.
+/// The future that [`TransportPart::open_tunnel`] returns.
 pub type OpeningTunnel<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Tunnel>>> + Send + 'a>>;
 
-/// What a transport needs to start.
+/// The settings and resources that a transport needs to start.
 #[derive(Debug)]
 pub struct TransportSite {
     /// The identity of this member, and the limits and timeouts for its peers.
     pub options: TransportOptions,
-    /// The sockets of this member's peer URLs whose schemes use UDP.
+    /// The bound sockets for this member's UDP-based peer URLs.
     pub sockets: Vec<UdpSocket>,
-    /// The TLS settings for peer connections. They apply if a URL asks for TLS, or if the transport
-    /// listens on its own sockets. The files have just been checked.
+    /// The TLS settings for peer connections. They apply if a URL has a TLS scheme, or if the
+    /// transport listens on its own sockets. The certificate files have just been checked.
     pub tls: tls::Settings,
-    /// The runtime for tasks that wait for sockets. It has a single thread for all communication
-    /// with peers. Work that takes long must run elsewhere.
+    /// The runtime for the transport's I/O tasks. It has a single thread for all peer traffic, so
+    /// long-running work must run elsewhere.
     pub runtime: Runtime,
 }
 
-/// A transport, and what the member serves for it.
+/// A started transport, with the routes and connections that the member must serve for it.
 pub struct Carrier {
     /// The transport.
     pub transport: Arc<dyn Transport>,
-    /// Routes that the peer port serves, beside its other paths. Empty if the transport listens on
+    /// The transport's routes, which are added to the peer port. Empty if the transport listens on
     /// its own sockets.
     pub served: Router,
-    /// Connections to the transport's own sockets that send HTTP requests, if it has such sockets.
+    /// Inbound tunnels that carry HTTP requests, if the transport listens on its own sockets.
     pub visitors: Option<IncomingTunnels>,
 }
 
-/// The name of etcdd's own transport for URLs with this scheme, compiled in or not.
+/// Returns the name of the built-in transport for a URL scheme, even if it is not compiled in.
 pub(super) fn builtin_for(scheme: Scheme) -> Option<&'static str> {
     match scheme {
         Scheme::Http | Scheme::Https | Scheme::Unix | Scheme::Unixs => Some("grpc"),

@@ -1,4 +1,4 @@
-//! Starts the profiles and the tracers that the configuration asks for.
+//! Starts the optional profiling endpoints and tracers.
 
 #[cfg(feature = "distributed-tracing")]
 mod spans;
@@ -12,10 +12,10 @@ use tracing::info;
 
 use crate::{BadConfig, DiagnosticsConfig, TracingConfig};
 
-/// Makes the future that sends the waiting spans to their collector.
+/// Creates the future that exports the buffered spans to the collector.
 type FlushSpans = Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// The optional pages and the tracers of a member.
+/// The debug endpoints and the tracers of a member.
 #[derive(Default)]
 pub(crate) struct MemberDiagnostics {
     pub(crate) routes: Router,
@@ -24,7 +24,8 @@ pub(crate) struct MemberDiagnostics {
 }
 
 impl MemberDiagnostics {
-    /// Must be called before the engine is opened, so that heap profiles contain its memory.
+    /// Starts the configured diagnostics. Must be called before the engine is opened, so that heap
+    /// profiles include its memory.
     pub(crate) fn start(config: &DiagnosticsConfig) -> Result<Self, BadConfig> {
         let mut diagnostics = Self::default();
         #[cfg(feature = "profile")]
@@ -49,7 +50,7 @@ impl MemberDiagnostics {
         Ok(diagnostics)
     }
 
-    /// Sends the spans that still wait.
+    /// Exports the spans that are still buffered.
     pub(crate) async fn stop(self) {
         if let Some(flush) = self.flush {
             flush().await;

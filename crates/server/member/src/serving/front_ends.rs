@@ -1,13 +1,14 @@
-//! Puts the front ends that are compiled in before a member's API.
+//! Mounts the compiled-in front ends on the client port: gRPC, the JSON gateway, locks, the v2 API
+//! and the web console.
 
 use api::Api;
 use port::{HttpAccessPolicy, Options, Port};
 
-/// The service of the client URLs.
+/// The service that handles connections to the client URLs.
 #[cfg(feature = "front-grpc")]
 pub(crate) type ClientPort = Port<grpc::Grpc>;
 
-/// The service of the client URLs.
+/// The service that handles connections to the client URLs.
 #[cfg(not(feature = "front-grpc"))]
 pub(crate) type ClientPort = Port<port::NoGrpc>;
 
@@ -23,18 +24,19 @@ pub(crate) struct FrontEnds {
     pub(crate) console: Option<ConsoleSettings>,
 }
 
-/// What the console needs to know about its member.
+/// The member's settings that the web console needs.
 #[cfg_attr(not(feature = "front-console"), expect(dead_code, reason = "the console is left out"))]
 pub(crate) struct ConsoleSettings {
     pub(crate) name: String,
     pub(crate) requires_client_certs: bool,
-    /// The advertised ones.
+    /// The advertised client URLs.
     pub(crate) client_urls: Vec<String>,
     pub(crate) host_whitelist: Vec<String>,
 }
 
 impl FrontEnds {
-    /// The API with the locks and the metrics of the front ends, and the port that serves it.
+    /// Builds the client port. Also returns the API, extended with the lock service and the front
+    /// ends' metrics.
     #[cfg_attr(
         not(all(feature = "front-console", feature = "front-gateway", feature = "front-v2")),
         expect(unused_variables, reason = "some settings are for front ends that are left out")
@@ -49,7 +51,8 @@ impl FrontEnds {
             v2::V2::new(api.v2_store(), api.services(), &options)
         });
 
-        // The gateway and the console make gRPC calls, even if the port does not offer them.
+        // The gateway and the console call the gRPC service internally, even if the port does not
+        // expose it.
         #[cfg(any(feature = "front-console", feature = "front-gateway", feature = "front-grpc"))]
         let rpcs = grpc::Grpc::new(api.services(), options);
         #[cfg(feature = "front-gateway")]

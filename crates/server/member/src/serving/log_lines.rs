@@ -1,4 +1,4 @@
-//! etcd's log lines about the start of a member. Tools wait for some of them.
+//! The log lines that etcd writes during startup. External tools wait for some of them.
 
 use config::Config;
 use host::Handle;
@@ -9,11 +9,11 @@ use urls::Urls;
 
 use crate::plan::MemberPlan;
 
-/// etcd warns of higher limits than these, and operators search their logs for its lines.
+/// etcd warns about limits above these values, and operators search their logs for those warnings.
 const RECOMMENDED_REQUEST_BYTES: usize = 10 << 20;
 const RECOMMENDED_QUOTA_BYTES: u64 = 8 << 30;
 
-/// Logs the settings, and warns if a limit is very high or a part keeps nothing on disk.
+/// Logs the settings, and warns if a limit is very high or if storage is in memory only.
 pub(crate) fn starting(
     MemberPlan { config, chosen, release, .. }: &MemberPlan,
     data: &DataDirContents,
@@ -26,7 +26,7 @@ pub(crate) fn starting(
     info!("data-dir" = %config.data_dir.display(), "dir-type" = kind, "{message}");
     let fields = config.startup_log_fields(data.has_log, release);
     let fields = fields.into_iter().map(|(name, value)| format!("\"{name}\":{value}"));
-    // One field for all; see `log::FLATTENED_FIELD`.
+    // Pass all settings as one field; see `log::FLATTENED_FIELD`.
     let fields = format!("{{{}}}", fields.collect::<Vec<_>>().join(","));
     info!(fields = %fields, "starting an etcd server");
     match config.local_address() {
@@ -63,7 +63,8 @@ pub(crate) fn starting(
     }
 }
 
-/// Logs the peer URLs, and the client URLs that are served after the member has joined its cluster.
+/// Logs that the peer URLs are served. The client URLs in this line are served only after the
+/// member has joined its cluster.
 pub(crate) fn serving_peers(config: &Config, id: NodeId) {
     let metrics = config.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
     info!(
@@ -84,8 +85,8 @@ pub(crate) fn peer_traffic(config: &Config, doing: &str) {
     }
 }
 
-/// Logs that the cluster knows this member. Warns if the cluster has users whose permissions the
-/// peer URLs do not protect.
+/// Logs that the member has published itself to the cluster. Warns if authentication is enabled,
+/// but a peer URL accepts unauthenticated connections.
 pub(crate) fn joined(MemberPlan { config, security, .. }: &MemberPlan, handle: &Handle) {
     if handle.peek(|state| state.auth.is_enabled()) {
         security.warn_if_peers_unauthenticated(&config.listen_peer_urls);

@@ -1,4 +1,4 @@
-//! Makes the API of a member from its configuration.
+//! Builds a member's API and client port from its configuration.
 
 use api::{Api, BuildInfo, FeatureGate, Logins};
 use config::build_info::GO_VERSION;
@@ -13,7 +13,7 @@ use super::front_ends::{ClientPort, ConsoleSettings, FrontEnds};
 use crate::autopilot_tasks::AutopilotTasks;
 use crate::plan::MemberPlan;
 
-/// How users log in. Reads the files with the keys of tokens.
+/// Builds the authentication settings, and reads the key files for signing tokens.
 pub(super) fn load_logins(config: &Config) -> Result<Logins, Error> {
     let tokens = AuthToken::parse(&config.auth_token);
     Ok(Logins {
@@ -23,8 +23,8 @@ pub(super) fn load_logins(config: &Config) -> Result<Logins, Error> {
     })
 }
 
-/// The API of a member, and the service of its client URLs. Its metrics show facts about the
-/// program, and settings.
+/// Builds the API, and the service for the client URLs. The API's metrics include build information
+/// and settings.
 pub(super) fn build_api(
     (handle, autopilot_tasks): (&Handle, &AutopilotTasks),
     plan: &MemberPlan,
@@ -66,7 +66,7 @@ pub(super) fn build_api(
         }
     });
     let mut options = port::Options::new(limits.message_bytes_max(), stopping);
-    // A member drops a call when its client cancels it.
+    // Timeout headers are not needed, because a member drops a call when its client cancels it.
     options.reads_timeouts = false;
     options.slow_request = config.warning_request_duration;
     options.metrics =

@@ -1,4 +1,4 @@
-//! Says in the log and on the health pages what a member waits for before it serves clients.
+//! Reports what a starting member is waiting for, in the log and on the health endpoints.
 
 use std::time::Duration;
 
@@ -10,20 +10,21 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-/// A start that takes longer than this is logged, and fails the health checks that wait for it. The
-/// first election of a cluster takes less, so a script that checks only once still sees success.
+/// A startup that takes longer than this is logged, and fails the health checks that are waiting
+/// for it. A cluster's first election is shorter, so a script that checks only once still succeeds.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The pause between two further lines of the log.
+/// The interval at which the warning is repeated.
 const LOG_INTERVAL: Duration = Duration::from_secs(15);
 
-/// What a member waits for.
+/// Publishes the reason why a member is not serving yet.
 pub(super) struct StartupStatus {
     peer_urls: Vec<String>,
     started_at: Instant,
-    /// For the client URLs; `None` once the member has joined.
+    /// The reason that the client URLs report; `None` once the member has joined its cluster.
     until_joined: watch::Sender<Option<String>>,
-    /// For the metrics URLs; `None` once the member runs, and has its own pages.
+    /// The reason that the metrics URLs report; `None` once the member runs and serves its own
+    /// health endpoints.
     until_running: watch::Sender<Option<String>>,
     remedy: watch::Sender<Option<&'static str>>,
     _logging: JoinSet<()>,
@@ -39,7 +40,7 @@ impl StartupStatus {
         Self { peer_urls, started_at, until_joined, until_running, remedy, _logging: logging }
     }
 
-    /// Changes the wait. `None` lets the clients in.
+    /// Updates the reason. `None` admits clients.
     pub(super) fn set_reason(&self, wait: Option<&WaitReason>) {
         let text = wait.map(|wait| wait.describe(&self.peer_urls));
         self.remedy.send_replace(wait.and_then(WaitReason::remedy));
@@ -47,12 +48,13 @@ impl StartupStatus {
         self.until_joined.send_replace(text);
     }
 
-    /// Lets the connections to the metrics URLs in.
+    /// Admits connections to the metrics URLs.
     pub(super) fn mark_running(&self) {
         self.until_running.send_replace(None);
     }
 
-    /// The wait, for the pages of a running member.
+    /// Subscribes to the reason, for the health endpoints of a member that runs but has not joined
+    /// yet.
     pub(super) fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.until_joined.subscribe()
     }
@@ -76,7 +78,8 @@ impl StartupStatus {
     }
 }
 
-/// A member that waits is alive, so no supervisor may restart it.
+/// Builds the response to a health check during startup. `/livez` succeeds, so that no supervisor
+/// restarts a member that is only waiting.
 fn health_response(path: &str, wait: &str) -> (StatusCode, String) {
     let text = match path {
         "/livez" => return (StatusCode::OK, "ok\n".to_owned()),

@@ -1,4 +1,7 @@
-//! The effects of a start with the autopilot that use other machines or the backups.
+//! Executes the startup effects of `--autopilot` that contact other machines or the backup target.
+//!
+//! With the autopilot, a machine without data finds out by itself whether to join a cluster,
+//! bootstrap one, or restore a backup. [`lifecycle::discovery`] makes that decision.
 
 #[cfg(feature = "backups")]
 use autopilot::backups;
@@ -14,6 +17,7 @@ use urls::{Urls, ids};
 use super::early_peer_port::EarlyPeerPort;
 use crate::plan::MemberPlan;
 
+/// Executes one autopilot effect. Meanwhile, `port` tells other machines what data this one has.
 pub(super) async fn execute(
     plan: &MemberPlan,
     port: &mut EarlyPeerPort,
@@ -73,6 +77,7 @@ pub(super) async fn execute(
     })
 }
 
+/// Derives the member IDs and the cluster ID for a bootstrap from a random cluster token.
 fn generate_ids(config: &Config, mut members: Vec<Member>) -> Result<InitialCluster, urls::BadUrl> {
     let token = pki::new_secret();
     for member in &mut members {

@@ -1,4 +1,5 @@
-//! Compares the flags of a member without a log with each other, and with its cluster.
+//! Validates the `--initial-*` flags of a member that has no Raft log yet, against each other and
+//! against the running cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,20 +13,20 @@ use tokio::time;
 use units::NodeId;
 use urls::{Url, Urls};
 
-/// How long to retry the lookup of host names, as in etcd.
+/// How long to retry DNS lookups, as in etcd.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause between two lookups.
 const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Checks the flags. Returns the cluster that they would found, which is the same on every member
-/// with the same flags. The errors have etcd's texts.
+/// Checks the flags, and returns the cluster that they would bootstrap. Members with the same flags
+/// compute the same cluster. Error messages match etcd's.
 pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, Error> {
     let (cluster, name) = (&config.initial_cluster, &config.name);
     let unknown =
         || format!("couldn't find local name {name:?} in the initial cluster configuration");
     let own = cluster.get(name).ok_or_else(|| Error::Bootstrap(unknown()))?;
-    // As in etcd, only founders are checked. If a member joins, its cluster knows its peer URLs.
+    // As in etcd, only bootstrap members are checked. The cluster already knows the peer URLs of a
+    // joining member.
     if config.initial_cluster_state == ClusterState::New {
         check_advertised(config, own).await.map_err(|why| Error::Bootstrap(why.to_string()))?;
     }
@@ -36,20 +37,21 @@ pub(super) async fn initial_cluster(config: &Config) -> Result<InitialCluster, E
     Ok(InitialCluster { identity: Identity { node: NodeId(own.id), cluster }, members })
 }
 
-/// The peer URLs of the other members in the flags.
+/// Returns the peer URLs of the other members in `--initial-cluster`.
 pub(super) fn other_peer_urls(config: &Config) -> Vec<Url> {
     let others = config.initial_cluster.iter().filter(|(name, _)| **name != config.name);
     others.flat_map(|(_, urls)| urls.iter().cloned()).collect()
 }
 
-/// Matches the members of the running cluster with those that the flags list, by their peer URLs.
+/// Matches the members of the running cluster against `--initial-cluster`, by their peer URLs.
 pub(super) async fn match_members(config: &Config, membership: Membership) -> Event {
     match match_all(config, &membership).await {
         Ok(own) => Event::Matched { known: membership, own: Some(own), mismatch: None },
         Err(why) => {
             let mismatch =
                 Some(format!("error validating peerURLs {}: {why}", format_like_etcd(&membership)));
-            // Names are not resolved, because that can wait long for a member that is gone.
+            // Compare the URLs literally, because resolving the name of a member that is gone can
+            // take long.
             let urls = config.initial_cluster[&config.name].to_strings();
             let own = membership.members.iter().find(|member| member.peer_urls == urls);
             Event::Matched { own: own.map(|member| NodeId(member.id)), known: membership, mismatch }
@@ -83,7 +85,7 @@ enum ClusterFlagMismatch {
     Unresolved { advertised: String, cluster: String, why: UrlMismatch },
 }
 
-/// This member's ID, if each member of the cluster matches one in the flags.
+/// Returns this member's ID if every member of the cluster matches one in `--initial-cluster`.
 async fn match_all(
     config: &Config,
     membership: &Membership,
@@ -95,7 +97,7 @@ async fn match_all(
     }
     let token = &config.initial_cluster_token;
     let mut listed: Vec<(&String, &Urls)> = config.initial_cluster.iter().collect();
-    // In etcd's order, because the error names the last mismatch.
+    // Sort as etcd does, because the error names the last mismatch.
     listed.sort_by_key(|(_, urls)| ids::bootstrap_member(urls, token));
     let mut own = None;
     for member in members {
@@ -124,7 +126,7 @@ async fn match_all(
     Ok(own.expect("each listed member matches one of the cluster, and this one is listed"))
 }
 
-/// The members of a cluster as etcd's errors show them.
+/// Formats a member list as it appears in etcd's error messages.
 fn format_like_etcd(membership: &Membership) -> String {
     let member = |member: &Member| {
         let Member { id, peer_urls, is_learner, name, client_urls } = member;
@@ -137,7 +139,7 @@ fn format_like_etcd(membership: &Membership) -> String {
         )
     };
     let members: Vec<String> = membership.members.iter().map(member).collect();
-    // The answer of another member does not contain the removed members.
+    // A peer's member list does not include the removed members.
     let (cluster, members) = (membership.cluster, members.join(" "));
     format!("{{ClusterID:{cluster} Members:[{members}] RemovedMemberIDs:[]}}")
 }
@@ -159,7 +161,7 @@ async fn check_advertised(config: &Config, listed: &Urls) -> Result<(), ClusterF
     let missing = |from: &[String], all: &[String]| {
         all.iter().filter(|url| !from.contains(url)).cloned().collect::<Vec<_>>()
     };
-    // Here, too, etcd shows the advertised URLs.
+    // etcd's messages show the advertised URLs as the value of `--initial-cluster`, too.
     let cluster = format_initial_cluster([(&config.name, &config.advertise_peer_urls)]);
     let unadvertised = missing(&advertised, &own);
     if !unadvertised.is_empty() {
@@ -191,8 +193,8 @@ enum UrlMismatch {
     Addresses { one: String, other: String },
 }
 
-/// Checks whether two lists of URLs are equal, either literally or after their host names are
-/// resolved. The error describes the difference in etcd's words.
+/// Checks that two lists of URLs are equal, either literally or after resolving their host names.
+/// The error describes the difference as etcd does.
 async fn check_same_addresses(one: &[String], other: &[String]) -> Result<(), UrlMismatch> {
     if one.len() != other.len() {
         return Err(UrlMismatch::Count { one: go::quote_each(one), other: go::quote_each(other) });
@@ -212,7 +214,8 @@ async fn check_same_addresses(one: &[String], other: &[String]) -> Result<(), Ur
     }
 }
 
-/// The URLs with addresses instead of host names, sorted. Retries until every name is resolved.
+/// Returns the sorted URLs, with IP addresses instead of host names. Retries until every name
+/// resolves.
 async fn resolve_all(urls: &Urls) -> Vec<String> {
     let mut resolved = Vec::new();
     for url in urls.iter() {

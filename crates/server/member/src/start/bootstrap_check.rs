@@ -1,4 +1,6 @@
-//! Carries out the effects of [`lifecycle::bootstrap_check`].
+//! Executes the effects of [`lifecycle::bootstrap_check`], the background check that stops a member
+//! if its peers reveal that it should not have started, for example because its data directory was
+//! wiped.
 
 use std::sync::Arc;
 
@@ -12,7 +14,7 @@ use crate::peer_client::{self, ProbeScope};
 use crate::plan::MemberPlan;
 use crate::timelines::member_view;
 
-/// Runs until it has stopped the member, or is dropped.
+/// Runs the check until it stops the member, or until the future is dropped.
 pub(super) async fn run(mut check: BootstrapCheck, plan: Arc<MemberPlan>, handle: Handle) {
     let mut event = Event::Done;
     loop {

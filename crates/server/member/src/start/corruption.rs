@@ -1,10 +1,10 @@
-//! Compares the data of a member with that of the other members before it serves them. etcd's
-//! feature gate `InitialCorruptCheck` enables this.
+//! The initial corruption check: compares a member's keyspace hash with those of its peers, before
+//! it serves them. etcd's `InitialCorruptCheck` feature gate enables it.
 //!
-//! A member answers its peers only after this check, except over QUIC: that transport answers as
-//! soon as it starts.
+//! A member responds to its peers only after this check, except over QUIC, which responds as soon
+//! as the transport starts.
 //!
-//! A member of an open cluster does not use this check: see `Handle::compare_beside_etcd`.
+//! A member of a mixed cluster with etcd uses `Handle::compare_beside_etcd` instead.
 
 use std::sync::Arc;
 
@@ -16,13 +16,14 @@ use units::{NodeId, Revision};
 
 use crate::Error;
 
-/// Compares this member's keyspace with that of every other member, at this member's newest
-/// revision. A member that does not answer, or has compacted this revision, is skipped with a
+/// Compares this member's keyspace with that of every other member, at this member's latest
+/// revision. A peer that does not respond, or has compacted that revision, is skipped with a
 /// warning.
 ///
 /// # Errors
 ///
-/// When the data of another member differs, unless a majority of the voters has this member's hash.
+/// Returns an error if a peer's data differs, unless a majority of the voters has this member's
+/// hash.
 pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     let own = handle.identity().node;
     info!("local-member-id" = %own, "starting initial corruption check");
@@ -46,7 +47,8 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
         }
     }
     if has_mismatch {
-        // The member that differs may need this one for its repair.
+        // Keep running if the majority agrees, because the peer that differs may need this member
+        // for its repair.
         if members.is_majority(|id| agreeing.contains(&id)) {
             warn!("local-member-id" = %own, "a peer differs; the majority has this member's hash");
             return Ok(());
@@ -57,8 +59,9 @@ pub(crate) async fn check(handle: &Handle) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether a peer has answered with the hash of a compaction to a revision without keys. By etcd's
-/// rules, that hash covers other versions than the one of a member that has not compacted yet.
+/// Returns whether the peer's hash comes from a compaction at a revision that has no keys. By
+/// etcd's rules, such a hash covers different key versions than the hash of a member that has not
+/// compacted yet.
 async fn is_empty_compaction_hash(handle: &Handle, local: &KeyspaceHash, id: NodeId) -> bool {
     let (key, range_end, revision) = ("\0".into(), "\0".into(), local.revision.0);
     let all = RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
@@ -66,14 +69,15 @@ async fn is_empty_compaction_hash(handle: &Handle, local: &KeyspaceHash, id: Nod
     if !matches!(counted, Ok(Ok(found)) if found.count == 0) {
         return false;
     }
-    // The hash of a negative revision reads nothing, and has the current compacted revision.
+    // Hashing a negative revision reads nothing, and returns the peer's current compaction
+    // revision.
     let current = handle.hash(id, Revision(-1)).await;
     current.is_ok_and(|current| {
         current.compacted >= local.revision && current.compacted > local.compacted
     })
 }
 
-/// Logs two different hashes, and returns whether they can be compared.
+/// Logs two different hashes. Returns whether they are comparable, and so prove an inconsistency.
 fn report_mismatch(local: &KeyspaceHash, remote: &KeyspaceHash, id: NodeId) -> bool {
     let what = if local.compacted == remote.compacted { "hash" } else { "compact revision" };
     warn!(

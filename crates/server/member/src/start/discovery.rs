@@ -1,4 +1,5 @@
-//! Finds the members of the cluster, for a new member whose flags do not list them.
+//! Finds the initial members through DNS SRV records or etcd's discovery service, for a new member
+//! that has no `--initial-cluster`.
 
 mod dns;
 mod service;
@@ -6,7 +7,8 @@ mod service;
 use crate::plan::MemberPlan;
 use crate::{ClusterState, Config, Error};
 
-/// The configuration that lists the discovered members, as `--initial-cluster` would.
+/// Returns the configuration with `initial_cluster` set to the discovered members. If discovery is
+/// not configured, the configuration is unchanged.
 pub(crate) async fn discover(plan: &MemberPlan) -> Result<Config, Error> {
     let mut config = plan.config.clone();
     let token = &plan.config.cluster.discovery_token;
@@ -23,7 +25,8 @@ pub(crate) async fn discover(plan: &MemberPlan) -> Result<Config, Error> {
         found.map_err(|why| format!("failed to join discovery cluster ({why})"))
     };
     config.initial_cluster = found.map_err(Error::Bootstrap)?;
-    // The parts were chosen before the members were known.
+    // Check the consensus and transport again, because they were chosen before the members were
+    // known.
     let members = config.initial_cluster.len();
     if let Some(max) = plan.chosen.consensus.members_max().filter(|max| members > *max) {
         return Err(Error::Bootstrap(format!(

@@ -1,9 +1,13 @@
-//! The peer port of a member that does not run yet. With the autopilot, it shows what the machine
-//! holds. The rest is for a member that has not converted etcd's directory.
+//! Serves the peer port before the node runs. This has two uses.
 //!
-//! If all members have stopped, none of them can tell this from a failure of the network. So each
-//! one announces that it has left etcd, and the conversion begins when a majority has done so.
-//! A member that converts announces for which kind of cluster, so that the others choose the same.
+//! With `--autopilot`, the port reports this machine's *presence*: whether it has data. Other
+//! machines decide from that whether to bootstrap or join a cluster.
+//!
+//! The port also coordinates the conversion of etcd data directories. If all members have stopped
+//! etcd, none of them can distinguish that from a network failure. So each one announces that it
+//! has switched to etcdd, and the conversion starts once a majority has done so. A converting
+//! member announces whether it converts for a mixed or an etcdd-only cluster, so that the others
+//! choose the same.
 
 use std::future::ready;
 use std::time::Duration;
@@ -23,20 +27,21 @@ use urls::Urls;
 use crate::peer_client::status_text;
 use crate::serving::{peer_routes, port_sharing};
 
-/// Without these headers, a peer would take the notice for a malformed message of gRPC.
+/// Without these headers, a gRPC peer would treat the 503 response as a malformed message.
 const GRPC_UNAVAILABLE_HEADERS: [(&str, &str); 2] =
     [("grpc-status", "14"), ("grpc-message", "it does not run yet")];
 
-/// Keeps the peer URLs until the member runs. After an announcement, it answers all requests with
-/// the status 503 and the notice. etcd and etcdd retry such requests. Dropping it ends the server.
+/// Holds the peer sockets until the member runs. After an announcement, it responds to peer
+/// requests with status 503 and the conversion status. Both etcd and etcdd retry such requests.
+/// Dropping it stops the server.
 pub(super) struct EarlyPeerPort {
     urls: Urls,
     ports: PortSharing,
-    /// The addresses, while they are not served.
+    /// The bound sockets, while no server is using them.
     bound: Option<BoundSockets>,
     status: watch::Sender<ConversionStatus>,
     presence: watch::Sender<MachinePresence>,
-    /// The page that shows the presence.
+    /// The endpoint that reports `presence`.
     presence_route: Router,
     enrollment_routes: Option<Router>,
     stop: watch::Sender<bool>,
@@ -64,7 +69,7 @@ impl EarlyPeerPort {
         }
     }
 
-    /// Serves this presence.
+    /// Updates the presence, and starts the server if it is not running.
     pub(super) fn publish_presence(
         &mut self,
         presence: MachinePresence,
@@ -74,20 +79,21 @@ impl EarlyPeerPort {
         self.serve(acceptor)
     }
 
-    /// Serves this notice. Connections use TLS if there is an acceptor.
+    /// Updates the conversion status, and starts the server if necessary. Connections use TLS if
+    /// there is an acceptor.
     pub(super) fn announce_conversion(
         &mut self,
         status: ConversionStatus,
         acceptor: Option<&Acceptor>,
     ) -> Result<(), BindError> {
         self.status.send_replace(status);
-        // A refused connection says the same as that notice.
+        // `Starting` needs no server, because peers treat a refused connection the same way.
         if status == ConversionStatus::Starting { Ok(()) } else { self.serve(acceptor) }
     }
 
     fn serve(&mut self, acceptor: Option<&Acceptor>) -> Result<(), BindError> {
         let Some(mut bound) = self.bound.take() else { return Ok(()) };
-        // Only a transport can serve these.
+        // Only a transport can serve UDP sockets.
         drop(bound.take_udp());
         let current = self.status.subscribe();
         let router = self.presence_route.clone().fallback(move || {
@@ -105,7 +111,8 @@ impl EarlyPeerPort {
         Ok(())
     }
 
-    /// Ends the server, and returns the addresses. A former result must have been dropped.
+    /// Stops the server, and returns the bound sockets. The sockets from an earlier call must have
+    /// been dropped.
     pub(super) async fn take(&mut self) -> Result<BoundSockets, BindError> {
         self.close().await;
         match self.bound.take() {
@@ -114,7 +121,7 @@ impl EarlyPeerPort {
         }
     }
 
-    /// Ends the server.
+    /// Stops the server.
     pub(super) async fn close(&mut self) {
         self.stop.send_replace(true);
         while self.serving.join_next().await.is_some() {}

@@ -1,4 +1,5 @@
-//! The errors of a member that does not start. Their texts are etcd's, where etcd has one.
+//! Builds the error messages of a member that refuses to start, or fails. They match etcd's where
+//! etcd has an equivalent.
 
 use std::path::Path;
 
@@ -74,7 +75,8 @@ pub(super) fn from_refusal(refusal: StartRefusal, plan: &MemberPlan) -> Error {
     }
 }
 
-/// The error of a failed member. If its data is damaged, the error says how to save the rest.
+/// Converts a failure to an error. If the member's data is damaged, the message says how to salvage
+/// the rest.
 pub(super) fn from_failure(failure: MemberFailure, plan: &MemberPlan) -> Error {
     if let MemberFailure::Stopped(StopReason::LogAndEngineMismatch(what)) = &failure {
         let (log, engine) = (plan.data.log.display(), plan.data.engine.display());
@@ -104,13 +106,13 @@ pub(super) fn from_failure(failure: MemberFailure, plan: &MemberPlan) -> Error {
     error
 }
 
-/// What is known about a member that has run before, and has no log.
+/// Returns the message for a member that has run before, but has no Raft log.
 pub(super) fn emptied_message(id: NodeId, plan: &MemberPlan) -> String {
     let log = plan.data.log.display();
     format!("member {id} has already been bootstrapped, but {log} contains no raft log")
 }
 
-/// The last message of a fenced member.
+/// Returns the exit message of a fenced member: one whose cluster was restored or forced elsewhere.
 pub(super) fn fenced_message(fence: &FenceReason, plan: &MemberPlan) -> String {
     let flag = format!("--data-dir {}", shell_word(&plan.config.data_dir));
     let log = plan.config.wal_dir.iter().map(|path| format!(" --wal-dir {}", shell_word(path)));
@@ -122,7 +124,8 @@ pub(super) fn fenced_message(fence: &FenceReason, plan: &MemberPlan) -> String {
     )
 }
 
-/// The way forward if a marker file belongs to another state of the directory.
+/// Returns advice for the case that a marker file is left over from earlier contents of the data
+/// directory.
 fn leftover_marker_hint(marker: &Path) -> String {
     format!(
         "if you have copied a complete data directory over this one, and it has no such file, \

@@ -1,4 +1,8 @@
-//! Takes a data directory over from etcd: converts it, and keeps etcd from starting on it again.
+//! Takes over an etcd data directory: converts it in place, and prevents etcd from starting on it
+//! again.
+//!
+//! etcd is kept out by the *placeholder*, a `member/snap/db` file that makes etcd reject the
+//! directory.
 
 use std::sync::Arc;
 
@@ -16,8 +20,9 @@ use tracing::{info, warn};
 
 use crate::plan::{MemberPlan, run_blocking, run_detached};
 
-/// A conversion in place, on a thread of its own. If this is dropped before the thread has its
-/// answer, the directory stays etcd's.
+/// An in-place conversion that runs on a dedicated thread. The thread sends the list of other
+/// members, and then waits for a decision on how to convert. If this value is dropped before that
+/// decision, the directory remains etcd's.
 pub(super) struct InPlaceConversion {
     members_rx: oneshot::Receiver<Vec<Member>>,
     decision_tx: oneshot::Sender<ConversionPeers>,
@@ -48,7 +53,8 @@ impl InPlaceConversion {
         Ok(Self { members_rx, decision_tx, result: result.boxed() })
     }
 
-    /// Waits until the conversion needs to know what the other members do, or has ended.
+    /// Waits until the conversion lists the other members, or finishes without needing them.
+    /// Returns `Self` too if the conversion is waiting for a decision.
     pub(super) async fn wait_for_members(self) -> Result<(Event, Option<Self>), Error> {
         let Self { mut members_rx, decision_tx, result } = self;
         match (&mut members_rx).await {
@@ -60,21 +66,23 @@ impl InPlaceConversion {
     }
 
     pub(super) async fn complete(self, decision: ConversionPeers) -> Result<(), Error> {
-        // If the thread has ended, its result says why.
+        // If the thread has already exited, its result has the reason.
         drop(self.decision_tx.send(decision));
         Ok(self.result.await??)
     }
 
-    /// Waits until the thread has removed its files, and has released the directory.
+    /// Cancels the conversion, and waits until the thread has removed its files and unlocked the
+    /// directory.
     pub(super) async fn cancel(self) {
         drop(self.decision_tx);
-        // The result is the error of a cancelled start.
+        // The result is only the cancellation error.
         drop(self.result.await);
     }
 }
 
-/// Gives the data directory its placeholder. Earlier versions take the file for a database, so this
-/// needs a cluster in which they cannot run: an open one, or one with [`Level::PLACEHOLDER`].
+/// Writes the placeholder. Older etcdd releases mistake that file for an etcd database, so they
+/// must be unable to run in this cluster: it must be a mixed cluster, or have reached
+/// [`Level::PLACEHOLDER`].
 pub(crate) async fn write_placeholder(plan: &Arc<MemberPlan>) {
     if let Err(error) =
         run_blocking::<_, Error>(plan, |plan| Ok(plan.data.write_placeholder()?)).await
@@ -83,7 +91,8 @@ pub(crate) async fn write_placeholder(plan: &Arc<MemberPlan>) {
     }
 }
 
-/// Writes the placeholder at once, or in a task that waits for the level.
+/// Writes the placeholder now if the cluster's command level (its set of enabled features) allows
+/// it. Otherwise spawns a task that waits for that level.
 pub(crate) async fn ensure_placeholder(
     plan: &Arc<MemberPlan>,
     handle: &Handle,

@@ -1,4 +1,5 @@
-//! The effects of a start that use the data directory. They block on the disk.
+//! Executes the startup effects that read or write the data directory. All of them block on disk
+//! I/O.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -19,11 +20,12 @@ use super::{errors, recovery_effects};
 use crate::plan::{MemberPlan, OpenedEngine, OpenedStorage};
 use crate::serving::log_lines;
 
-/// The engine and the log, once they are open.
+/// The storage engine and the Raft log, as far as startup has opened them.
 #[derive(Default)]
 pub(super) struct StartupStorage {
     engine: Option<OpenedEngine>,
     log: Option<Opened>,
+    /// With `--consensus=journal`, the local copy of the state, until the cluster ID is known.
     local_copy: Option<(JournalMemberData, SpaceMonitor)>,
 }
 
@@ -32,7 +34,8 @@ impl StartupStorage {
         match effect {
             Effect::Inspect => return inspect(plan).map(Event::Inspected),
             Effect::Open => {
-                // The engine comes first, because `MemberPlan::prepare_engine` frees the reserve of a full disk.
+                // Open the engine first, because `MemberPlan::prepare_engine` releases the reserved
+                // space of a full disk.
                 let log = plan.open_log_for(&*self.engine(plan)?.0)?;
                 return Ok(Event::Opened(LogSummary::of(self.log.insert(log))));
             }
@@ -52,7 +55,8 @@ impl StartupStorage {
             }
             Effect::MakeDirectory => {
                 plan.data.create(&plan.chosen.stores)?;
-                // An operator may have removed only the log and the engine of a former member.
+                // Reset the leftover records, because an operator may have deleted only the log and
+                // the engine of a previous member.
                 if self.log.is_none() {
                     plan.data.high_water_mark().reset().map_err(datadir::Error::from)?;
                     plan.recovery_files().set_timeline(&TimelineRecord::default())?;
@@ -100,7 +104,7 @@ impl StartupStorage {
         force_new_cluster: bool,
     ) -> Result<OpenedStorage, Error> {
         let (engine, log) = self.engine.take().zip(self.log.take()).expect("both are open");
-        // An interrupted repair leaves its copy behind.
+        // Remove the copy that an interrupted repair may have left behind.
         plan.data.clean_up_repair()?;
         plan.data.clear_clean_stop()?;
         if let Some(repaired) = &log.repaired {
@@ -128,7 +132,7 @@ impl StartupStorage {
         })
     }
 
-    /// The engine, which is opened or created at the first call.
+    /// Returns the engine, which the first call opens or creates.
     fn engine(&mut self, plan: &MemberPlan) -> Result<&OpenedEngine, Error> {
         let engine = self.engine.take().map_or_else(|| plan.prepare_engine(), Ok)?;
         Ok(self.engine.insert(engine))
@@ -147,8 +151,10 @@ impl StartupStorage {
     }
 }
 
+/// Reads how far the stored data extends, so that a fenced member can report how many of its writes
+/// the cluster that replaced it lacks.
 fn measure_extent(plan: &MemberPlan, index: Index) -> Result<DataExtent, Error> {
-    // An engine that is missing must not be created.
+    // Check first, because opening a missing engine would create it.
     if !plan.data.inspect(&plan.chosen.stores)?.has_engine {
         return Err(Error::DataDir(format!("{} is missing", plan.data.engine.display())));
     }
@@ -159,7 +165,8 @@ fn measure_extent(plan: &MemberPlan, index: Index) -> Result<DataExtent, Error> 
     extent.map_err(|error| Error::DataDir(error.to_string()))
 }
 
-/// A fenced member stays out even if its data cannot be read.
+/// Logs and discards a measurement error, because a fenced member must exit even if its data cannot
+/// be read.
 pub(super) fn extent_or_warn(extent: Result<DataExtent, impl Display>) -> Option<DataExtent> {
     extent.inspect_err(|error| warn!("error" = %error, "failed to count this member's writes")).ok()
 }

@@ -1,4 +1,5 @@
-//! Finds the member's cluster in a journal.
+//! Looks up or creates the member's cluster in the journal: the external database that stores the
+//! log with `--consensus=journal`.
 
 use ::journal::{Fault, Journal};
 use config::Error;
@@ -9,10 +10,13 @@ use units::ClusterId;
 
 use crate::plan::{MemberPlan, run_detached};
 
+/// Reads the cluster ID from the journal, if the cluster exists.
 pub(super) async fn read_head(plan: &MemberPlan) -> Result<Event, Error> {
     call_journal(plan, |journal| Ok(journal.head()?.map(|head| head.cluster))).await
 }
 
+/// Creates the cluster with a random ID. If another member was faster, reads that cluster's ID
+/// instead.
 pub(super) async fn create_cluster(plan: &MemberPlan) -> Result<Event, Error> {
     call_journal(plan, |journal| match journal.create(ClusterId(random_id()), None) {
         Ok(head) => {
@@ -36,6 +40,7 @@ pub(super) async fn create_cluster(plan: &MemberPlan) -> Result<Event, Error> {
     .await
 }
 
+/// Connects to the journal, and runs a blocking `operation` on a dedicated thread.
 async fn call_journal(
     plan: &MemberPlan,
     operation: fn(&mut dyn Journal) -> Result<Option<ClusterId>, Fault>,

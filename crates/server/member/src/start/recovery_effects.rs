@@ -1,4 +1,7 @@
-//! The facts and the effects with which a start forces a new cluster, or fences the member.
+//! Performs the startup I/O for `--force-new-cluster` and for fencing.
+//!
+//! A member is *fenced*, and refuses to start, if its cluster was restored or forced elsewhere. It
+//! detects that by comparing *timelines*, which identify the histories of a cluster.
 
 use autopilot::{lineage, presence};
 use config::Error;
@@ -9,10 +12,11 @@ use lifecycle::{Effect, Event};
 use crate::plan::MemberPlan;
 use crate::timelines;
 
-/// Reads what the flags and the data directory say about forces and restores.
+/// Collects what the flags and the data directory say about forced starts and restores.
 pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
     let (config, cluster, files) = (&plan.config, &plan.config.cluster, plan.recovery_files());
-    // The inspection fails for a directory of etcd. The start reports any other cause.
+    // Ignore errors here. The inspection fails for an etcd data directory, and a later startup step
+    // reports any other cause.
     let contents = plan.data.inspect(&plan.chosen.stores).ok();
     let initial_members =
         datadir::etcd::bootstrap_members(&config.initial_cluster, &config.initial_cluster_token);
@@ -35,6 +39,8 @@ pub(super) fn load_facts(plan: &MemberPlan) -> Result<RecoveryInputs, Error> {
     })
 }
 
+/// Fetches the timeline reports at `urls`, and looks for a known machine that has restored this
+/// cluster.
 pub(super) async fn find_timelines(plan: &MemberPlan, urls: Vec<String>) -> Result<Event, Error> {
     let record = plan.recovery_files().timeline()?;
     let (reports, restored) = tokio::join!(
@@ -49,7 +55,7 @@ pub(super) async fn check_quorum_lost(plan: &MemberPlan) -> Event {
     Event::QuorumChecked(presence::check_quorum_lost(&plan.config, &connector).await)
 }
 
-/// Carries out an effect that writes a record. This blocks on the disk.
+/// Executes an effect that stores the timeline record or the force record. Blocks on disk I/O.
 pub(super) fn save_record(plan: &MemberPlan, effect: Effect) -> Result<(), datadir::Error> {
     match effect {
         Effect::SaveTimeline(record) => _ = timelines::save_record(plan, &record),

@@ -1,4 +1,5 @@
-//! Replaces the engine with a verified copy from the other members, before the member opens it.
+//! Repairs a member at startup: replaces its storage engine with a verified copy from the other
+//! members, before the engine is opened.
 
 use std::sync::Arc;
 
@@ -14,13 +15,13 @@ use crate::plan::{MemberPlan, run_blocking};
 use crate::serving::{serve_peers, start_peer_thread};
 use crate::timelines;
 
-/// What to do with a damaged member of an open cluster.
+/// The advice for a damaged member of a mixed cluster with etcd.
 const MIXED_CLUSTER_REMEDY: &str = "a cluster that is open for etcd has no repairs, so replace \
      this member: remove it, and add it again with an empty data directory";
 
-/// Replaces the engine with a verified copy. The peer URLs are free again when this returns.
+/// Replaces the engine with a verified copy. The peer sockets are closed when this returns.
 pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: BoundSockets) -> Result<(), Error> {
-    // The log stays open to the end, because its lock keeps other processes out.
+    // Keep the log open until the end, because its lock keeps other processes out.
     let mut log = run_blocking::<_, Error>(plan, |plan| {
         let log = plan.open_log()?;
         plan.data.create(&plan.chosen.stores)?;
@@ -38,7 +39,8 @@ pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: BoundSockets) ->
                 || host::reset_log_to_copy(&mut log, copy).map_err(datadir::Error::Raftlog);
             plan.data.install_repair_copy(fit_log)?;
         }
-        // After a failure, the next start tries the old engine. The cluster may need its vote.
+        // Clean up even after a failure, so that the next start tries the old engine. The cluster
+        // may need this member's vote.
         plan.data.clean_up_repair()?;
         copy
     })
@@ -47,7 +49,8 @@ pub(crate) async fn run(plan: &Arc<MemberPlan>, peer_listeners: BoundSockets) ->
     Ok(())
 }
 
-/// Fetches a verified copy, unless an earlier start has refused repairs.
+/// Fetches a verified copy, and returns its log position. Fails if an earlier start has blocked
+/// repairs.
 async fn fetch_copy(
     plan: &Arc<MemberPlan>,
     mut peer_listeners: BoundSockets,
@@ -72,8 +75,9 @@ async fn fetch_copy(
     })
 }
 
-/// Fails if a member in the flags belongs to an open cluster. This member cannot read that in its
-/// own engine. Members that the flags do not list refuse the repair themselves.
+/// Fails if a member in `--initial-cluster` belongs to a mixed cluster. The peers are probed
+/// because this member cannot read its own engine. Peers that the flag does not list reject the
+/// repair themselves.
 async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), Error> {
     let config = &plan.config;
     let mut others =
@@ -89,8 +93,9 @@ async fn check_etcdd_only(plan: &MemberPlan, identity: Identity) -> Result<(), E
     )))
 }
 
-/// Rejects a copy that cannot contain the log's committed entries. The refusal is stored, because
-/// the index and the term of another history pass those of this log sooner or later.
+/// Rejects a copy that cannot contain the log's committed entries. The rejection is persisted,
+/// because the index and term of a different history eventually overtake those of this log, and
+/// would then pass the check.
 fn check_history(data: &DataDir, log: &Opened, copy: &Marker) -> Result<(), Error> {
     if let Some(evidence) = host::find_history_conflict(log, copy) {
         data.refuse_repairs(&evidence)?;

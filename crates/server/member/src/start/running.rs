@@ -1,4 +1,5 @@
-//! A member whose threads run, from then until it serves clients.
+//! The last phase of startup: the node's threads are running, but the member does not serve clients
+//! yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,29 +24,32 @@ use crate::plan::{MemberPlan, OpenedStorage, PeerServices, run_blocking};
 use crate::serving::{MemberServers, start_peer_thread};
 use crate::timelines::{self, MonitorTask};
 
-/// The pause before a member that starts repeats a read. A member with a full disk is refused at
-/// once.
+/// The delay before a joining member retries a linearizable read. On a member with a full disk, the
+/// read fails immediately.
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// How often a member that has not joined updates what it waits for.
+/// How often a member that has not joined yet updates its wait reason.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A member whose threads run. Dropping it ends its tasks.
+/// A member whose threads are running. Dropping it aborts its background tasks.
 pub(crate) struct RunningMember {
     pub(crate) handle: Handle,
-    /// Is set when the member serves its peers.
+    /// Set once the member serves its peers.
     pub(crate) api: Option<Api>,
     pub(crate) autopilot_tasks: AutopilotTasks,
     tasks: JoinSet<()>,
-    /// What the start still needs. The lock only lets other threads share the member.
+    /// State that only startup uses. The mutex is there only to make the member `Sync`.
     pending: Mutex<PendingStartup>,
 }
 
+/// The startup state of a running member. `ignores_peers` is set if the node ignores its peers
+/// until the bootstrap check trusts them.
 struct PendingStartup {
     ignores_peers: bool,
-    /// What the peers' server needs.
+    /// The inputs of the peer server, until it is started.
     peer_port: Option<(BoundSockets, PeerServices, ConnectionThreads)>,
-    /// A read can take longer than an observation, so it continues across them.
+    /// The future that completes when the member has joined. It is kept across polls, because a
+    /// read can take longer than [`OBSERVE_INTERVAL`].
     joining: Option<BoxFuture<'static, Result<(), host::Error>>>,
 }
 
@@ -67,7 +71,8 @@ impl RunningMember {
                 Ok(Self { handle, api: None, autopilot_tasks, tasks: JoinSet::new(), pending })
             }
             Err(failure) => {
-                // The transport may have sockets on that thread. They are free when this returns.
+                // Stop the peer thread, so that the transport's sockets on it are closed when this
+                // returns.
                 workers.shutdown().await;
                 Err(failure)
             }
@@ -83,7 +88,8 @@ impl RunningMember {
         plan: &Arc<MemberPlan>,
         servers: &mut MemberServers,
     ) -> Result<(), MemberFailure> {
-        // Peers can ask for the member's report from here on.
+        // Peers can request the member's timeline report from here on, so load its fork history
+        // first.
         self.autopilot_tasks.pilot.set_forks(plan.recovery_files().timeline()?.forks);
         let pending = self.pending.get_mut();
         let port = pending.peer_port.take().expect("the peers are served once");
@@ -94,6 +100,7 @@ impl RunningMember {
         Ok(())
     }
 
+    /// Spawns the timeline monitor, which detects if the cluster is restored or forced elsewhere.
     pub(super) fn start_monitor(
         &mut self,
         plan: &Arc<MemberPlan>,
@@ -119,6 +126,7 @@ impl RunningMember {
         Ok(())
     }
 
+    /// Waits briefly for the member to join its cluster, and reports its current state.
     pub(super) async fn await_joining(&mut self) -> Result<Event, MemberFailure> {
         let (handle, slot) = (&self.handle, &mut self.pending.get_mut().joining);
         let joining = slot.get_or_insert_with(|| wait_until_joined(handle.clone()).boxed());
@@ -128,7 +136,7 @@ impl RunningMember {
             Err(_) => false,
         };
         let view = *self.view();
-        // A node that is stuck on its disk must not hide what the member waits for.
+        // Use a timeout, so that a node that is blocked on its disk does not hide the wait reason.
         let status =
             timeout(OBSERVE_INTERVAL, self.handle.status()).await.ok().and_then(Result::ok);
         let last = status.map_or(view.last, |status| status.consensus.last);
@@ -142,14 +150,15 @@ impl RunningMember {
         }
     }
 
-    /// Gives the data directory its placeholder, at once or when the cluster's level allows it.
+    /// Writes the file that keeps etcd from starting on the data directory, now or once the
+    /// cluster's command level allows it.
     pub(crate) async fn ensure_placeholder(&mut self, plan: &Arc<MemberPlan>) {
         etcd_conversion::ensure_placeholder(plan, &self.handle, &mut self.tasks).await;
     }
 }
 
-/// Waits until the cluster knows the member, and the member has applied what the cluster has
-/// committed. Fails if the member stops before.
+/// Waits until the member has published itself to the cluster, and has applied all committed
+/// entries. Fails if the member stops first.
 async fn wait_until_joined(handle: Handle) -> Result<(), host::Error> {
     handle.ready().await?;
     loop {

@@ -1,4 +1,4 @@
-//! Health checks of a member, and its own check of its data.
+//! Tests of a member's health endpoints and corruption checks.
 
 use std::ops::Bound;
 
@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use crate::test_node::{TestNode, get, http_get, initial_cluster, put, start, stop, within};
 
-/// The status line of the response to a GET request.
+/// Sends a GET request, and returns the status line of the response.
 async fn status(url: &str, path: &str) -> String {
     http_get(url, path).await.lines().next().unwrap_or_default().to_owned()
 }
@@ -61,8 +61,8 @@ fn an_https_metrics_url_requires_a_certificate() {
     );
 }
 
-/// Changes every value that contains these bytes in a stopped member's engine, as faulty memory
-/// could.
+/// Flips a bit in every stored value that contains `value`, as faulty memory could. The member must
+/// be stopped.
 fn corrupt_value(config: &Config, value: &[u8]) {
     let factory = Parts::compiled_in().engines.get("lsm").expect("it is compiled in");
     let engine =
@@ -99,7 +99,7 @@ async fn a_member_whose_data_differs_fails_the_initial_check() {
     // Both members must have applied the put.
     get(&nodes[0], "a").await;
     stop(second).await;
-    // Its data equals that of the other member.
+    // The check passes while the data is intact.
     let second = start(config(1)).await;
     stop(second).await;
 
@@ -124,7 +124,7 @@ async fn the_compact_hash_check_names_the_corrupt_member() {
     .await;
 }
 
-/// Changes a value of one of three members, and waits for its alarm.
+/// Corrupts a value on one of three members, and waits for a CORRUPT alarm that names that member.
 async fn assert_corrupt_member_is_named(flags: &[&str]) {
     let nodes = ["a", "b", "c"].map(TestNode::new);
     let cluster = initial_cluster(&nodes);
@@ -138,7 +138,8 @@ async fn assert_corrupt_member_is_named(flags: &[&str]) {
     let compaction = Some(CompactionRequest { revision, physical: false });
     #[expect(deprecated, reason = "the released method must keep working")]
     let compact = || a.handle().propose(Command { compaction, ..Command::default() });
-    // The command is refused when it has been applied before, or when the alarm is raised.
+    // Retry until the compaction is refused, either because it was already applied or because the
+    // alarm is active.
     within("the compaction", async {
         while !matches!(compact().await, Err(host::Error::Refused(_))) {}
     })

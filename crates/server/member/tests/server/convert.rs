@@ -1,4 +1,4 @@
-//! Conversions of data directories between parts.
+//! Tests of converting data directories between storage engines and Raft log implementations.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -74,7 +74,7 @@ fn convert(conversion: &Conversion) -> Result<Converted, Error> {
     conversion.run(&Parts::compiled_in(), &mut |_| {})
 }
 
-/// Converts a data directory that a stopped member may still use for a moment.
+/// Converts a data directory, retrying while a stopped member still holds its lock.
 async fn convert_when_unlocked(conversion: &Conversion) -> Converted {
     within("the end of the former life", async {
         loop {
@@ -91,7 +91,7 @@ async fn convert_when_unlocked(conversion: &Conversion) -> Converted {
     .await
 }
 
-/// The content of every file below this directory, by path.
+/// Returns the contents of every file under `root`, by path.
 fn read_tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for path in file_names(root).iter().map(|name| root.join(name)) {
@@ -104,13 +104,14 @@ fn read_tree(root: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-/// The configuration of the same member with another data directory and other parts.
+/// Returns the member's configuration with the given data directory, Raft log and engine.
 fn config_at(node: &TestNode, data: &Path, cluster: &str, (log, engine): (&str, &str)) -> Config {
     let more = [&*format!("--raft-log={log}"), &format!("--backend={engine}")];
     Config { data_dir: data.to_owned(), ..node.config(cluster, &more) }
 }
 
-/// A member with data that is stopped and does not use its files, and the hash of its keyspace.
+/// Runs a member, fills it with data, and stops it. Returns it with its keyspace hash, once its
+/// files are unlocked.
 async fn stopped_with_data(log: &str, engine: &str) -> (TestNode, u32) {
     let node = TestNode::new("one");
     let config = config_at(&node, &node.data_dir(), &node.initial_cluster_entry(), (log, engine));
@@ -166,7 +167,7 @@ async fn a_converted_member_rejoins_its_cluster() {
     let cluster = initial_cluster(&nodes);
     let mut members = start_all(&nodes, &[]).await;
     fill(&nodes[0]).await;
-    // The members are converted one after the other, while the cluster accepts writes.
+    // Convert the members one at a time, while the cluster accepts writes.
     for (nth, to) in [("sled", "redb"), ("wal", "fjall"), ("sled", "lsm")].into_iter().enumerate() {
         let node = &nodes[nth];
         stop(members.remove(0)).await;
@@ -185,7 +186,7 @@ async fn a_converted_member_rejoins_its_cluster() {
     stop_all(members).await;
 }
 
-/// The step at which a test abandons a conversion.
+/// The panic payload with which a test aborts a conversion at the given step.
 struct AbortAt(Step);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -304,7 +305,7 @@ async fn a_rejected_conversion_changes_no_file() {
     assert!(refused(&elsewhere).contains("set --wal-dir to that; etcdutl snapshot salvage"));
 }
 
-/// The flag names the log's directory. After the conversion the log is in the data directory.
+/// `wal_dir` locates the source's log. After the conversion, the log is inside the data directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_conversion_reads_the_log_from_a_separate_wal_dir() {
     let node = TestNode::new("one");

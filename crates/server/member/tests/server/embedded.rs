@@ -1,4 +1,4 @@
-//! A member's services, called without a socket.
+//! Tests of an embedded member's services, called in process without a socket.
 
 use client::{Client, Get, Put, Reason};
 use proto::NESTING_MAX;
@@ -33,7 +33,7 @@ async fn an_embedded_client_needs_a_token_like_any_other() {
     let refused = client.get(Get::new("a")).await.expect_err("it has no token");
     assert_eq!(refused.reason(), Reason::UserEmpty);
 
-    // Only its row in the table protects a compaction.
+    // A compaction is protected only by its entry in the API's RPC table, so check it separately.
     let (mut caller, compaction) =
         (Caller::default(), CompactionRequest { revision: 2, physical: false });
     let refused = services.kv.compact(&caller, compaction).await.expect_err("it has no token");

@@ -1,8 +1,8 @@
-//! Data directories of released versions can be opened without loss.
+//! Tests that data directories written by earlier releases open without data loss.
 //!
-//! `fixtures/format-N.tar.gz` contains the directory of a member named `one`, as the first release
-//! with format N wrote it. It has eleven keys, some of them overwritten, one deleted, one on a
-//! lease, and a compaction to revision 12.
+//! `fixtures/format-N.tar.gz` contains the data directory of a member named `one`, as written by
+//! the first release with format N. It has eleven keys, of which some are overwritten, one is
+//! deleted and one is attached to a lease. It is compacted at revision 12.
 
 use std::fs;
 
@@ -13,7 +13,7 @@ use proto::etcdserverpb::{CompactionRequest, HashKvRequest, StatusRequest};
 
 use crate::test_node::{TestNode, get, put, start, stop};
 
-/// The hash that the release returned for the last revision of the directory.
+/// The keyspace hash that the original release returned for the fixture's last revision.
 const HASH: u32 = 1_004_204_770;
 const REVISION: i64 = 18;
 const COMPACTED: i64 = 12;
@@ -22,7 +22,7 @@ const COMPACTED: i64 = 12;
 async fn a_format_1_data_directory_opens_without_loss() {
     let node = TestNode::new("one");
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1.tar.gz");
-    // No process is started, because it would share the sockets of other tests for a moment.
+    // Unpack in process, because a forked `tar` would briefly inherit the sockets of other tests.
     let archive = GzDecoder::new(fs::File::open(fixture).expect("the fixture exists"));
     tar::Archive::new(archive).unpack(node.dir.path()).expect("the fixture is an archive");
     fs::rename(node.dir.path().join("format-1"), node.dir.path().join("data"))

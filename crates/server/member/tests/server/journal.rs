@@ -1,4 +1,5 @@
-//! Members with a journal that the program offers.
+//! Tests of `--consensus=journal`, in which an external store (the journal) replaces the Raft log.
+//! The tests plug in an in-memory journal, as an embedding application would.
 
 use std::fs;
 use std::sync::Arc;
@@ -76,9 +77,9 @@ async fn corruption_after_a_reload_from_the_journal_schedules_no_second_repair()
     }
 }
 
-/// Begins another term of the last leader, with an entry that is no command.
+/// Starts a new term for the last leader, and appends an entry that is not a valid command.
 fn append_malformed_entry(mut journal: Shared) {
-    // The last call of a stopped member can still arrive.
+    // Retry, because the stopped member's last journal write can still be in flight.
     let (head, leader) = loop {
         let current = journal.head().expect("the journal works").expect("the cluster exists");
         let leader = current.leader.expect("a member has led");

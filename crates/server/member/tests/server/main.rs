@@ -1,4 +1,4 @@
-//! Tests of whole members with real sockets and disks, in one process.
+//! Integration tests that run complete members in one process, with real sockets and disks.
 
 mod checks;
 #[cfg(feature = "parts-in-rust")]

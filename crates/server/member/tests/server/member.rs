@@ -1,4 +1,4 @@
-//! Starting and stopping members, and forming clusters.
+//! Tests of starting and stopping members, and of forming clusters.
 
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::{MemberAddRequest, MemberListRequest};
@@ -67,8 +67,8 @@ async fn a_rejected_first_start_creates_no_files() {
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
-/// Without its log, a member does not know its votes, so it must not create a new log. This also
-/// holds if the log is only in another directory.
+/// Without its log, a member does not know its votes, so it must not create a new log. That also
+/// applies if the log still exists in another directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
     let node = TestNode::new("one");
@@ -98,7 +98,8 @@ async fn a_member_with_an_engine_but_no_raft_log_does_not_start() {
 async fn three_members_form_a_cluster_and_a_fourth_can_join() {
     let nodes = ["a", "b", "c"].map(TestNode::new);
     let cluster = initial_cluster(&nodes);
-    // With this check, members could only be changed after all had been connected for a while.
+    // The strict check would reject membership changes until all members had been connected for a
+    // while.
     let mut members = start_all(&nodes, &["--strict-reconfig-check=false"]).await;
     put(&nodes[0], "k", "v").await;
 
@@ -107,12 +108,13 @@ async fn three_members_form_a_cluster_and_a_fourth_can_join() {
     let peer_urls = vec![joining.peer_url.clone()];
     let add = MemberAddRequest { peer_urls, is_learner: false };
     retry_across_elections(async || match client.member_add(add.clone()).await {
-        // An attempt that has failed can have added the member.
+        // An earlier attempt may have added the member, although it reported an error.
         Err(status) if status.message() == "etcdserver: Peer URLs already exists" => Ok(()),
         added => added.map(|added| assert_eq!(added.into_inner().members.len(), 4)),
     })
     .await;
-    // After these reads, each member that the new one can ask has applied the change.
+    // After these linearizable reads, every member that the new one may query has applied the
+    // change.
     for node in &nodes {
         assert_eq!(get(node, "k").await.as_deref(), Some(&b"v"[..]));
     }

@@ -1,4 +1,4 @@
-//! The metrics of running members, compared with the list of etcd's metrics.
+//! Compares the metrics of running members with the list of etcd's metrics.
 
 use std::alloc::System;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,20 +23,20 @@ use tonic::transport::Channel;
 
 use crate::test_node::{TestNode, http_get, put, retry_across_elections, start, stop, within};
 
-/// All families of etcd 3.7, one a line: a mark, the name, the type, the labels, the bounds of the
-/// buckets and the help text. The marks are `+` for families that show more than zeros after the
-/// work of this test, and `0` for those that may show only zeros.
+/// All metric families of etcd 3.7, one per line: a mark, the name, the type, the labels, the
+/// bucket bounds and the help text. The mark is `+` if the family must be nonzero after this test's
+/// workload, and `0` if it may stay zero.
 const ETCD_METRICS: &str = include_str!("metrics.txt");
 
 #[global_allocator]
 static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
-/// A family as a page shows it.
+/// A metric family, as parsed from `/metrics`.
 #[derive(Debug, Default)]
 struct MetricFamily {
     kind: String,
     help: String,
-    /// The names of the labels, without `le`.
+    /// The label names, excluding `le`.
     labels: BTreeSet<String>,
     /// The finite upper bounds of the buckets.
     bounds: Vec<f64>,
@@ -44,7 +44,7 @@ struct MetricFamily {
     sum: f64,
 }
 
-/// Reads a page in Prometheus' text format.
+/// Parses an HTTP response in the Prometheus text format.
 fn parse_families(exposition: &str) -> BTreeMap<String, MetricFamily> {
     let mut families = BTreeMap::<String, MetricFamily>::new();
     let mut name = String::new();
@@ -85,7 +85,8 @@ fn parse_families(exposition: &str) -> BTreeMap<String, MetricFamily> {
     families
 }
 
-/// The bounds that the list describes: `first*2^count`, or all of them.
+/// Parses the bucket bounds in a line of the list: `first*2^count`, a comma-separated list, or `-`
+/// for none.
 fn parse_bounds(text: &str) -> Vec<f64> {
     let number = |text: &str| text.parse::<f64>().expect("it is a number");
     match text.split_once("*2^") {
@@ -102,7 +103,7 @@ fn range(key: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), ..RangeRequest::default() }
 }
 
-/// Uses most calls of the API. Returns a stream with a watcher.
+/// Calls most RPCs of the API. Returns a watch stream with an active watcher.
 async fn exercise_api(channel: Channel) -> Streaming<WatchResponse> {
     let mut kv = KvClient::new(channel.clone());
     let mut watch = WatchClient::new(channel.clone());
@@ -148,7 +149,7 @@ async fn exercise_api(channel: Channel) -> Streaming<WatchResponse> {
     events
 }
 
-/// How often the engine was synced.
+/// Returns how many times the engine has been synced.
 async fn engine_syncs(node: &TestNode) -> f64 {
     let exposition = http_get(&node.client_url, "/metrics").await;
     let count = "etcd_disk_backend_commit_duration_seconds_count ";
@@ -156,8 +157,9 @@ async fn engine_syncs(node: &TestNode) -> f64 {
     count.expect("it is there").parse().expect("it is a number")
 }
 
-/// Adds a learner, which cannot be promoted before it has started. It is so far behind that it gets
-/// a snapshot. Returns the member, and its metrics before its promotion.
+/// Adds a learner, checks that it cannot be promoted before it has started, and then starts and
+/// promotes it. The learner is so far behind that it receives a snapshot. Returns the learner, and
+/// its metrics from before the promotion.
 async fn add_and_promote_learner(
     node: &TestNode,
     learner: &TestNode,
@@ -169,7 +171,7 @@ async fn add_and_promote_learner(
     let id = added.member.expect("it is in the answer").id;
     let refused = cluster.member_promote(MemberPromoteRequest { id }).await;
     refused.expect_err("it has not started");
-    // The log is trimmed after a sync of the engine, and long before the next one.
+    // The log is trimmed shortly after an engine sync, so two syncs guarantee one trim.
     let before = engine_syncs(node).await;
     while engine_syncs(node).await < before + 2.0 {
         put(node, "filler", "to be sent as a snapshot").await;
@@ -179,7 +181,7 @@ async fn add_and_promote_learner(
     flags.extend(more);
     let member = start(learner.config(&listing, &flags)).await;
     let exposition = http_get(&learner.client_url, "/metrics").await;
-    // It is ready soon, because it has received the snapshot.
+    // The promotion succeeds soon, because the learner has received the snapshot.
     while cluster.member_promote(MemberPromoteRequest { id }).await.is_err() {}
     (member, exposition)
 }
@@ -202,7 +204,7 @@ async fn every_etcd_metric_is_exported() {
     retry_across_elections(async || MaintenanceClient::new(channel.clone()).alarm(raise).await)
         .await;
 
-    // Round trips are measured regularly, so the first one may take a moment.
+    // Peer round-trip times are measured periodically, so wait for the first sample.
     let mut scrapes = within("all figures", async {
         loop {
             let mut scrapes = Vec::new();
@@ -227,7 +229,8 @@ async fn every_etcd_metric_is_exported() {
     stop(member).await;
 }
 
-/// How the pages differ from a line of the list.
+/// Describes how the scraped metrics differ from one line of the list. Returns `None` if they
+/// match.
 fn find_mismatch(line: &str, scrapes: &[BTreeMap<String, MetricFamily>]) -> Option<String> {
     let mut words = line.splitn(6, ' ');
     let mut word = || words.next().expect("a line has six parts");

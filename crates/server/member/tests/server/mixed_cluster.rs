@@ -1,4 +1,4 @@
-//! Starting beside a peer that has the pages of etcd.
+//! Tests of a member that joins a mixed cluster, against a fake of etcd's peer HTTP endpoints.
 
 use harness::until;
 use server::Member;
@@ -8,8 +8,8 @@ use tokio::task::block_in_place;
 
 use crate::test_node::{TestNode, file_names, within};
 
-/// Serves the pages of an etcd with this minor version, whose cluster lists `node` as a new member.
-/// Returns the value of `--initial-cluster`.
+/// Starts a fake etcd with the given minor version, whose cluster lists `node` as a new member.
+/// Returns the value for `--initial-cluster`.
 async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
     let etcd = TestNode::new("etcd");
     let address = etcd.peer_url.strip_prefix("http://").expect("it is not secured");
@@ -27,7 +27,7 @@ async fn spawn_fake_etcd(node: &TestNode, minor: u16) -> String {
     format!("{},{}", node.initial_cluster_entry(), etcd.initial_cluster_entry())
 }
 
-/// Answers the requests of one connection.
+/// Responds to the HTTP requests on one connection.
 async fn serve_connection(
     stream: TcpStream,
     endpoints: [(&'static str, String); 3],
@@ -49,7 +49,8 @@ async fn serve_connection(
     Ok(())
 }
 
-/// A busy machine must not turn a probe into one without an answer.
+/// A long election timeout also lengthens the probe timeout, so that probes succeed on a busy
+/// machine.
 const LONG_TIMEOUT: &str = "--election-timeout=50000";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,7 +64,8 @@ async fn joining_an_unsupported_etcd_fails_with_its_version_and_creates_no_files
     assert_eq!(file_names(node.dir.path()), [""; 0]);
 }
 
-/// In a closed cluster, the placeholder is written only after the member has joined.
+/// The `member/snap/db` placeholder shows that the member is in mixed mode. In an etcdd-only
+/// cluster, it is written only after the member has joined.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_joins_etcd_enters_mixed_mode_before_it_receives_an_entry() {
     let node = TestNode::new("one");

@@ -1,4 +1,5 @@
-//! Members with every available part. One part differs from the defaults at a time.
+//! Runs members with every available component (Raft log, engine, transport and consensus). One
+//! component differs from the defaults at a time.
 
 use proto::etcdserverpb::MemberAddRequest;
 use proto::etcdserverpb::cluster_client::ClusterClient;
@@ -7,10 +8,10 @@ use tonic::Code;
 
 use crate::test_node::{TestNode, get, http_get, put, start, start_all, stop, stop_all, within};
 
-/// The name of the parts that lose their data when the member stops.
+/// The name of the components that lose their data when the member stops.
 const IN_MEMORY: &str = "memory";
 
-/// The flags that choose each part whose name passes the filter.
+/// Returns one flag for each component whose name passes `filter`.
 fn component_flags(filter: impl Fn(&str) -> bool) -> Vec<String> {
     let parts = Parts::compiled_in();
     let flags = |flag: &str, names: &mut dyn Iterator<Item = &str>| {
@@ -26,7 +27,8 @@ fn component_flags(filter: impl Fn(&str) -> bool) -> Vec<String> {
     .concat()
 }
 
-/// The transport that this flag chooses, or an empty text if it chooses another kind of part.
+/// Returns the transport that the flag `choice` names, or an empty string if it chooses another
+/// kind of component.
 fn transport_name(choice: &str) -> &str {
     choice.strip_prefix("--peer-transport=").unwrap_or_default()
 }
@@ -51,7 +53,7 @@ async fn every_durable_component_keeps_its_data_across_a_restart() {
         drop(old_handle);
         assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
         put(&node, "b", "2").await;
-        // This is like killing the process.
+        // Dropping the member is like killing its process.
         drop(member);
         let member = within("the end of the former one", start_when_released(&config)).await;
         assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]), "{choice}");
@@ -60,7 +62,7 @@ async fn every_durable_component_keeps_its_data_across_a_restart() {
     }
 }
 
-/// Starts a member again. Its addresses and files may still be in use for a moment.
+/// Restarts a member, retrying while its previous run still holds its addresses or files.
 pub(crate) async fn start_when_released(config: &impl Fn() -> Config) -> Member {
     loop {
         match Member::start(config()).await {
@@ -97,7 +99,7 @@ async fn check_replication(choice: &str) {
     stop_all(members).await;
 }
 
-/// Checks that the log, the engine and the transport of a member report their work.
+/// Checks that the Raft log, the engine and the transport export nonzero metrics.
 async fn check_metrics(node: &TestNode, choice: &str) {
     let metrics = http_get(&node.client_url, "/metrics").await;
     let mut families =
@@ -176,7 +178,7 @@ async fn solo_consensus_rejects_additional_members() {
         );
     }
     stop(member).await;
-    // All consensus implementations use the same log, so each can continue after another.
+    // All consensus implementations share one log format, so each can resume from another's log.
     for consensus in ["--consensus=raft", "--consensus=solo"] {
         let member = start(node.solo_config(&[consensus])).await;
         assert_eq!(get(&node, "a").await.as_deref(), Some(&b"1"[..]));
@@ -185,14 +187,14 @@ async fn solo_consensus_rejects_additional_members() {
     }
 }
 
-/// This member and the others would commit different entries.
+/// Otherwise this member and its peers would commit different entries.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_a_larger_cluster_cannot_restart_as_solo() {
     let nodes = ["a", "b"].map(TestNode::new);
     let members = start_all(&nodes, &[]).await;
     put(&nodes[0], "a", "1").await;
     stop_all(members).await;
-    // The log contains the members, so the flag has no effect.
+    // The log contains the membership, so the single-member `--initial-cluster` has no effect.
     let config = nodes[0].solo_config(&["--consensus=solo"]);
     let refused = Member::start(config).await.err().expect("it does not start");
     assert_eq!(

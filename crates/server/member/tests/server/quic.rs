@@ -1,4 +1,4 @@
-//! Members that use QUIC between them.
+//! Tests of members that use the QUIC peer transport.
 
 use std::io;
 use std::net::UdpSocket;
@@ -21,7 +21,7 @@ fn config_error(peer_url: &str, more: &[&str]) -> String {
     }
 }
 
-/// No flag chooses the transport, because the peer URLs do.
+/// No flag names the transport, because it is inferred from the peer URLs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_joins_and_restarts_over_quic() {
     let (first, second) =
@@ -77,13 +77,13 @@ async fn a_member_that_cannot_listen_for_peers_does_not_start() {
     let starting = Assembly::of(parts).start(node.solo_config(&[]));
     let refused = within("an end", starting).await.err().expect("it does not start");
     assert_eq!(refused.to_string(), "listen udp somewhere: the address cannot be used");
-    // A failed start leaves no address in use.
+    // A failed start releases all of its addresses.
     let member = start(node.solo_config(&[])).await;
     put(&node, "a", "1").await;
     stop(member).await;
 }
 
-/// A transport that does not start, and returns its local address in the error.
+/// A transport that fails to start, and reports its configured source address in the error.
 struct AddressReportingTransport;
 
 impl TransportPart for AddressReportingTransport {

@@ -1,4 +1,4 @@
-//! A cluster in which some members run raft-rs.
+//! Tests a cluster in which some members run the raft-rs library, and others run etcdd's own Raft.
 
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
@@ -6,9 +6,8 @@ use proto::etcdserverpb::{MoveLeaderRequest, StatusRequest};
 use crate::parts::start_when_released;
 use crate::test_node::{TestNode, get, initial_cluster, put, start_together, stop_all, within};
 
-/// Both implementations send the same messages, so a cluster can change from one to the other,
-/// member by member. Here a leader of each kind is killed, and restarts with the other
-/// implementation.
+/// Both implementations use the same messages, so a cluster can switch between them one member at a
+/// time. This test kills a leader of each kind, and restarts it with the other implementation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_raft_and_raftrs_members_loses_no_write_on_leader_failure() {
     let [ours, theirs] = ["--consensus=raft", "--consensus=raftrs"];
@@ -37,7 +36,7 @@ async fn a_cluster_of_raft_and_raftrs_members_loses_no_write_on_leader_failure()
     stop_all(members.into_iter().flatten()).await;
 }
 
-/// Makes this member the leader.
+/// Makes `nodes[target]` the leader.
 async fn transfer_leadership(nodes: &[TestNode; 3], target: usize) {
     let target_id = id_and_leader(&nodes[target]).await.0;
     within("the leader", async {
@@ -58,7 +57,7 @@ async fn transfer_leadership(nodes: &[TestNode; 3], target: usize) {
     .await;
 }
 
-/// The ids of the member and of the leader that it knows.
+/// Returns the member's ID, and the ID of the leader that it knows.
 async fn id_and_leader(node: &TestNode) -> (u64, u64) {
     let mut client = MaintenanceClient::new(node.connect().await);
     let status = within("the status", client.status(StatusRequest::default())).await;

@@ -1,8 +1,8 @@
-//! Members whose peers connect over Unix sockets, and members that share their ports.
+//! Tests of peer connections over Unix sockets, and of members that share their ports.
 
 use crate::test_node::{TestNode, add_voter, get, put, start, stop};
 
-/// A member whose peers connect to a socket in its folder.
+/// Creates a node whose peer URL is a Unix socket in its temporary directory.
 fn with_unix_peer_url(name: &str) -> TestNode {
     let mut node = TestNode::new(name);
     node.peer_url = format!("unix://{}", node.dir.path().join("peers").display());
@@ -14,7 +14,7 @@ async fn peers_can_connect_over_unix_sockets() {
     let (first, second) = (with_unix_peer_url("a"), with_unix_peer_url("b"));
     let first_member = start(first.solo_config(&[])).await;
     add_voter(&first, &second.peer_url).await.expect("it is added");
-    // The new member asks the first one over its socket for the list of members.
+    // The new member fetches the member list from the first one over that socket.
     let cluster = format!("{},{}", first.initial_cluster_entry(), second.initial_cluster_entry());
     let joined = start(second.config(&cluster, &["--initial-cluster-state=existing"])).await;
     put(&second, "a", "1").await;
@@ -23,7 +23,8 @@ async fn peers_can_connect_over_unix_sockets() {
     stop(first_member).await;
 }
 
-/// A member can start while another process still has its port, if both ask for that.
+/// With `--socket-reuse-port` on both, a member can start while another one is still bound to its
+/// ports.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_members_can_share_a_port() {
     const SHARED: &[&str] = &["--socket-reuse-port", "--socket-reuse-address"];

@@ -1,4 +1,5 @@
-//! The addresses and directories of members, and functions for all tests.
+//! Shared test fixtures: the addresses and directory of a member, and helpers that start, stop and
+//! call it.
 
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
@@ -17,10 +18,10 @@ use tonic::{Code, Status};
 
 pub(crate) use harness::within;
 
-/// A member that runs in this process.
+/// The name, addresses and temporary directory of a member that runs in this process.
 pub(crate) struct TestNode {
     setup: MemberSetup,
-    /// How clients connect, if the member uses TLS.
+    /// The TLS connector for clients, if the member uses TLS.
     pub(crate) connector: Option<Connector>,
 }
 
@@ -43,7 +44,7 @@ impl TestNode {
         Self { setup: MemberSetup::new(name), connector: None }
     }
 
-    /// A member with TLS. Its clients use this connector.
+    /// Creates a node with HTTPS URLs, whose clients use `connector`.
     pub(crate) fn with_tls(name: &str, connector: Connector) -> Self {
         let mut setup = MemberSetup::new(name);
         for url in [&mut setup.client_url, &mut setup.peer_url] {
@@ -52,7 +53,7 @@ impl TestNode {
         Self { setup, connector: Some(connector) }
     }
 
-    /// A member with a peer URL for this transport.
+    /// Creates a node whose peer URL has the scheme of the named transport.
     pub(crate) fn with_transport(name: &str, transport: &str) -> Self {
         let mut node = Self::new(name);
         if transport == "quic" {
@@ -67,7 +68,7 @@ impl TestNode {
         Config::from_flags(flags).expect("the flags are valid")
     }
 
-    /// The configuration of this member as the only one of its cluster.
+    /// Returns the configuration for a single-member cluster.
     pub(crate) fn solo_config(&self, extra_flags: &[&str]) -> Config {
         self.config(&self.initial_cluster_entry(), extra_flags)
     }
@@ -82,7 +83,7 @@ impl TestNode {
     }
 }
 
-/// The value of `--initial-cluster` for these members.
+/// Returns the value of `--initial-cluster` for these nodes.
 pub(crate) fn initial_cluster(nodes: &[TestNode]) -> String {
     nodes.iter().map(|node| node.initial_cluster_entry()).collect::<Vec<_>>().join(",")
 }
@@ -91,13 +92,13 @@ pub(crate) async fn start(config: Config) -> Member {
     within("the member", Member::start(config)).await.expect("it starts")
 }
 
-/// Starts the members of a new cluster, each with these flags.
+/// Starts the members of a new cluster, each with `extra_flags`.
 pub(crate) async fn start_all(nodes: &[TestNode], extra_flags: &[&str]) -> Vec<Member> {
     let cluster = initial_cluster(nodes);
     start_together(nodes.iter().map(|node| node.config(&cluster, extra_flags))).await
 }
 
-/// Starts members at the same time, because each of them waits for a majority.
+/// Starts members concurrently, because each of them waits for a majority.
 pub(crate) async fn start_together(configs: impl IntoIterator<Item = Config>) -> Vec<Member> {
     let starting = configs.into_iter().map(|config| tokio::spawn(start(config)));
     try_join_all(starting).await.expect("they start")
@@ -126,14 +127,14 @@ pub(crate) async fn get(node: &TestNode, key: &'static str) -> Option<Vec<u8>> {
     found.into_inner().kvs.first().map(|kv| kv.value.to_vec())
 }
 
-/// Asks a member to add a voter with this URL.
+/// Sends a `MemberAdd` request for a voter with the given peer URL.
 pub(crate) async fn add_voter(node: &TestNode, peer_url: &str) -> Result<(), Status> {
     let add = MemberAddRequest { peer_urls: vec![peer_url.to_owned()], is_learner: false };
     let mut client = ClusterClient::new(node.connect().await);
     within("an answer", client.member_add(add)).await.map(drop)
 }
 
-/// Repeats a call while the leader changes, because the former leader loses requests.
+/// Retries a call that fails during a leader change, because the old leader drops requests.
 pub(crate) async fn retry_across_elections<T>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> T {
@@ -150,7 +151,7 @@ pub(crate) async fn retry_across_elections<T>(
     .await
 }
 
-/// The response to a GET request, with its head.
+/// Sends a GET request, and returns the raw response, including its headers.
 pub(crate) async fn http_get(url: &str, path: &str) -> String {
     let address = url.strip_prefix("http://").expect("it is not secured");
     let mut stream = TcpStream::connect(address).await.expect("the member listens");

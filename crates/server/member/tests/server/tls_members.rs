@@ -1,4 +1,4 @@
-//! Members that use TLS for clients and peers.
+//! Tests of members that use TLS for clients and peers.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,10 +13,10 @@ use crate::test_node::{
     TestNode, add_voter, file_names, get, initial_cluster, put, start, start_all, stop, stop_all,
 };
 
-/// The protocol of clients and peers.
+/// The ALPN protocol of clients and peers.
 const ALPN_PROTOCOLS: [&[u8]; 1] = [b"h2"];
 
-/// The certificate files of the members and a client. All of them trust the same authorities.
+/// The certificate files of the members and one client, which all trust the same CAs.
 struct TestPki {
     files: TempDir,
 }
@@ -30,13 +30,13 @@ impl TestPki {
         self.files.path().join(name)
     }
 
-    /// Replaces the trusted authorities.
+    /// Replaces the trusted CA bundle.
     fn trust(&self, cas: &[&Authority]) {
         let text: String = cas.iter().map(|ca| ca.certificate()).collect();
         fs::write(self.path("ca.pem"), text).expect("there is room");
     }
 
-    /// Replaces all certificates by ones from this authority.
+    /// Replaces all certificates with new ones from `ca`.
     fn issue_all(&self, ca: &Authority, nodes: &[TestNode]) {
         ca.certify(Subject::here("client")).write(self.files.path(), "client");
         for node in nodes {
@@ -59,7 +59,8 @@ impl TestPki {
     fn config(&self, node: &TestNode, cluster: &str, more: &[&str]) -> Config {
         let tls = member_tls_flags(self.files.path(), &node.name);
         let mut flags: Vec<&str> = tls.iter().map(String::as_str).collect();
-        // With this check, members could only be changed after all had been connected for a while.
+        // The strict check would reject membership changes until all members had been connected for
+        // a while.
         flags.push("--strict-reconfig-check=false");
         flags.extend(more);
         node.config(cluster, &flags)
@@ -84,8 +85,8 @@ async fn certificates_and_their_ca_are_rotated_while_members_run() {
     pki.trust(&[&old_ca, &new_ca]);
     pki.issue_all(&new_ca, &nodes);
     pki.trust(&[&new_ca]);
-    // The restarted member trusts only the new authority. The others show it their new
-    // certificates.
+    // The restarted member trusts only the new CA, so it can rejoin only if its peers present their
+    // new certificates.
     let third = members.pop().expect("there are three");
     stop(third).await;
     put(&nodes[0], "k", "2").await;
@@ -129,7 +130,7 @@ async fn auto_tls_generates_self_signed_certificates() {
             assert_eq!(generated, ["cert.pem", "key.pem"]);
         }
     }
-    // A client can trust the certificate that the member has made.
+    // A client can verify the member by trusting its self-signed certificate.
     let trusted = Some(nodes[0].dir.path().join("data/fixtures/client/cert.pem"));
     let verifying = Connector::new(&Settings { trusted, ..Settings::default() }, &ALPN_PROTOCOLS);
     nodes[0].connector = Some(verifying);

@@ -1,4 +1,4 @@
-//! One output of the audit log. A file always ends with a whole line, so that `jq` can read it.
+//! One output of the audit log. A file always ends with a complete line, so that `jq` can parse it.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
@@ -10,19 +10,20 @@ use config::{LogLevel, LogOutput, Rotation};
 use crate::log::LogSink;
 use crate::log::error::LogOutputError;
 
-/// The size of a write. Files are rotated only between writes.
+/// The approximate size of one write. Files are rotated only between writes.
 const CHUNK_BYTES: usize = 64 << 10;
 
 pub(super) struct AuditOutput {
     target: LogOutput,
     rotation: Option<Rotation>,
     opened: Option<LogSink>,
-    /// Whether the output may end with half a line.
+    /// Whether the output may end with a partial line.
     is_torn: bool,
 }
 
 impl AuditOutput {
-    /// Opens an output. A named pipe waits for its reader, so it is opened by the first write.
+    /// Opens an output. Opening a named pipe blocks until it has a reader, so a pipe is opened by
+    /// the first write instead.
     pub(super) fn open(
         target: &LogOutput,
         rotation: Option<&Rotation>,
@@ -41,7 +42,7 @@ impl AuditOutput {
                 return Ok(output);
             }
             if metadata.is_file() {
-                // Rotation must rename the file, and not a link to it.
+                // Resolve symlinks, so that rotation renames the file rather than a link to it.
                 *path = path
                     .canonicalize()
                     .map_err(|error| LogOutputError::Unresolvable { path: path.clone(), error })?;
@@ -52,9 +53,9 @@ impl AuditOutput {
         Ok(output)
     }
 
-    /// Writes lines from the start of the slice, and removes them from it.
+    /// Writes the lines, and advances the slice past those that were written.
     pub(super) fn write(&mut self, lines: &mut &[u8]) -> io::Result<()> {
-        // The journal takes one line in each message.
+        // The systemd journal takes one line per message.
         let bytes = if self.target == LogOutput::Journal { 0 } else { CHUNK_BYTES };
         while !lines.is_empty() {
             let line_end = lines.iter().skip(bytes).position(|byte| *byte == b'\n');
@@ -76,6 +77,8 @@ impl AuditOutput {
         }
         let before = regular_file(output).map(|(_, metadata)| metadata);
         let written = output.write(LogLevel::Info, "audit/", chunk);
+        // After a failed write, truncate the file to its previous length. If it was rotated in
+        // between, the new file holds only the failed chunk.
         let roll_back = |((file, after), before): ((&File, Metadata), Metadata)| {
             let length =
                 if after.ino() == before.ino() { before.len().min(after.len()) } else { 0 };
@@ -85,7 +88,7 @@ impl AuditOutput {
         written
     }
 
-    /// Whether the file was deleted or renamed, as logrotate does.
+    /// Returns whether the open file was deleted or renamed, as logrotate does.
     fn is_unlinked(&self, output: &LogSink) -> bool {
         let (LogOutput::File(path), Some((_, opened))) = (&self.target, regular_file(output))
         else {
@@ -108,7 +111,8 @@ fn regular_file(output: &LogSink) -> Option<(&File, Metadata)> {
     Some((file, file.metadata().ok().filter(Metadata::is_file)?))
 }
 
-/// A file that cannot be read counts too, because an empty line is harmless.
+/// Returns whether the file ends with a partial line. An unreadable file is assumed to, because an
+/// extra empty line is harmless.
 fn ends_mid_line(path: &Path, length: u64) -> bool {
     let mut last = [0];
     length > 0

@@ -48,7 +48,7 @@ fn a_file_is_rotated_at_its_size_limit() {
     let mode = fs::metadata(&path).expect("it exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o640, "the new file has the permissions of the old one");
 
-    // A member that starts again continues the file.
+    // After a restart, the member appends to the existing file.
     let mut log = RotatingFile::open(&path, &UNLIMITED).expect("it exists");
     log.write(b"4\n").expect("it can be written");
     assert_eq!(fs::read_to_string(&path).expect("it is text"), "three\n4\n");
@@ -96,7 +96,7 @@ fn old_files_are_compressed_and_deleted() {
         "etcd-2026-01-07T00-00-00.000.log.gz etcd-2026-01-08T00-00-00.000.log.gz \
          etcd-2026-01-09T00-00-00.000.log.gz"
     );
-    // Compressed files count, too.
+    // Compressed files count toward `files_max`, too.
     let last = "etcd-2026-01-09T00-00-00.000.log";
     assert_eq!(clean_up(Rotation { files_max: 1, ..UNLIMITED }), format!("{last}.gz"));
     let file = fs::File::open(temp.path().join(format!("{last}.gz"))).expect("it exists");

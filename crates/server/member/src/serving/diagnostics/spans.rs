@@ -1,7 +1,7 @@
-//! Sends the traces of calls to a collector of OpenTelemetry, with etcd's spans and attributes.
+//! Exports RPC traces to an OpenTelemetry collector, with the same spans and attributes as etcd.
 //!
-//! The library sends batches from its own thread. If its queue is full, it drops spans, so a slow
-//! collector delays no call.
+//! The OpenTelemetry SDK sends batches from its own thread. It drops spans when its queue is full,
+//! so a slow collector never delays an RPC.
 
 use axum::http::{HeaderMap, HeaderName};
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
@@ -18,11 +18,11 @@ use tracing::warn;
 
 use crate::TracingConfig;
 
-/// Longer headers with a trace's context are ignored, because each waiting span keeps a copy. The
+/// Longer trace context headers are ignored, because each buffered span keeps a copy. The W3C
 /// standard asks for half as much.
 const HEADER_BYTES_MAX: usize = 1 << 10;
 
-/// The codes that mark a server's span as failed. The others are caused by the client.
+/// The gRPC codes that mark a server span as failed. All other codes are client errors.
 const SERVER_ERRORS: [Code; 6] = [
     Code::Unknown,
     Code::DeadlineExceeded,
@@ -32,7 +32,7 @@ const SERVER_ERRORS: [Code; 6] = [
     Code::DataLoss,
 ];
 
-/// Makes a span for each sampled call, and one below it for each step.
+/// Creates a span for each sampled RPC, and a child span for each of its steps.
 #[derive(Clone)]
 pub(super) struct OtlpTracer {
     provider: SdkTracerProvider,
@@ -40,7 +40,8 @@ pub(super) struct OtlpTracer {
 }
 
 impl OtlpTracer {
-    /// Must be called on a runtime. Connects only when there are spans to send.
+    /// Starts the exporter, which connects lazily when it has spans to send. Must be called within
+    /// a Tokio runtime.
     pub(super) fn start(
         config: &TracingConfig,
     ) -> Result<Self, opentelemetry_otlp::ExporterBuildError> {
@@ -61,7 +62,7 @@ impl OtlpTracer {
         Ok(Self { tracer: provider.tracer("etcdd"), provider })
     }
 
-    /// Sends the waiting spans. The library waits five seconds at most.
+    /// Flushes the buffered spans. The SDK waits for at most five seconds.
     pub(super) async fn stop(self) {
         let stop = move || self.provider.shutdown().map_err(|error| error.to_string());
         if let Err(error) = spawn_blocking(stop).await.unwrap_or_else(|why| Err(why.to_string())) {
@@ -120,7 +121,7 @@ impl Trace for CallSpan {
     }
 }
 
-/// The name of a code in gRPC's specification, such as `NOT_FOUND`.
+/// Returns the name of a status code in the gRPC specification, such as `NOT_FOUND`.
 fn canonical_name(code: Code) -> String {
     let mut name = String::new();
     for letter in format!("{code:?}").chars() {
@@ -144,7 +145,7 @@ impl Extractor for HeaderExtractor<'_> {
     }
 }
 
-/// Logs the batches that are lost.
+/// Wraps the OTLP exporter to log batches that fail to export.
 #[derive(Debug)]
 struct LoggingExporter(opentelemetry_otlp::SpanExporter);
 

@@ -5,7 +5,7 @@ use units::{ClusterId, NodeId};
 use super::{initial_cluster, match_members};
 use crate::Config;
 
-/// The configuration of a member that advertises [`OWN`], unless `more` names other URLs.
+/// Builds the configuration of a member that advertises [`OWN`], unless `more` overrides that.
 fn config(name: &str, cluster: &str, more: &[&str]) -> Config {
     let flags =
         ["--name", name, "--initial-cluster", cluster, "--initial-advertise-peer-urls", OWN];
@@ -23,7 +23,7 @@ const OWN: &str = "http://127.0.0.1:1";
 #[tokio::test]
 async fn bootstrap_members_compute_the_same_cluster() {
     let cluster = format!("b=http://127.0.0.1:2,a={OWN}");
-    // Schemes are equal in upper and lower case.
+    // URL schemes are case-insensitive.
     let uppercase = cluster.replace("http", "HTTP");
     let one = initial_cluster(&config("a", &uppercase, &[])).await;
     let advertised = ["--initial-advertise-peer-urls=http://127.0.0.1:2"];
@@ -93,7 +93,7 @@ async fn a_member_finds_itself_in_an_existing_cluster() {
     let (own, error) = run_match(format!("a={OWN},b={url},c=http://127.0.0.1:9")).await;
     assert!(own == Some(NodeId(7)) && error.ends_with("member count is unequal"), "{error}");
     let (own, error) = run_match(format!("a=http://127.0.0.1:9,b={url}")).await;
-    // The message of etcd 3.7.
+    // The error message of etcd 3.7.
     let words = format!(
         "error validating peerURLs {{ClusterID:c1 Members:[&{{ID:9 \
          RaftAttributes:{{PeerURLs:[{url}] IsLearner:false}} \

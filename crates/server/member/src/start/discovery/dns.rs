@@ -1,4 +1,4 @@
-//! Discovery by DNS: each SRV record of a domain is the peer URL of a member.
+//! DNS discovery (`--discovery-srv`): each SRV record of a domain is the peer URL of one member.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,8 +26,8 @@ pub(super) enum DnsDiscoveryError {
     NoAddress { host: String, error: std::io::Error },
 }
 
-/// The members in the records. This member is recognized by the address of a peer URL. The others
-/// have numbers until they publish their names.
+/// Returns the members in the domain's SRV records. The local member is recognized by the resolved
+/// address of one of its peer URLs. The others get numbers as names until they publish their own.
 pub(super) async fn discover_members(
     config: &Config,
     domain: &Domain,
@@ -65,7 +65,7 @@ pub(super) async fn discover_members(
     Ok(members)
 }
 
-/// The URLs with and without TLS. Most domains have only one kind.
+/// Looks up the SRV records for both TLS and plaintext peers. Most domains have only one kind.
 async fn lookup_srv(domain: Domain) -> Result<Urls, DnsDiscoveryError> {
     let found = spawn_blocking(move || domain.urls(Service::Peers)).await;
     let urls = match found? {

@@ -1,11 +1,13 @@
-//! etcd's v3 discovery: the founders of a cluster register in the keyspace of another cluster.
+//! etcd's v3 discovery protocol: the bootstrap members of a new cluster register in the keyspace of
+//! an existing cluster.
 //!
 //! ```text
-//!   /_etcd/registry/TOKEN/_config/size   the number of founders, written by an operator
+//!   /_etcd/registry/TOKEN/_config/size   the number of bootstrap members, written by an operator
 //!   /_etcd/registry/TOKEN/members/ID     name=url,name=url
 //! ```
 //!
-//! The founders are the members whose keys were created first, so all of them find the same list.
+//! The bootstrap members are the first `size` members by create revision, so all of them find the
+//! same list.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -20,10 +22,10 @@ use urls::Urls;
 
 use crate::Config;
 
-/// The first pause after a failed request. Each further one is twice as long, as in etcd.
+/// The first backoff after a failed request. It doubles with each failure, as in etcd.
 const BACKOFF_MIN: Duration = Duration::from_secs(2);
 
-/// The longest pause, as in etcd.
+/// The longest backoff, as in etcd.
 const BACKOFF_MAX: Duration = Duration::from_secs(256);
 
 /// Why the initial cluster cannot be read from the discovery service.
@@ -37,7 +39,7 @@ pub(super) enum DiscoveryServiceError {
     Rejected(String),
 }
 
-/// Registers this member, and waits until all founders have registered.
+/// Registers this member, waits until all bootstrap members have registered, and returns them.
 pub(super) async fn discover_members(
     config: &Config,
 ) -> Result<BTreeMap<String, Urls>, DiscoveryServiceError> {
@@ -46,7 +48,8 @@ pub(super) async fn discover_members(
     let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
     let client = Client::new(config.cluster.discovery_client.clone());
     let session = DiscoverySession {
-        // A member of the service that has lost its leader would never report new founders.
+        // Require a leader, because a leaderless discovery server would never report new
+        // registrations.
         client: client?.requiring_leader(),
         key: format!("{root}/members/{}", ids::bootstrap_member(urls, token)),
         value: format_initial_cluster([(&config.name, urls)]),
@@ -78,7 +81,8 @@ pub(super) async fn discover_members(
     }
 }
 
-/// The keys of one token, and this member's record in them.
+/// A client for the keys under one discovery token, with the key and value that register this
+/// member.
 struct DiscoverySession {
     client: Client,
     root: String,
@@ -86,9 +90,9 @@ struct DiscoverySession {
     value: String,
 }
 
-/// Why a step has failed.
+/// Why a discovery step has failed.
 enum DiscoveryError {
-    /// An operator must act.
+    /// Retrying cannot help, so an operator must act.
     Permanent(String),
     /// The step is retried.
     Temporary(String),
@@ -106,7 +110,8 @@ impl From<client::Error> for DiscoveryError {
             client::Error::Refused {
                 code: Code::InvalidArgument | Code::PermissionDenied, ..
             } => Self::Permanent(error.to_string()),
-            // The message of a timeout would hide causes such as a rejected certificate.
+            // Report the last underlying error, because the timeout would hide causes such as a
+            // rejected certificate.
             client::Error::Deadline { last: Some(last) } => Self::Temporary(last.to_string()),
             _ => Self::Temporary(error.to_string()),
         }
@@ -114,8 +119,8 @@ impl From<client::Error> for DiscoveryError {
 }
 
 impl DiscoverySession {
-    /// Returns the founders if they are complete. Otherwise registers this member, or waits for a
-    /// change.
+    /// Returns the value for `--initial-cluster` once all bootstrap members have registered.
+    /// Otherwise registers this member or waits for a change, and returns `None`.
     async fn try_register(&self) -> Result<Option<String>, DiscoveryError> {
         let size = self.cluster_size().await?;
         let keys = || Keys::prefix(format!("{}/members/", self.root));

@@ -37,7 +37,7 @@ async fn serve_and_stop(starting: [StartTask; 2]) {
     }
 }
 
-/// Converts the directory of a stopped member for etcd.
+/// Converts a stopped member's data directory to etcd's format, and returns the new path.
 fn convert_to_etcd(setup: &MemberSetup) -> PathBuf {
     let output_dir = setup.dir.path().join("of-etcd");
     let conversion = Conversion {
@@ -47,7 +47,7 @@ fn convert_to_etcd(setup: &MemberSetup) -> PathBuf {
         backend: None,
         raft_log: None,
     };
-    // The member's threads can hold its locks for a moment after the stop.
+    // Retry, because the member's threads can hold its locks for a moment after it has stopped.
     until("it is converted", || conversion.to_etcd(&Parts::compiled_in(), &mut |_| {}).is_ok());
     output_dir
 }
@@ -80,12 +80,13 @@ async fn conversion_waits_until_a_majority_has_started_etcdd() {
         || get_version(&setups[0].peer_url).is_ok_and(|response| response.contains(waiting));
     block_in_place(|| until("the first member waits", waits));
 
-    // A supervisor must not restart it, and an operator can see why it is not ready.
+    // The waiting member is live, so that no supervisor restarts it, and `/readyz` says why it is
+    // not ready.
     assert!(http_get(&setups[0].client_url, "/livez").unwrap().starts_with("HTTP/1.1 200 "));
     let ready = block_in_place(|| http_get(&setups[0].client_url, "/readyz")).unwrap();
     assert!(ready.contains(" 503 ") && ready.contains("a majority that has left etcd"), "{ready}");
 
-    // The second member begins a conversion for an open cluster, and ends before it is complete.
+    // The second member starts converting for a mixed cluster, and exits before it has finished.
     let config = config_of(&setups[1], &cluster);
     let bound = BoundSockets::bind(&config.listen_peer_urls, PortSharing::Exclusive).await;
     let mut port = EarlyPeerPort::new(bound.expect("the address is free"), &config);
