@@ -1,61 +1,66 @@
-//! Whether a running member can serve. Calls, streams and health pages all ask here.
+//! Decides whether a running member can serve a request. RPCs, streams and health checks all use
+//! this one check.
 
 use journal::FaultKind;
 
-/// What a call, a stream or a health check needs. All of them need data that is right.
+/// The conditions that an RPC, a stream or a health check requires. All of them also require that
+/// the member's data is correct.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Requirements {
-    /// A member that answers more than the calls of etcd's learners.
+    /// The member must serve all RPCs, not only those that an etcd learner serves.
     pub voter: bool,
-    /// A journal that accepts writes, if the member has one.
+    /// With `--consensus=journal`, the journal (the external database that stores the log) must
+    /// accept writes.
     pub journal: bool,
-    /// A leader.
+    /// The member must know a leader.
     pub leader: bool,
 }
 
 impl Requirements {
-    /// Only the member's own data.
+    /// Requires only the member's local data.
     pub const DATA: Self = Self { voter: false, journal: false, leader: false };
 
-    /// A member that is no learner, or serves as one.
+    /// Requires a voter, or a learner that serves all RPCs.
     pub const VOTER: Self = Self { voter: true, ..Self::DATA };
 
-    /// A member that knows a leader.
+    /// Requires a known leader.
     pub const LEADER: Self = Self { leader: true, ..Self::DATA };
 
-    /// Everything that a linearizable read needs.
+    /// Requires everything that a linearizable read needs.
     pub const LINEARIZABLE: Self = Self { journal: true, ..Self::LEADER };
 }
 
 /// Why a member cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnavailableReason {
-    /// Its data differs from that of the members that run etcd.
+    /// The member is in a mixed cluster, and its data differs from that of the members that run
+    /// etcd.
     OutOfService,
-    /// It is a learner.
+    /// The member is a learner.
     Learner,
-    /// Its journal refuses writes.
+    /// The journal rejects writes because of this fault.
     Journal(FaultKind),
-    /// It knows no leader.
+    /// The member knows no leader.
     NoLeader,
 }
 
-/// What is wrong with a member at one moment. The default has nothing wrong, so an owner reads only
-/// the facts that a [`Requirements`] names.
+/// The problems that a member has at one moment. The default value has none, so a caller only has
+/// to fill in the fields that its [`Requirements`] refer to.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServingStatus {
-    /// See [`state::Published::out_of_service`].
+    /// Whether the member's data must not be served. See [`state::Published::out_of_service`].
     pub is_out_of_service: bool,
-    /// Whether it is a learner without `--learner-serves`.
+    /// Whether the member is a learner without `--learner-serves`.
     pub is_limited_learner: bool,
-    /// The fault because of which its journal refuses requests.
+    /// The fault that makes the journal reject requests, if any.
     pub journal_fault: Option<FaultKind>,
-    /// Whether it knows no leader.
+    /// Whether the member knows no leader.
     pub lacks_leader: bool,
 }
 
 impl ServingStatus {
-    /// The first obstacle to this need. The order is etcd's, and decides the error.
+    /// Returns the first requirement that is not met. The checks are in etcd's order, which decides
+    /// the error that clients see.
     #[inline]
     #[must_use]
     pub fn unavailable_reason(self, required: Requirements) -> Option<UnavailableReason> {

@@ -1,18 +1,21 @@
-//! Notices that a running member has started in a wrong way.
+//! A background check that detects when a running member should not have started the way it did.
 //!
-//! A start decides with the answers that it has. Members that were down then can show more:
+//! Startup decides from the peer responses that it gets. Peers that were down at the time can
+//! reveal more later:
 //!
-//! - A member has only the entries of a founder, and a peer knows that it has run before. Its
-//!   directory was emptied, so it stops.
-//! - Of the member and a peer, one was restored and the other began empty. Their logs match, so
-//!   Raft would never copy the data. An empty member stops, and a restored one ignores that peer.
-//! - A new cluster has no version yet, and a founder runs etcd. The member opens the cluster.
-//! - An open cluster has no leader, and a majority has left etcd for a closed cluster. The member
-//!   stops, and is repaired.
+//! - The member has only the bootstrap entries, but a peer knows that it has run before. Its data
+//!   directory was wiped, so it stops.
+//! - Of the member and a peer, one was restored from a snapshot and the other started empty. Their
+//!   logs match, so Raft would never copy the data. An empty member stops, and a restored one
+//!   ignores that peer.
+//! - A new cluster has no cluster version yet, and a bootstrap member runs etcd. The member
+//!   switches to a mixed cluster, in which etcd and etcdd can both be members.
+//! - A mixed cluster has no leader, and a majority has converted to an etcdd-only cluster. The
+//!   member stops, and is repaired with a copy of their data.
 //!
-//! An emptied member looks like a founder that is late. Its vote could elect a member that lacks
-//! acknowledged writes. So a founder ignores each peer that has had a leader, until it has read
-//! that peer's list of members.
+//! A wiped member looks like a bootstrap member that starts late, and its vote could elect a leader
+//! that lacks acknowledged writes. So a bootstrap member ignores each peer that has had a leader,
+//! until it has checked that peer's member list.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,35 +30,38 @@ use crate::facts::{MemberView, Membership, StartFlags};
 use crate::peer_versions::{self, IncompatiblePeer, ProbedPeer};
 use crate::stop::StopReason;
 
-/// The pause between two rounds of a founder that ignores peers. It is a heartbeat's interval, so
-/// a new cluster is hardly delayed.
+/// The delay between rounds while the member ignores peers. It equals the default heartbeat
+/// interval, so it hardly delays a new cluster.
 const UNTRUSTED_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The pause between all other rounds. It is as long as an election.
+/// The delay between all other rounds. It equals the default election timeout.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The revision of a store without any write.
+/// The revision of a keyspace without any write.
 const EMPTY_REVISION: i64 = 1;
 
-/// The first etcd that applies the entries with which a closed cluster begins.
+/// The oldest etcd that can apply the first entries of an etcdd-only cluster, and so can join after
+/// that cluster has had a leader.
 const LATE_JOIN_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
-/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
+/// The action that the caller must perform next. It then reports [`Event::Done`], unless the
+/// variant names another event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Report what the member knows: [`Event::Observed`].
+    /// Report the member's current state with [`Event::Observed`].
     Observe,
-    /// Wait for this time.
+    /// Sleep for this duration.
     Pause(Duration),
-    /// Wait until the member knows no leader.
+    /// Wait until the member has no known leader.
     AwaitLeaderLoss,
-    /// Ask these members for their lists of members: [`Event::MembersListed`].
+    /// Fetch the member lists of these peers, and report them with [`Event::MembersListed`].
     FetchMembers(Vec<Member>),
-    /// Let the node accept the messages of this peer, or of all peers.
+    /// Let the node accept messages from this peer, or from all peers if `None`.
     Trust(Option<NodeId>),
-    /// Ask which programs these members run: [`Event::Probed`].
+    /// Find out whether these members run etcd or etcdd, and report that with [`Event::Probed`].
     Probe(Vec<Member>),
-    /// Open the cluster for etcd of this version, if it [is still undecided](MemberView).
+    /// Switch to a mixed cluster with this etcd version, if the cluster [is still
+    /// undecided](MemberView).
     EnableMixedMode(Version),
     /// Stop the member. No event follows.
     Stop(StopReason),
@@ -64,33 +70,36 @@ pub enum Effect {
 /// The result of an [`Effect`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The effect has no other result.
+    /// The effect has completed, and has no result.
     Done,
-    /// What the member knows.
+    /// The member's current state.
     Observed(Box<MemberView>),
-    /// The answers by their senders, and what the member knew after the last one.
+    /// The member list of each peer that has responded, and the member's state after the last
+    /// response.
     MembersListed(Vec<(NodeId, Membership)>, Box<MemberView>),
-    /// What the members have answered.
+    /// The probe result for each member.
     Probed(Vec<ProbedPeer>),
 }
 
-/// Looks at the peers of a running member.
+/// The state machine of the check. It polls the peers of a running member in rounds.
 #[derive(Debug)]
 pub struct BootstrapCheck {
     flags: StartFlags,
-    /// While the node ignores peers: the members that the answers have named.
+    /// The peers to query, collected from all member lists so far. `None` once the node trusts all
+    /// peers.
     known_peers: Option<BTreeMap<u64, Member>>,
-    /// What the member knew at the beginning of this round.
+    /// The member's state at the start of this round.
     view: Option<Box<MemberView>>,
     has_warned: bool,
-    /// The peers that were logged as having begun empty.
+    /// The peers that have already been logged as having started empty.
     empty_peers: BTreeSet<NodeId>,
     steps: VecDeque<Effect>,
 }
 
 impl BootstrapCheck {
-    /// The machine of a member that was started by [`Run`](crate::Effect::Run); `None` if it has a
-    /// journal, because it then keeps no promises on its disk.
+    /// Creates the check for a member that [`Run`](crate::Effect::Run) has started. Returns `None`
+    /// with `--consensus=journal`, because such a member stores no votes or acknowledged entries on
+    /// its own disk.
     #[must_use]
     pub fn new(flags: StartFlags, ignores_peers: bool) -> Option<Self> {
         let (known_peers, steps) = (ignores_peers.then(BTreeMap::new), VecDeque::new());
@@ -165,10 +174,11 @@ impl BootstrapCheck {
                     _ => steps.push(Effect::Trust(Some(peer))),
                 }
             } else if !view.has_leader_entry() && !view.has_leader {
-                // With a leader, the member may have published its URLs during the question.
+                // If there is a leader, this member may have published its client URLs while the
+                // request was in flight, so that case proves nothing.
                 return alloc::vec![Effect::Stop(StopReason::Emptied { own, witness: peer })];
             }
-            // The leader may be a member that was added later.
+            // Query the members in this list too, because the leader may have been added later.
             let peers = list.members.into_iter().filter(|member| member.id != own.0);
             self.known_peers
                 .get_or_insert_default()

@@ -1,4 +1,5 @@
-//! Whether a change of members is safe. The rules and their order are etcd's.
+//! Checks whether a membership change is safe. The rules and their order match etcd's strict
+//! reconfiguration check.
 
 use core::time::Duration;
 
@@ -7,24 +8,26 @@ use tracing::warn;
 use units::{NodeId, planted};
 use upkeep::{HEALTHY_AFTER, RequestError};
 
-/// The settings that decide which changes an operator may request.
+/// The settings that decide which membership changes an operator may request.
 #[derive(Clone, Copy, Debug)]
 pub struct ReconfigRules {
-    /// `--strict-reconfig-check`
+    /// Whether `--strict-reconfig-check` is enabled.
     pub is_strict: bool,
-    /// The most members that the consensus supports.
+    /// The largest cluster size that the consensus implementation supports.
     pub members_max: Option<usize>,
-    /// Whether each member adds itself, and none is a learner.
+    /// Whether members add themselves at startup and there are no learners, as with
+    /// `--consensus=journal`.
     pub members_self_register: bool,
 }
 
 impl ReconfigRules {
-    /// Checks a change. `connected_for` says for how long the checking member has been connected to
-    /// a member; for itself, that is [`Duration::MAX`].
+    /// Checks a membership change. `connected_for` returns how long the local member has been
+    /// connected to the given member, and [`Duration::MAX`] for the local member itself.
     ///
     /// # Errors
     ///
-    /// When the change could cost the cluster its quorum, or the consensus does not support it.
+    /// Returns an error if the change could cost the cluster its quorum, or if the consensus
+    /// implementation does not support it.
     pub fn check(
         self,
         change: &MemberChange,
@@ -37,23 +40,25 @@ impl ReconfigRules {
         }
         let is_healthy = |voter: &&Member| connected_for(NodeId(voter.id)) >= Some(HEALTHY_AFTER);
         let (count, healthy) = (members.voters(), voters(members).filter(is_healthy).count());
-        // A member that has started has published its name.
+        // A member counts as started once it has published its name.
         let started = |except: Option<NodeId>| {
             voters(members)
                 .filter(|other| Some(NodeId(other.id)) != except && !other.name.is_empty())
                 .count()
         };
         let (enough_started, is_healthy) = match change {
-            // A new voter raises the quorum at once, but counts only after it has started. A single
-            // voter may add a second one, although the cluster has no quorum until then.
+            // A new voter raises the quorum immediately, but counts only after it has started. A
+            // single voter may add a second one, although the cluster has no quorum until that one
+            // starts.
             MemberChange::Add(member) => (
                 member.is_learner || started(None) >= quorum(count + 1).min(count),
                 count <= 1 || healthy >= quorum(count + 1) || planted!(AdditionUnchecked),
             ),
             // The learner counts as started, because it has nearly all of the leader's log.
             MemberChange::Promote { .. } => (started(None) + 1 >= quorum(count + 1), true),
-            // The last voter cannot be removed, because `quorum(0)` is 1. The cluster already works
-            // without a member that is not connected. One that is connected is among the healthy.
+            // The last voter cannot be removed, because `quorum(0)` is 1. Removing a disconnected
+            // member is safe, because the cluster already works without it. A connected member is
+            // counted in `healthy`, so one more is needed.
             MemberChange::Remove { id } if voters(members).any(|voter| voter.id == id.0) => (
                 started(Some(*id)) >= quorum(count - 1),
                 connected_for(*id).is_none() || healthy > quorum(count - 1),
@@ -90,7 +95,7 @@ fn voters(members: &Members) -> impl Iterator<Item = &Member> {
     members.current.values().filter(|member| !member.is_learner)
 }
 
-/// A majority of this many voters.
+/// Returns the size of a majority of `voters`.
 fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }

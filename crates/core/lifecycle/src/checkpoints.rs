@@ -1,11 +1,16 @@
-//! When the leader of a journal stores its state as a checkpoint, and trims the journal.
+//! Decides when the leader stores its state as a checkpoint, and trims the journal.
+//!
+//! This applies only to `--consensus=journal`, in which an external database (the *journal*) stores
+//! the log. A *checkpoint* is a full copy of the state in that database, which replaces the entries
+//! before it. Each write carries a [`Fence`], so that it fails once another leader has taken over.
 //!
 //! ```text
-//!   trim ──► store the pieces ──► compare with the others ──► commit ──► wait for readers ──► trim
+//!   trim ──► store the chunks ──► compare with peers ──► commit ──► wait for readers ──► trim
 //! ```
 //!
-//! The former checkpoint and the entries after it are the only other way to the state. So they stay
-//! until the members have compared their data, and until no member still needs them.
+//! The previous checkpoint and the entries after it are the only other way to rebuild the state. So
+//! they are retained until the members have compared their data, and until no member still needs
+//! them.
 
 use core::time::Duration;
 
@@ -15,27 +20,29 @@ use state::Published;
 use tracing::warn;
 use units::{Index, Term, Time, planted};
 
-/// The pause after an attempt that has failed, in election timeouts. Each attempt can read the
-/// whole state, and the journal only grows meanwhile.
+/// The delay after a failed attempt, in election timeouts. Each attempt can read the whole state,
+/// and the only cost of waiting is that the journal grows.
 const RETRY_AFTER_TIMEOUTS: u32 = 10;
 
-/// The former checkpoint stays this many times as long as it took to store the new one. A new
-/// member that has just begun to read it can finish, and then shows itself to the leader.
+/// The previous checkpoint is retained for this multiple of the time that it took to store the new
+/// one. A new member that has just started reading it can then finish, and become visible to the
+/// leader.
 const READER_GRACE_FACTOR: u32 = 4;
 
-/// A member that lags delays the trim until the journal has this many times its usual size, and for
-/// at least [`LAG_GRACE_PERIOD`]. One that has not caught up by then is slower than the writes.
+/// A lagging member delays the trim until the journal has grown to this multiple of its threshold
+/// size, and for at least [`LAG_GRACE_PERIOD`]. A member that has not caught up by then cannot keep
+/// up with the writes.
 const GROWTH_FACTOR_MAX: u64 = 8;
 const LAG_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
-/// What a leader's state says about checkpoints.
+/// The properties of the leader's state that decide whether a checkpoint is due.
 #[derive(Clone, Copy, Debug)]
 pub struct StateSummary {
-    /// Its size in bytes.
+    /// The size of the state, in bytes.
     pub bytes: u64,
-    /// Its applied index.
+    /// The applied index.
     pub applied: Index,
-    /// Whether the alarm CORRUPT is active.
+    /// Whether the CORRUPT alarm is active.
     pub is_corrupt: bool,
 }
 
@@ -47,8 +54,9 @@ impl StateSummary {
         Self { bytes: state.size(), applied: state.applied.index, is_corrupt }
     }
 
-    /// Whether the journal has outgrown both the state and `bytes_min`. The alarm CORRUPT prevents
-    /// a checkpoint, because every new member would begin with the data that may be wrong.
+    /// Returns whether a checkpoint is due: the journal is larger than both `bytes_min` and half of
+    /// the state. The CORRUPT alarm prevents a checkpoint, because every new member would start
+    /// from data that may be wrong.
     #[must_use]
     pub fn is_due(self, head: &Head, bytes_min: u64) -> bool {
         head.bytes > self.threshold_bytes(bytes_min)
@@ -61,62 +69,65 @@ impl StateSummary {
     }
 }
 
-/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
+/// The action that the caller must perform next. It then reports [`Event::Done`], unless the
+/// variant names another event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Wait for an append of this member after which a checkpoint [is due](StateSummary::is_due):
-    /// [`Event::Appended`].
+    /// Wait until this member makes an append after which a checkpoint [is
+    /// due](StateSummary::is_due), and report [`Event::Appended`].
     AwaitAppend,
-    /// Report what the member knows: [`Event::Observed`].
+    /// Report the member's current state with [`Event::Observed`].
     Observe,
-    /// Wait for this time.
+    /// Sleep for this duration.
     Pause(Duration),
-    /// Trim the journal: [`Event::Written`].
+    /// Trim the journal, and report [`Event::Written`].
     Trim(Fence),
-    /// Store the published state as pieces: [`Event::Stored`].
+    /// Write the published state to the journal in chunks, and report [`Event::Stored`].
     Store(Fence),
-    /// Compare the data of all members: [`Event::Verified`] if a majority agrees, and none differs.
+    /// Compare the data of all members. Report [`Event::Verified`] if a majority agrees and no
+    /// member differs.
     Verify,
-    /// Make this the journal's checkpoint: [`Event::Written`].
+    /// Make this the journal's current checkpoint, and report [`Event::Written`].
     Commit(Fence, Checkpoint),
-    /// Report that this checkpoint, which was begun at this time, has replaced the entries.
+    /// Report that this checkpoint, which was started at this time, has replaced the entries before
+    /// it.
     Report(Checkpoint, Time),
 }
 
 /// The result of an [`Effect`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The effect has no other result.
+    /// The effect has completed, and has no result.
     Done,
-    /// The fence of the append.
+    /// A checkpoint is due after an append with this fence.
     Appended(Fence),
-    /// What the member knows.
+    /// The member's current state.
     Observed(CheckpointObservation),
-    /// The result of the call.
+    /// The result of a trim or a commit.
     Written(Result<Head, Error>),
-    /// The checkpoint whose pieces are stored.
+    /// The result of storing the chunks.
     Stored(Result<Checkpoint, Error>),
     /// The members have the same data.
     Verified,
 }
 
-/// What a member with a journal knows.
+/// The state of a member, as far as it matters for checkpoints.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointObservation {
-    /// The time of its clock.
+    /// The current time.
     pub now: Time,
-    /// The term that it leads.
+    /// The current term, if this member is the leader.
     pub led_term: Option<Term>,
-    /// Its state.
+    /// The member's applied state.
     pub state: StateSummary,
-    /// The size of the journal's entries.
+    /// The total size of the journal's entries.
     pub journal_bytes: u64,
-    /// The end of the shortest log among the peers that it hears.
+    /// The lowest match index among the active peers.
     pub slowest_match: Option<Index>,
 }
 
 impl CheckpointObservation {
-    /// What a member with this status and this state knows.
+    /// Builds an observation from the consensus status and the applied state.
     #[must_use]
     pub fn of(
         now: Time,
@@ -131,7 +142,7 @@ impl CheckpointObservation {
     }
 }
 
-/// Stores checkpoints while the member leads.
+/// The state machine that stores checkpoints while the member is the leader.
 #[derive(Debug)]
 pub struct CheckpointScheduler {
     bytes_min: u64,
@@ -148,24 +159,25 @@ struct CheckpointAttempt {
 
 #[derive(Clone, Copy, Debug)]
 enum CheckpointPhase {
-    /// The first trim removes the pieces of attempts that have failed. Its head also shows if the
-    /// request is older than the last checkpoint.
+    /// The first trim removes the chunks of failed attempts. The head that it returns also shows
+    /// whether a newer checkpoint has made this attempt unnecessary.
     Cleaning,
     Deciding(Head),
     Storing,
     Stored(Checkpoint),
-    /// With the time that the pieces took.
+    /// The members are comparing their data. The duration is how long storing the chunks took.
     Verifying(Checkpoint, Duration),
-    /// The comparison has had no result. The same pieces are used after the next one.
+    /// The comparison was inconclusive, and is retried for the same chunks.
     Unverified(Checkpoint, Duration),
     Committing(Checkpoint, Duration),
-    /// Since when the leader waits for readers.
+    /// The checkpoint is committed, and the trim waits for lagging members since the given time.
     AwaitingReaders(Checkpoint, Option<Time>),
     Trimming(Checkpoint),
 }
 
 impl CheckpointScheduler {
-    /// The machine of a member that stores no checkpoint up to `bytes_min` bytes of entries.
+    /// Creates the state machine. It stores no checkpoint while the journal has at most `bytes_min`
+    /// bytes of entries.
     #[must_use]
     pub fn new(bytes_min: u64, election_timeout: Duration) -> Self {
         Self { bytes_min, election_timeout, attempt: None }
@@ -175,7 +187,7 @@ impl CheckpointScheduler {
     ///
     /// # Panics
     ///
-    /// When the event does not belong to that effect.
+    /// Panics if the event is not a possible result of the last effect.
     pub fn next(&mut self, event: Event) -> Effect {
         let Some(CheckpointAttempt { fence, started_at, phase }) = self.attempt.take() else {
             let Event::Appended(fence) = event else { return Effect::AwaitAppend };
@@ -188,7 +200,7 @@ impl CheckpointScheduler {
         };
         let retry_pause = Effect::Pause(self.election_timeout * RETRY_AFTER_TIMEOUTS);
         let (phase, effect) = match (phase, event) {
-            // The next leader stores its own checkpoint.
+            // Leadership was lost. The next leader stores its own checkpoint.
             (_, Event::Written(Err(Error::Fenced)) | Event::Stored(Err(Error::Fenced))) => {
                 return Effect::AwaitAppend;
             }
@@ -220,7 +232,8 @@ impl CheckpointScheduler {
             (CheckpointPhase::Storing, Event::Stored(Ok(stored))) => {
                 (CheckpointPhase::Stored(stored), Effect::Observe)
             }
-            // Storing can take minutes. An alarm that was raised meanwhile may be about this state.
+            // Storing can take minutes, and a CORRUPT alarm raised meanwhile may concern the stored
+            // state.
             (
                 CheckpointPhase::Stored(_) | CheckpointPhase::Unverified(..),
                 Event::Observed(obs),
@@ -268,8 +281,8 @@ impl CheckpointScheduler {
         effect
     }
 
-    /// Whether a member would have to start again with the new checkpoint. Under lasting writes,
-    /// that could repeat forever.
+    /// Returns whether the trim should wait for a lagging member. That member would otherwise have
+    /// to start over from the new checkpoint, which could repeat forever under sustained writes.
     fn must_wait_for_reader(
         &self,
         obs: &CheckpointObservation,

@@ -1,37 +1,40 @@
-//! Released types, and their conversions from and to their successors.
+//! Types that are kept for API compatibility, and their conversions to and from the types that
+//! replace them.
 
 use alloc::string::{String, ToString};
 
 use crate::stop::{LOST, OUTDATED, StopReason};
 
-/// The released form of [`StopReason`]. Prefer that type: it has a variant for each reason.
+/// Why a member has stopped, in the form that earlier releases exposed. Prefer [`StopReason`],
+/// which has a variant for each reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", StopReason::from(self.clone()))]
 pub enum Ending {
-    /// [`StopReason::LogAndEngineMismatch`].
+    /// The Raft log does not match the storage engine. See [`StopReason::LogAndEngineMismatch`].
     Apart(String),
-    /// [`StopReason::Requested`].
+    /// The member was asked to stop. See [`StopReason::Requested`].
     Asked,
-    /// [`StopReason::Bug`].
+    /// An invariant is broken. See [`StopReason::Bug`].
     Bug(String),
-    /// [`StopReason::Engine`].
+    /// The storage engine has failed. See [`StopReason::Engine`].
     Engine(backend::Fault),
-    /// [`StopReason::Log`].
+    /// The Raft log has failed. See [`StopReason::Log`].
     Log(raftlog::Fault),
-    /// [`StopReason::Removed`].
+    /// The member was removed from the cluster. See [`StopReason::Removed`].
     Removed,
-    /// The text of any other [`StopReason`].
+    /// Any other [`StopReason`], as its error message.
     Unfit(String),
 }
 
 impl Ending {
-    /// Whether this stands for [`StopReason::LostAcknowledgedEntries`] or [`StopReason::Emptied`].
+    /// Returns whether the member has lost data that it once had: the reason is
+    /// [`StopReason::LostAcknowledgedEntries`] or [`StopReason::Emptied`].
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         matches!(self, Self::Unfit(why) if why.ends_with(OUTDATED))
     }
 
-    /// Whether this stands for [`StopReason::JournalLoss`].
+    /// Returns whether the reason is [`StopReason::JournalLoss`].
     #[must_use]
     pub fn is_journal_loss(&self) -> bool {
         matches!(self, Self::Unfit(why) if why.starts_with(LOST))
@@ -66,7 +69,7 @@ impl From<Ending> for StopReason {
     }
 }
 
-/// Lets `?` convert the faults that stop a member.
+/// Implements `From` for the faults that stop a member, so that `?` converts them.
 macro_rules! from_faults {
     ($($fault:ty),*) => {$(
         impl From<$fault> for Ending {

@@ -1,20 +1,25 @@
-//! What a member with the autopilot does if it cannot simply continue with its data.
+//! Decides how a member with `--autopilot` starts if it cannot simply resume from its data.
 //!
-//! It asks all machines that it knows what they hold.
+//! The autopilot is the mode in which a cluster manages its own membership. The *bootstrap members*
+//! are those in `--autopilot-founders`. A *timeline* identifies one history of a cluster, from a
+//! bootstrap, restore or forced start.
 //!
-//! | it holds | the answers | it |
+//! The member asks all known machines what data they have, and decides from the responses:
+//!
+//! | local data | responses | decision |
 //! |---|---|---|
-//! | nothing | a cluster with a quorum lists its URL | takes that member's place |
-//! | | that cluster does not list it | is added as a learner |
-//! | | all founders answer, and a cluster lists it as a new voter | takes that place |
-//! | | all founders, and all other known machines, are empty | founds, if it is the first founder |
-//! | a member | the cluster is on another timeline | waits |
-//! | | the cluster lists that member | continues, with a repair |
-//! | | the autopilot has replaced it | sets its data aside |
-//! | | an operator has removed it | ends |
+//! | none | a cluster with a quorum lists this member's URL | take that member's place |
+//! | | that cluster does not list it | join as a learner |
+//! | | all bootstrap members respond, and a cluster lists it as a new voter | take that place |
+//! | | all bootstrap members and other machines are empty | the first bootstrap member bootstraps |
+//! | a member | the cluster is on another timeline | wait |
+//! | | the cluster lists that member | continue, with a repair |
+//! | | the autopilot has replaced it | move the data aside |
+//! | | an operator has removed it | exit |
 //!
-//! In all other cases it waits. Only one founder draws the IDs, so two clusters cannot arise. That
-//! founder lists all founders as voters, so no write is acknowledged by one disk alone.
+//! In all other cases the member waits. Only one bootstrap member generates the IDs, so two
+//! clusters cannot arise. It lists all bootstrap members as voters, so no write is acknowledged by
+//! a single disk.
 
 use alloc::format;
 use alloc::string::String;
@@ -29,46 +34,47 @@ use units::{ClusterId, NodeId};
 use crate::facts::Membership;
 use crate::fencing::accepts_removal;
 
-/// What a data directory holds.
+/// The member data that a data directory contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataDirState {
-    /// No member.
+    /// No member data.
     Nothing,
-    /// An engine whose log is lost.
+    /// A storage engine whose Raft log is lost.
     Engine,
-    /// The log of this member.
+    /// A Raft log with these member and cluster IDs.
     Log(Identity),
 }
 
-/// What a machine says about itself.
+/// A machine's response to discovery: whether it has data, or runs a member.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MachinePresence {
-    /// It has no data.
+    /// The machine has no data.
     Empty {
-        /// The member that it would be. The ID is 0.
+        /// The member that the machine would become. Its ID is 0.
         member: Member,
-        /// The founders in its flags.
+        /// The peer URLs of the bootstrap members in the machine's flags.
         founders: Vec<String>,
     },
-    /// It may have data, but cannot take in this member. The text describes it.
+    /// The machine may have data, but cannot add the requesting member. The text describes its
+    /// state.
     Occupied(String),
-    /// It runs a member.
+    /// The machine runs a member.
     Running(ClusterReport),
 }
 
-/// What a running member knows about its cluster.
+/// A running member's description of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct ClusterReport {
-    /// The cluster's ID.
+    /// The cluster ID.
     pub cluster: u64,
-    /// Whether a quorum has just confirmed the rest.
+    /// Whether a quorum has just confirmed the other fields.
     pub has_quorum: bool,
-    /// Whether the member has the autopilot, and so adds other machines.
+    /// Whether the member runs the autopilot, and so accepts join requests from other machines.
     pub admits: bool,
-    /// The members.
+    /// The current members.
     pub members: Vec<Member>,
-    /// The former members that may return.
+    /// The IDs of replaced members, whose machines may rejoin.
     pub replaced: Vec<u64>,
     /// The member's timeline.
     #[serde(default)]
@@ -80,29 +86,36 @@ pub struct ClusterReport {
 #[error("{0}")]
 pub struct UnusableResponse(pub String);
 
-/// The answers of one round.
+/// The responses to one round of discovery, and the local facts needed to evaluate them.
 #[derive(Clone, Debug)]
 pub struct DiscoveryRound {
     /// The peer URLs of this member.
     pub urls: Vec<String>,
-    /// The timeline of its data.
+    /// The timeline of this member's data.
     pub timeline: Timeline,
-    /// The sorted peer URLs of the founders.
+    /// The sorted peer URLs of the bootstrap members.
     pub bootstrap_urls: Vec<String>,
-    /// The answer at each address, or why there is none. This machine answers, too.
+    /// The response from each address, or the reason why there is none. It includes this machine's
+    /// own.
     pub responses: Vec<(String, Result<MachinePresence, UnusableResponse>)>,
 }
 
-/// What follows from a round.
+/// The outcome of a discovery round.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum JoinDecision {
+    /// Start with the existing data.
     Continue,
+    /// Ask the member at this address to add this one as a learner.
     Enlist(String),
+    /// Bootstrap a cluster with these members.
     Bootstrap(Vec<Member>),
+    /// Exit, because an operator has removed this member.
     Retire,
+    /// Move the existing data aside, and start over as an empty machine.
     SetAside,
+    /// Join with this ID, which the cluster already lists for this member's peer URL.
     TakePlace(Membership, NodeId),
-    /// The text says for what.
+    /// Try again later. The text says what the member is waiting for.
     Wait(String),
 }
 
@@ -125,13 +138,14 @@ enum UnfitForBootstrap {
 }
 
 impl DiscoveryRound {
-    /// Whether a quorum of this member's cluster says that it is no member.
+    /// Returns whether a quorum of this member's cluster reports that it is no longer a member.
     #[must_use]
     pub fn excludes(&self, own: Identity) -> bool {
         matches!(self.decide(DataDirState::Log(own)), JoinDecision::Retire | JoinDecision::SetAside)
     }
 
-    /// Whether the cluster was forced or restored, and this member has never had a timeline.
+    /// Returns whether the cluster was forced or restored, while this member has never had a
+    /// timeline.
     pub(crate) fn has_missed_recovery(&self) -> bool {
         self.timeline.is_unknown()
             && self.running_reports().any(|(_, it)| !it.timeline.ancestors.is_empty())
@@ -181,14 +195,16 @@ impl DiscoveryRound {
         }
     }
 
+    /// Decides for an empty machine when no cluster has a quorum. Returns `None` if it must wait.
     fn decide_without_quorum(&self) -> Option<JoinDecision> {
         let presences: Option<Vec<_>> =
             self.bootstrap_urls.iter().map(|url| self.presence_at(url)).collect();
         let presences = presences?;
-        // A founder that has just taken its place has no list yet.
+        // A bootstrap member that has just taken its place has no member list yet.
         let lists = || self.running_reports().map(|(_, it)| it).filter(|it| !it.members.is_empty());
         if let Some(report) = lists().next() {
-            // The first election needs this vote. A member that has run may have voted before.
+            // The first election needs this member's vote. But a member that has run before may
+            // already have voted, so take only the place of one that never has.
             let own = self
                 .own_entry(report)
                 .filter(|own| own.client_urls.is_empty() && !own.is_learner)?;
@@ -203,13 +219,15 @@ impl DiscoveryRound {
             .zip(presences)
             .map(|(url, it)| self.bootstrap_member(url, it));
         let members = members.collect::<Result<_, _>>().ok()?;
-        // Other machines may have replaced the founders as voters.
+        // All known machines must respond, because others may have replaced the bootstrap members
+        // as voters.
         let all_responded = self.responses.iter().all(|(_, response)| response.is_ok());
         (is_first && all_responded && !self.has_seen_data())
             .then_some(JoinDecision::Bootstrap(members))
     }
 
-    /// The member that a founder would be, or what keeps it from founding.
+    /// Returns the member that the machine at `url` would become, or the reason why it prevents a
+    /// bootstrap.
     fn bootstrap_member(
         &self,
         url: &String,
@@ -233,7 +251,7 @@ impl DiscoveryRound {
         }
     }
 
-    /// What the member waits for, with each answer.
+    /// Describes what the member is waiting for, with each machine's response.
     fn wait_message(&self, dir_state: DataDirState) -> String {
         let describe = |(url, response): &(String, Result<MachinePresence, UnusableResponse>)| {
             match response {
@@ -294,9 +312,10 @@ mod tests {
 
     use super::*;
 
-    /// The round of machine `own`. A letter describes each machine from 1 on: `e`mpty, `s`ilent,
-    /// `o`ccupied, with other `f`ounders, or running a `n`ew cluster, one with a `q`uorum, or one
-    /// that has `l`ost it. The first three are the founders and the members.
+    /// Builds a round as seen by machine `own`. Each letter describes one machine, starting with
+    /// machine 1: `e`mpty, `s`ilent, `o`ccupied, with different `f`lags for the bootstrap members,
+    /// or running a `n`ew cluster, one with a `q`uorum, or one that has `l`ost it. The first three
+    /// machines are the bootstrap members and the current members.
     fn round(own: u64, letters: &str) -> DiscoveryRound {
         let bootstrap_urls: Vec<String> = (1..=3).map(|id| id.to_string()).collect();
         let response = |(id, letter): (u64, char)| {

@@ -1,4 +1,8 @@
-//! The effects and events of a [`Lifecycle`](crate::Lifecycle).
+//! The effects (outputs) and events (inputs) of the startup state machine,
+//! [`Lifecycle`](crate::Lifecycle).
+//!
+//! The [crate documentation](crate) explains the terms timeline, successor, journal, autopilot and
+//! mixed cluster.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -18,131 +22,144 @@ use crate::force::{ForceRecord, ForceRefusal, ForceTiming};
 use crate::peer_versions::{ConversionPeers, ProbedPeer};
 use crate::stop::StopReason;
 
-/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
-/// [`Event::Failed`] can follow each of them.
+/// The action that the caller must perform next. It then reports [`Event::Done`], unless the
+/// variant names another event. Any effect can also result in [`Event::Failed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Look at the data directory without changing it: [`Event::Inspected`].
+    /// Inspect the data directory without changing it, and report [`Event::Inspected`].
     Inspect,
-    /// Wait for this time.
+    /// Sleep for this duration.
     Pause(Duration),
-    /// Ask which programs these members run: [`Event::Probed`]. A member of another cluster counts
-    /// as absent. Without an ID, that is a cluster that has none of these members.
+    /// Find out whether these members run etcd or etcdd, and report [`Event::Probed`]. A member of
+    /// another cluster counts as absent. Without a cluster ID, that means a cluster that contains
+    /// none of these members.
     Probe(Vec<Member>, Option<ClusterId>),
     /// Like [`Probe`](Self::Probe), but wait longer if no member responds.
     ProbeToJoin(Vec<Member>, ClusterId),
 
-    /// Ask for the reports at these peer URLs: [`Event::TimelinesFound`].
+    /// Fetch the timeline reports at these peer URLs, and report [`Event::TimelinesFound`].
     FindTimelines(Vec<String>),
-    /// Ask all known machines whether they have a quorum: [`Event::QuorumChecked`].
+    /// Ask all known machines whether they have a quorum, and report [`Event::QuorumChecked`].
     CheckQuorumLost,
-    /// Read how far the data reaches, and the term at this index: [`Event::Measured`].
+    /// Read the extent of the stored data and the term at this index, and report
+    /// [`Event::Measured`].
     MeasureData(Index),
-    /// Store this record. A failure is only logged, because a full disk must not stop the member.
+    /// Store the timeline record. A failure is only logged, because a full disk must not stop the
+    /// member.
     SaveTimeline(Box<TimelineRecord>),
-    /// Durably store this record, unless it is stored already.
+    /// Durably store the record of `--force-new-cluster`, unless it is unchanged.
     SaveForce(ForceRecord),
-    /// Durably store this record, and remove the notes that only a finished force makes harmless.
+    /// Complete a forced start: durably store the timeline record, and remove the repair notes that
+    /// say that the log is outdated or forked.
     FinishForce(Box<TimelineRecord>),
-    /// Log etcd's line for a force, with the former commit index. A script may stop the member as
-    /// soon as it appears.
+    /// Log etcd's line for a forced start, with the previous commit index. A script may stop the
+    /// member as soon as that line appears.
     LogForce(Index),
-    /// Run a [`TimelineMonitor`](crate::timeline_monitor::TimelineMonitor) from now on.
+    /// Start a [`TimelineMonitor`](crate::timeline_monitor::TimelineMonitor) in the background.
     StartMonitor(ForceTiming),
 
-    /// Begin to convert etcd's directory, or complete a conversion. If the result depends on other
-    /// members, [`Event::PeersListed`] follows before anything is changed.
+    /// Start converting an etcd data directory, or resume an interrupted conversion. If the result
+    /// depends on other members, report [`Event::PeersListed`] before changing anything.
     BeginConversion,
-    /// Show this to the members that probe this one, until the conversion has ended.
+    /// Report this status to the peers that probe this member, until the conversion has finished.
     AnnounceStatus(ConversionStatus),
-    /// Complete the conversion.
+    /// Complete the conversion, for peers in this state.
     Convert(ConversionPeers),
 
     /// Replace the engine with a copy that a majority of the voters confirms.
     Repair,
-    /// Open the engine and the log: [`Event::Opened`].
+    /// Open the engine and the Raft log, and report [`Event::Opened`].
     Open,
-    /// Open the engine, which has no log: [`Event::EngineOpened`].
+    /// Open an engine that has no Raft log, and report [`Event::EngineOpened`].
     OpenEngine,
 
-    /// Check the flags, and find the members that they name: [`Event::Discovered`].
+    /// Check the flags, find the initial members that they describe, and report
+    /// [`Event::Discovered`].
     Discover,
-    /// Ask those members for their list of members: [`Event::MembersListed`].
+    /// Fetch the member list from the initial members, and report [`Event::MembersListed`].
     FetchMembers,
-    /// Compare this list with the flags: [`Event::Matched`].
+    /// Compare this member list with the flags, and report [`Event::Matched`].
     MatchMembers(Membership),
-    /// Create the missing folders of the data directory.
+    /// Create the data directory and its missing subdirectories.
     MakeDirectory,
-    /// Create the engine, unless it is open.
+    /// Create the engine, unless it is already open.
     CreateEngine,
-    /// Durably mark the empty engine as open for etcd of this version.
+    /// Durably mark the empty engine as belonging to a mixed cluster with this etcd version.
     EnableMixedMode(Version),
-    /// Create an empty log.
+    /// Create an empty Raft log.
     CreateLog(Identity),
-    /// Durably complete the log's first entries, which add these founders.
+    /// Durably write the missing bootstrap entries, which add these members, to the log.
     Bootstrap(Vec<Member>),
-    /// Durably note that this member has run before, and has no log.
+    /// Write a durable repair note that this member has run before, but has lost its log.
     NoteWiped(NodeId),
 
-    /// Read the IDs in the log, and close it again: [`Event::IdentityRead`].
+    /// Read the member and cluster IDs from the log, close it again, and report
+    /// [`Event::IdentityRead`].
     ReadIdentity,
-    /// Show to other machines what this one holds, and ask them the same:
-    /// [`Event::RoundFinished`].
+    /// Run a round of autopilot discovery: publish what data this machine has, query the other
+    /// machines, and report [`Event::RoundFinished`].
     FindCluster(DataDirState),
-    /// Ask the member at this address to add this one as a learner. [`Event::Declined`] can follow.
+    /// Ask the member at this address to add this one as a learner. Report [`Event::Declined`] if
+    /// that fails.
     RequestJoin(String),
-    /// Look into the target of backups: [`Event::BackupsListed`], or [`Event::Declined`].
+    /// Check whether the backup target has backups, and report [`Event::BackupsListed`] or
+    /// [`Event::Declined`].
     ListBackups,
-    /// Stop showing this machine as empty. Draw random IDs for a cluster of these founders:
-    /// [`Event::IdsGenerated`].
+    /// Stop reporting this machine as empty, generate random IDs for a cluster of these bootstrap
+    /// members, and report [`Event::IdsGenerated`].
     GenerateIds(Vec<Member>),
-    /// Like [`GenerateIds`](Self::GenerateIds), and write the newest backup into the data directory.
+    /// Like [`GenerateIds`](Self::GenerateIds), but restore the newest backup into the data
+    /// directory.
     Restore(Vec<Member>),
-    /// End the running member as a removed one. Only [`Event::Failed`] follows.
+    /// Stop the running member, because it was removed. Only [`Event::Failed`] can follow.
     StopAsRemoved,
-    /// Close the member's files, and rename them.
+    /// Close the member's files, and move them aside.
     SetAside(SetAsideReason),
 
-    /// Open the engine and the witness of a journal's member: [`Event::LocalCopyOpened`].
+    /// With a journal: open the engine that holds the local copy of the state, lock the directory
+    /// that replaces the Raft log, and report [`Event::LocalCopyOpened`].
     OpenLocalCopy,
-    /// Read the journal's head: [`Event::JournalResponded`].
+    /// Read the journal's head, and report [`Event::JournalResponded`].
     ReadHead,
-    /// Create the cluster, unless another member was faster: [`Event::JournalResponded`].
+    /// Create the cluster in the journal, unless another member was faster, and report
+    /// [`Event::JournalResponded`].
     CreateCluster,
-    /// Draw a member ID, and begin a log in memory after the engine's state.
+    /// With a journal: generate a member ID, and create an in-memory log that starts after the
+    /// engine's state.
     ResumeLocalCopy(ClusterId),
 
-    /// Start the member's threads and its transport: [`Event::Running`].
+    /// Start the member's threads and its transport, and report [`Event::Running`].
     Run {
-        /// The other members, if the member's own state does not know them yet.
+        /// The other members, if the stored state does not list them yet.
         peers: Vec<Member>,
-        /// Whether it was a member before.
+        /// Whether the member restarts from existing data.
         is_restarted: bool,
-        /// Whether it must ignore its peers until [`crate::bootstrap_check`] trusts them.
+        /// Whether the node must ignore its peers until [`crate::bootstrap_check`] trusts them.
         ignores_peers: bool,
-        /// Whether it first removes all other members, and begins a timeline.
+        /// Whether the member first removes all other members, and starts a new timeline.
         forces_cluster: bool,
     },
-    /// Write the file that keeps etcd from starting on the directory.
+    /// Write the placeholder file that keeps etcd from starting on the data directory.
     WritePlaceholder,
-    /// Compare the keyspace with those of the other members.
+    /// Run the initial corruption check, which compares the keyspace with those of the peers.
     CheckData,
-    /// Answer peers, and serve the metrics URLs.
+    /// Start serving the peer URLs and the metrics URLs.
     ServePeers,
-    /// Wait until the member has joined, but only for a moment: [`Event::Observed`].
+    /// Wait briefly for the member to join its cluster, and report [`Event::Observed`].
     AwaitJoining,
-    /// Wait until upkeep has compared the data with that of the members that run etcd.
+    /// In a mixed cluster, wait until the member has compared its data with that of the members
+    /// that run etcd.
     CompareWithEtcd,
-    /// Serve clients. Only [`Event::Failed`] follows, when the member ends by itself.
+    /// Serve clients. Only [`Event::Failed`] can follow, if the member later stops by itself.
     Serve,
 
-    /// Write this note, with the text of the failure.
+    /// Write this repair note, with the failure's error message.
     WriteNote(RepairNote),
-    /// End the member. No event follows.
+    /// Shut the member down. No event follows.
     Exit {
-        /// Why it does not start; `None` if the cause of [`Event::Failed`] says that.
+        /// Why the member refuses to start; `None` if the cause in [`Event::Failed`] is the reason.
         refusal: Option<StartRefusal>,
-        /// What its process does afterwards.
+        /// The process's next action.
         next: ExitAction,
     },
 }
@@ -161,158 +178,163 @@ pub enum ForceHazard {
 /// The result of an [`Effect`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The effect has no other result.
+    /// The effect has completed, and has no result.
     Done,
-    /// The effect has failed, or the running member has ended.
+    /// The effect has failed, or the running member has stopped.
     Failed(FailureCause),
-    /// What the data directory contains.
+    /// The contents of the data directory.
     Inspected(DataDirKind),
-    /// What the members have answered.
+    /// The probe result for each member.
     Probed(Vec<ProbedPeer>),
-    /// What runs at the peer URLs.
+    /// The timelines that run at the peer URLs.
     TimelinesFound {
-        /// The reports, each with its URL.
+        /// The reports, each with its peer URL.
         reports: Vec<(String, TimelineReport)>,
         /// The URL and the timeline of a machine on which `etcdd init` has restored this cluster.
         restored: Option<(String, TimelineId)>,
     },
-    /// Whether the quorum is lost. The error says where the cluster still works.
+    /// `Ok` if the quorum is lost. The error says where the cluster is still working.
     QuorumChecked(Result<(), ForceHazard>),
-    /// How far the data reaches; `None` if it cannot be read.
+    /// The extent of the stored data; `None` if it cannot be read.
     Measured(Option<DataExtent>),
-    /// The other members in etcd's directory.
+    /// The other members that the etcd data directory lists.
     PeersListed(Vec<Member>),
-    /// What the log contains.
+    /// A summary of the opened Raft log.
     Opened(LogSummary),
-    /// The last index that the engine has applied.
+    /// The last index that the member is known to have stored: the engine's applied index or the
+    /// high-water mark, whichever is higher.
     EngineOpened(Index),
-    /// The cluster that the flags would found.
+    /// The cluster that the flags would bootstrap.
     Discovered(InitialCluster),
-    /// The answer of a member; `None` if no member has a list.
+    /// A peer's member list; `None` if no peer has returned one.
     MembersListed(Option<Membership>),
-    /// How the flags fit the list.
+    /// The result of comparing a member list with the flags.
     Matched {
-        /// The list.
+        /// The member list.
         known: Membership,
-        /// The member that has this member's peer URLs.
+        /// The ID of the listed member that has this member's peer URLs.
         own: Option<NodeId>,
-        /// How the flags differ from the list, in etcd's words. It is set if `own` is not.
+        /// The difference between the flags and the list, as etcd's error message. Always set if
+        /// `own` is `None`.
         mismatch: Option<String>,
     },
-    /// The IDs in the log.
+    /// The member and cluster IDs in the log.
     IdentityRead(Identity),
-    /// What the other machines have answered.
+    /// The responses to a round of autopilot discovery.
     RoundFinished(DiscoveryRound),
-    /// The effect has had no result, and can be tried again. The text says what is missing.
+    /// The effect did not succeed, and can be retried. The text says what is missing.
     Declined(String),
-    /// Whether there is a backup. Without a target, there is none.
+    /// Whether a backup exists. It is false if no backup target is configured.
     BackupsListed(bool),
-    /// The cluster that the autopilot founds.
+    /// The cluster that the autopilot bootstraps.
     IdsGenerated(InitialCluster),
-    /// What a journal's member has stored.
+    /// The local state of a member with a journal.
     LocalCopyOpened {
-        /// The cluster from which it has data.
+        /// The cluster that the local data belongs to.
         cluster: Option<ClusterId>,
-        /// Whether its engine has applied entries.
+        /// Whether the engine has applied any entries.
         has_state: bool,
-        /// Whether a damaged engine was just set aside.
+        /// Whether a damaged engine was just moved aside.
         is_replaced: bool,
     },
-    /// The cluster that the journal has under the member's name.
+    /// The ID of the cluster that the journal stores under the configured name, if there is one.
     JournalResponded(Result<Option<ClusterId>, Fault>),
-    /// The member runs.
+    /// The member's threads are running.
     Running(Box<MemberView>),
-    /// What the member knows.
+    /// The member's current state.
     Observed(Box<MemberView>),
 }
 
-/// Why the files of a member are set aside.
+/// Why a member's files are moved aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetAsideReason {
-    /// They are of no use to the cluster.
+    /// The member was replaced, so the cluster has no use for its data.
     Replaced,
-    /// They are from a first start that has stored neither a vote nor a committed entry.
+    /// The files are from a first start that stored neither a vote nor a committed entry.
     Unused,
 }
 
-/// What a failure means for the member's data.
+/// The kind of a failure, which decides what happens to the member's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailureCause {
     /// The running member has stopped.
     Stopped(StopReason),
-    /// The engine is damaged, or differs from those of the other members.
+    /// The engine is corrupt, or its data differs from that of the other members.
     Damage,
-    /// Nothing.
+    /// A failure that says nothing about the data.
     Other,
 }
 
-/// What a member on etcd's directory shows to the others.
+/// The status that a member reports to its peers while it converts an etcd data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConversionStatus {
-    /// The others must not count it.
+    /// The member is not ready, so its peers must not count it toward a majority.
     Starting,
-    /// It has left etcd, and waits for a majority.
+    /// The member has switched from etcd to etcdd, and waits until a majority has done so.
     Waiting,
-    /// It converts for a closed cluster.
+    /// The member is converting for an etcdd-only cluster.
     ToEtcddOnly,
-    /// It converts for an open cluster.
+    /// The member is converting for a mixed cluster.
     ToMixed,
 }
 
-/// What the process of a member that has ended does.
+/// The action that the process takes after its member has stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ExitAction {
-    /// It reports a failure.
+    /// Exit with an error.
     #[default]
     Fail,
-    /// It first syncs the engine, which may have the only copy of acknowledged writes.
+    /// Sync the engine, which may have the only copy of acknowledged writes, and then exit with an
+    /// error.
     SyncAndFail,
-    /// It reports success, because an operator has removed the member.
+    /// Exit successfully, because an operator has removed the member.
     Retire,
-    /// It starts again, and that start repairs the member.
+    /// Restart, and repair the member during that start.
     Repair,
-    /// It starts again, as a member with a new ID.
+    /// Restart as a member with a new ID.
     Rejoin,
-    /// It starts again, and that start forces a new cluster.
+    /// Restart, and force a new cluster during that start.
     Force,
 }
 
-/// Why a member does not start.
+/// Why a member refuses to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartRefusal {
-    /// A successor has replaced its cluster.
+    /// The member is fenced, because its cluster was restored or forced elsewhere.
     Fenced(Box<FenceReason>),
-    /// `--force-new-cluster` is missing, or must not act.
+    /// `--force-new-cluster` is missing after an interrupted forced start, or must not take effect.
     Force(ForceRefusal),
-    /// The note [`Forked`](RepairNote::Forked) exists, with this text.
+    /// The [`Forked`](RepairNote::Forked) repair note exists, and has this text.
     Forked(String),
-    /// An earlier start has noted that the log is outdated, with this text.
+    /// An earlier start has recorded that the log is outdated, with this text.
     Outdated(String),
-    /// There is a log, but no engine.
+    /// There is a Raft log, but no engine.
     EngineMissing,
-    /// There is no log, but the engine has applied this index.
+    /// There is no Raft log, although the member has stored data up to this index.
     LogMissing(Index),
-    /// The log of an interrupted start belongs to another member or cluster than the flags.
+    /// The log of an interrupted first start has a different member or cluster ID than the flags
+    /// imply.
     IdentityMismatch,
-    /// The member would found a cluster in which it has run.
+    /// The member would bootstrap a cluster in which it has already run.
     AlreadyBootstrapped(NodeId),
-    /// The member has no log, but has run in its cluster.
+    /// The member has no log, although it has run in its cluster before.
     Wiped(NodeId),
     /// An operator has removed the member.
     Removed,
-    /// No member of the cluster answers.
+    /// No member of the cluster responds.
     ClusterUnknown,
-    /// The flags list other members than the cluster has. The text is etcd's.
+    /// The members in the flags differ from those of the cluster. The text is etcd's error message.
     MemberMismatch(String),
     /// The cluster has more learners than `--max-learners` allows.
     TooManyLearners,
-    /// The member cannot run beside the programs of its peers. The text says why.
+    /// The member is incompatible with the etcd or etcdd releases that its peers run. The text says
+    /// why.
     IncompatiblePeers(String),
-    /// The journal refuses the member, or is damaged.
+    /// The journal rejects the member, or is damaged.
     Journal(Fault),
-    /// The journal lacks the cluster, and the member must not create it.
+    /// The cluster does not exist in the journal, and the member must not create it.
     NotInJournal {
-        /// The cluster from which the member has data.
+        /// The cluster that the member's local data belongs to, if it has any.
         known: Option<ClusterId>,
     },
 }

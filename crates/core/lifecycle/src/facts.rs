@@ -1,4 +1,8 @@
-//! What a member knows when it decides: its flags, its directory, and its cluster.
+//! The inputs of the life cycle's decisions: a member's flags, its data directory and its view of
+//! the cluster.
+//!
+//! The [crate documentation](crate) explains the terms timeline, journal, autopilot and mixed
+//! cluster.
 
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -10,98 +14,105 @@ use recovery::Timeline;
 use state::{Member, Members, Published};
 use units::{ClusterId, HardState, Index, NodeId, Position, Term};
 
-/// The term of the entries that add the founders. No leader has it.
+/// The term of the bootstrap entries, which add the initial members. No leader is elected in this
+/// term.
 pub(crate) const BOOTSTRAP_TERM: Term = Term(1);
 
-/// The flags and parts that decide how a member starts.
+/// The flags and component properties that decide how a member starts.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StartFlags {
-    /// `--initial-cluster-state=existing`
+    /// Whether `--initial-cluster-state=existing` is set.
     pub joins: bool,
-    /// `--consensus=journal`
+    /// Whether `--consensus=journal` is set.
     pub has_journal: bool,
-    /// `--auto-repair`
+    /// Whether `--auto-repair` is set.
     pub auto_repair: bool,
-    /// `--autopilot`
+    /// Whether `--autopilot` is set.
     pub autopilot: bool,
-    /// `--autopilot-restore`
+    /// Whether `--autopilot-restore` is set.
     pub restores: bool,
-    /// Whether `--force-new-cluster` acts in this start. [`force`](crate::force) decides that.
+    /// Whether `--force-new-cluster` takes effect in this start, as decided by
+    /// [`force`](crate::force).
     pub force_new: bool,
-    /// The feature gate `InitialCorruptCheck`.
+    /// Whether the `InitialCorruptCheck` feature gate is enabled.
     pub initial_corrupt_check: bool,
-    /// `--unsafe-allow-outdated-etcd`
+    /// Whether `--unsafe-allow-outdated-etcd` is set.
     pub allows_outdated_etcd: bool,
-    /// `--max-learners`
+    /// The value of `--max-learners`.
     pub learners_max: usize,
-    /// Whether the log is only in memory.
+    /// Whether the Raft log is in memory only.
     pub has_volatile_log: bool,
-    /// Whether the engine is only in memory.
+    /// Whether the storage engine is in memory only.
     pub has_volatile_engine: bool,
-    /// Whether the transport can connect to etcd.
+    /// Whether the transport supports etcd's peer protocol.
     pub speaks_etcd: bool,
 }
 
 impl StartFlags {
-    /// Whether there are peers that can repair this member, and files that keep the result.
+    /// Returns whether a repair is possible: it needs Raft peers to copy from, and durable storage
+    /// for the result.
     pub(crate) fn can_repair(self) -> bool {
         !(self.force_new || self.has_journal || self.has_volatile_log || self.has_volatile_engine)
     }
 
-    /// Whether a start repairs damaged or lost data.
+    /// Returns whether startup repairs damaged or lost data automatically.
     pub(crate) fn should_repair(self) -> bool {
         self.auto_repair && self.can_repair()
     }
 }
 
-/// What a data directory contains.
+/// The format of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataDirKind {
-    /// The files of etcd, or a conversion that is not complete.
+    /// An etcd data directory, or an incomplete conversion of one.
     Etcd,
-    /// The files of etcdd, or none.
+    /// An etcdd data directory, which may be empty.
     Etcdd(DataDirContents),
 }
 
-/// The files of etcdd in a data directory.
+/// The contents of an etcdd data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DataDirContents {
-    /// Whether there is an engine, empty or not.
+    /// Whether there is a storage engine, empty or not.
     pub has_engine: bool,
-    /// Whether there is a raft log, or the witness of a journal's member.
+    /// Whether there is a Raft log. With a journal, whether the directory that replaces the log
+    /// exists.
     pub has_log: bool,
-    /// What an earlier start has noted, and the text of that note.
+    /// The repair note that an earlier run has left, and its text.
     pub note: Option<(RepairNote, String)>,
 }
 
-/// A note that the next start must replace the engine.
+/// A marker file in the data directory. It tells the next start that the engine must be replaced,
+/// and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairNote {
-    /// The member has led apart from its cluster. A repair could discard acknowledged writes.
+    /// The member has acted as a leader separately from its cluster. A repair could discard
+    /// acknowledged writes.
     Forked,
-    /// The log ends before the high-water mark. Only one start heeds this note, because the
-    /// operator may put the newest log back.
+    /// The log ends before the high-water mark, an index that the member is known to have synced.
+    /// Only one start honors this note, because the operator may put the newest log back.
     Stale,
-    /// The log lacks entries or votes that the member has promised to keep.
+    /// The log lacks entries that the member has acknowledged, or votes that it has cast.
     Outdated,
-    /// The other members have left etcd for a closed cluster, and this one for an open cluster.
+    /// This member has converted from etcd for a mixed cluster, but the others for an etcdd-only
+    /// cluster.
     LeftOpen,
-    /// The engine is damaged.
+    /// The engine is corrupt.
     Damaged,
-    /// The member was removed. With the autopilot, it may return as another one.
+    /// The member was removed. With the autopilot, its machine may rejoin as a new member.
     Removed,
 }
 
-/// What an opened log contains.
+/// A summary of an opened Raft log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogSummary {
-    /// Its member and cluster.
+    /// The member and cluster IDs.
     pub identity: Identity,
-    /// The position before its first entry.
+    /// The position before the first entry.
     pub start: Position,
-    /// The position of its last entry.
+    /// The position of the last entry.
     pub last: Position,
-    /// Its term, vote and commit index.
+    /// The term, vote and commit index.
     pub hard_state: HardState,
 }
 
@@ -113,45 +124,46 @@ impl LogSummary {
         Self { identity, start: log.marker.position, last, hard_state }
     }
 
-    /// Whether the log has the founders, and no entry of a leader.
+    /// Returns whether the log has only the bootstrap entries, and no entry from a leader.
     pub(crate) fn is_bootstrap_only(self) -> bool {
         self.last.term == BOOTSTRAP_TERM
     }
 
-    /// Whether the log is as a restore leaves it: it begins after the entries that add the
-    /// founders. The old cluster has the same IDs if its token was the same.
+    /// Returns whether the log is fresh from a snapshot restore: it is empty, and starts after the
+    /// bootstrap entries. The old cluster has the same IDs if it used the same cluster token.
     pub(crate) fn is_restored(self) -> bool {
         self.is_bootstrap_only() && self.last == self.start
     }
 
-    /// Whether the log has neither a vote nor a committed entry.
+    /// Returns whether the log has neither a vote nor a committed entry.
     pub(crate) fn is_unused(self) -> bool {
         let HardState { term, commit, .. } = self.hard_state;
         term.max(self.last.term) <= BOOTSTRAP_TERM && commit.max(self.start.index) == Index(0)
     }
 }
 
-/// The members of a cluster, as one of them lists them.
+/// A cluster's member list, as reported by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// Its members.
+    /// The members.
     pub members: Vec<Member>,
-    /// The [first revision](crate::fencing::ForkHistory::first_revision) of the member that lists
-    /// them, if it was asked for that.
+    /// The [first revision](crate::fencing::ForkHistory::first_revision) of the reporting member, if
+    /// that was requested.
     pub first_revision: Option<i64>,
 }
 
 impl Membership {
-    /// Whether this member has run in the cluster. A member publishes its client URLs only after it
-    /// has stored an entry of a leader.
+    /// Returns whether the member `id` has run in the cluster. A member publishes its client URLs
+    /// only after it has stored an entry from a leader.
     pub(crate) fn has_run(&self, id: NodeId) -> bool {
         self.members.iter().any(|member| member.id == id.0 && !member.client_urls.is_empty())
     }
 
-    /// Whether the cluster has removed this bootstrap member. The cluster ID is a hash of all
-    /// bootstrap members, and each of them is added before any member publishes its client URLs.
+    /// Returns whether the cluster has removed this bootstrap member. The cluster ID is a hash of
+    /// all bootstrap members, and all of them are added before any member publishes its client
+    /// URLs.
     pub(crate) fn has_removed(&self, bootstrap_member: Identity) -> bool {
         self.cluster == bootstrap_member.cluster
             && self.members.iter().any(|member| !member.client_urls.is_empty())
@@ -159,10 +171,10 @@ impl Membership {
     }
 }
 
-/// The identity of a new member, and the members of its cluster.
+/// The identity of a new member, and the members of the cluster that it bootstraps or joins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// The IDs of the member and its cluster.
+    /// The member and cluster IDs.
     pub identity: Identity,
     /// All members, including this one.
     pub members: Vec<Member>,
@@ -174,43 +186,47 @@ impl InitialCluster {
     }
 }
 
-/// What a running member knows about itself and its cluster.
+/// A running member's view of itself and its cluster.
 #[derive(Clone, Debug)]
 pub struct MemberView {
-    /// The IDs of the member and its cluster.
+    /// The member and cluster IDs.
     pub identity: Identity,
-    /// The members in its applied state.
+    /// The membership in the applied state.
     pub members: Arc<Members>,
-    /// The position of that state.
+    /// The position of the last applied entry.
     pub applied: Position,
-    /// The revision of that state.
+    /// The revision of the applied state.
     pub revision: i64,
-    /// The position of its last entry.
+    /// The position of the last log entry.
     pub last: Position,
-    /// The timeline of its applied state.
+    /// The timeline of the applied state.
     pub timeline: Arc<Timeline>,
-    /// Whether the cluster is open for etcd.
+    /// Whether the cluster is a mixed cluster, which etcd can join.
     pub is_mixed: bool,
-    /// See [`Published::is_undecided`].
+    /// Whether the cluster is so new that it can still become a mixed cluster. See
+    /// [`Published::is_undecided`].
     pub is_undecided: bool,
-    /// Whether the member checks permissions.
+    /// Whether authentication is enabled, and the member is in service.
     pub is_auth_enabled: bool,
-    /// Whether it knows a leader.
+    /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// Whether the cluster lists its client URLs, and it has applied what was committed then.
+    /// Whether the cluster lists the member's client URLs, and the member has applied all entries
+    /// that were committed by then.
     pub has_joined: bool,
-    /// The members to which it has no connection.
+    /// The members to which this member has no connection.
     pub unconnected: Vec<NodeId>,
-    /// A member whose last known program is an etcd that does not check all permissions.
+    /// The ID and version of a member that was last seen running an etcd that does not check all
+    /// permissions.
     pub outdated_etcd: Option<(NodeId, [u16; 3])>,
-    /// The present fault of its journal.
+    /// The journal's current fault, if any.
     pub journal_fault: Option<FaultKind>,
-    /// Whether its disk has no room for further entries.
+    /// Whether the disk has no space for more entries.
     pub is_disk_full: bool,
 }
 
 impl MemberView {
-    /// What a state shows. The owner sets the fields that follow from connections and the log.
+    /// Builds a view from the applied state. The caller sets the fields that depend on connections
+    /// and on the log.
     #[must_use]
     pub fn of(identity: Identity, state: &Published) -> Self {
         Self {
@@ -237,7 +253,7 @@ impl MemberView {
         members.filter(|member| member.id != self.identity.node.0).cloned().collect()
     }
 
-    /// Whether the member has applied an entry of a leader.
+    /// Returns whether the member has applied an entry from a leader.
     pub(crate) fn has_leader_entry(&self) -> bool {
         self.applied.term > BOOTSTRAP_TERM
     }

@@ -1,25 +1,36 @@
-//! What a member does when a peer URL runs a successor: a cluster that was forced or restored
-//! from the member's own timeline.
+//! The fencing rules: when a member must stop for good, because its cluster was replaced.
 //!
-//! | the successor left by | the member |
+//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
+//! (`--force-new-cluster`) starts a new one. A *successor* is a cluster that was forced or restored
+//! from the member's own timeline. If a member finds a successor at one of its peer URLs, it may be
+//! *fenced*: it exits, and refuses to start again.
+//!
+//! | the successor was created by | the member |
 //! |---|---|
-//! | forcing a voter | is fenced at once, even with a quorum |
-//! | a restore | is fenced if it is starting or has lost its quorum |
-//! | a restore that has coexisted with a quorum | reports the conflict, and is never fenced |
+//! | forcing a voter | is fenced immediately, even with a quorum |
+//! | a restore | is fenced if it is starting, or has lost its quorum |
+//! | a restore that has coexisted with the old quorum | reports the conflict, and is never fenced |
 //!
-//! As in etcd, a forced voter ends exactly the members whose IDs it has removed. That includes
-//! emptied members that have bootstrapped again with those IDs. Every other successor counts as
-//! restored: a forced copy from before the member joined, a restored snapshot that was forced, the
-//! restored snapshot of a forced copy, and a forced learner, whose timeline has the form of a
-//! restore. A snapshot at a learner's URL is a drill, and fences nobody.
+//! As in etcd, a forced voter stops exactly the members whose IDs it has removed. That includes
+//! wiped members that have bootstrapped again with those IDs. Every other successor is treated as a
+//! restore:
 //!
-//! Only a dialed URL counts that the successor claims, and an added member's only once that member
-//! has run. So a copy cannot fence a member by calling it, by listening on the port of a stopped
-//! voter, or because an operator has added its address.
+//! - a forced copy of the data from before the member joined;
+//! - a restored snapshot that was then forced;
+//! - a restored snapshot of a forced copy;
+//! - a forced learner, whose timeline has the same form as that of a restore.
 //!
-//! A member that confirms a quorum after it has seen a restore records the restore as coexisting,
-//! and tells the restored side. Both sides pass that on in their [reports](TimelineReport). So a
-//! member that missed the event learns of it from the very peer that would fence it.
+//! A snapshot that is restored at a learner's URL counts as a recovery drill, and fences no member.
+//!
+//! A report counts only if this member dialed the URL, and the successor claims that URL as its
+//! own. The URL of an added member counts only once that member has run. So a copy of the data
+//! cannot fence a member by connecting to it, by listening on the port of a stopped voter, or
+//! because an operator has added its address.
+//!
+//! A member that confirms its quorum after it has seen a restore records that restore as
+//! *coexisting*, and notifies the restored cluster. Both clusters include that fact in their
+//! [reports](TimelineReport). So a member that was down at the time learns it from the same peer
+//! that would otherwise fence it.
 
 mod fence;
 #[cfg(test)]
@@ -37,90 +48,97 @@ use units::{Position, planted};
 pub use self::fence::{DataExtent, FenceReason};
 use crate::facts::MemberView;
 
-/// The former peers that a member keeps dialing. This is enough for two clusters of nine voters.
+/// The maximum number of former peers that a member keeps dialing. It is enough for two clusters of
+/// nine voters.
 const FORMER_PEERS_MAX: usize = 16;
 
-/// The coexisting restores that a member remembers. Only those that still run matter.
+/// The maximum number of coexisting restores that a member remembers. Only those that are still
+/// running matter.
 const COEXISTING_MAX: usize = 32;
 
-/// What a running member says about its history.
+/// A running member's description of its history, which it serves to its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct TimelineReport {
-    /// The cluster's ID.
+    /// The cluster ID.
     pub cluster: u64,
     /// The member's timeline.
     pub timeline: Timeline,
-    /// Its newest revision.
+    /// The member's latest revision.
     pub revision: i64,
-    /// Whether it leads, or reaches its leader.
+    /// Whether the member is the leader, or is connected to its leader.
     pub has_leader: bool,
-    /// The peer URLs that it advertises, or is registered with.
+    /// The peer URLs that the member advertises, or is registered with.
     pub peer_urls: Vec<String>,
-    /// The IDs that its cluster has removed, if it descends from another timeline. Release 0.1.4
-    /// does not report them.
+    /// The member IDs that the cluster has removed, if it descends from another timeline. Release
+    /// 0.1.4 does not report them.
     pub removed: Option<Vec<u64>>,
-    /// What it has recorded about forks. Release 0.1.4 reports none of this.
+    /// The member's fork history. Release 0.1.4 does not report it.
     #[serde(flatten)]
     pub forks: ForkHistory,
 }
 
-/// Facts about forks that the text form of a timeline has no room for.
+/// Information about forks that does not fit into the text form of a timeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ForkHistory {
-    /// The restored timelines that have run next to a quorum of the original, the newest first.
+    /// The restored timelines that have run while the original cluster had a quorum, newest first.
     coexisting: Vec<TimelineId>,
-    /// For each timeline that this member has left by a force: the term and the index of the last
-    /// entry in its log.
+    /// For each timeline that this member has left with a forced start: the term and index of its
+    /// last log entry at that point.
     forced_after: Vec<(TimelineId, u64, u64)>,
-    /// The revision with which this member has bootstrapped its cluster: that of a restored
-    /// snapshot, or 1. It is `None` for a member that was added.
+    /// The revision at which this member bootstrapped its cluster: that of a restored snapshot, or
+    /// 1. It is `None` for a member that was added later.
     pub first_revision: Option<i64>,
 }
 
-/// What a member remembers about its timeline, even if its engine is lost.
+/// A member's persistent record of its timeline and peers. It is stored outside the engine, so it
+/// survives the loss of the engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct TimelineRecord {
     cluster: u64,
     member: Option<u64>,
     /// The member's timeline.
     pub timeline: Timeline,
-    /// The peer URLs of the other voters, and of the replicas in a cluster from `etcdd init`.
+    /// The peer URLs of the other voters. In a cluster from `etcdd init`, it also has those of the
+    /// read replicas.
     pub voters: Vec<String>,
-    /// The peer URLs of all other members.
+    /// The peer URLs of the remaining members.
     #[serde(default)]
     learners: Vec<String>,
-    /// Those of both lists whose members were added, and are not known to have run.
+    /// The URLs in `voters` and `learners` whose members were added, but are not known to have run.
     #[serde(default)]
     unstarted: Vec<String>,
-    /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still run.
+    /// The peer URLs of the voters that `--force-new-cluster` has removed. They may still be
+    /// running.
     pub former_peers: Vec<String>,
     fence: Option<FenceReason>,
-    /// The successors that an operator has rejected.
+    /// The successors that an operator has rejected with `etcdutl unfence`.
     rejected: Vec<TimelineId>,
-    /// What the member passes on in its reports.
+    /// The fork history, which the member includes in its reports.
     #[serde(flatten)]
     pub forks: ForkHistory,
 }
 
-/// Which members a restore can begin on, so that it replaces the cluster.
+/// The members at whose URLs a restore counts as replacing the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RestoreScope {
-    /// In a static cluster, a restore at a learner's URL is a drill.
+    /// Only voters, as in a static cluster. A restore at a learner's URL counts as a recovery
+    /// drill.
     #[default]
     Voters,
-    /// In a cluster from `etcdd init`, a recovery can begin on any machine.
+    /// All members, as in a cluster from `etcdd init`, where a recovery can start on any machine.
     AllMembers,
 }
 
 impl TimelineRecord {
-    /// Records the member's present state. A new timeline is not fenced.
+    /// Updates the record from the member's current state. A change of timeline clears the fence.
     pub(crate) fn update(&mut self, view: &MemberView, scope: RestoreScope) {
         let (mut voters, mut learners) = (Vec::new(), Vec::new());
         self.unstarted.clear();
         self.member = Some(view.identity.node.0);
         for member in view.peers() {
-            // An added member gets its name when it starts, and a bootstrap member from the flags.
+            // An added member gets its name when it first starts, while a bootstrap member has one
+            // from the flags.
             if member.client_urls.is_empty() && member.name.is_empty() {
                 self.unstarted.extend_from_slice(&member.peer_urls);
             }
@@ -129,7 +147,8 @@ impl TimelineRecord {
         }
         let old_voters = mem::replace(&mut self.voters, voters);
         let relation = self.timeline.compare(&view.timeline);
-        // Other data was copied over this directory, and the recorded forces are not part of it.
+        // Other data was copied over this directory, so the recorded forced starts do not apply to
+        // it.
         if relation.differs() && relation != TimelineRelation::Ancestor {
             self.forks.forced_after.clear();
         }
@@ -143,7 +162,8 @@ impl TimelineRecord {
         self.timeline.clone_from(&view.timeline);
     }
 
-    /// Records the last entry of the log with which a force has begun the present timeline.
+    /// Records the position of the last log entry at the forced start that created the current
+    /// timeline.
     pub(crate) fn record_force(&mut self, last: Position) {
         let ancestors = &self.timeline.ancestors;
         let recorded = &mut self.forks.forced_after;
@@ -151,13 +171,13 @@ impl TimelineRecord {
         recorded.extend(ancestors.first().map(|fork| (fork.parent, last.term.0, last.index.0)));
     }
 
-    /// The peer URLs of all other members.
+    /// Returns the peer URLs of all other members.
     pub(crate) fn member_urls(&self) -> impl Iterator<Item = &String> {
         self.voters.iter().chain(&self.learners)
     }
 
-    /// Whether the member at a peer URL has another history. A former peer's address can pass to a
-    /// different cluster, which is no conflict.
+    /// Returns whether the member at a peer URL has a conflicting history. It is not a conflict if
+    /// an unrelated cluster has reused a former peer's address.
     #[must_use]
     pub fn conflicts_with(&self, url: &String, report: &TimelineReport) -> bool {
         let relation = self.timeline.compare(&report.timeline);
@@ -168,8 +188,9 @@ impl TimelineRecord {
         relation.is_fork() || (relation.differs() || serves_separately) && !is_reused
     }
 
-    /// The IDs under which another side could fence this member because of a restore, and which
-    /// are not known to coexist. On machines from `etcdd init`, any restore can do that.
+    /// Returns the timeline IDs under which `other` could fence this member as a restore, except
+    /// those that are known to coexist. In a cluster from `etcdd init`, any restore can fence the
+    /// member.
     pub(crate) fn restore_ids(
         &self,
         other: &TimelineReport,
@@ -191,7 +212,7 @@ impl TimelineRecord {
         ids.filter(|id| !self.forks.coexisting.contains(id)).collect()
     }
 
-    /// Records that these timelines have run next to a quorum of the original.
+    /// Records that these timelines have run while the original cluster had a quorum.
     pub(crate) fn record_coexisting(&mut self, ids: impl IntoIterator<Item = TimelineId>) {
         let known = &mut self.forks.coexisting;
         for id in ids {
@@ -202,21 +223,23 @@ impl TimelineRecord {
         known.truncate(COEXISTING_MAX);
     }
 
-    /// Records those of these timelines that a peer knows to coexist. Taking all that it knows
-    /// could push out the ones that matter here.
+    /// Records those of `ids` that the peer's report lists as coexisting. Copying the peer's whole
+    /// list could evict the entries that matter to this member.
     pub(crate) fn adopt_coexisting(&mut self, mut ids: Vec<TimelineId>, from: &TimelineReport) {
         ids.retain(|id| from.forks.coexisting.contains(id));
         self.record_coexisting(ids);
     }
 
-    /// Whether the other side was restored from this timeline, and is known to coexist with it.
+    /// Returns whether the reporting cluster was restored from this timeline, and is known to
+    /// coexist with it.
     pub(crate) fn coexists_with(&self, report: &TimelineReport) -> bool {
         let restore = self.fork_path(report).and_then(|it| it.restore);
         restore.is_some_and(|branch| self.forks.coexisting.contains(&branch))
     }
 
-    /// Learns what the peers know about restores. Returns the fence that their reports call for;
-    /// that of a force comes first. `restored` is a restore that only `etcdd init` has recorded.
+    /// Learns from the reports which restores coexist, and returns the fence that the reports call
+    /// for. A forced successor takes precedence over a restored one. `restored` is a restore that
+    /// only `etcdd init` has recorded.
     pub(crate) fn evaluate_reports(
         &mut self,
         reports: &[(String, TimelineReport)],
@@ -228,7 +251,8 @@ impl TimelineRecord {
         ids.extend(restored.as_ref().map(|(_, id)| *id));
         reports.iter().for_each(|(_, report)| self.adopt_coexisting(ids.clone(), report));
 
-        // A cluster with a leader is about to see the restore, and to record it as coexisting.
+        // If this member's cluster has a leader, it is about to see the restore, and to record it
+        // as coexisting.
         let has_leader = reports.iter().any(|(_, report)| {
             report.has_leader && self.timeline.compare(&report.timeline) == TimelineRelation::Same
         });
@@ -242,8 +266,8 @@ impl TimelineRecord {
         found.filter(applies).min_by_key(|fence| fence.restore().is_some())
     }
 
-    /// Lifts a fence that a restore has caused, if that restore is now known to coexist. The
-    /// member was fenced before the rest of its cluster saw the restore.
+    /// Lifts a fence that a restore has caused, if that restore is now known to coexist. This
+    /// happens if the member was fenced before the rest of its cluster saw the restore.
     pub(crate) fn lift_if_coexisting(&mut self) {
         let coexists = |id| self.forks.coexisting.contains(&id);
         if self.fence.take_if(|fence| fence.restore().is_some_and(coexists)).is_some() {
@@ -255,7 +279,7 @@ impl TimelineRecord {
         self.fence = Some(fence);
     }
 
-    /// Whether the record says nothing that a start needs.
+    /// Returns whether the record contains nothing that the next start needs.
     #[must_use]
     pub fn is_blank(&self) -> bool {
         self.timeline.is_unknown()
@@ -265,25 +289,28 @@ impl TimelineRecord {
             && self.forks.first_revision.is_none()
     }
 
-    /// Why the member must stay out, if it must.
+    /// Returns the fence, if the member is fenced.
     #[must_use]
     pub fn fence(&self) -> Option<&FenceReason> {
         self.fence.as_ref()
     }
 
-    /// The record as the next start reads it.
+    /// Returns the record as the next start would load it. It differs only if the simulator has
+    /// planted a bug.
     #[must_use]
     pub fn reloaded(self) -> Self {
         Self { fence: self.fence.filter(|_| !planted!(FenceForgotten)), ..self }
     }
 
-    /// Lifts the fence, and returns the successor. That timeline cannot fence the member again.
+    /// Lifts the fence, and returns the successor's timeline ID. That timeline cannot fence the
+    /// member again.
     pub fn unfence(&mut self) -> Option<TimelineId> {
         let successor = self.fence.take()?.successor();
         self.rejected.push(successor);
         Some(successor)
     }
 
+    /// Returns the fence that the report at `url` implies, if the reporting cluster is a successor.
     fn fence_from(&self, url: &String, report: &TimelineReport) -> Option<FenceReason> {
         let is_claimed = self.member_urls().any(|it| it == url)
             && report.peer_urls.contains(url)
@@ -295,7 +322,8 @@ impl TimelineRecord {
         let ForkPath { revision, restore } = self.fork_path(report)?;
         let mut positions = report.forks.forced_after.iter();
         let last = positions.find(|it| Some(it.0) == self.timeline.id).map(|it| (it.1, it.2));
-        // A forced member knows the end of its log, which a restored member does not.
+        // Only a forced member records the end of its log, so without that position this is a
+        // snapshot restore.
         if let Some(branch) = restore.filter(|_| last.is_none()) {
             let fence = FenceReason::for_restore(url.clone(), successor, revision, branch);
             return self.voters.contains(url).then_some(fence);
@@ -303,7 +331,8 @@ impl TimelineRecord {
         Some(FenceReason::for_force(url.clone(), successor, revision, last, restore))
     }
 
-    /// Whether this member was bootstrapped again with an ID that a forced voter has removed.
+    /// Returns whether this member was bootstrapped again with an ID that a forced voter has
+    /// removed.
     fn is_second_bootstrap(&self, report: &TimelineReport) -> bool {
         self.is_removed_in(report) == Some(true)
             && self.timeline.ancestors.is_empty()
@@ -311,13 +340,14 @@ impl TimelineRecord {
             && report.timeline.ancestors.first().is_some_and(|it| it.cause == ForkCause::Forced)
     }
 
-    /// `None` if the report or this record is from release 0.1.4.
+    /// Returns whether the reporting cluster has removed this member. Returns `None` if the report
+    /// or this record is from release 0.1.4.
     fn is_removed_in(&self, report: &TimelineReport) -> Option<bool> {
         Some(report.removed.as_ref()?.contains(&self.member?) && report.cluster == self.cluster)
     }
 
-    /// How another timeline has left this one. A restored member without an ID has never had a
-    /// leader, and may never get one.
+    /// Returns how the reported timeline descends from this one, if it does. A restored member
+    /// without a timeline ID is ignored, because it has never had a leader, and may never get one.
     fn fork_path(&self, report: &TimelineReport) -> Option<ForkPath> {
         let (own, other) = (self.timeline.id?, &report.timeline);
         let steps = Vec::from_iter(lineage(other).zip(&other.ancestors));
@@ -331,24 +361,27 @@ impl TimelineRecord {
     }
 }
 
-/// How a successor has left a timeline, in one step or several.
+/// How a successor descends from a timeline, through one fork or several.
 struct ForkPath {
-    /// The lowest revision from which a step has continued.
+    /// The lowest revision at which one of the forks occurred.
     revision: i64,
-    /// The timeline that the first restore has begun; `None` if a force has ended the member.
+    /// The timeline that the first restore has created; `None` if a forced voter has removed the
+    /// member.
     restore: Option<TimelineId>,
 }
 
-/// Whether a member believes a peer that says that it was removed. `--force-new-cluster` removes
-/// all other members, but only on its own timeline. Data from before the first timeline can be
-/// forced too, and then has none.
+/// Returns whether a member accepts a peer's claim that it was removed. `--force-new-cluster`
+/// removes all other members, but only on its own timeline. Data from before the first timeline can
+/// be forced too, and then has no timeline, so a member that has one also distrusts a peer that has
+/// none.
 #[must_use]
 pub fn accepts_removal(own: &Timeline, peer: &Timeline) -> bool {
     let is_older = own.id.is_some() && peer.is_unknown();
     !(own.compare(peer).differs() || is_older) || planted!(OtherTimelineRemoves)
 }
 
-/// The ID of a timeline, followed by those of its ancestors. It is empty without an ID.
+/// Returns the ID of a timeline, followed by those of its ancestors. It is empty if the timeline
+/// has no ID.
 pub(crate) fn lineage(timeline: &Timeline) -> impl Iterator<Item = TimelineId> {
     let ancestors = timeline.ancestors.iter().map(|fork| Some(fork.parent));
     iter::once(timeline.id).chain(ancestors).map_while(|id| id)

@@ -1,16 +1,20 @@
-//! What `--force-new-cluster` does in a start.
+//! Decides whether `--force-new-cluster` takes effect, so that a leftover flag does not destroy a
+//! working cluster.
 //!
-//! A start with the flag stores a random token, and a start without it removes the token. While
-//! the token exists, the flag is repeated: it may be left over, or needed again.
+//! To *force* is to remove all other members, and start a new timeline (cluster history).
+//!
+//! A start with the flag stores a random token, and a start without it removes the token. While the
+//! token exists, the flag counts as *repeated*: it may be a leftover, or it may be needed again. An
+//! operator confirms a repeated flag by passing the token to `--force-new-cluster-again`.
 //!
 //! | the flag | the member |
 //! |---|---|
 //! | is new, or comes with the token | forces, and replaces the token |
-//! | is repeated | starts as usual; a voter forces if no other responds within [`REPEAT_TIMEOUT`] |
-//! | is repeated, and [acts once](ForceFlag::acts_once) | starts as usual |
-//! | is repeated at another peer URL | refuses if it has other voters; otherwise it forces |
-//! | has an ID that an earlier start had | starts as usual |
-//! | is missing after an interrupted force | refuses |
+//! | is repeated | starts normally; a voter forces if no other responds in [`REPEAT_TIMEOUT`] |
+//! | is repeated, and [acts once](ForceFlag::acts_once) | starts normally |
+//! | is repeated at another peer URL | refuses to start if it has other voters; otherwise forces |
+//! | has an ID that an earlier start has used | starts normally |
+//! | is missing after an interrupted forced start | refuses to start |
 
 #[cfg(test)]
 mod tests;
@@ -25,7 +29,8 @@ use units::planted;
 
 use crate::fencing::{RestoreScope, TimelineRecord};
 
-/// How long a repeated flag waits for another voter. Members that restart together meet sooner.
+/// How long a member with a repeated flag waits for another voter. Members that restart together
+/// connect sooner than that.
 pub const REPEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stored form of [`LastStart::Unfinished`].
@@ -34,60 +39,63 @@ const UNFINISHED: &str = "unfinished";
 /// The flags that ask a member to force a new cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ForceFlag {
-    /// Whether a repetition is ignored, as with the autopilot or `--force-new-cluster-on`.
+    /// Whether a repeated flag is ignored, as with `--autopilot` or `--force-new-cluster-on`.
     pub acts_once: bool,
-    /// `--force-new-cluster-again`
+    /// The value of `--force-new-cluster-again`.
     pub token: String,
-    /// What follows `@` in `--force-new-cluster-on`.
+    /// The ID in `--force-new-cluster-on=NAME@ID`.
     pub id: Option<String>,
-    /// Whether the force counts as interrupted until `etcdd join` has finished its own steps.
+    /// Whether the forced start counts as interrupted until `etcdd join` has finished its own
+    /// steps.
     pub has_more_steps: bool,
 }
 
-/// What a data directory remembers about the flag.
+/// The data directory's record of how earlier starts used the flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForceRecord {
-    /// What the last start did with it.
+    /// How the last start used the flag.
     pub last_start: LastStart,
-    /// The [IDs](ForceFlag::id) with which the member has started.
+    /// The [IDs](ForceFlag::id) that earlier starts have used.
     pub used_ids: Vec<String>,
 }
 
-/// What the last start did with the flag.
+/// How the last start used the flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum LastStart {
-    /// It did not have the flag.
+    /// The last start did not have the flag.
     #[default]
     WithoutFlag,
-    /// It began to force. The data may have lost its peers without having left their timeline.
+    /// The last start began to force, but did not finish. The other members may have been removed
+    /// without a new timeline having started.
     Unfinished,
-    /// It had the flag, even if that was ignored.
+    /// The last start had the flag, even if it was ignored.
     WithFlag {
         /// The token for `--force-new-cluster-again`.
         token: String,
-        /// The peer URLs for which it is valid, separated by commas.
+        /// The peer URLs for which the token is valid, separated by commas.
         peer_urls: String,
     },
 }
 
-/// What a member knows about forces and restores before it opens its data.
+/// The inputs for decisions about forcing and fencing, which are read before the member opens its
+/// data.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryInputs {
     /// `None` if no flag asks this member to force.
     pub flag: Option<ForceFlag>,
-    /// What its directory remembers about that flag.
+    /// The stored record of earlier forced starts.
     pub force: ForceRecord,
-    /// What its directory remembers about its timeline.
+    /// The stored record of the member's timeline.
     pub timeline: TimelineRecord,
-    /// Whether it has an engine and a log, or the files of etcd.
+    /// Whether the member has both an engine and a log, or an etcd data directory.
     pub has_data: bool,
-    /// Whether it has a log of etcdd.
+    /// Whether the member has a Raft log in etcdd's format.
     pub has_log: bool,
-    /// Its peer URLs, separated by commas.
+    /// The member's peer URLs, separated by commas.
     pub peer_urls: String,
     /// The peer URLs of the other members in `--initial-cluster`.
     pub initial_peers: Vec<String>,
-    /// Where a restore of its cluster can begin.
+    /// The members at whose URLs a restore replaces the cluster.
     pub restore_sites: RestoreScope,
     /// A random number, for a new token.
     pub random: u32,
@@ -96,49 +104,52 @@ pub struct RecoveryInputs {
 /// When a start forces a new cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForceTiming {
-    /// It does not.
+    /// Never.
     Never,
     /// Before the member runs, unless it has no data.
     Immediately,
-    /// When no other voter has responded within [`REPEAT_TIMEOUT`].
+    /// If no other voter responds within [`REPEAT_TIMEOUT`].
     IfAlone,
 }
 
-/// What a start has decided about the flag.
+/// A start's decision about the flag, and its progress.
 #[derive(Debug)]
 pub(crate) struct ForcePlan {
     pub(crate) facts: RecoveryInputs,
     pub(crate) timing: ForceTiming,
-    /// What is stored once the member runs.
+    /// The record to store once the member runs.
     pub(crate) next_record: ForceRecord,
-    /// Whether the effect that forces has begun, and has not ended.
+    /// Whether the effect that forces is in progress.
     pub(crate) is_forcing: bool,
-    /// Whether the other machines must be asked before a force.
+    /// Whether `--autopilot` is set, so that the other machines must be checked for a quorum before
+    /// forcing.
     pub(crate) has_autopilot: bool,
 }
 
-/// Why a member does not start because of the flag.
+/// Why a member refuses to start because of the flag.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForceRefusal {
-    /// The flag is missing after an interrupted force.
+    /// The flag is missing after an interrupted forced start.
     #[error(
         "--force-new-cluster was interrupted; repeat that command, or move the data directory \
          away, and add this member to the former cluster again"
     )]
     Interrupted,
-    /// The flag is repeated at another peer URL. This is the token.
+    /// The flag is repeated at another peer URL. The value is the token that overrides this
+    /// refusal.
     #[error(
         "--force-new-cluster was already used with this data, at another peer URL; if the member \
          has moved, remove the flag; if this is a copy, add --force-new-cluster-again={0}"
     )]
     OtherPeerUrl(String),
-    /// The cluster does not need the force. The text says why, and what later starts do.
+    /// The cluster is still working, so it must not be forced. The text says where, and what later
+    /// starts do.
     #[error("{0}")]
     ClusterIsAlive(String),
 }
 
 impl LastStart {
-    /// Reads the stored form.
+    /// Parses the stored form.
     #[must_use]
     pub fn parse(text: Option<&str>) -> Self {
         match text.map(|text| (text, text.split_once(' '))) {
@@ -150,7 +161,7 @@ impl LastStart {
         }
     }
 
-    /// The stored form; `None` if nothing is stored.
+    /// Returns the stored form, or `None` if there is nothing to store.
     #[must_use]
     pub fn to_text(&self) -> Option<String> {
         match self {
@@ -176,7 +187,7 @@ impl RecoveryInputs {
             _ if self.force.last_start == LastStart::Unfinished && self.has_data => {
                 return Err(ForceRefusal::Interrupted);
             }
-            // The token stays as long as the flag does, so that a new ID alone does not force.
+            // Keep a token for as long as the flag is set, so that a new ID alone does not force.
             Some(_) => {
                 warn!("ignoring --force-new-cluster-on, because an earlier start had the same ID");
                 (ForceTiming::Never, self.new_token())
@@ -194,7 +205,8 @@ impl RecoveryInputs {
         if flag.has_more_steps {
             return Ok((ForceTiming::Immediately, LastStart::Unfinished));
         }
-        // Without the autopilot, an empty member bootstraps or joins by its flags, as in etcd.
+        // Without the autopilot, an empty member bootstraps or joins according to its flags, as in
+        // etcd.
         if !self.has_data && has_autopilot && !planted!(EmptyMemberForced) {
             warn!("ignoring --force-new-cluster, because this member has no data");
             return Ok((ForceTiming::Never, self.new_token()));
@@ -208,7 +220,8 @@ impl RecoveryInputs {
             }
             _ => return Ok((ForceTiming::Immediately, self.new_token())),
         };
-        // A copy must leave its timeline, and a member that has moved must not remove the others.
+        // The data was either copied or moved. A copy must start its own timeline, but a moved
+        // member must not remove its peers.
         if *peer_urls != self.peer_urls {
             return if self.timeline.voters.is_empty() {
                 Ok((ForceTiming::Immediately, self.new_token()))
@@ -236,7 +249,7 @@ impl RecoveryInputs {
     }
 
     fn new_token(&self) -> LastStart {
-        // The letter keeps YAML from reading the token as a number.
+        // The leading letter keeps YAML from parsing the token as a number.
         LastStart::WithFlag {
             token: format!("t{:x}", self.random),
             peer_urls: self.peer_urls.clone(),
@@ -244,8 +257,8 @@ impl RecoveryInputs {
     }
 }
 
-/// Whether `etcdd init` or `etcdd join` ignores the flag. A container repeats that command at each
-/// restart, so it acts once, unless it was interrupted.
+/// Returns whether `etcdd init` or `etcdd join` must ignore the flag. A container reruns that
+/// command at each restart, so the flag acts only once, unless the forced start was interrupted.
 #[must_use]
 pub fn is_command_repeated(previous_had_flag: bool, record: &ForceRecord) -> bool {
     previous_had_flag && record.last_start == LastStart::WithoutFlag

@@ -1,9 +1,10 @@
-//! Whether a member's clients would fare better at another member.
+//! Assesses a member's health, to decide whether its clients would be better served by another
+//! member.
 //!
-//! A member makes a linearizable read of its own at short intervals: the *probe*. It is late if the
-//! member is cut off in any direction or is far behind, and if its disk is full or stalls. It is
-//! also late in an election, and while all members apply a long command. So a member asks its peers
-//! before it gives up its clients.
+//! A member makes its own linearizable read at short intervals: the *probe*. The probe is late if
+//! the member is partitioned in either direction or is far behind, and if its disk is full or
+//! stalls. It is also late during an election, and while all members apply a long command. So a
+//! member compares with its peers before it redirects its clients.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -12,44 +13,47 @@ use state::Members;
 use units::NodeId;
 use upkeep::peer_rpc::ProbeReport;
 
-/// What a member's probes and peers say about it.
+/// A member's health, as assessed from its own probes and those of its peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ServingHealth {
-    /// It serves, or no other member is likely to do better.
+    /// The member serves normally, or no other member is likely to do better.
     #[default]
     Healthy,
-    /// It refuses writes for lack of disk space, and another member has space.
+    /// The member rejects writes for lack of disk space, and another member has space.
     LowOnSpace,
-    /// Like [`LowOnSpace`](Self::LowOnSpace), and its disk is full. It is about to fall behind.
+    /// Like [`LowOnSpace`](Self::LowOnSpace), but the disk is full. The member is about to fall
+    /// behind.
     OutOfSpace,
-    /// Its probe is late, and it reaches no quorum.
+    /// The probe is late, and the member cannot reach a quorum.
     Partitioned,
-    /// Its probe is late, although another member serves.
+    /// The probe is late, although another member serves normally.
     Behind,
-    /// Like [`Behind`](Self::Behind), but its probes do complete.
+    /// Like [`Behind`](Self::Behind), but the probes do complete.
     Slow,
-    /// Like [`Behind`](Self::Behind), and its disk is full. etcd would exit.
+    /// Like [`Behind`](Self::Behind), and the disk is full. etcd would exit in this state.
     BehindAndFull,
-    /// It serves, and an operator is about to stop it.
+    /// The member serves normally, but an operator is about to stop it.
     Drained,
 }
 
-/// The answers of a member's peers. A peer that has not answered in time is missing.
+/// The probe status that each peer has reported. A peer that has not responded in time has no
+/// entry.
 #[derive(Debug, Default)]
 pub struct PeerReports(pub BTreeMap<NodeId, ProbeReport>);
 
-/// How long a probe may take before silent peers count as lost. On overloaded machines, probes and
-/// answers are both late, and clients that were sent away would only add work.
+/// How long a probe may take before unresponsive peers count as lost. It adapts to recent probe
+/// latency: on overloaded machines, both probes and responses are late, and redirecting clients
+/// would only add load.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProbeGracePeriod(Duration);
 
 impl ProbeGracePeriod {
-    /// Takes the duration of a probe that has succeeded. Its effect fades within some probes.
+    /// Records the latency of a successful probe. Its influence decays within a few probes.
     pub fn record(&mut self, took: Duration, request_timeout: Duration) {
         self.0 = (4 * took).min(request_timeout).max(self.0 * 3 / 4);
     }
 
-    /// Whether it is usual for a probe to wait for so long.
+    /// Returns whether `waited` is still within the grace period.
     #[must_use]
     pub fn covers(self, waited: Duration) -> bool {
         waited < self.0
@@ -57,25 +61,25 @@ impl ProbeGracePeriod {
 }
 
 impl ServingHealth {
-    /// Whether the member passes its readiness check.
+    /// Returns whether the member passes its readiness check.
     #[must_use]
     pub fn is_ready(self) -> bool {
         matches!(self, Self::Healthy | Self::LowOnSpace | Self::OutOfSpace)
     }
 
-    /// Whether writes and linearizable reads make no progress at the member.
+    /// Returns whether writes and linearizable reads make no progress on this member.
     #[must_use]
     pub fn is_stuck(self) -> bool {
         matches!(self, Self::Partitioned | Self::Behind | Self::BehindAndFull)
     }
 
-    /// Whether a stream that could move to another member should stay.
+    /// Returns whether a stream that could move to another member should stay on this one.
     #[must_use]
     pub fn can_keep_streams(self) -> bool {
         matches!(self, Self::Healthy | Self::LowOnSpace | Self::Drained)
     }
 
-    /// What is wrong, for the log and the health pages.
+    /// Describes the problem, for the log and the health endpoints.
     #[must_use]
     pub fn problem(self) -> Option<&'static str> {
         match self {
@@ -92,7 +96,7 @@ impl ServingHealth {
 }
 
 impl PeerReports {
-    /// The fitness of the member `own`, whose probe has `waited` for an election timeout or longer.
+    /// Assesses the member `own`, whose probe has `waited` for an election timeout or longer.
     #[must_use]
     pub fn assess_late(
         &self,
@@ -116,8 +120,8 @@ impl PeerReports {
         }
     }
 
-    /// The fitness of a member that is current, and is low on space. `None` if no answer says
-    /// anything about space.
+    /// Assesses a member that has caught up, but is low on disk space. Returns `None` if no report
+    /// says anything about disk space.
     #[must_use]
     pub fn assess_low_on_space(&self) -> Option<ServingHealth> {
         if [ProbeReport::Timely, ProbeReport::Slow, ProbeReport::Unknown]
@@ -133,7 +137,7 @@ impl PeerReports {
         self.0.values().any(|report| *report == expected)
     }
 
-    /// Whether this leader still has a quorum, as far as its report shows.
+    /// Returns whether the leader's report shows that it still has a quorum.
     #[must_use]
     pub fn confirms_leader(&self, leader: NodeId) -> bool {
         matches!(self.0.get(&leader), Some(ProbeReport::Timely | ProbeReport::LowOnSpace))

@@ -1,44 +1,57 @@
-//! What a member does from its start to its end.
+//! The decisions in a member's life cycle, from startup to exit, as deterministic state machines.
 //!
 //! ```text
-//!   flags, the data directory ──►┌───────────┐──► wait, convert, repair, found, join
-//!   answers of peers ───────────►│ Lifecycle │──► serve
-//!   the journal's head ─────────►└───────────┘──► end, with a reason
+//!   flags, the data directory ──►┌───────────┐──► wait, convert, repair, bootstrap, join
+//!   peer responses ─────────────►│ Lifecycle │──► serve
+//!   the journal's head ─────────►└───────────┘──► exit, with a reason
 //! ```
 //!
-//! | module | decides | owner |
+//! The crate uses a few concepts that etcd does not have:
+//!
+//! - A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
+//!   (`--force-new-cluster`) starts a new one.
+//! - A *successor* is a cluster that was restored or forced from a member's timeline. It can
+//!   *fence* the member, which then exits and refuses to start again.
+//! - The *journal* is an external database that replaces the Raft log with `--consensus=journal`.
+//! - The *autopilot* is the mode in which a cluster manages its own membership.
+//! - A *mixed cluster* can contain both etcd and etcdd members.
+//!
+//! | module | decides | driven by |
 //! |---|---|---|
-//! | [`start`] | how a member starts, and what it notes when it ends | `member` |
-//! | [`bootstrap_check`] | whether its peers show that it has started in a wrong way | `member` |
-//! | [`timeline_monitor`] | whether a successor stops it, or a repeated force acts | `member` |
+//! | [`start`] | how a member starts, and what it records when it fails | `member` |
+//! | [`bootstrap_check`] | whether peers reveal that it should not have started | `member` |
+//! | [`timeline_monitor`] | whether it is fenced, or a repeated force takes effect | `member` |
 //! | [`registration`] | with a journal: which members are listed | `host` |
-//! | [`checkpoints`] | with a journal: when checkpoints are stored, and entries trimmed | `host` |
+//! | [`checkpoints`] | with a journal: when to store a checkpoint and trim entries | `host` |
 //! | [`discovery`] | with the autopilot: whether a member bootstraps, joins or waits | [`start`] |
 //! | [`force`] | what `--force-new-cluster` does | [`start`] |
-//! | [`fencing`] | which successor keeps a member out | [`start`], [`timeline_monitor`] |
-//! | [`changes`] | whether a change of members is safe | `host` |
-//! | [`StallDetector`] | whether a leader must ask a quorum before it renews a lease | `host` |
-//! | [`ServingStatus`] | whether the member can serve a call, a stream or a health page | `api` |
+//! | [`fencing`] | which successor fences a member | [`start`], [`timeline_monitor`] |
+//! | [`changes`] | whether a membership change is safe | `host` |
+//! | [`StallDetector`] | whether a lease renewal needs a quorum check first | `host` |
+//! | [`ServingStatus`] | whether the member can serve a call, a stream or a health check | `api` |
 //!
-//! The first five are state machines. `next` takes an event, and returns one effect. The owner
-//! carries out that effect, and passes its result to `next`. The first event is `Done`. Only the
-//! monitor has several effects at a time. `sim` owns the same machines.
+//! The first five are state machines. `next` takes an event, and returns one effect. The caller
+//! executes that effect, and passes its result to `next`. The first event is `Done`. Only the
+//! timeline monitor has several effects in flight at a time. The simulator in `sim` drives the same
+//! state machines.
 //!
 //! # Invariants
 //!
 //! - A new member writes nothing before it has checked its flags and its cluster.
-//! - A crash after any effect leaves a directory from which the next start continues.
-//! - A member that may have forgotten votes or entries takes part in no election.
-//! - A force ends the old cluster. A restore never ends one that it has met with a quorum.
-//! - A member that does not serve yet has a [`WaitReason`] that says why.
+//! - A crash after any effect leaves a data directory from which the next start can continue.
+//! - A member that may have lost votes or entries never participates in an election.
+//! - A forced start shuts down the old cluster. A restore never shuts down an old cluster that has
+//!   detected it while holding a quorum.
+//! - A member that is not serving yet has a [`WaitReason`].
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Threads, clocks, sockets and files. It writes log lines, on which nothing depends.
+//! This crate uses no threads, clocks, sockets or files. It writes log lines, but no behavior
+//! depends on them.
 //!
 //! # Where to start
 //!
-//! The table in [`start`].
+//! Read the table in [`start`].
 
 #![no_std]
 

@@ -1,4 +1,9 @@
-//! Which programs the other members run, and what follows for a member that is about to start.
+//! Decides how a member starts, based on whether its peers run etcd or etcdd, and in which
+//! versions.
+//!
+//! A cluster is either *mixed*, so that etcd can be a member, or *etcdd-only*. User-facing messages
+//! call these "open" and "closed". A member must choose the same mode as its peers when it
+//! bootstraps, joins, or converts an etcd data directory.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -14,10 +19,10 @@ use units::NodeId;
 
 use crate::facts::StartFlags;
 
-/// The version of a cluster whose leader does not know the versions of all members yet.
+/// The cluster version that etcd reports until its leader knows the versions of all members.
 const UNDECIDED_VERSION: [u16; 3] = [3, 0, 0];
 
-/// The oldest and the newest minor version of etcd that etcdd can run beside.
+/// The oldest and the newest minor version of etcd that etcdd can share a cluster with.
 const ETCD_VERSION_MIN: [u16; 2] = [3, 4];
 const ETCD_VERSION_MAX: [u16; 2] = [3, 7];
 
@@ -49,51 +54,56 @@ pub(crate) enum IncompatiblePeer {
     OutdatedEtcd { id: NodeId, release: [u16; 3] },
 }
 
-/// What the other members do while a directory of etcd is converted.
+/// The state of the other members while an etcd data directory is converted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConversionPeers {
-    /// They are stopped, or were converted while all were stopped. The cluster becomes closed.
+    /// The peers are stopped, or were converted while all members were stopped. The cluster becomes
+    /// etcdd-only.
     Stopped,
-    /// They run etcd, or etcdd in an open cluster. The member continues in that cluster.
+    /// The peers run etcd, or etcdd in a mixed cluster. The member stays in that cluster.
     Running {
-        /// Names an etcd that does not check all permissions in transactions. The conversion then
-        /// fails if authentication is enabled.
+        /// Describes a peer that runs an etcd that does not check all permissions in transactions.
+        /// If set, the conversion fails if authentication is enabled.
         outdated: Option<String>,
     },
 }
 
-/// Another member, and what it has answered.
+/// Another member, and the result of probing it.
 #[derive(Clone, Debug)]
 pub struct ProbedPeer {
     /// The member.
     pub member: Member,
-    /// Its answer.
+    /// The result of the probe.
     pub outcome: ProbeOutcome,
 }
 
 /// The result of probing a member.
 #[derive(Clone, Debug)]
 pub enum ProbeOutcome {
-    /// It runs this program, and reports this version of its cluster.
+    /// The peer runs this software, and reports this cluster version.
     Runs(PeerProgram, Option<[u16; 3]>),
-    /// It runs etcdd on etcd's directory, and waits for other members before the conversion.
+    /// The peer runs etcdd on an etcd data directory, and waits for other members before converting
+    /// it.
     Waiting,
-    /// It runs etcdd, and converts etcd's directory for a closed cluster.
+    /// The peer runs etcdd, and is converting its data directory for an etcdd-only cluster.
     ToEtcddOnly,
-    /// It runs etcdd, and has begun to convert etcd's directory for an open cluster.
+    /// The peer runs etcdd, and has started converting its data directory for a mixed cluster.
     ToMixed,
-    /// It accepts no connection in time, has not started yet, or another cluster has its address.
+    /// The peer accepts no connection in time or has not started yet, or another cluster has its
+    /// address.
     Absent(String),
-    /// It accepts connections, but TLS or HTTP fails, or no answer comes in time.
+    /// The peer accepts connections, but TLS or HTTP fails, or the response times out.
     Failed(String),
-    /// It reports this version and serves etcd's protocol, which this member's transport lacks.
+    /// The peer reports this version, and serves etcd's peer protocol, which this member's
+    /// transport lacks.
     NeedsEtcdProtocol(String),
-    /// This member's transport lacks etcd's protocol, and nothing shows that it is needed.
+    /// This member's transport lacks etcd's peer protocol, and nothing indicates that the peer
+    /// needs it.
     NotProbed,
 }
 
 impl ProbedPeer {
-    /// Whether the probe has not shown which program the member runs.
+    /// Returns whether the probe has failed to find out which software the peer runs.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         use ProbeOutcome::{Absent, Failed, ToEtcddOnly, ToMixed, Waiting};
@@ -107,7 +117,7 @@ impl ProbedPeer {
         }
     }
 
-    /// Whether the member runs etcd, or etcdd in an open cluster.
+    /// Returns whether the peer runs etcd, or etcdd in a mixed cluster.
     #[must_use]
     pub fn is_mixed(&self) -> bool {
         match self.outcome {
@@ -119,18 +129,19 @@ impl ProbedPeer {
         }
     }
 
-    /// Whether the member has begun to convert for an open cluster, and does not run yet.
+    /// Returns whether the peer has started converting for a mixed cluster, and is not running yet.
     pub(crate) fn is_converting_to_mixed(&self) -> bool {
         matches!(self.outcome, ProbeOutcome::ToMixed)
     }
 
-    /// The member's release, if it runs an etcd that does not check all permissions.
+    /// Returns the peer's release, if it runs an etcd that does not check all permissions.
     pub(crate) fn outdated_release(&self) -> Option<[u16; 3]> {
         let PeerProgram::Etcd(release) = self.software()? else { return None };
         (!ApplyRule::PermissionsInTransactions.is_in(release)).then_some(release)
     }
 
-    /// Whether the member runs an etcdd that applies the entries of etcd by other rules.
+    /// Returns whether the peer runs etcdd in an etcdd-only cluster, and so would apply etcd's
+    /// entries by different rules.
     pub(crate) fn is_etcdd_only(&self) -> bool {
         match self.software() {
             None | Some(PeerProgram::Etcd(_)) => false,
@@ -139,7 +150,7 @@ impl ProbedPeer {
         }
     }
 
-    /// The version of the cluster, if the member reports it and the cluster is open.
+    /// Returns the cluster version, if the peer reports one and the cluster is mixed.
     fn mixed_version(&self) -> Option<[u16; 3]> {
         match self.outcome {
             ProbeOutcome::Runs(PeerProgram::Etcd(_), version) => {
@@ -175,14 +186,14 @@ impl fmt::Display for ProbeOutcome {
     }
 }
 
-/// Decides how a member founds a cluster with these members. Returns the version for which the
-/// cluster is open, or `None` if no founder is known to run etcd.
+/// Decides how a member bootstraps a cluster with these peers. Returns the cluster version for a
+/// mixed cluster, or `None` if no peer is known to run etcd.
 pub(crate) fn decide_bootstrap(peers: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
     if !peers.iter().any(ProbedPeer::is_mixed) {
         return Ok(None);
     }
     check_supported(peers)?;
-    // The cluster will get the lowest version of its members.
+    // The cluster version will be the lowest version of its members.
     let version = |other: &ProbedPeer| match other.software()? {
         PeerProgram::Etcd(release) => other.mixed_version().or(Some(release)),
         _ => other.mixed_version(),
@@ -191,8 +202,8 @@ pub(crate) fn decide_bootstrap(peers: &[ProbedPeer]) -> Result<Option<Version>, 
     Ok(lowest.map(|[major, minor, _]| Version { major, minor, patch: 0 }))
 }
 
-/// Decides how a member with an empty directory joins these members. Returns the version for which
-/// their cluster is open, or `None` if it is closed.
+/// Decides how a member with an empty data directory joins these peers. Returns the cluster version
+/// if their cluster is mixed, or `None` if it is etcdd-only.
 pub(crate) fn decide_join(peers: &[ProbedPeer]) -> Result<Option<Version>, IncompatiblePeer> {
     if !peers.is_empty() && peers.iter().all(ProbedPeer::is_unknown) {
         return Err(IncompatiblePeer::AllSilent { peers: describe(peers) });
@@ -205,13 +216,14 @@ pub(crate) fn decide_join(peers: &[ProbedPeer]) -> Result<Option<Version>, Incom
     }
 }
 
-/// Decides how the directory of etcd is converted while these are the other members. `None` means
-/// that the member must ask again: silence does not prove that etcd has stopped.
+/// Decides how to convert an etcd data directory, given the state of the peers. `None` means that
+/// the member must probe again, because a missing response does not prove that etcd has stopped.
 pub(crate) fn decide_conversion(
     peers: &[ProbedPeer],
     flags: StartFlags,
 ) -> Result<Option<ConversionPeers>, IncompatiblePeer> {
-    // The member leaves the others, so neither their programs nor their failures matter.
+    // With `--force-new-cluster`, the member removes its peers, so their software and their
+    // failures do not matter.
     if flags.force_new {
         return Ok(Some(ConversionPeers::Stopped));
     }
@@ -234,23 +246,24 @@ pub(crate) fn decide_conversion(
         let found = found.filter(|_| !flags.allows_outdated_etcd);
         return Ok(Some(ConversionPeers::Running { outdated: found.map(ToString::to_string) }));
     }
-    // A closed cluster would leave that member out. It has decided, so it waits for no other one.
-    // Its notice does not suffice to follow it, because its conversion can still be refused.
+    // Wait for a peer that is converting for a mixed cluster. An etcdd-only cluster would exclude
+    // it, and waiting cannot deadlock, because that peer has already decided. Its announcement is
+    // not enough to follow it, because its conversion can still be rejected.
     if peers.iter().any(ProbedPeer::is_converting_to_mixed) {
         return Ok(None);
     }
-    // Without etcd's protocol, only the closed conversion exists.
+    // Without etcd's peer protocol, only the etcdd-only conversion is possible.
     let cannot_probe = peers.iter().any(|other| matches!(other.outcome, ProbeOutcome::NotProbed));
-    // Without a majority, etcd commits nothing, and the closed cluster could not serve either. This
-    // member counts as a voter.
+    // Once a majority has switched to etcdd, etcd can commit nothing more. With fewer voters, the
+    // etcdd-only cluster could not serve anyway. This member counts as a voter.
     let voters = || peers.iter().filter(|other| !other.member.is_learner);
     let waiting =
         1 + voters().filter(|other| matches!(other.outcome, ProbeOutcome::Waiting)).count();
     Ok((cannot_probe || 2 * waiting > 1 + voters().count()).then_some(ConversionPeers::Stopped))
 }
 
-/// Keeps the finding of each member that was opening in the `earlier` probe, until it answers
-/// again. Such a member is silent between its conversion and its start.
+/// Keeps the status of each peer that was converting for a mixed cluster in the `earlier` probe,
+/// until it responds again. Such a peer is unreachable between its conversion and its start.
 pub(crate) fn keep_converting_status(peers: &mut [ProbedPeer], earlier: &[ProbedPeer]) {
     for other in peers {
         let id = other.member.id;
@@ -264,7 +277,7 @@ pub(crate) fn keep_converting_status(peers: &mut [ProbedPeer], earlier: &[Probed
     }
 }
 
-/// The error of a member that must not serve beside this release of etcd.
+/// Returns the error message for a member that must not serve alongside this etcd release.
 pub(crate) fn outdated_etcd_error(id: NodeId, release: [u16; 3]) -> String {
     let rule = ApplyRule::PermissionsInTransactions;
     let upgrade = match rule.first_release(release) {
@@ -287,7 +300,7 @@ fn supported_releases() -> String {
     )
 }
 
-/// Checks that this member can run beside the members of an open cluster.
+/// Checks that this member is compatible with the members of a mixed cluster.
 fn check_supported(peers: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
     let is_supported = |[major, minor, _]: [u16; 3]| {
         (ETCD_VERSION_MIN..=ETCD_VERSION_MAX).contains(&[major, minor])
@@ -301,7 +314,7 @@ fn check_supported(peers: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
             return Err(IncompatiblePeer::Release { other: other.to_string() });
         }
     }
-    // A member that is behind reports an older version than its cluster has.
+    // Take the highest cluster version, because a lagging member reports an older one.
     let versions = peers.iter().filter_map(|other| Some((other.mixed_version()?, other)));
     match versions.max_by_key(|(version, _)| *version) {
         Some((version @ [major, minor, _], other)) if !is_supported(version) => {
@@ -311,7 +324,7 @@ fn check_supported(peers: &[ProbedPeer]) -> Result<(), IncompatiblePeer> {
     }
 }
 
-/// The members and their findings, in one line.
+/// Describes the peers and their probe results in one line.
 pub(crate) fn describe(peers: &[ProbedPeer]) -> String {
     peers.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 }

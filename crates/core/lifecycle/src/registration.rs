@@ -1,7 +1,9 @@
-//! The list of members of a cluster with a journal. A member adds itself after its start, and the
-//! leader removes members that are gone.
+//! Maintains the member list with `--consensus=journal`, in which an external database (the
+//! *journal*) stores the log. Each member adds itself after it starts, and the leader removes
+//! (*expires*) members that have stopped responding.
 //!
-//! The list decides nothing about entries. It tells members and clients where the members are.
+//! The list plays no role in committing entries. It only tells members and clients where the
+//! members are.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -17,44 +19,48 @@ use units::{Index, NodeId, Term, Time, planted};
 
 use crate::stop::StopReason;
 
-/// The leader removes a member that it has not heard for this many election timeouts. A short pause
-/// of a process does not cost it its ID, and a gone one does not delay an upgrade for long.
+/// The leader removes a member that has been inactive for this many election timeouts. That is long
+/// enough that a short process pause does not cost a member its ID, and short enough that a dead
+/// member does not delay an upgrade for long.
 pub const EXPIRY_ROUNDS: u32 = 10;
 
-/// A leader that has heard no member for this many election timeouts suspects its own peer URL.
+/// If all peers have been inactive for this many election timeouts, the leader suspects that its
+/// own peer URL is unreachable.
 const SELF_CHECK_ROUNDS: u32 = 2;
 
-/// A member with this member's peer URL is running if another leader has kept it for this many
-/// election timeouts. That is well after its expiry, although a round with a question can take two.
+/// Another member with this member's peer URL counts as alive if a leader has not expired it for
+/// this many election timeouts. That is well beyond the expiry time, even though a round with a
+/// ping can take two election timeouts.
 const URL_HOLDER_TIMEOUTS: u32 = 3 * EXPIRY_ROUNDS;
 
 /// The settings of a [`MemberRegistration`].
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member, as the list must show it.
+    /// This member's entry for the member list.
     pub own: Member,
-    /// The pause after a change that has failed.
+    /// The delay before a failed membership change is retried.
     pub heartbeat: Duration,
     /// The length of a round. No effect may take longer.
     pub election_timeout: Duration,
-    /// See [`EXPIRY_ROUNDS`].
+    /// The number of rounds after which an inactive member is removed. See [`EXPIRY_ROUNDS`].
     pub expiry_rounds: u32,
 }
 
-/// What the owner must do next. [`Event::Done`] follows, unless a variant names another event.
+/// The action that the caller must perform next. It then reports [`Event::Done`], unless the
+/// variant names another event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Report what the member knows: [`Event::Observed`].
+    /// Report the member's current state with [`Event::Observed`].
     Observe,
-    /// Wait for this time.
+    /// Sleep for this duration.
     Pause(Duration),
     /// Wait until the member knows a leader.
     AwaitLeader,
-    /// Send any question to this member: [`Event::Responded`] if it answers.
+    /// Send any peer RPC to this member, and report [`Event::Responded`] if it responds.
     Ping(NodeId),
-    /// Propose this change: [`Event::Changed`] if it is applied.
+    /// Propose this membership change, and report [`Event::Changed`] if it is applied.
     Propose(MemberChange),
-    /// Transfer the leadership to this member.
+    /// Transfer leadership to this member.
     Transfer(NodeId),
     /// Stop the member. No event follows.
     Stop(StopReason),
@@ -63,35 +69,36 @@ pub enum Effect {
 /// The result of an [`Effect`].
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The effect has no other result.
+    /// The effect has completed, and has no result.
     Done,
-    /// What the member knows.
+    /// The member's current state.
     Observed(RegistrationObservation),
-    /// This member has answered.
+    /// This member has responded to a ping.
     Responded(NodeId),
-    /// This change was applied.
+    /// This membership change was applied.
     Changed(MemberChange),
 }
 
-/// What a member with a journal knows.
+/// The state of a member, as far as it matters for registration.
 #[derive(Clone, Debug)]
 pub struct RegistrationObservation {
-    /// The time of its clock.
+    /// The current time.
     pub now: Time,
-    /// The members in its applied state.
+    /// The membership in the applied state.
     pub members: Arc<Members>,
-    /// The index of that state.
+    /// The applied index.
     pub applied: Index,
-    /// Whether it knows a leader.
+    /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// If it leads and has applied all earlier entries: its term, and the peers that it hears.
+    /// The term and the active peers, if this member is the leader and has applied all earlier
+    /// entries.
     pub leading: Option<(Term, Vec<NodeId>)>,
-    /// The head that its last call to the journal has returned.
+    /// The journal head from the member's last call to the journal.
     pub head: Option<Head>,
 }
 
 impl RegistrationObservation {
-    /// The value of the field `leading` for this status.
+    /// Computes the `leading` field from the consensus status.
     #[must_use]
     pub fn leading(status: &consensus::Status) -> Option<(Term, Vec<NodeId>)> {
         let active = status.peers.iter().filter(|peer| peer.active).map(|peer| peer.id);
@@ -99,31 +106,32 @@ impl RegistrationObservation {
     }
 }
 
-/// Registers a member, and then expires others whenever it leads.
+/// The state machine that registers the local member, and then expires inactive members while it is
+/// the leader.
 #[derive(Debug)]
 pub struct MemberRegistration {
     config: Config,
     steps: VecDeque<Effect>,
     is_registered: bool,
-    /// The member that had one of this member's peer URLs at the last observation.
+    /// Another member that had one of this member's peer URLs at the last observation.
     url_holder: Option<Member>,
-    /// The time and the head at that observation.
+    /// The time and the journal head at the last observation.
     previous: Option<(Time, Head)>,
-    /// For how long a leader that this member does not hear has kept that member.
+    /// How long `url_holder` has stayed in the list, under a leader that this member cannot reach.
     holder_alive_for: Duration,
-    /// The former members whose peer URLs this one has taken.
+    /// The old members whose peer URLs this member has taken over.
     replaced: Vec<NodeId>,
-    /// The term that this member led in the last round.
+    /// The term in which this member was the leader in the last round.
     term: Option<Term>,
-    /// For how many rounds it has not heard each member. Rounds are counted instead of time, so a
-    /// pause of the leader's own process expires no member.
+    /// The number of rounds for which each member has been inactive. Counting rounds instead of
+    /// time ensures that a pause of the leader's own process expires no member.
     silent_rounds: BTreeMap<NodeId, u32>,
     /// The members that this round has yet to remove.
     expired: Vec<NodeId>,
 }
 
 impl MemberRegistration {
-    /// The machine of a member that has just started.
+    /// Creates the state machine for a member that has just started.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
@@ -147,8 +155,8 @@ impl MemberRegistration {
             Event::Observed(obs) if self.is_registered => self.steps = self.expire(&obs).into(),
             Event::Observed(obs) => self.steps = self.register(&obs).into(),
             Event::Responded(id) if self.is_registered => {
-                // The answer takes this member's own connection, so it arrives although this
-                // member's peer URL does not work.
+                // The peer is alive, but cannot connect to this leader. Its response has arrived
+                // only because it used the connection that this member opened.
                 let urls = &self.config.own.peer_urls;
                 warn!("peer-urls" = ?urls, "no member reaches this leader's peer URL");
                 return Effect::Transfer(id);
@@ -162,7 +170,7 @@ impl MemberRegistration {
                 };
                 info!("removed-remote-peer-id" = %id, "reason" = reason, "expired a member");
             }
-            // The pause is only for a change that has failed.
+            // Drop the queued pause, which is only needed after a failed change.
             Event::Changed(_) => self.steps.clear(),
         }
         self.steps.pop_front().unwrap_or(Effect::Observe)
@@ -192,7 +200,8 @@ impl MemberRegistration {
             steps.push(Effect::AwaitLeader);
             return steps;
         }
-        // The last member cannot be removed, so a former one first loses only its URLs.
+        // The last member cannot be removed, so first clear the old member's URLs, and remove it
+        // after this one has registered.
         let change = match url_holder.filter(|_| !planted!(FormerMemberKeepsUrl)) {
             Some(id) => {
                 if !self.replaced.contains(&id) {
@@ -206,9 +215,10 @@ impl MemberRegistration {
         steps
     }
 
-    /// Whether the member with this member's peer URL has outlasted its expiry, while only the
-    /// journal shows a leader. Such a URL leads to different processes on different machines, like
-    /// one with `localhost`, so this member can ask neither that one nor the leader.
+    /// Returns whether the member that has this member's peer URL has outlived its expiry, while a
+    /// leader is visible only in the journal. That happens if the URL leads to different processes
+    /// on different machines, as `localhost` does. This member can then ping neither that member
+    /// nor the leader.
     fn is_holder_alive(&mut self, obs: &RegistrationObservation) -> bool {
         let previous = mem::replace(&mut self.previous, obs.head.map(|head| (obs.now, head)));
         let timeout = self.config.election_timeout;
@@ -217,7 +227,7 @@ impl MemberRegistration {
                 if self.url_holder.is_some() && previous.term == head.term && !obs.has_leader =>
             {
                 if head.beat > previous.beat && obs.applied >= previous.commit {
-                    // A pause of this process does not count.
+                    // Cap the increment, so that a pause of this process does not count.
                     self.holder_alive_for += obs.now.since(then).min(2 * timeout);
                 }
             }
@@ -235,7 +245,8 @@ impl MemberRegistration {
 
     fn expire(&mut self, obs: &RegistrationObservation) -> Vec<Effect> {
         let (node, pause) = (self.node(), Effect::Pause(self.config.election_timeout));
-        // An installed checkpoint can show the removal of this member without its entry.
+        // An installed checkpoint can contain this member's removal, although the member never
+        // applied that entry.
         if obs.members.removed.contains(&node) {
             return vec![Effect::Stop(StopReason::Removed)];
         }
@@ -252,14 +263,16 @@ impl MemberRegistration {
             let rounds = |id: &NodeId| (*id, self.silent_rounds.get(id).unwrap_or(&0) + 1);
             self.silent_rounds = obs.members.current.keys().filter(is_silent).map(rounds).collect();
             if self.silent_for(SELF_CHECK_ROUNDS).len() + 1 == obs.members.current.len() {
-                // They take turns, so that a round does not grow with their number.
+                // Ping one member per round in rotation, so that the length of a round does not
+                // grow with their number.
                 let slot = self.silent_rounds.values().min().map_or(0, |rounds| *rounds as usize);
                 steps
                     .extend(self.silent_rounds.keys().cycle().nth(slot).copied().map(Effect::Ping));
             }
             self.expired = self.silent_for(self.config.expiry_rounds);
             if !self.expired.is_empty() {
-                // A removal follows only an observation that shows this member as the leader.
+                // Observe again before each removal, to confirm that this member is still the
+                // leader.
                 return steps;
             }
         }

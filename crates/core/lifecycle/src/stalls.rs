@@ -1,8 +1,9 @@
-//! The leader's check before it answers a keep-alive.
+//! Detects pauses of the leader's process, so that a deposed leader does not acknowledge lease
+//! keep-alives.
 //!
-//! A renewal is not in the log, so no quorum confirms it. A leader whose process was stopped can
-//! take itself for the leader until the first answer of a peer arrives. Its successor would not
-//! know of the renewal, and would end the lease early.
+//! A lease renewal is not written to the log, so no quorum confirms it. After a process pause, a
+//! leader can believe that it still leads until the first response from a peer arrives. The new
+//! leader would not know about the renewal, and would expire the lease early.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -13,29 +14,30 @@ use units::{Time, planted};
 /// have been elected.
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 
-/// Counts how often a node has stalled. The node's thread writes it, and any thread reads it.
+/// Counts the node's stalls. The node's thread updates it, and any thread can read it.
 #[derive(Debug)]
 pub struct StallDetector {
     gap_max: Duration,
     /// When the node last handled its timers, in milliseconds.
     last_tick_ms: AtomicU64,
     count: AtomicU64,
-    /// The count after which a quorum has confirmed the leadership.
+    /// The stall count at the time when a quorum last confirmed the leadership.
     confirmed: AtomicU64,
 }
 
 impl StallDetector {
-    /// The count of a node that sends heartbeats at this interval.
+    /// Creates a detector for a node with the given heartbeat interval.
     #[must_use]
     pub fn new(heartbeat: Duration) -> Self {
         let (last_tick_ms, count, confirmed) = Default::default();
         Self { gap_max: heartbeat * HEARTBEATS_MISSED_MAX, last_tick_ms, count, confirmed }
     }
 
-    /// Records that the node has handled its timers. Returns the time since it did so before.
+    /// Records that the node has handled its timers. Returns the time since the previous call.
     pub fn record_tick(&self, now: Time) -> Duration {
         let gap = self.gap(now);
-        // This comes first, so that no thread sees the timers handled and the stall uncounted.
+        // Count the stall first, so that no thread sees the new timestamp together with the old
+        // count.
         if gap > self.gap_max {
             self.count.fetch_add(1, Ordering::SeqCst);
         }
@@ -44,11 +46,13 @@ impl StallDetector {
         gap
     }
 
-    /// `None` if the leader may answer a renewal that it has made. Otherwise it must first complete
-    /// a linearizable read, and then pass this value to [`confirm`](Self::confirm).
+    /// Returns `None` if the leader may acknowledge a renewal that it has made. Otherwise the
+    /// leader must first complete a linearizable read, and then pass the returned count to
+    /// [`confirm`](Self::confirm).
     #[must_use]
     pub fn unconfirmed_stalls(&self, now: Time) -> Option<u64> {
-        // The end of a stall that lasts will be counted.
+        // The stall is still in progress, and is counted only when it ends. Return 0, which
+        // confirms nothing.
         if self.gap(now) > self.gap_max {
             return (!planted!(StalledLeaderRenews)).then_some(0);
         }
@@ -57,7 +61,7 @@ impl StallDetector {
         (!is_confirmed && !planted!(StalledLeaderRenews)).then_some(count)
     }
 
-    /// Records that a quorum has confirmed the leadership after this many stalls.
+    /// Records that a quorum has confirmed the leadership after `count` stalls.
     pub fn confirm(&self, count: u64) {
         self.confirmed.fetch_max(count, Ordering::Relaxed);
     }

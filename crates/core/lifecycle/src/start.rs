@@ -1,30 +1,37 @@
-//! What a member does with a given data directory and flags.
+//! The startup state machine: decides what a member does with a given data directory and flags.
+//!
+//! The [crate documentation](crate) explains the terms journal, autopilot and mixed cluster. A
+//! *note* is a [`RepairNote`], a marker file that an earlier run has left.
 //!
 //! | the directory has | flags | the member |
 //! |---|---|---|
-//! | etcd's files, and a peer runs | | converts them for an open cluster |
-//! | etcd's files, and a majority has left etcd | | converts them for a closed cluster |
+//! | etcd's files, and a peer is running | | converts them for a mixed cluster |
+//! | etcd's files, and a majority has left etcd | | converts them for an etcdd-only cluster |
 //! | etcd's files otherwise | | waits |
-//! | nothing, or an unused log | `new` | founds the cluster, an open one if a founder runs etcd |
+//! | nothing, or an unused log | `new` | bootstraps; the cluster is mixed if a peer runs etcd |
 //! | nothing, but a peer shows that it was removed | `new` | exits as a removed member |
 //! | nothing | `existing` | joins the cluster that a peer lists |
 //! | nothing, but a peer knows that it has run | `--auto-repair` | is repaired |
-//! | | without it | refuses |
-//! | an engine and a log | | continues, and ignores the flags for a first start |
-//! | an engine that has data or a high-water mark, and no log | | refuses |
-//! | a log that ends before that mark | `--auto-repair` | is repaired; otherwise it refuses |
-//! | the note `forked` | | refuses; `--force-new-cluster` accepts the note |
+//! | | without it | refuses to start |
+//! | an engine and a log | | restarts, and ignores the `--initial-*` flags |
+//! | an engine with data or a high-water mark, but no log | | refuses to start |
+//! | a log that ends before that mark | `--auto-repair` | is repaired; otherwise refuses to start |
+//! | the note `forked` | | refuses to start, except with `--force-new-cluster` |
 //! | a log, and no engine or the note `outdated` | `--auto-repair` | is repaired |
-//! | | without it | refuses; `--force-new-cluster` accepts the note |
-//! | the note `damaged` | `--auto-repair` | is repaired; without the flag it continues |
+//! | | without it | refuses to start; `--force-new-cluster` overrides the note |
+//! | the note `damaged` | `--auto-repair` | is repaired; without the flag it restarts |
 //! | the note `left-open` | | is repaired |
 //! | no data from a journal | a journal, `new` | creates the cluster if needed, and registers |
 //! | anything else | a journal | registers if the journal has its cluster; otherwise refuses |
 //!
-//! Parts refuse a directory that other parts have written, and a journal's member refuses that of
-//! etcd. The functions below follow the rows of the table. With `--autopilot`, the table in
-//! [`discovery`](crate::discovery) replaces `new` and `existing`, and precedes each repair.
-//! The tables in [`force`](crate::force) and [`fencing`](crate::fencing) precede all of this.
+//! `new` and `existing` are the values of `--initial-cluster-state`. The high-water mark is a log
+//! index that the member is known to have synced.
+//!
+//! A storage component rejects a directory that another one has written, and a member with a
+//! journal rejects etcd's. The functions below follow the rows of the table. With `--autopilot`,
+//! the table in [`discovery`](crate::discovery) replaces `new` and `existing`, and is applied
+//! before each repair. The tables in [`force`](crate::force) and [`fencing`](crate::fencing) are
+//! applied before all others.
 
 mod autopilot;
 mod recovery;
@@ -56,68 +63,74 @@ use crate::peer_versions::{self, ConversionPeers, IncompatiblePeer, ProbedPeer};
 use crate::stop::StopReason;
 use crate::wait::WaitReason;
 
-/// The pause between two rounds of probes. It adds less to a move than an election takes.
+/// The delay between rounds of probes. It adds less downtime to a migration from etcd than an
+/// election does.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The pause between two calls to the journal. It adds less to a database's start than an election
-/// takes.
+/// The delay between attempts to reach the journal. After the database has started, it adds less
+/// downtime than an election does.
 const JOURNAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// A fault of the journal is logged again after this many calls, which take at least ten seconds.
+/// A persistent journal fault is logged once per this many attempts, which take at least ten
+/// seconds.
 const FAULT_LOGGED_EVERY: u64 = 20;
 
-/// What to do if a copy from the journal is damaged, too.
+/// The advice that is logged if the state reloaded from the journal is corrupt, too.
 const DAMAGED_AGAIN: &str = "the state that was loaded from the journal is damaged, too; check \
      this member's disk; if other members fail in the same way, the journal has the damage: \
      restore a snapshot under a new name with etcdutl snapshot restore --journal --journal-cluster";
 
-/// The effects that follow from an event, or why the member does not start.
+/// The effects that follow from an event, or the reason why the member refuses to start.
 type StartDecision = Result<Vec<Effect>, StartRefusal>;
 
-/// Decides how a member starts, and what it notes when it ends.
+/// The state machine that decides how a member starts, and what it records when it fails.
 #[derive(Debug)]
 pub struct Lifecycle {
     flags: StartFlags,
-    /// The effects that are decided, in their order.
+    /// The queue of effects that have been decided, but not returned yet.
     steps: VecDeque<Effect>,
     stage: StartStage,
     wait_reason: Option<WaitReason>,
     contents: DataDirContents,
-    /// The log, once it is open.
+    /// A summary of the Raft log, once it is open.
     log: Option<LogSummary>,
-    /// Whether the member's data must be compared with that of the others.
+    /// Whether the initial corruption check must run.
     needs_check: bool,
-    /// Whether a failure says nothing about the member's engine.
+    /// Whether a repair is in progress, during which a failure says nothing about the member's own
+    /// engine.
     is_repairing: bool,
-    /// Whether this start loads the state from the journal, because the engine was damaged.
+    /// Whether this start reloads the state from the journal, because the engine was corrupt.
     is_reloaded: bool,
-    /// How often the running member was observed without a leader, and its IDs.
+    /// The number of consecutive observations without a leader, and the running member's IDs.
     leaderless: Option<(u32, Identity)>,
     recovery: Option<ForcePlan>,
 }
 
-/// What the next event is about, where its kind does not say that.
+/// The context for interpreting the next event, where the event's variant is not enough.
 #[derive(Debug)]
 enum StartStage {
     None,
-    /// The last probes, and what was logged about them.
+    /// Converting an etcd data directory. Holds the last probe results, and their last logged
+    /// description.
     Converting(Vec<ProbedPeer>, String),
     Bootstrapping(InitialCluster),
     Joining(InitialCluster),
-    /// What the directory holds, and the founders once all of them are empty.
+    /// Running autopilot discovery. Holds the local data state, and the bootstrap members once all
+    /// of them are empty.
     Discovering(DataDirState, Vec<Member>),
     SearchingJournal(JournalSearch),
-    /// Whether the cluster was open when the member began to run.
+    /// The member's threads are running. Holds whether the cluster was mixed when they started.
     Running(bool),
-    /// What the transport knows about an outdated etcd.
+    /// Checking the releases of etcd peers. Holds an outdated one that the transport already knows
+    /// of.
     CheckingReleases(Option<(NodeId, [u16; 3])>),
     Exiting,
 }
 
-/// The search for the cluster in a journal.
+/// The progress of looking up the cluster in a journal.
 #[derive(Debug, Default)]
 struct JournalSearch {
-    /// The cluster of the local copy and whether it has a state, once it is open.
+    /// Once the local copy is open: its cluster ID, and whether it has any state.
     local_copy: Option<(Option<ClusterId>, bool)>,
     found: Option<ClusterId>,
     creations: u64,
@@ -125,7 +138,7 @@ struct JournalSearch {
 }
 
 impl Lifecycle {
-    /// The machine of a member that is about to start.
+    /// Creates the state machine for a member that is about to start.
     #[must_use]
     pub fn new(flags: StartFlags) -> Self {
         Self {
@@ -147,7 +160,7 @@ impl Lifecycle {
     ///
     /// # Panics
     ///
-    /// When the event does not belong to that effect.
+    /// Panics if the event is not a possible result of the last effect.
     pub fn next(&mut self, event: Event) -> Effect {
         let decision = match event {
             Event::Done => Ok(Vec::new()),
@@ -206,13 +219,14 @@ impl Lifecycle {
         effect
     }
 
-    /// What the member waits for during the last effect; `None` once it serves clients.
+    /// Returns what the member is waiting for during the current effect, or `None` once it serves
+    /// clients.
     #[must_use]
     pub fn wait_reason(&self) -> Option<&WaitReason> {
         self.wait_reason.as_ref()
     }
 
-    /// Records what follows from an effect that begins.
+    /// Updates the wait reason and other state for an effect that is about to be executed.
     fn track_effect(&mut self, effect: &Effect) {
         self.is_repairing = *effect == Effect::Repair;
         self.contents.has_log |= matches!(effect, Effect::Bootstrap(_) | Effect::Run { .. });
@@ -244,7 +258,7 @@ impl Lifecycle {
         let (DataDirContents { has_engine, has_log, note }, flags) = (contents, self.flags);
         if flags.has_journal {
             self.stage = StartStage::SearchingJournal(JournalSearch::default());
-            // An empty directory stays empty until the journal has answered.
+            // Leave an empty directory untouched until the journal has responded.
             return Ok(vec![if has_engine || has_log {
                 Effect::OpenLocalCopy
             } else {
@@ -255,7 +269,7 @@ impl Lifecycle {
             Some((RepairNote::Forked, _)) if flags.force_new => false,
             Some((RepairNote::Forked, why)) => return Err(StartRefusal::Forked(why)),
             Some((RepairNote::Outdated, _)) if flags.should_repair() => true,
-            // The only member of a new cluster has made no promises to others.
+            // Lost acknowledgments and votes do not matter for the only member of a new cluster.
             Some((RepairNote::Outdated, _)) if flags.force_new && has_engine => false,
             Some((RepairNote::Outdated, _)) if planted!(OutdatedNoteIgnored) => false,
             Some((RepairNote::Outdated, why)) => return Err(StartRefusal::Outdated(why)),
@@ -265,7 +279,8 @@ impl Lifecycle {
         };
         match (has_engine, has_log) {
             (_, true) if needs_repair => {
-                // A majority has just confirmed the data of a repaired member.
+                // Skip the corruption check, because a majority confirms the data during the
+                // repair.
                 self.needs_check = false;
                 Ok(vec![Effect::Repair, Effect::Open])
             }
@@ -289,8 +304,8 @@ impl Lifecycle {
         decided.map_err(|why| StartRefusal::IncompatiblePeers(why.to_string()))
     }
 
-    /// Like a member without a quorum, this one waits without a limit: a wrong guess could not be
-    /// undone.
+    /// Converts an etcd data directory, or probes the peers again. Like a member without a quorum,
+    /// this waits indefinitely, because a wrong guess could not be undone.
     fn convert(
         &mut self,
         mut peers: Vec<ProbedPeer>,
@@ -303,9 +318,10 @@ impl Lifecycle {
                 info!("result" = %other, "probed a member before the conversion");
             }
             let status = match decided {
-                // Members that leave etcd meanwhile must not convert for a closed cluster.
+                // Keep members that switch to etcdd meanwhile from converting for an etcdd-only
+                // cluster.
                 ConversionPeers::Running { .. } => ConversionStatus::ToMixed,
-                // Members that wait can then convert at the same time as this one.
+                // Let the waiting members convert at the same time as this one.
                 ConversionPeers::Stopped if self.flags.speaks_etcd && !self.flags.force_new => {
                     ConversionStatus::ToEtcddOnly
                 }
@@ -313,7 +329,8 @@ impl Lifecycle {
             };
             return Ok(vec![Effect::AnnounceStatus(status), Effect::Convert(decided)]);
         }
-        // A member that has missed an opening must not close the cluster together with this one.
+        // While a peer converts for a mixed cluster, do not report `Waiting`. Otherwise a member
+        // that has missed that peer's status could count this one toward an etcdd-only majority.
         let (status, wait) = if peers.iter().any(ProbedPeer::is_converting_to_mixed) {
             (ConversionStatus::Starting, WaitReason::ConvertingPeer)
         } else {
@@ -336,8 +353,8 @@ impl Lifecycle {
         ])
     }
 
-    /// An unused log belongs to a member that has joined and received nothing yet, or to a founder
-    /// that stopped before its first entries were complete.
+    /// Continues with an opened log. An unused log belongs to a member that has joined and received
+    /// nothing yet, or to a bootstrap member that stopped before its first entries were complete.
     fn on_opened(&mut self, log: LogSummary) -> Vec<Effect> {
         self.log = Some(log);
         let is_unused = if planted!(VoteLostByFounding) {
@@ -346,14 +363,15 @@ impl Lifecycle {
             log.is_unused() && !planted!(FoundingNotCompleted)
         };
         if is_unused && self.flags.autopilot {
-            // The random IDs of an interrupted founding are lost, and no other machine has them.
+            // The random IDs of an interrupted bootstrap are lost, and no other machine has them.
             return self.set_aside(SetAsideReason::Unused);
         }
         if is_unused && (!self.flags.joins || log.is_bootstrap_only()) {
             return vec![Effect::Discover];
         }
-        // A member that has joined gets the same entries from a leader, but in a later term. It may
-        // have too few of them to know whom to ask.
+        // A joining member receives the same bootstrap entries from a leader, but in a later term.
+        // It must not ignore its peers, because it may have too few entries to know which ones to
+        // query.
         let ignores_peers = log.is_bootstrap_only()
             && (log.hard_state.term == log.last.term || self.has_bootstrapped());
         self.restart(ignores_peers)
@@ -364,7 +382,7 @@ impl Lifecycle {
             unreachable!("the flags come first")
         };
         let Identity { node, cluster } = initial.identity;
-        // A crash has interrupted the preparation of a repair.
+        // The note without a log means that a crash has interrupted the preparation of a repair.
         let is_noted = matches!(self.contents.note, Some((RepairNote::Outdated, _)));
         match known {
             Some(known) if self.flags.joins => Ok(vec![Effect::MatchMembers(known)]),
@@ -372,7 +390,8 @@ impl Lifecycle {
                 self.prepare_repair(Identity { node, cluster: known.cluster })
             }
             Some(known) if known.has_run(node) => Err(StartRefusal::AlreadyBootstrapped(node)),
-            // A majority of such members could elect a leader before they hear of their removal.
+            // Exit now, because a majority of such members could elect a leader before they learn
+            // of their removal.
             Some(known) if known.has_removed(initial.identity) => {
                 warn!(
                     "remedy" = "run `etcdctl member add`, and start with the flags that it prints",
@@ -383,7 +402,8 @@ impl Lifecycle {
             _ if self.flags.joins || is_noted && !self.flags.force_new => {
                 Err(StartRefusal::ClusterUnknown)
             }
-            // No answer is normal here, because the other founders may not run yet.
+            // A missing response is normal here, because the other bootstrap members may not be
+            // running yet.
             _ => Ok(vec![Effect::Probe(initial.peers(), Some(cluster))]),
         }
     }
@@ -395,13 +415,14 @@ impl Lifecycle {
         mismatch: Option<String>,
     ) -> StartDecision {
         let identity = own.map(|node| Identity { node, cluster: known.cluster });
-        // A log in memory is empty at every start, and the start has warned of that.
+        // An in-memory log is empty at every start, and startup has already warned about that.
         let is_wiped = own.is_some_and(|id| known.has_run(id))
             && !self.flags.has_volatile_log
             && !planted!(EmptiedMemberJoins);
         let learners = known.members.iter().filter(|member| member.is_learner).count();
         match (identity, mismatch) {
-            // Flags for a first start are not updated when members change later.
+            // Ignore a mismatch, because the `--initial-*` flags are not updated after membership
+            // changes.
             (Some(identity), _) if is_wiped && self.flags.should_repair() => {
                 self.prepare_repair(identity)
             }
@@ -418,8 +439,8 @@ impl Lifecycle {
         }
     }
 
-    /// Leaves a log that the next start repairs. The note comes first, so that no crash leaves a
-    /// log that looks like a new member's.
+    /// Creates an empty log for a wiped member, which the next start repairs. The note is written
+    /// first, so that a crash cannot leave a log that looks like a new member's.
     fn prepare_repair(&self, identity: Identity) -> StartDecision {
         let mut steps = vec![Effect::MakeDirectory, Effect::NoteWiped(identity.node)];
         match self.log {
@@ -431,7 +452,8 @@ impl Lifecycle {
         Ok(steps)
     }
 
-    /// Founds or joins a cluster, which is open for etcd if there is a version.
+    /// Returns the effects that bootstrap or join a cluster. The cluster is mixed if
+    /// `mixed_version` is set.
     fn first_run(
         &mut self,
         initial: &InitialCluster,
@@ -440,8 +462,8 @@ impl Lifecycle {
         if self.log.is_some_and(|log| log.identity != initial.identity) {
             return vec![exit(Some(StartRefusal::IdentityMismatch), ExitAction::Fail)];
         }
-        // The log comes last: one without an engine means that the engine was lost, and a member
-        // with a log does not ask its peers for their programs again.
+        // Create the log last: a log without an engine means that the engine was lost, and a member
+        // with a log does not probe its peers again.
         let mut steps = vec![Effect::MakeDirectory, Effect::CreateEngine];
         steps.extend(mixed_version.map(Effect::EnableMixedMode));
         if self.log.is_none() {
@@ -482,7 +504,8 @@ impl Lifecycle {
         vec![Effect::ResumeLocalCopy(found), run]
     }
 
-    /// Like a member without a quorum, this one waits without a limit while the fault can end.
+    /// Handles the journal's response. Like a member without a quorum, this waits indefinitely
+    /// while the fault is transient.
     fn on_journal_result(&mut self, result: Result<Option<ClusterId>, Fault>) -> StartDecision {
         let joins = self.flags.joins;
         let search = self.search();
@@ -515,8 +538,9 @@ impl Lifecycle {
         }
     }
 
-    /// A member answers its peers only after its check. Members that check at the same time then
-    /// skip each other, and a single corrupt member cannot keep all of them from starting.
+    /// Returns the effects that follow the start of the member's threads. A member serves its peers
+    /// only after its corruption check. Members that check at the same time then skip each other,
+    /// so a single corrupt member cannot keep all of them from starting.
     fn on_running(&mut self, view: &MemberView) -> Vec<Effect> {
         self.stage = StartStage::Running(view.is_mixed);
         let first = if view.is_mixed {
@@ -537,11 +561,13 @@ impl Lifecycle {
             return self.check_removal(view).into_iter().chain([Effect::AwaitJoining]).collect();
         }
         if !view.is_mixed && !matches!(self.stage, StartStage::Running(true)) {
-            // With a journal, the members in its own state may have been gone before it joined.
+            // With a journal, check only now, because the members in the local state may have been
+            // gone before this one joined.
             let check = (self.needs_check && self.flags.has_journal).then_some(Effect::CheckData);
             return check.into_iter().chain([Effect::Serve]).collect();
         }
-        // A member can join before its transport has heard from each peer, so all are probed.
+        // Probe all peers, because a member can join before its transport has connected to each of
+        // them.
         self.stage = StartStage::CheckingReleases(view.outdated_etcd);
         let peers: Vec<Member> = view.peers();
         let probe =
@@ -549,7 +575,8 @@ impl Lifecycle {
         probe.into_iter().chain([Effect::CompareWithEtcd, Effect::Serve]).collect()
     }
 
-    /// Checks that the peers check permissions as this member does.
+    /// Checks that no peer runs an outdated etcd that enforces permissions differently from this
+    /// member.
     fn check_releases(
         &self,
         peers: &[ProbedPeer],
@@ -573,7 +600,7 @@ impl Lifecycle {
         if let Some(steps) = self.on_monitor_stop(cause) {
             return steps;
         }
-        // Without a log the member has no ID, so another start would only fail in the same way.
+        // A member without a log has no ID, so another start would only fail in the same way.
         let may_write_note = !was_exiting && !self.is_repairing && self.contents.has_log;
         let (note, next) =
             if may_write_note { self.failure_policy(cause) } else { (None, ExitAction::Fail) };
@@ -581,7 +608,7 @@ impl Lifecycle {
         steps.into_iter().flatten().collect()
     }
 
-    /// What the member notes for its next start, and whether that start follows at once.
+    /// Returns the repair note to leave for the next start, and what the process does next.
     fn failure_policy(&self, cause: &FailureCause) -> (Option<RepairNote>, ExitAction) {
         let flags = self.flags;
         let repair_if = |repairs: bool| if repairs { ExitAction::Repair } else { ExitAction::Fail };
@@ -597,7 +624,8 @@ impl Lifecycle {
             FailureCause::Stopped(StopReason::LeftOpen) if flags.can_repair() => {
                 (Some(RepairNote::LeftOpen), ExitAction::Repair)
             }
-            // A repair would undo a restore, which is right once the old members have ended.
+            // A freshly restored member gets no note: a repair would undo the restore, whose data
+            // is the right one once the old members have stopped.
             FailureCause::Stopped(
                 StopReason::LostAcknowledgedEntries { .. }
                 | StopReason::Emptied { .. }
@@ -613,7 +641,8 @@ impl Lifecycle {
             }
             FailureCause::Damage
             | FailureCause::Stopped(StopReason::Engine(backend::Fault::Corrupt { .. })) => {
-                // The cause can be in the journal, and then each further copy has it, too.
+                // Reload only once, because the corruption may be in the journal, and then every
+                // further copy has it too.
                 if self.is_reloaded {
                     error!("{DAMAGED_AGAIN}");
                 }

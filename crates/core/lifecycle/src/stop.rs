@@ -1,4 +1,4 @@
-//! Why a running member has stopped.
+//! The reasons why a running member stops.
 
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
@@ -8,28 +8,29 @@ use units::{Index, NodeId, Position};
 
 use crate::fencing::TimelineRecord;
 
-/// The end of the text of a member whose log is outdated.
+/// The suffix of the error message of a member whose log is outdated.
 pub(crate) const OUTDATED: &str = "its data directory is an old copy or was emptied";
 
-/// The beginning of the text of a member whose journal has lost entries.
+/// The prefix of the error message of a member whose journal has lost entries.
 pub(crate) const LOST: &str = "the journal's database has lost acknowledged entries";
 
 /// Why a member has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// An invariant is broken. The text is the message of the panic.
+    /// An invariant is broken. The text is the panic message.
     #[error("a bug: {0}")]
     Bug(String),
-    /// The member has the log of a new founder, but a peer knows that it has run before.
+    /// The member's data directory was wiped: it has the log of a new bootstrap member, but a peer
+    /// knows that it has run before.
     #[error("member {own} has already been bootstrapped, as member {witness} knows: {OUTDATED}")]
     Emptied {
         /// This member.
         own: NodeId,
-        /// The peer.
+        /// The peer that knows.
         witness: NodeId,
     },
-    /// The engine failed, or its data cannot be trusted.
+    /// The storage engine failed, or its data cannot be trusted.
     #[error("the engine failed: {0}")]
     Engine(backend::Fault),
     /// The leader's log contradicts entries that this member has committed.
@@ -46,22 +47,24 @@ pub enum StopReason {
         leader: NodeId,
         /// The position that this member has committed.
         committed: Position,
-        /// A position in the leader's log.
+        /// The conflicting position in the leader's log.
         seen: Position,
     },
-    /// The journal lacks entries that it has acknowledged.
+    /// The journal, the external database that stores the log with `--consensus=journal`, lacks
+    /// entries that it has acknowledged.
     #[error("{LOST}: {0}")]
     JournalLoss(Loss),
-    /// The member has left etcd for an open cluster, but a majority has left it for a closed one.
+    /// The member has converted from etcd for a mixed ("open") cluster, but a majority has
+    /// converted for an etcdd-only ("closed") one.
     #[error(
         "a majority of the voters has left etcd for a closed cluster, so this member needs a copy \
          of their data"
     )]
     LeftOpen,
-    /// The log failed, or its data cannot be trusted.
+    /// The Raft log failed, or its data cannot be trusted.
     #[error("the raft log failed: {0}")]
     Log(raftlog::Fault),
-    /// The log and the engine are intact, but do not fit together. The text says why.
+    /// The log and the engine are each intact, but inconsistent with each other. The text says how.
     #[error("the raft log does not fit the engine: {0}")]
     LogAndEngineMismatch(String),
     /// The log lacks entries that the member has acknowledged to a leader, and perhaps votes.
@@ -72,34 +75,35 @@ pub enum StopReason {
     LostAcknowledgedEntries {
         /// The leader.
         leader: NodeId,
-        /// The index.
+        /// The acknowledged index.
         index: Index,
     },
-    /// The cluster is open, and the transport cannot connect to etcd.
+    /// The cluster is a mixed cluster with etcd, but the transport lacks etcd's peer protocol.
     #[error(
         "the cluster is open for etcd, but this member's transport does not speak etcd's peer \
          protocol; use --peer-transport grpc in a build with the feature transport-etcd, until \
          `etcdctl migrate finish` has closed the cluster"
     )]
     NoTransportForEtcd,
-    /// A running member with the same journal has one of this member's peer URLs.
+    /// Another running member of the same journal has one of this member's peer URLs.
     #[error(
         "the running member {holder} already advertises the peer URL {urls}; give each member its \
          own --initial-advertise-peer-urls"
     )]
     PeerUrlTaken {
-        /// That member.
+        /// The other member.
         holder: NodeId,
-        /// Its peer URLs.
+        /// The other member's peer URLs.
         urls: String,
     },
-    /// The member was removed from the cluster. A member with a journal may have expired.
+    /// The member was removed from the cluster. With a journal, the leader may have removed it for
+    /// being unresponsive.
     #[error("the member was removed from the cluster")]
     Removed,
     /// The member was asked to stop.
     #[error("the member was asked to stop")]
     Requested,
-    /// The member is the only voter that it knows, but its cluster has another leader.
+    /// The member considers itself the only voter, but its cluster has another leader.
     #[error(
         "this member has run as the only voter, but member {leader} has another history of the \
          cluster, so this data directory was rolled back or restored; to keep the other members' \
@@ -108,33 +112,36 @@ pub enum StopReason {
          stop the others for good, and start it once with --force-new-cluster"
     )]
     RivalLeader {
-        /// The other leader, or a learner that has its entries.
+        /// The other leader, or a learner that has that leader's entries.
         leader: NodeId,
     },
-    /// The log ends before the member's high-water mark.
+    /// The log ends before the member's high-water mark, an index that it is known to have synced.
     #[error(
         "the raft log ends at index {last}, but this member had synced index {synced}: restore the \
          newest log, or set --wal-dir to its directory; if it is lost, start with --auto-repair \
          while the other members run, or accept the loss with --force-new-cluster"
     )]
     StaleLog {
-        /// The mark.
+        /// The high-water mark.
         synced: Index,
-        /// The end of the log.
+        /// The last index of the log.
         last: Index,
     },
-    /// This program, a part that it uses, or its data cannot serve the cluster. The text says why.
+    /// This release, one of its components, or the member's data is incompatible with the cluster.
+    /// The text says why.
     #[error("{0}")]
     Unfit(String),
-    /// A successor has replaced the member's cluster. The record has the fence.
+    /// The member is fenced, because its cluster was restored or forced elsewhere. The record has
+    /// the details.
     #[doc(hidden)]
     #[error("{}", .0.fence().map(ToString::to_string).unwrap_or_default())]
     Fenced(Box<TimelineRecord>),
-    /// A repeated `--force-new-cluster` has waited in vain for the other voters.
+    /// No other voter has responded after a repeated `--force-new-cluster`, so the member restarts
+    /// to force a new cluster.
     #[doc(hidden)]
     #[error("no other voter has responded, so the next start with --force-new-cluster forces")]
     ForceDue,
-    /// The member has bootstrapped without data, but this peer was restored from a snapshot.
+    /// The member has bootstrapped without data, but the given peer was restored from a snapshot.
     #[doc(hidden)]
     #[error(
         "member {0} was restored from a snapshot, but this member has started empty; move its \

@@ -1,12 +1,16 @@
-//! Watches the peer URLs of a running member for other timelines.
+//! Monitors the peer URLs of a running member for clusters on other timelines.
 //!
-//! It keeps the member's [`TimelineRecord`] current, reports conflicts, and applies the rules of
-//! [`fencing`](crate::fencing) and [`force`](crate::force). It also checks a peer's claim that the
-//! member was removed, because a peer on another timeline cannot remove it.
+//! A *timeline* identifies one history of a cluster. Each bootstrap, restore and forced start
+//! (`--force-new-cluster`) starts a new one. If the member's cluster was replaced in that way, the
+//! monitor *fences* the member: it stops it for good.
 //!
-//! A member responds to peer RPCs only from its own timeline, so a healthy cluster needs no further
-//! connections: only silent peers are dialed. The effects run concurrently, so a peer that drops
-//! packets does not delay the news from another one.
+//! The monitor keeps the member's [`TimelineRecord`] up to date, reports conflicts, and applies the
+//! rules of [`fencing`](crate::fencing) and [`force`](crate::force). It also verifies a peer's
+//! claim that the member was removed, because a peer on another timeline cannot remove it.
+//!
+//! A member responds only to peer RPCs from its own timeline. So a healthy cluster needs no extra
+//! connections, and only unresponsive peers are dialed for their timeline reports. The effects run
+//! concurrently, so a peer that drops packets does not delay the report of another one.
 
 mod peers;
 mod repeated_force;
@@ -33,100 +37,104 @@ use crate::fencing::{
 use crate::force::ForceTiming;
 use crate::stop::StopReason;
 
-/// How often a silent member's URL is dialed, as in etcd. A restored member must be seen before the
-/// next failure takes the quorum away.
+/// How often an unresponsive member's URL is dialed, as in etcd. A restored member must be detected
+/// before another failure costs the cluster its quorum.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often a member with a leader looks at its connections.
+/// How often a member with a leader polls its connection state.
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How often a URL with a known conflict is dialed. Another restore there takes longer.
+/// How often a URL with a known conflict is dialed. Another restore at that URL takes longer than
+/// this.
 const CONFLICT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often all peers are checked. Alerts are evaluated less often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a conflict is shown that the other side has announced. It repeats that at each dial.
+/// How long a conflict is reported after the other cluster has announced it. That cluster repeats
+/// the announcement at each dial.
 const ANNOUNCEMENT_TTL: Duration = Duration::from_secs(5);
 
-/// The announcements that are kept. This is enough for two clusters of nine voters.
+/// The maximum number of stored announcements. It is enough for two clusters of nine voters.
 const ANNOUNCEMENTS_MAX: usize = 16;
 
-/// A member has lost its quorum after this many election timeouts without a leader. That allows
-/// for two split votes.
+/// The quorum counts as lost after this many election timeouts without a leader, which allows for
+/// two split votes.
 const LEADERLESS_TIMEOUTS: u32 = 6;
 
 /// The settings of a [`TimelineMonitor`].
 #[derive(Clone, Copy, Debug)]
 pub struct MonitorConfig {
-    /// `--election-timeout`
+    /// The value of `--election-timeout`.
     pub election_timeout: Duration,
-    /// `--autopilot`
+    /// Whether `--autopilot` is set.
     pub has_autopilot: bool,
-    /// Where a restore of the cluster can begin.
+    /// The members at whose URLs a restore replaces the cluster.
     pub restore_sites: RestoreScope,
     /// When this start forces a new cluster.
     pub force: ForceTiming,
 }
 
-/// What the owner must do.
+/// An action that the caller must perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send a peer RPC to this member: [`Event::Pinged`].
+    /// Send a peer RPC to this member, and report [`Event::Pinged`].
     Ping(NodeId),
-    /// Ask for the report at this peer URL: [`Event::Dialed`].
+    /// Fetch the timeline report at this peer URL, and report [`Event::Dialed`].
     Dial(String),
-    /// Let a quorum confirm a read that begins now: [`Event::QuorumChecked`].
+    /// Start a linearizable read to confirm the quorum, and report [`Event::QuorumChecked`].
     CheckQuorum,
-    /// Send the member's report to this peer URL. No event follows.
+    /// Send this member's timeline report to this peer URL. No event follows.
     Announce(String),
-    /// Report this record's forks to peers from now on, and store the record before the next
-    /// effect. [`Event::SaveFailed`] can follow.
+    /// Serve this record's fork history to peers from now on, and store the record before executing
+    /// the next effect. Report [`Event::SaveFailed`] if that fails.
     Save(Box<TimelineRecord>),
-    /// Show these conflicts to operators, each with its peer URL.
+    /// Expose these conflicts to operators, each with its peer URL.
     ReportConflicts(Vec<(String, TimelineReport)>),
-    /// End the member as a removed one. No event follows.
+    /// Stop the member, because it was removed. No event follows.
     AcceptRemoval,
     /// Stop the member. No event follows.
     Stop(StopReason),
 }
 
-/// What has happened. The first event is [`Observed`](Self::Observed).
+/// An input of the monitor. The first event must be [`Observed`](Self::Observed).
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// The [pause](TimelineMonitor::poll_interval) has passed, or the members or the timeline have changed.
+    /// The member's current state. Sent when the [poll interval](TimelineMonitor::poll_interval)
+    /// has elapsed, or the membership or the timeline has changed.
     Observed(Box<MonitorObservation>),
     /// Whether a member has responded within an election timeout.
     Pinged(NodeId, bool),
-    /// The report at a peer URL; `None` if no member with timelines has responded in time.
+    /// The report at a peer URL; `None` if no member that supports timelines has responded in time.
     Dialed(String, Option<TimelineReport>),
     /// Whether a quorum has confirmed the read.
     QuorumChecked(bool),
-    /// The record was not stored, as on a full disk.
+    /// The record could not be stored, for example because the disk is full.
     SaveFailed,
-    /// These peers have refused the member as a removed one.
+    /// These peers have rejected the member, claiming that it was removed.
     RemovalClaimed(BTreeSet<NodeId>),
-    /// Another side has seen this restored or forced member, and sends its report.
+    /// A member of another cluster has detected this restored or forced member, and has sent its
+    /// own report.
     Announced(TimelineReport),
 }
 
-/// The state machine that watches for other timelines. Its times count from its creation.
+/// The state machine that monitors for other timelines. All times are relative to its creation.
 #[derive(Debug)]
 pub struct TimelineMonitor {
     config: MonitorConfig,
     record: TimelineRecord,
-    /// The record on the disk, or else the time at which a failed write is retried.
+    /// The record that is on disk, or the time at which to retry a failed write.
     saved: Result<TimelineRecord, Duration>,
     repeated_force: Option<RepeatedForce>,
     observed: Option<Box<MonitorObservation>>,
     leaderless_since: Option<Duration>,
     pings: BTreeMap<NodeId, PeriodicRequest<bool>>,
     dials: BTreeMap<String, PeriodicRequest<Option<TimelineReport>>>,
-    /// The restores that were seen before the running check of the quorum began.
+    /// While a quorum check is in flight: the restores that were detected before it started.
     quorum_check: Option<Vec<TimelineId>>,
-    /// When each peer first claimed the removal.
+    /// When each peer first claimed that this member was removed.
     removal_claims: BTreeMap<NodeId, Duration>,
-    /// Since when the member has had no quorum after a claim that could not be checked.
+    /// Since when the member has had no quorum, after a removal claim that could not be verified.
     unverified_claim_since: Option<Duration>,
     announcements: BTreeMap<String, (Duration, TimelineReport)>,
     reported_conflicts: Vec<(String, TimelineReport)>,
@@ -134,7 +142,7 @@ pub struct TimelineMonitor {
 }
 
 impl TimelineMonitor {
-    /// The monitor of a member that has this record on its disk.
+    /// Creates the monitor for a member whose stored record is `record`.
     #[must_use]
     pub fn new(config: MonitorConfig, record: TimelineRecord) -> Self {
         Self {
@@ -156,11 +164,11 @@ impl TimelineMonitor {
         }
     }
 
-    /// Takes an event, and returns the effects in their order.
+    /// Handles an event, and returns the effects in execution order.
     ///
     /// # Panics
     ///
-    /// When the first event is no observation.
+    /// Panics if the first event is not [`Event::Observed`].
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         let is_tick = matches!(event, Event::Observed(_));
         self.apply_event(now, event);
@@ -174,19 +182,20 @@ impl TimelineMonitor {
         if stop.is_none() {
             self.ping(now, &observed);
             self.dial(now, &observed);
-            // A failed check ends at once, so only a tick repeats it.
+            // Retry only on a tick, because a failed check completes immediately, and would cause a
+            // busy loop.
             if is_tick && self.unverified_claim_since.is_some() {
                 self.check_quorum(Vec::new());
             }
         }
         self.observed = Some(observed);
-        // An announcement must carry what the record has just learned.
+        // Save first, because an announcement must include what the record has just learned.
         self.effects.sort_by_key(|effect| !matches!(effect, Effect::Save(_)));
         self.effects.extend(stop);
         mem::take(&mut self.effects)
     }
 
-    /// The time between the last [`Event::Observed`] and the next.
+    /// Returns the time from the last [`Event::Observed`] until the next one is due.
     #[must_use]
     pub fn poll_interval(&self) -> Duration {
         let is_idle = self.leaderless_since.is_none() && self.dials.is_empty();
@@ -196,7 +205,7 @@ impl TimelineMonitor {
     fn apply_event(&mut self, now: Duration, event: Event) {
         match event {
             Event::Observed(observed) => {
-                // Until it has a leader, the member may still be applying the entry with its
+                // Until it has a leader, the member may not have applied the entry that sets its
                 // timeline.
                 if observed.leader.is_some() || !observed.view.timeline.is_unknown() {
                     self.record.update(&observed.view, self.config.restore_sites);
@@ -241,7 +250,8 @@ impl TimelineMonitor {
         self.announce(url, report);
     }
 
-    /// A member that was restored alone does not know the URLs of the other side.
+    /// Sends this member's report to a conflicting cluster that might not find it otherwise. A
+    /// member that was restored alone does not know the URLs of the other cluster.
     fn announce(&mut self, url: &str, report: &TimelineReport) {
         let is_sibling = self.record.member_urls().any(|it| it == url)
             && self.record.timeline.compare(&report.timeline) == TimelineRelation::Diverged;
@@ -250,7 +260,8 @@ impl TimelineMonitor {
         }
     }
 
-    /// An announcement can prevent a fence, but never causes one.
+    /// Handles a report that another cluster has sent. An announcement can prevent a fence, but
+    /// never causes one.
     fn on_announcement(&mut self, now: Duration, report: TimelineReport) {
         let own = &self.record.timeline;
         let Some(url) = report.peer_urls.first().cloned() else { return };
@@ -274,7 +285,8 @@ impl TimelineMonitor {
     fn check_fence(&mut self, reports: &[(String, TimelineReport)]) -> Option<Effect> {
         let fence = self.record.evaluate_reports(reports, None)?;
         let overrides_quorum = fence.restore().is_none() && !planted!(QuorumSurvivesForce);
-        // The report must be from after the loss, because a newer one may say that the two coexist.
+        // A restore fences only if its report was fetched after the quorum was lost, because an
+        // older report may not say yet that the two clusters coexist.
         let lost = self.leaderless_since.map(|since| since + self.quorum_timeout());
         if !overrides_quorum
             && lost.and_then(|lost| self.dials.get(fence.url())?.result_since(lost)).is_none()
@@ -299,8 +311,9 @@ impl TimelineMonitor {
             if timelines.iter().any(|other| accepts_removal(&observed.view.timeline, other)) {
                 return Some(Effect::AcceptRemoval);
             }
-            // The peer may have exited. After a wrong guess, a member without a quorum can simply
-            // start again. With the autopilot it could not, so that asks all machines instead.
+            // The peer may have exited, so accept the claim if the quorum stays lost. If that is
+            // wrong, a member without a quorum can simply restart. With the autopilot it could not,
+            // so the autopilot queries all machines instead.
             if timelines.is_empty() && !self.config.has_autopilot {
                 self.unverified_claim_since.get_or_insert(now);
             }
@@ -380,7 +393,7 @@ impl TimelineMonitor {
         }
     }
 
-    /// The peer URLs at which another timeline may run, each with the pause between two dials.
+    /// Returns the peer URLs at which another timeline may be running, each with its dial interval.
     fn urls_to_dial(&self, observed: &MonitorObservation) -> BTreeMap<String, Duration> {
         let mut intervals = BTreeMap::new();
         if self.can_be_fenced() {
@@ -389,7 +402,8 @@ impl TimelineMonitor {
             let others =
                 others.filter(|url| !members.values().any(|it| it.peer_urls.contains(url)));
             intervals.extend(others.map(|url| (url.clone(), CHECK_INTERVAL)));
-            // Before a restore fences the member, its own side may know that the two coexist.
+            // Dial all peers before a restore fences the member, because its own cluster may know
+            // that the two coexist.
             let dials_all = observed.leader.is_none() && !self.reported_conflicts.is_empty();
             for peer in observed.monitored_peers() {
                 let is_silent = observed.view.unconnected.contains(&peer)
@@ -404,12 +418,12 @@ impl TimelineMonitor {
         intervals
     }
 
-    /// Whether anything can fence the member.
+    /// Returns whether any other cluster could fence the member.
     fn can_be_fenced(&self) -> bool {
         !self.record.timeline.is_unknown() || self.config.restore_sites == RestoreScope::AllMembers
     }
 
-    /// The pause between two dials of a member's URL.
+    /// Returns the dial interval for a member's URL.
     fn dial_interval(&self, url: &str) -> Duration {
         let report = self.dials.get(url).and_then(|probe| probe.result()?.as_ref());
         let Some(report) = report.filter(|it| it.timeline.id.is_some()) else {
@@ -424,7 +438,7 @@ impl TimelineMonitor {
         }
     }
 
-    /// The last report at each URL that is dialed.
+    /// Returns the latest report from each dialed URL.
     fn reports(&self) -> Vec<(String, TimelineReport)> {
         let report = |(url, probe): (&String, &PeriodicRequest<Option<TimelineReport>>)| {
             Some((url.clone(), probe.result()?.clone()?))
@@ -432,7 +446,7 @@ impl TimelineMonitor {
         self.dials.iter().filter_map(report).collect()
     }
 
-    /// For how long elections can keep a member from its quorum.
+    /// Returns how long the member can be without a leader before its quorum counts as lost.
     fn quorum_timeout(&self) -> Duration {
         LEADERLESS_TIMEOUTS * self.config.election_timeout
     }

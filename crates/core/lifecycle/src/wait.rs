@@ -1,4 +1,5 @@
-//! What a member waits for before it serves clients.
+//! The reasons why a starting member is not serving clients yet. They appear in the log and on the
+//! health endpoints.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,45 +12,51 @@ use units::{NodeId, Position};
 
 use crate::facts::{MemberView, StartFlags};
 
-/// What a member waits for. Pages without a login show it, so it names no key, user or password.
+/// The step that a starting member is waiting for. Unauthenticated endpoints show it, so it must
+/// not contain any key, user name or password.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// Its files are opened.
+    /// The member is opening its data directory.
     OpeningData,
-    /// It asks its peers whether its cluster was restored or forced, or still works.
+    /// The member is checking with its peers whether its cluster was restored or forced, or is
+    /// still working.
     SuccessorCheck,
-    /// It has etcd's directory, and no other member shows whether etcd still runs.
+    /// The member has an etcd data directory, and no peer shows whether etcd is still running.
     MajorityWithoutEtcd,
-    /// It has etcd's directory, and another member converts for an open cluster.
+    /// The member has an etcd data directory, and a peer is converting its own for a mixed cluster
+    /// with etcd.
     ConvertingPeer,
-    /// It converts etcd's directory.
+    /// The member is converting an etcd data directory.
     Conversion,
-    /// It fetches a copy from the other members.
+    /// The member is fetching a copy of the data from its peers.
     Repair,
-    /// It resolves the names in its flags, or asks the discovery service.
+    /// The member is resolving the host names in its flags, or querying the discovery service.
     Discovery,
-    /// The autopilot can neither found nor join a cluster yet. The text says what is missing.
+    /// With `--autopilot`, the member can neither bootstrap nor join a cluster yet. The text says
+    /// what is missing.
     Autopilot(String),
-    /// It restores a backup.
+    /// The member is restoring a backup.
     Restore,
-    /// It asks the members in its flags for their list of members.
+    /// The member is fetching the member list from the peers in its flags.
     MemberList,
-    /// It calls its journal, which may have this fault.
+    /// With `--consensus=journal`, the member is waiting for the journal database, which may have
+    /// reported this fault.
     Journal(Option<FaultKind>),
-    /// It knows no leader, and has no connection to these members. Its log ends at this position.
+    /// The member knows no leader. Holds the peers to which it has no connection, and the position
+    /// of its last log entry.
     Leader(Vec<Member>, Position),
-    /// It has a journal, and no leader has reached it.
+    /// With `--consensus=journal`, no leader has reached the member yet.
     Registration,
-    /// It knows a leader, and applies the entries that it lacks.
+    /// The member knows a leader, and is applying the entries that it lacks.
     CatchUp,
-    /// It knows a leader, but its disk has no room for the entries that it lacks.
+    /// The member knows a leader, but has no disk space for the entries that it lacks.
     DiskSpace,
-    /// It compares its data with that of the other members.
+    /// The member is comparing its data with that of its peers.
     Comparison,
 }
 
 impl WaitReason {
-    /// What a running member waits for that has not joined.
+    /// Returns the reason for a member that is running, but has not joined its cluster yet.
     pub(crate) fn for_running(view: &MemberView, flags: StartFlags) -> Self {
         if view.journal_fault.is_some() {
             Self::Journal(view.journal_fault)
@@ -66,7 +73,7 @@ impl WaitReason {
         }
     }
 
-    /// What an operator can do if the wait does not end.
+    /// Returns advice for the operator, in case the wait does not end.
     #[must_use]
     pub fn remedy(&self) -> Option<&'static str> {
         match self {
@@ -90,11 +97,12 @@ impl WaitReason {
         }
     }
 
-    /// The wait in words, for a member with these peer URLs.
+    /// Describes the reason, and adds this member's peer URLs where they help with diagnosis.
     #[must_use]
     pub fn describe(&self, peer_urls: &[String]) -> String {
         match self {
-            // After a lost quorum, an operator chooses the survivor by this position.
+            // After a quorum loss, an operator compares this position to choose the member to
+            // force.
             Self::Leader(_, Position { term, index }) => format!(
                 "{self}; this member's peer URL is {}, and its raft log ends at index {index} of \
                  term {term}",

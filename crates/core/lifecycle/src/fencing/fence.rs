@@ -1,4 +1,7 @@
-//! Why a member is fenced, and whether it has writes that the successor lacks.
+//! The stored reason why a member is fenced, and how many of its writes the successor lacks.
+//!
+//! A member is *fenced* if a *successor* has replaced its cluster: a cluster that was restored or
+//! forced from the same history (timeline). A fenced member exits, and refuses to start again.
 
 use alloc::string::String;
 use core::fmt;
@@ -7,48 +10,49 @@ use recovery::TimelineId;
 use serde::{Deserialize, Serialize};
 use units::{Index, Term};
 
-/// Why a member is fenced. Release 0.1.4 has stored only the URL and the successor.
+/// Why a member is fenced. Release 0.1.4 stored only the URL and the successor.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct FenceReason {
     url: String,
     successor: TimelineId,
-    /// The timeline that a restore or a forced learner has begun; `None` for a forced voter.
+    /// The timeline that a restore or a forced learner has created; `None` for a forced voter.
     restore: Option<TimelineId>,
-    /// Whether a voter or a learner was forced. It only chooses the words of the message.
+    /// Whether a voter or a learner was forced. It only affects the wording of the message.
     #[serde(default)]
     is_forced: bool,
-    /// Whether this member's cluster began empty, and so shares no write with the successor.
+    /// Whether this member's cluster was bootstrapped again without data, and so shares no write
+    /// with the successor.
     #[serde(default)]
     is_second_bootstrap: bool,
-    /// The successor's revision when it left this member's timeline.
+    /// The revision at which the successor forked from this member's timeline.
     fork_revision: Option<i64>,
-    /// The term and the index of the last entry that a force has kept.
+    /// The term and index of the last entry that the forced member kept.
     forced_after: Option<(u64, u64)>,
-    /// `None` until the member's data is measured.
+    /// `None` until the member's data has been measured.
     writes: Option<UnsharedWrites>,
 }
 
-/// How far the data of a stopped member reaches.
+/// The extent of a stopped member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataExtent {
-    /// The revision of its engine.
+    /// The revision of the engine.
     pub revision: i64,
-    /// The later entries in its log that can raise the revision.
+    /// The number of unapplied log entries that can raise the revision.
     pub unapplied_writes: u64,
-    /// The term of its last entry.
+    /// The term of the last log entry.
     pub last_term: Term,
-    /// The term of the entry that was asked for, if the log has that entry.
+    /// The term at the requested index, if the log has that entry.
     pub term_at_index: Option<Term>,
 }
 
-/// The writes to keys that a fenced member has, and its successor lacks.
+/// The number of key writes that a fenced member has, but its successor lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum UnsharedWrites {
     Exactly(u64),
-    /// Some are only in the log, and may fail when they are applied.
+    /// Some of the writes are only in the log, and may fail when they are applied.
     AtMost(u64),
-    /// The two logs may differ before the fork's revision, which adds to this number.
+    /// The two logs may also differ before the fork revision, which would add to this number.
     AtLeast(u64),
 }
 
@@ -72,7 +76,8 @@ impl FenceReason {
         }
     }
 
-    /// Every history begins with revision 1, so all later revisions count as unshared writes.
+    /// Creates the fence for a member that was wiped and bootstrapped again. Every history starts
+    /// at revision 1, so all later revisions count as unshared writes.
     pub(super) fn for_second_bootstrap(url: String, original: TimelineId) -> Self {
         Self { is_second_bootstrap: true, ..Self::for_force(url, original, 1, None, None) }
     }
@@ -86,12 +91,13 @@ impl FenceReason {
         Self { is_forced: false, ..Self::for_force(url, successor, revision, None, Some(branch)) }
     }
 
-    /// The fence of a restore by `etcdd init` whose timeline does not show its origin.
+    /// Creates the fence for a restore by `etcdd init` whose timeline does not show where it
+    /// forked.
     pub(super) fn for_machine_restore(url: String, successor: TimelineId) -> Self {
         Self { fork_revision: None, ..Self::for_restore(url, successor, 0, successor) }
     }
 
-    /// The peer URL of the successor.
+    /// Returns the peer URL of the successor.
     #[must_use]
     pub fn url(&self) -> &str {
         &self.url
@@ -101,27 +107,29 @@ impl FenceReason {
         self.successor
     }
 
-    /// The timeline that the restore has begun; `None` unless the successor counts as restored.
+    /// Returns the timeline that the restore has created; `None` unless the successor is treated as
+    /// a restore.
     #[must_use]
     pub fn restore(&self) -> Option<TimelineId> {
         self.restore
     }
 
-    /// The index whose term [`count_writes`](Self::count_writes) needs; `None` if there is nothing
-    /// to count.
+    /// Returns the index whose term [`count_writes`](Self::count_writes) needs; `None` if there is
+    /// nothing to count.
     pub(crate) fn index_to_measure(&self) -> Option<Index> {
         let index = Index(self.forced_after.map_or(0, |(_, index)| index));
         (self.fork_revision.is_some() && self.writes.is_none()).then_some(index)
     }
 
-    /// Compares the member's data with the point at which the successor has left.
+    /// Counts the member's writes after the point at which the successor forked.
     pub(crate) fn count_writes(&mut self, own: DataExtent) {
         let Some(fork_revision) = self.fork_revision else { return };
         let beyond_fork = |revision: i64| u64::try_from(revision - fork_revision).unwrap_or(0);
         let applied = beyond_fork(own.revision);
         let all = beyond_fork(own.revision.saturating_add_unsigned(own.unapplied_writes));
-        // A force, and a snapshot of a stopped member, keep uncommitted entries. A later leader of
-        // this member may have replaced those with others, so only matching logs prove anything.
+        // A forced start, and a snapshot of a stopped member, keep uncommitted entries. A later
+        // leader may have overwritten those in this member's log, so the count is exact only if the
+        // logs match.
         let logs_match =
             |(term, _)| own.last_term <= Term(term) || own.term_at_index == Some(Term(term));
         let is_proven = self.is_second_bootstrap || self.forced_after.is_some_and(logs_match);

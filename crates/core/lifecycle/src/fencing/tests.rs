@@ -1,4 +1,8 @@
-//! Which reports fence a member, and what the fence says.
+//! Tests of which timeline reports fence a member, and of the resulting message.
+//!
+//! Timelines are written in their text form: an ID, followed by its ancestors. `c,b@5,a@1` was
+//! forced from `b` at revision 5, which was forced from `a` at revision 1. A `+`, as in `b@5+0`,
+//! marks a restore or a forced learner. The member under test is on `b,a@1`.
 
 use alloc::string::ToString;
 use alloc::vec;
@@ -163,7 +167,7 @@ fn the_fence_says_whether_the_member_has_writes_that_the_successor_lacks() {
         ("c,b@5,a@1", 5, 0, (3, None), "has no writes"),
         ("c,b@5,a@1", 7, 0, (4, Some(3)), "has 2 writes"),
         ("c,b@5,a@1", 4, 4, (4, Some(3)), "has up to 3 writes"),
-        // A later leader has replaced the entry that the force has kept.
+        // A later leader has overwritten the last entry that the forced member kept.
         ("c,b@5,a@1", 5, 0, (4, Some(4)), "may have writes"),
         ("c,b@5,a@1", 7, 0, (4, None), "has at least 2 writes"),
     ] {

@@ -1,11 +1,12 @@
-//! The rows of the table.
+//! Tests the decision table for `--force-new-cluster` in the parent module.
 
 use alloc::vec;
 
 use super::ForceTiming::{IfAlone, Immediately, Never};
 use super::*;
 
-/// A member with data and another voter. An earlier start has stored this text.
+/// Builds the inputs of a member that has data and one other voter. `stored` is the text form of
+/// its last start.
 fn inputs(flag: Option<ForceFlag>, stored: Option<&str>) -> RecoveryInputs {
     let mut timeline = TimelineRecord::default();
     timeline.voters.push("other".into());

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::facts::StartFlags;
 
+/// Builds probed peers with the given outcomes, and IDs from 1.
 fn peers(outcomes: impl IntoIterator<Item = ProbeOutcome>) -> Vec<ProbedPeer> {
     let peer = |(outcome, id): (ProbeOutcome, u64)| {
         let (peer_urls, name) = (vec![format!("http://127.0.0.1:{id}")], String::new());
@@ -27,6 +28,8 @@ fn etcd(minor: u16, patch: u16) -> ProbeOutcome {
     ProbeOutcome::Runs(PeerProgram::Etcd([3, minor, patch]), Some([3, minor, 0]))
 }
 
+/// Returns the outcome for an etcdd peer at the given command level. With a version, its cluster is
+/// mixed; without one, it is etcdd-only.
 fn etcdd(mixed_version: Option<[u16; 3]>, level: u16) -> ProbeOutcome {
     let mut status = Standing::default();
     (status.open_at, status.level, status.can_reopen) = (mixed_version, level, level >= 7);

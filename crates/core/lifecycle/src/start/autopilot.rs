@@ -1,4 +1,5 @@
-//! The steps of a start with the autopilot. [`discovery`](crate::discovery) has the rules.
+//! The startup steps of a member with `--autopilot`, which queries other machines to decide whether
+//! to bootstrap, join or restore a cluster. The rules are in [`discovery`](crate::discovery).
 
 use alloc::string::String;
 use alloc::vec;
@@ -14,17 +15,19 @@ use crate::effect::{Effect, ExitAction, SetAsideReason, StartRefusal};
 use crate::facts::{DataDirContents, MemberView, RepairNote};
 use crate::wait::WaitReason;
 
-/// The pause between two rounds. It adds less to a founding than an election takes.
+/// The delay between discovery rounds. It delays a bootstrap less than an election does.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The observations without a leader between two rounds. They take longer than a few elections.
+/// A member without a leader runs a discovery round after this many observations, which take longer
+/// than a few elections.
 const REMOVAL_CHECK_EVERY: u32 = 20;
 
 const HAS_BACKUPS: &str = "an operator: all founders are empty, but --backup-target has backups; \
      set --autopilot-restore to continue from them, or choose another target for a new cluster";
 
 impl Lifecycle {
-    /// Whether the member may have been replaced. A repair would then wait for peers in vain.
+    /// Returns whether discovery must run before the data is opened, because the member may have
+    /// been replaced. A repair would then wait for its peers forever.
     pub(super) fn needs_discovery(&self, contents: &DataDirContents) -> bool {
         self.flags.autopilot
             && contents.has_log
@@ -32,7 +35,7 @@ impl Lifecycle {
             && (contents.note.is_some() || !contents.has_engine)
     }
 
-    /// The first steps of a member without data.
+    /// Returns the first effects for a member without data.
     pub(super) fn first_start(&mut self) -> Vec<Effect> {
         if !self.flags.autopilot {
             vec![Effect::Discover]
@@ -48,14 +51,15 @@ impl Lifecycle {
         vec![Effect::FindCluster(dir_state)]
     }
 
-    /// Like a member without a quorum, this one waits without a limit.
+    /// Schedules another discovery round. Like a member without a quorum, this waits indefinitely.
     pub(super) fn retry_discovery(&mut self, reason: String) -> Vec<Effect> {
         self.wait_reason = Some(WaitReason::Autopilot(reason));
         self.steps.clear();
         vec![Effect::Pause(DISCOVERY_INTERVAL), Effect::FindCluster(self.dir_state())]
     }
 
-    /// A member that knows no present member never hears of its removal, so it asks.
+    /// Starts a discovery round periodically while the member has no leader. A member that knows
+    /// none of the current members would otherwise never learn of its removal.
     pub(super) fn check_removal(&mut self, view: &MemberView) -> Option<Effect> {
         let (count, identity) = self.leaderless.get_or_insert((0, view.identity));
         *count = if view.has_leader { 0 } else { *count % REMOVAL_CHECK_EVERY + 1 };
@@ -71,7 +75,8 @@ impl Lifecycle {
             (self.dir_state(), self.contents.note.as_ref().map(|(note, _)| *note));
         Ok(match round.decide(dir_state) {
             JoinDecision::Continue => return self.on_inspected(self.contents.clone()),
-            // After a repair that fails, the member tries its old engine. A quorum may need it.
+            // Do not wait, because a quorum may need this member. If the repair fails, it tries its
+            // old engine.
             JoinDecision::Wait(_)
                 if note == Some(RepairNote::Damaged) && dir_state != DataDirState::Engine =>
             {
@@ -85,7 +90,7 @@ impl Lifecycle {
                 self.stage = StartStage::Discovering(dir_state, members);
                 vec![Effect::ListBackups]
             }
-            // A force has removed this emptied member before it received any data.
+            // A forced start has removed this wiped member before it received any data.
             JoinDecision::Retire
                 if note == Some(RepairNote::Outdated) && round.has_missed_recovery() =>
             {
@@ -101,6 +106,8 @@ impl Lifecycle {
         })
     }
 
+    /// Bootstraps an empty cluster if there is no backup. Otherwise restores the backup if
+    /// `--autopilot-restore` allows that, or waits for an operator.
     pub(super) fn bootstrap_or_restore(&mut self, has_backups: bool) -> Vec<Effect> {
         let StartStage::Discovering(_, members) = &mut self.stage else {
             unreachable!("all are empty")

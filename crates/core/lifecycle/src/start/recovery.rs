@@ -1,5 +1,8 @@
-//! The steps of a start that force a new cluster or fence the member. [`force`](crate::force) and
-//! [`fencing`](crate::fencing) have the rules.
+//! The startup steps that force a new cluster or fence the member. The rules are in
+//! [`force`](crate::force) and [`fencing`](crate::fencing).
+//!
+//! A member is *fenced*, and refuses to start, if a *successor* has replaced its cluster: one that
+//! was restored or forced from the same timeline (cluster history).
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -16,11 +19,11 @@ use crate::force::{ForcePlan, ForceRecord, ForceRefusal, ForceTiming, LastStart,
 use crate::stop::StopReason;
 
 impl Lifecycle {
-    /// The machine of a member that can be forced or fenced. These facts decide
+    /// Enables forced starts and fencing. The inputs decide
     /// [`StartFlags::force_new`](crate::StartFlags::force_new).
     #[must_use]
     pub fn with_recovery(mut self, inputs: RecoveryInputs) -> Self {
-        // A journal decides the history of its members.
+        // With `--consensus=journal`, the database decides the history, so neither applies.
         if self.flags.has_journal {
             return self;
         }
@@ -46,7 +49,8 @@ impl Lifecycle {
         self
     }
 
-    /// A member that is told to force looks too, because all members may share that flag.
+    /// Returns the effects that look for a successor. A member with `--force-new-cluster` looks
+    /// too, because all members may share that flag.
     fn check_for_successors(&mut self) -> Vec<Effect> {
         let is_forced = self.flags.force_new;
         let inputs = &self.recovery().facts;
@@ -54,7 +58,8 @@ impl Lifecycle {
         if !inputs.has_log {
             return self.check_quorum();
         }
-        // Only the fence of a restore can end without an operator.
+        // Only a fence from a restore can be lifted without an operator, so any other needs no new
+        // check.
         if record.fence().is_some_and(|fence| fence.restore().is_none()) {
             return self.exit_fenced(record);
         }
@@ -84,7 +89,8 @@ impl Lifecycle {
         if record != stored {
             steps.push(Effect::SaveTimeline(Box::new(record.clone())));
         }
-        // A restore replaces the data directory, which then cannot show that the flag is left over.
+        // A restore replaces the data directory, which then has no record that the flag is a
+        // leftover. So check whether a peer has already recovered the cluster.
         let recovered =
             reports.iter().find(|(_, it)| it.has_leader && !it.timeline.ancestors.is_empty());
         let recovered = recovered.filter(|_| self.flags.force_new && record.timeline.is_unknown());
@@ -107,8 +113,9 @@ impl Lifecycle {
         Vec::from_iter(must_check.then_some(Effect::CheckQuorumLost))
     }
 
-    /// Uses up a flag that is refused because the cluster works. Otherwise a supervisor would
-    /// restart the member until the next outage, and its stale data would replace the cluster's.
+    /// Refuses to force a cluster that is still working, and records the flag as used. Otherwise a
+    /// supervisor would restart the member until the next outage, when its stale data would replace
+    /// the cluster's.
     pub(super) fn refuse_force(&mut self, why: String) -> Vec<Effect> {
         let ForcePlan { facts: inputs, next_record, .. } = &*self.recovery();
         let refuse = |why| {
@@ -128,7 +135,8 @@ impl Lifecycle {
         vec![Effect::SaveForce(next_record.clone()), refuse(format!("{why}; {later}"))]
     }
 
-    /// Ends a fenced member. Its data is measured once, for this message and all later ones.
+    /// Makes a fenced member exit. Its data is measured only once, and the result is stored for
+    /// later messages.
     fn exit_fenced(&mut self, record: TimelineRecord) -> Vec<Effect> {
         let fence = record.fence().expect("the member is fenced").clone();
         self.recovery().facts.timeline = record;
@@ -147,7 +155,7 @@ impl Lifecycle {
         vec![Effect::SaveTimeline(Box::new(record)), exit(Some(refusal), ExitAction::Fail)]
     }
 
-    /// The steps that run a member with data.
+    /// Returns the effects that run a member with existing data.
     pub(super) fn restart(&mut self, ignores_peers: bool) -> Vec<Effect> {
         let forces = self.flags.force_new;
         let run = Effect::Run {
@@ -162,7 +170,8 @@ impl Lifecycle {
         vec![Effect::SaveForce(ForceRecord { last_start: LastStart::Unfinished, used_ids }), run]
     }
 
-    /// The steps that record the flag of a member that has begun to run.
+    /// Returns the effects that record the use of `--force-new-cluster`, once the member is
+    /// running.
     pub(super) fn record_start(&mut self, view: &MemberView) -> Vec<Effect> {
         let Some(recovery) = self.recovery.as_mut().filter(|_| !self.flags.has_volatile_log) else {
             return Vec::new();
@@ -173,16 +182,18 @@ impl Lifecycle {
         };
         let mut record = recovery.facts.timeline.clone();
         record.update(view, recovery.facts.restore_sites);
-        // The log of an interrupted force may end with entries that the old cluster never had.
+        // Skip this after an interrupted forced start, whose log may end with entries that the old
+        // cluster never had.
         if recovery.facts.force.last_start != LastStart::Unfinished {
             record.record_force(log.last);
         }
         vec![Effect::FinishForce(Box::new(record)), save, Effect::LogForce(log.hard_state.commit)]
     }
 
-    /// Records the revision of a bootstrap member, before its peers can ask for it.
+    /// Records the initial revision of a bootstrap member, before its peers can request it.
     pub(super) fn record_first_revision(&self, view: &MemberView) -> Option<Effect> {
-        // The autopilot draws new IDs for each bootstrap, so no restored member has them.
+        // The autopilot does not need this: it generates new IDs for each bootstrap, so no restored
+        // member shares them.
         let stored = &self.recovery.as_ref().filter(|it| !it.has_autopilot)?.facts.timeline;
         let mut record = match self.log {
             Some(log) if log.is_restored() && !self.flags.force_new => stored.clone(),
@@ -196,7 +207,7 @@ impl Lifecycle {
             .then(|| Effect::SaveTimeline(Box::new(record)))
     }
 
-    /// Whether an earlier start has recorded that the member is a bootstrap member.
+    /// Returns whether an earlier start has recorded that this is a bootstrap member.
     pub(super) fn has_bootstrapped(&self) -> bool {
         self.recovery.as_ref().is_some_and(|it| it.facts.timeline.forks.first_revision.is_some())
     }
@@ -205,14 +216,14 @@ impl Lifecycle {
         self.recovery.as_ref().map(|recovery| Effect::StartMonitor(recovery.timing))
     }
 
-    /// The last steps of a member that its monitor has stopped.
+    /// Returns the final effects if the timeline monitor has stopped the member.
     pub(super) fn on_monitor_stop(&mut self, cause: &FailureCause) -> Option<Vec<Effect>> {
         match cause {
             FailureCause::Stopped(StopReason::Fenced(record)) => {
                 Some(self.exit_fenced(TimelineRecord::clone(record)))
             }
-            // Without a token, the flag is new to the next start. Without the flag, that start is
-            // an ordinary one, because nothing else has changed.
+            // Remove the token, so that the next start treats the flag as new and forces. Without
+            // the flag, that start is an ordinary one, because nothing else has changed.
             FailureCause::Stopped(StopReason::ForceDue) => {
                 let used_ids = self.recovery().next_record.used_ids.clone();
                 let record = ForceRecord { last_start: LastStart::WithoutFlag, used_ids };
@@ -222,7 +233,8 @@ impl Lifecycle {
         }
     }
 
-    /// Takes back the mark of an unfinished force, if the failure has left no force half done.
+    /// Restores the previous force record, if the forced start has failed before it changed
+    /// anything.
     pub(super) fn undo_force(&mut self, cause: &FailureCause) -> Option<Effect> {
         let recovery = self.recovery.as_mut()?;
         let is_refused = matches!(

@@ -1,4 +1,5 @@
-//! The rows of the table that the simulator does not reach, because it runs no etcd.
+//! Tests the rows of the startup decision table that the simulator does not reach, because it runs
+//! no etcd.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -34,7 +35,7 @@ fn absent() -> ProbeOutcome {
     ProbeOutcome::Absent("connection refused".into())
 }
 
-/// A machine that has seen this directory, and its next effect.
+/// Returns a state machine that has inspected `directory`, and its next effect.
 fn inspected(flags: StartFlags, directory: DataDirKind) -> (Lifecycle, Effect) {
     let mut machine = Lifecycle::new(flags);
     assert_eq!(machine.next(Event::Done), Effect::Inspect);
@@ -42,12 +43,13 @@ fn inspected(flags: StartFlags, directory: DataDirKind) -> (Lifecycle, Effect) {
     (machine, effect)
 }
 
-/// The effects after this event, as long as they are done.
+/// Returns the next `N` effects after `event`, completing each with `Event::Done`.
 fn effects<const N: usize>(machine: &mut Lifecycle, event: Event) -> [Effect; N] {
     let mut event = Some(event);
     [(); N].map(|()| machine.next(event.take().unwrap_or(Event::Done)))
 }
 
+/// Returns a state machine for an empty directory that has just requested the member list.
 fn awaiting_member_list(flags: StartFlags) -> Lifecycle {
     let (mut machine, effect) = inspected(flags, DataDirKind::Etcdd(DataDirContents::default()));
     assert_eq!(effect, Effect::Discover);

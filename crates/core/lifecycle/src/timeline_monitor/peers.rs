@@ -1,4 +1,5 @@
-//! What the monitor knows about the member's peers.
+//! The timeline monitor's view of the member's peers, and its bookkeeping for periodic requests to
+//! them.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,28 +9,29 @@ use units::NodeId;
 
 use crate::facts::MemberView;
 
-/// What a running member knows without asking its peers.
+/// The local state of a running member, which is known without contacting its peers.
 #[derive(Clone, Debug)]
 pub struct MonitorObservation {
-    /// Its state and its connections.
+    /// The member's applied state and connections.
     pub view: MemberView,
-    /// Its leader, unless it has lost the connection to that.
+    /// The leader, unless the member has lost its connection to it.
     pub leader: Option<NodeId>,
-    /// The peer URLs of the machines that may return.
+    /// The peer URLs of the autopilot's known machines, which may rejoin even if they are not
+    /// members now.
     pub machine_urls: Vec<String>,
 }
 
-/// A request that is repeated, one at a time.
+/// The state of a request that is sent periodically, with at most one in flight.
 #[derive(Debug, Default)]
 pub(super) struct PeriodicRequest<T> {
-    /// When the running request began.
+    /// When the in-flight request started.
     in_flight_since: Option<Duration>,
-    /// When the last finished request began, and its result.
+    /// When the last completed request started, and its result.
     last: Option<(Duration, T)>,
 }
 
 impl MonitorObservation {
-    /// The other members that this one checks. A follower leaves the learners to its leader,
+    /// Returns the peers that this member monitors. A follower leaves the learners to its leader,
     /// because there can be many.
     pub(super) fn monitored_peers(&self) -> Vec<NodeId> {
         let own = self.view.identity.node;
@@ -45,7 +47,8 @@ impl MonitorObservation {
 }
 
 impl<T> PeriodicRequest<T> {
-    /// Begins a request, unless one runs, or the last one began less than `interval` ago.
+    /// Marks a request as started and returns true, unless one is in flight or the last one started
+    /// less than `interval` ago.
     pub(super) fn try_start(&mut self, now: Duration, interval: Duration) -> bool {
         let is_due = self.in_flight_since.is_none()
             && self.last.as_ref().is_none_or(|(started_at, _)| now >= *started_at + interval);
@@ -63,12 +66,12 @@ impl<T> PeriodicRequest<T> {
         self.in_flight_since.is_some()
     }
 
-    /// The last result.
+    /// Returns the result of the last completed request.
     pub(super) fn result(&self) -> Option<&T> {
         self.result_since(Duration::ZERO)
     }
 
-    /// The last result, if its request began at this time or later.
+    /// Returns the last result, if its request started at `time` or later.
     pub(super) fn result_since(&self, time: Duration) -> Option<&T> {
         self.last.as_ref().filter(|(started_at, _)| *started_at >= time).map(|(_, result)| result)
     }

@@ -1,4 +1,7 @@
-//! The wait of a repeated `--force-new-cluster` for the other voters.
+//! Handles a `--force-new-cluster` flag that the previous start had too.
+//!
+//! The flag may be a leftover, so the member starts normally, and waits for the other voters. It
+//! forces a new cluster only if none of them responds.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -13,21 +16,23 @@ use super::peers::{MonitorObservation, PeriodicRequest};
 use crate::fencing::TimelineRecord;
 use crate::force::REPEAT_TIMEOUT;
 
-/// What a repeated flag does at present.
+/// The current state of a repeated flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ForceProgress {
     Waiting,
     Ignored,
+    /// No other voter has responded in time, so the flag takes effect.
     Due,
 }
 
-/// The peers that the member had when it started. A voter that an operator adds during the wait
-/// may not run yet, and must not be removed again.
+/// Tracks which of the member's original voters have responded. A voter that an operator adds
+/// during the wait may not be running yet, and must not be removed again.
 #[derive(Debug)]
 pub(super) struct RepeatedForce {
-    /// The members in its first state.
+    /// The member IDs at the first observation.
     first_members: Option<BTreeSet<NodeId>>,
-    /// The voters in its record, which may be ahead of that state.
+    /// The voters' peer URLs in the timeline record, which may be newer than the first observed
+    /// state.
     recorded_urls: Vec<String>,
     responded: BTreeSet<NodeId>,
 }
@@ -57,7 +62,8 @@ impl RepeatedForce {
             !first.contains(&NodeId(voter.id))
                 && !voter.peer_urls.iter().any(|url| self.recorded_urls.contains(url))
         };
-        // A paused process must ask once more, so the last ping begins after the wait.
+        // Require a failed ping that started after the timeout, so that a paused process tries once
+        // more before it forces.
         let is_silent = |voter: &Member| {
             pings
                 .get(&NodeId(voter.id))

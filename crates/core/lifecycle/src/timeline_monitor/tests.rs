@@ -1,4 +1,7 @@
-//! Orders of events that the simulator's model lacks, because its requests take no time.
+//! Tests event orders that the simulator cannot produce, because its requests take no time.
+//!
+//! Timelines are written in their text form: `b,a@5` was forced from `a` at revision 5, and
+//! `b,a@5+0` was restored from it.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -17,7 +20,7 @@ fn monitor(force: ForceTiming) -> TimelineMonitor {
     TimelineMonitor::new(config, TimelineRecord::default())
 }
 
-/// Member 1 on the timeline `a`, without a connection to these other voters.
+/// Builds an observation of member 1 on timeline `a`, with no connection to the voters in `others`.
 fn observed(others: &[u64], leader: Option<u64>) -> Event {
     let member = |id: &u64| {
         let (name, client_urls, peer_urls) =
@@ -54,7 +57,8 @@ fn dialed(timeline: &str) -> Event {
     Event::Dialed("2".into(), Some(TimelineReport { timeline, peer_urls, ..Default::default() }))
 }
 
-/// The second of the first event that ends the member, and its last effect.
+/// Feeds timed events to a monitor. Returns the second at which it first stops the member, and the
+/// effect that does so.
 fn first_stop(force: ForceTiming, events: Vec<(u64, Event)>) -> Option<(u64, Effect)> {
     let mut monitor = monitor(force);
     events.into_iter().find_map(|(second, event)| {
