@@ -1,4 +1,4 @@
-//! Asks several members the same question at once.
+//! Sends one peer request to several members concurrently, and collects their responses.
 
 use alloc::collections::BTreeMap;
 use core::mem;
@@ -14,19 +14,20 @@ use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse};
 use crate::request_error::{RequestError, TimeoutCause};
 
-/// How long a member may answer [`PeerResponse::Pending`]. This is enough for a hash of tens of
-/// gigabytes, and a member whose disk hangs does not prevent all later checks.
+/// How long a member may keep responding with [`PeerResponse::Pending`]. This is enough to hash
+/// tens of gigabytes, yet a member with a hung disk does not block all later checks.
 const PENDING_MAX: Duration = Duration::from_secs(1_800);
 
-/// What each member has answered.
+/// The response or error of each member.
 pub(crate) type PeerResponses = BTreeMap<NodeId, Result<PeerResponse, TaskError>>;
 
-/// Whether a member's program does not know the question. A member that fails has another error.
+/// Returns whether the member received the request but does not implement it, as with etcd or an
+/// older release. A member that is down or fails produces a different error.
 pub(crate) fn is_unsupported(response: &Result<PeerResponse, TaskError>) -> bool {
     matches!(response, Err(TaskError::Call(CallError::NoAnswer)))
 }
 
-/// The version of etcd that a member implements; `None` if it has not answered.
+/// Returns the etcd version that a member implements, or `None` if it did not report one.
 pub(crate) fn reported_version(responses: &PeerResponses, id: NodeId) -> Option<Version> {
     match responses.get(&id)? {
         Ok(PeerResponse::Version(text)) => text.parse().ok(),
@@ -34,7 +35,8 @@ pub(crate) fn reported_version(responses: &PeerResponses, id: NodeId) -> Option<
     }
 }
 
-/// The highest command level that a member knows; `None` if the question has failed.
+/// Returns the highest command level (set of replicated features) that a member supports, or `None`
+/// if the request failed.
 pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Level> {
     match responses.get(&id)? {
         Ok(PeerResponse::Level(reported_level)) => {
@@ -44,7 +46,7 @@ pub(crate) fn reported_level(responses: &PeerResponses, id: NodeId) -> Option<Le
     }
 }
 
-/// A question to several members.
+/// A request that is in flight to several members.
 pub(crate) struct Broadcast {
     request: PeerRequest,
     deadline: Time,
@@ -53,6 +55,7 @@ pub(crate) struct Broadcast {
 }
 
 impl Broadcast {
+    /// Sends `request` to each of the members.
     pub(crate) fn start(
         io: &mut TaskIo,
         members: impl IntoIterator<Item = NodeId>,
@@ -67,7 +70,8 @@ impl Broadcast {
         }
     }
 
-    /// Waits until each member has answered or failed.
+    /// Returns the responses once every member has responded or failed, and `None` until then.
+    /// Resends the request to members that respond with `Pending`.
     pub(crate) fn wait(&mut self, io: &mut TaskIo) -> Option<PeerResponses> {
         self.in_flight.retain(|&to, task| {
             let response = match io.response(*task) {

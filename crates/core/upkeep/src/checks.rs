@@ -1,12 +1,15 @@
-//! The leader compares the hashes of all members, and raises the alarm CORRUPT if they differ.
+//! Corruption checks: the leader compares the hashes of all members, and raises the CORRUPT alarm
+//! if they differ.
 //!
-//! The alarm stops all writes, so only a proven difference raises it. A member that does not
-//! answer, lags, or has compacted in the meantime is skipped. The majority decides which members
-//! are named, so the leader can name itself. If a check cannot name a member, it raises the alarm
-//! for the member 0. A later comparison replaces that alarm with one for each differing member.
+//! The alarm stops all writes, so only a proven mismatch raises it. A member that does not respond,
+//! lags, or has compacted in the meantime is skipped. The majority decides which members are
+//! corrupt, so the leader can report itself. If a check cannot identify the corrupt member, it
+//! raises the alarm for member ID 0. A later comparison replaces that alarm with one for each
+//! corrupt member.
 //!
-//! `keyspace` and `compactions` are the leader's two checks. Both decide by `verdict`, and raise
-//! alarms by `raising`. `sampling` computes the hash of each member.
+//! `keyspace` and `compactions` are the leader's two checks. Both evaluate the hashes with
+//! `verdict`, and raise alarms with `alarms`. `hashing` runs on every member, and computes its
+//! hash.
 
 mod alarms;
 mod compactions;

@@ -1,4 +1,5 @@
-//! The settings of a member's upkeep.
+//! Configuration of a member's background maintenance: corruption checks, repairs, and the
+//! autopilot's automatic membership changes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,66 +8,74 @@ use core::time::Duration;
 use state::Common;
 use units::NodeId;
 
-/// The settings of a member's upkeep.
+/// The configuration of [`Upkeep`](crate::Upkeep).
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member.
+    /// This member's ID.
     pub node: NodeId,
-    /// An unpredictable number. The ids of repairs and checks follow from it.
+    /// A random seed, from which repair and check IDs are derived.
     pub seed: u64,
     /// The name that the member publishes.
     pub name: String,
     /// The client URLs that the member publishes.
     pub client_urls: Vec<String>,
-    /// The version of etcd that the member implements, and the highest level that it knows.
+    /// The etcd version that the member implements, and the highest command level (set of
+    /// replicated features) that it supports.
     pub supported: Common,
-    /// How long a request or a question may take.
+    /// The timeout of a client request or a peer RPC.
     pub request_timeout: Duration,
-    /// How long an election takes.
+    /// The Raft election timeout.
     pub election_timeout: Duration,
-    /// What the member checks regularly while it leads.
+    /// The periodic checks that the member runs while it is the leader.
     pub checks: Checks,
-    /// Whether the member repairs itself when the alarm CORRUPT names it.
+    /// Whether the member repairs itself when the CORRUPT alarm is raised for it.
     pub auto_repair: bool,
-    /// Whether the owner can store a copy. Otherwise the member refuses its repair.
+    /// Whether a second storage engine can be created to hold a repair's copy. If not, the member
+    /// rejects requests to repair it.
     pub supports_second_engine: bool,
-    /// Whether the member's transport speaks etcd's protocol. Otherwise its cluster stays closed.
+    /// Whether the member's transport speaks etcd's peer protocol. If not, its cluster cannot admit
+    /// etcd members.
     pub speaks_etcd: bool,
 }
 
-/// What a member tells its peers about its program.
+/// The release and role settings that a member reports to its peers.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Introduction {
-    /// Its release of etcdd.
+    /// The member's etcdd release.
     pub release: String,
-    /// Whether it serves as a learner, so that it must not be promoted automatically.
+    /// Whether the member is a read replica: a learner that must not be promoted automatically.
     pub is_replica: bool,
-    /// How it steers the cluster while it leads; `None` if it does not.
+    /// The member's settings for the reconciler, which it runs as leader; `None` disables the
+    /// reconciler.
     pub steering: Option<SteeringConfig>,
 }
 
-/// How a leader chooses the voters and its successor.
+/// Settings for the reconciler, with which a leader replaces dead members and chooses its
+/// successor.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct SteeringConfig {
-    /// For how long a member must be silent before it is replaced; `None` without the autopilot.
+    /// How long a member must be unresponsive before it is replaced; `None` if the autopilot is
+    /// off.
     pub replace_after: Option<Duration>,
-    /// The healthy voter with the highest value leads.
+    /// The member's leader priority. Leadership moves to the healthy voter with the highest value.
     pub priority: i64,
-    /// Whether the member starts with a target for backups. Its schedule reports later changes.
+    /// Whether the member has a backup target at startup. Its backup schedule reports later
+    /// changes.
     pub saves_backups: bool,
 }
 
-/// The pauses between the leader's checks of the cluster. `None` disables a check.
+/// The intervals of the leader's periodic checks. `None` disables a check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checks {
-    /// Whether all members have the same keyspace.
+    /// The interval of the check that all members have the same keyspace.
     pub keyspace: Option<Duration>,
-    /// Whether all members had the same keyspace at their last compactions.
+    /// The interval of the check that all members had the same keyspace at their recent
+    /// compactions.
     pub compactions: Option<Duration>,
-    /// Whether all members have the version that a downgrade asks for.
+    /// The interval of the check whether all members run a downgrade's target version.
     pub downgrade: Option<Duration>,
-    /// Whether a learner has caught up. It is promoted then.
+    /// The interval of the check that promotes learners that have caught up.
     pub learners: Option<Duration>,
 }

@@ -1,4 +1,5 @@
-//! The hashes by which members compare their whole states for a repair, and their accounts.
+//! Hashes that members compare: one of the whole replicated state, for repairs, and one of the
+//! users and roles.
 
 use alloc::format;
 use core::fmt;
@@ -10,35 +11,37 @@ use prost::Message;
 use state::read::hash_all;
 use state::{Auth, Published};
 
-/// How many records a digest reads ahead. Even the largest ones then take less than 100 MB.
+/// How many records a digest reads ahead. Even with the largest records, they take less than 100
+/// MB.
 const READ_AHEAD: usize = 64;
 
-/// Identifies the content of a state, however an engine stores it.
+/// A fingerprint of the replicated state that does not depend on the storage engine.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Digest {
     /// The term of the last applied entry.
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Its index.
+    /// The index of the last applied entry.
     #[prost(uint64, tag = "2")]
     pub index: u64,
     /// The newest revision.
     #[prost(int64, tag = "3")]
     pub revision: i64,
-    /// The hash of history, leases, members, alarms, users and roles.
+    /// The hash of the key history, leases, members, alarms, users and roles.
     #[prost(uint32, tag = "4")]
     pub stored: u32,
-    /// The hash of all keys as a range returns them. Ranges do not read the history.
+    /// The hash of all keys as a range request returns them. It is separate from `stored`, because
+    /// range requests do not read the history.
     #[prost(uint32, tag = "5")]
     pub served: u32,
 }
 
 impl Digest {
-    /// Reads the whole state.
+    /// Computes the digest by reading the whole state.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine cannot be read.
     pub fn of(state: &Published) -> Result<Self, Fault> {
         let stored = hash_all(state)?.map_err(|refusal| Fault::Corrupt {
             file: "the keyspace".into(),
@@ -59,8 +62,9 @@ impl Digest {
     }
 }
 
-/// A hash of users, roles and their revision. It leaves out passwords, because each member of etcd
-/// 3.4 hashes them differently, and the order of permissions, which depends on the build of etcd.
+/// Hashes the users, the roles and the auth revision. The hash omits passwords, because each etcd
+/// 3.4 member hashes them differently. It also ignores the order of permissions, which depends on
+/// the etcd build.
 pub(crate) fn auth_digest(auth: &Auth) -> u32 {
     let hash = |fields: &[&[u8]]| {
         let append = |crc, field: &&[u8]| {

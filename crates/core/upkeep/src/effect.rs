@@ -1,4 +1,6 @@
-//! The effects that [`Upkeep`](crate::Upkeep) requests from its owner.
+//! The output of [`Upkeep`](crate::Upkeep), the state machine for background maintenance: the
+//! effects and tasks that its owner (`host` or the simulator) performs, and the results of those
+//! tasks.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -16,42 +18,43 @@ use crate::error::{RepairError, TaskError};
 use crate::incident::Incident;
 use crate::peer_rpc::{Hashed, PeerRequest, PeerResponse, VoterList};
 
-/// Identifies a task until its result has arrived. A restarted machine uses the same ids again.
+/// Identifies a task until its result arrives. IDs are reused after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskId(pub u64);
 
-/// Identifies a question of a peer until it is answered. The owner chooses it.
+/// Identifies a peer request until its response is sent. The owner assigns the ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerRequestId(pub u64);
 
-/// Something that the owner must do, in the order of the effects.
+/// An action for the owner to perform. Effects must be performed in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// Answer a peer's question, or an operator's [`Event::Migrate`](crate::Event::Migrate).
+    /// Respond to a peer request, or to a local one such as
+    /// [`Event::Migrate`](crate::Event::Migrate).
     Respond {
-        /// The question.
+        /// The request's ID.
         id: PeerRequestId,
-        /// The answer; `None` if the peer gets none.
+        /// The response; `None` completes the request without one.
         response: Option<PeerResponse>,
     },
-    /// Report [`Event::Applied`](crate::Event::Applied) once this index is applied. It replaces the
-    /// index of an earlier effect.
+    /// Report [`Event::Applied`](crate::Event::Applied) once this index is applied. This supersedes
+    /// any earlier `AwaitIndex`.
     AwaitIndex(Index),
-    /// Do not trim entries that become durable in the engine from now on, until
-    /// [`UnpinLog`](Self::UnpinLog).
+    /// Until [`UnpinLog`](Self::UnpinLog), do not trim log entries that become durable in the
+    /// engine after this effect.
     PinLog,
-    /// Remember for operators that this member has caused the incident, for this reason.
+    /// Record an incident that this member caused, and its reason, for operators to inspect.
     RecordIncident(Incident, String),
-    /// The log may be trimmed again.
+    /// Allow the log to be trimmed again.
     UnpinLog,
-    /// Answer all operators that wait for the repair of this member.
+    /// Respond to all operators that are waiting for the repair of `member`.
     RepairEnded {
-        /// The member.
+        /// The member under repair.
         member: NodeId,
         /// The outcome of its repair.
         outcome: Result<(), RepairError>,
     },
-    /// Begin a task. [`Event::TaskFinished`](crate::Event::TaskFinished) must follow exactly once.
+    /// Start a task. [`Event::TaskFinished`](crate::Event::TaskFinished) must follow exactly once.
     Run {
         /// Identifies the task.
         id: TaskId,
@@ -62,126 +65,131 @@ pub enum Effect {
     SetPeers(Vec<Peer>),
 }
 
-/// Work that takes time. Its output is [`TaskOutput::Done`], unless a variant names another one.
+/// An asynchronous operation that the owner runs. Its output is [`TaskOutput::Done`], unless the
+/// variant says otherwise.
 #[derive(Debug)]
 pub enum Task {
-    /// Send a question to a peer, and wait for [`TaskOutput::Response`] until the transport's timeout.
+    /// Send a request to a peer, and wait for its [`TaskOutput::Response`] until the transport's
+    /// timeout.
     Call {
         /// The peer.
         to: NodeId,
-        /// The question.
+        /// The request.
         request: PeerRequest,
     },
-    /// Compute the [`TaskOutput::Digest`] of this state at full speed, because an alarm can stop all
-    /// writes until the repair has ended.
+    /// Compute the [`TaskOutput::Digest`] of this state without throttling, because an alarm may
+    /// block all writes until the repair finishes.
     Digest(Arc<Published>),
-    /// End [`ReceiveCopy`](Self::ReceiveCopy) if it runs. Close and remove the second engine.
+    /// Cancel [`ReceiveCopy`](Self::ReceiveCopy) if it is running. Close and delete the second
+    /// engine.
     DiscardCopy,
-    /// Hash the published keyspace in the background, up to this revision or up to its newest one
-    /// if that is lower. The output is [`TaskOutput::Hashed`], by the rules of
+    /// Hash the published keyspace in the background, up to this revision or the latest one,
+    /// whichever is lower. The output is [`TaskOutput::Hashed`], computed as by
     /// [`legacy_hash_kv`](state::read::legacy_hash_kv).
     Hash(Revision),
-    /// The same by etcd's rules.
+    /// Like [`Hash`](Self::Hash), but compute the hash exactly as etcd does.
     HashAsEtcd(Revision),
-    /// Wait for the [`TaskOutput::Hashed`] that the compaction to this revision has left.
+    /// Wait for the [`TaskOutput::Hashed`] that the compaction to this revision produces.
     HashOfCompaction(Revision),
-    /// With the state machine's owner: take the state out of service for this reason.
+    /// Take the state out of service for this reason. This runs on the state machine's owner.
     LeaveService(String),
-    /// Wait until the published state contains every write that is complete.
+    /// Wait until the published state contains every completed write, as a linearizable read does.
     Linearize,
-    /// Make this learner a voter, if this member still leads in this term.
+    /// Promote this learner to a voter, if this member is still the leader in this term.
     Promote(NodeId, Term),
     /// Propose a command, and wait until it is applied, or until the request timeout has passed.
     Propose {
         /// The command.
         command: Box<Command>,
-        /// How many unapplied entries are acceptable.
+        /// Determines how large a backlog of unapplied entries the proposal tolerates.
         urgency: ProposalPriority,
-        /// If set, propose the command only while this member leads that term.
+        /// If set, propose the command only while this member is the leader in that term.
         by_leader_of: Option<Term>,
     },
-    /// Create a second engine, and store a copy in it durably. The content is that of the snapshot
-    /// with this sender and header, or comes from [`StoreChunk`](Self::StoreChunk). The output is
-    /// [`TaskOutput::Copy`].
+    /// Create a second storage engine, and durably store a repair's copy of the state in it. The
+    /// data comes from the snapshot with this sender and header, or from
+    /// [`StoreChunk`](Self::StoreChunk). The output is [`TaskOutput::Copy`].
     ReceiveCopy {
         /// The member that sends the copy.
         from: NodeId,
-        /// The header of the copy.
+        /// The snapshot header that identifies the copy.
         header: Bytes,
     },
-    /// Remove this member if that is safe, and if this one still leads in this term.
+    /// Remove the given member if that is safe, and if the local member is still the leader in this
+    /// term.
     Remove(NodeId, Term),
-    /// With the state machine's owner: apply the log to the copy up to the applied index, and
-    /// replace the engine's content with it, atomically and durably.
+    /// Replay the log on the copy up to the applied index, and replace the engine's content with
+    /// the copy, atomically and durably. This runs on the state machine's owner.
     ReplaceData,
-    /// Apply the log to the copy, up to the published index, while the state machine continues.
+    /// Replay the log on the copy up to the published index, without blocking the state machine.
     ReplayOnCopy,
     /// Report the newest state as [`Event::Applied`](crate::Event::Applied).
     ReportState,
-    /// Send the records of a state as a snapshot, and wait until they have arrived. This fails
-    /// while another snapshot is sent to that peer.
+    /// Send a state's records as a snapshot, and wait until the peer has received them. This fails
+    /// while another snapshot is in flight to that peer.
     SendCopy {
         /// The peer.
         to: NodeId,
-        /// The header of the snapshot. It is no valid frame.
+        /// The snapshot header. It is not a valid Raft frame, so the receiver can tell the two
+        /// apart.
         header: Bytes,
-        /// The state.
+        /// The state to send.
         state: Arc<Published>,
     },
-    /// Get the [`TaskOutput::ConsensusStatus`] of consensus.
+    /// Read the [`TaskOutput::ConsensusStatus`].
     ConsensusStatus,
-    /// Pass the next bytes of content to [`ReceiveCopy`](Self::ReceiveCopy). An empty chunk ends
-    /// the content.
+    /// Pass the next chunk of data to [`ReceiveCopy`](Self::ReceiveCopy). An empty chunk marks the
+    /// end.
     StoreChunk(Bytes),
-    /// Transfer the leadership to this voter, and wait until it leads.
+    /// Transfer leadership to this voter, and wait until it is the leader.
     TransferLeader(NodeId),
 }
 
-/// The result of a [`Task`] that has succeeded.
+/// The result of a successful [`Task`].
 #[derive(Debug)]
 pub enum TaskOutput {
-    /// A member's answer.
+    /// A peer's response.
     Response(PeerResponse),
-    /// What the second engine contains.
+    /// A summary of the copy in the second engine.
     Copy(ReceivedCopy),
     /// The digest of a state.
     Digest(Digest),
-    /// The task has no other result.
+    /// The task succeeded, and has no result value.
     Done,
     /// The hash of a keyspace.
     Hashed(Hashed),
-    /// The status of consensus.
+    /// The consensus status, including each peer's progress.
     ConsensusStatus(Box<consensus::Status>),
 }
 
 impl TaskOutput {
-    /// The result of [`Task::Call`], from that of the transport's call.
+    /// Converts the result of a transport call into the result of [`Task::Call`].
     ///
     /// # Errors
     ///
-    /// When there is no answer, or it cannot be decoded.
+    /// Fails if the call failed, or if the response cannot be decoded.
     pub fn from_call(result: Result<Bytes, CallError>) -> Result<Self, TaskError> {
         PeerResponse::from_wire(&result?).map(Self::Response).ok_or(TaskError::UnexpectedAnswer)
     }
 }
 
-/// What was read back from the engine that stores a copy.
+/// A summary of a repair's copy, read back from the engine that stores it.
 #[derive(Clone, Debug)]
 pub struct ReceivedCopy {
-    /// Its digest.
+    /// The copy's digest.
     pub digest: Digest,
-    /// Its voters.
+    /// The voters in the copy's membership.
     pub voters: Vec<NodeId>,
-    /// Its last entry.
+    /// The position of the copy's last applied entry, and the configuration at that entry.
     pub marker: Marker,
 }
 
 impl ReceivedCopy {
-    /// Reads the whole copy.
+    /// Computes the summary by reading the whole copy.
     ///
     /// # Errors
     ///
-    /// A fault of its engine.
+    /// Fails if the copy's engine cannot be read.
     pub fn of(copy: &Published) -> Result<Self, Fault> {
         let marker = Marker { position: copy.applied, conf_state: (*copy.conf_state).clone() };
         Ok(Self { digest: Digest::of(copy)?, voters: VoterList::of(&copy.members).ids(), marker })

@@ -1,4 +1,5 @@
-//! Why a task or a repair has failed.
+//! Errors of background maintenance tasks, and of repairs. A repair replaces a member's data with a
+//! copy that a majority of the voters confirms.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -12,72 +13,72 @@ use units::{Index, NodeId};
 use crate::digest::Digest;
 use crate::request_error::RequestError;
 
-/// Why a [`Task`](crate::Task) has failed.
+/// The error of a [`Task`](crate::Task).
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TaskError {
-    /// A copy cannot be sent yet.
+    /// The copy cannot be sent, because another snapshot is in flight to the same member.
     #[error("it is sending a snapshot to that member already; repeat the repair")]
     Busy,
-    /// A question has no answer.
+    /// A peer RPC got no response.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// An engine has failed.
+    /// A storage engine failed.
     #[error(transparent)]
     Engine(#[from] backend::Fault),
-    /// The state machine of a copy cannot continue.
+    /// The state machine halted while it replayed the log on the copy.
     #[error(transparent)]
     Halt(#[from] state::Halt),
-    /// The log cannot be read.
+    /// The Raft log cannot be read.
     #[error(transparent)]
     Log(#[from] raftlog::Fault),
-    /// A copy does not reach this member's position, although it has applied the same log.
+    /// After replaying the log, the copy has a different membership or last entry than this member.
     #[error("the copy has other members or another last entry")]
     Mismatch,
-    /// The disk is too small for a copy.
+    /// The disk has too little free space for a copy.
     #[error("the disk has no room for two copies of the data")]
     NoRoom,
-    /// The peer has not received a copy completely.
+    /// The peer did not receive the whole copy.
     #[error("the copy has not arrived at the member's peer URL")]
     NotArrived,
-    /// The member, or the peer that it has asked, has refused a request.
+    /// This member, or the peer that it called, rejected a request.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The log lacks this entry, which a copy needs.
+    /// The log does not contain this entry, which must be replayed on the copy.
     #[error("a snapshot has replaced entry {0}; repeat the repair")]
     Trimmed(Index),
-    /// An answer cannot be decoded, or does not belong to its question.
+    /// A response cannot be decoded, or does not match its request.
     #[error("it has sent an unexpected answer")]
     UnexpectedAnswer,
 }
 
-/// Why a repair has failed.
+/// The error of a repair.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// The data was replaced, but the proposal that clears the alarm has failed.
+    /// The data was replaced, but the proposal to clear the CORRUPT alarm failed.
     #[error("its data is repaired, but its alarm is not cleared: {0}")]
     AlarmStays(TaskError),
-    /// The copy is not what the majority has.
+    /// The copy's digest differs from the majority's.
     #[error("the copy from member {sender} has {found}; the majority has {confirmed}")]
     CopyDiffers {
-        /// The member that has sent it.
+        /// The member that sent the copy.
         sender: NodeId,
         /// The digest of the copy.
         found: Digest,
         /// The digest of the majority.
         confirmed: Digest,
     },
-    /// A member has not answered the first step.
+    /// A member did not respond to the first step, so its release may not support repairs.
     #[error("the peer gave no answer; if it runs a version of etcdd without repairs, upgrade it")]
     Ignored,
-    /// A step has failed at this member.
+    /// A step failed on the given member.
     #[error("member {0}: {1}")]
     Member(NodeId, Box<Self>),
-    /// A member without an engine does not know whom to ask.
+    /// No peer has connected, so a member without an engine has no peer to query.
     #[error("no other member has connected")]
     NoContact,
-    /// The member that was asked has no engine.
+    /// The queried member has no usable engine.
     #[error("it has no usable engine, and is fetching a copy")]
     NoEngine,
     /// Too few voters have the same data.
@@ -88,40 +89,42 @@ pub enum RepairError {
         VoterReports(digests, failures)
     )]
     NoMajority {
-        /// The number of all voters.
+        /// The total number of voters.
         voters: usize,
-        /// What the voters have reported.
+        /// The digests that voters reported.
         digests: Vec<(NodeId, Digest)>,
-        /// Why the others have not reported anything.
+        /// The errors of the voters that reported no digest.
         failures: Vec<Self>,
     },
-    /// The voter that was asked does not know this repair.
+    /// The queried voter retains no state for this repair.
     #[error("it keeps no state for this repair, because it lags or has restarted")]
     NoState,
-    /// The repaired member asks for the copy in answers, which any program could get.
+    /// The member under repair runs an older release, and requested the copy in RPC responses. That
+    /// is insecure, because any caller could obtain the data that way.
     #[error("it sends a copy only to a peer URL; upgrade the member that is repaired")]
     OldProtocol,
-    /// etcd cannot confirm or send a copy.
+    /// The cluster is mixed, and etcd members can neither confirm nor send a copy.
     #[error(
         "a cluster that is open for etcd has no repairs; replace the member, or close the cluster \
          with `etcdctl migrate finish`"
     )]
     OpenCluster,
-    /// The members have changed during the repair.
+    /// The voters changed during the repair.
     #[error("the copy has other voters than those that were asked")]
     OtherVoters,
-    /// A member has refused a step. Members send the reason as text, because their versions differ.
+    /// A member rejected a step. The reason is sent as text, because members may run different
+    /// releases.
     #[error("{0}")]
     Refused(String),
-    /// The outcome of a repair was lost.
+    /// The member restarted, so the outcome of its repair is lost.
     #[error("it has restarted during the repair; repeat the command")]
     Restarted,
-    /// A task has failed.
+    /// A task failed.
     #[error(transparent)]
     Task(#[from] TaskError),
 }
 
-/// Shows the digests and failures of voters, each after a semicolon.
+/// Formats the voters' digests and errors, each preceded by a semicolon.
 struct VoterReports<'a>(&'a [(NodeId, Digest)], &'a [RepairError]);
 
 impl fmt::Display for VoterReports<'_> {

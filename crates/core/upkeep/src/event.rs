@@ -1,4 +1,5 @@
-//! The events that the owner of [`Upkeep`](crate::Upkeep) reports to it.
+//! The input of [`Upkeep`](crate::Upkeep), the state machine for background maintenance: the events
+//! that its owner (`host` or the simulator) reports to it.
 
 use alloc::sync::Arc;
 
@@ -12,87 +13,95 @@ use crate::error::TaskError;
 use crate::mark::RepairMark;
 use crate::peer_rpc::PeerRequest;
 
-/// An event. Those of the state machine must arrive in the order in which they have happened.
+/// An input to [`Upkeep`](crate::Upkeep). Events from the replicated state machine must arrive in
+/// the order in which they happened.
 #[derive(Debug)]
 pub enum Event {
-    /// This state was published. It must be reported if members, alarms, versions or the level have
-    /// changed, before the command that has changed them is answered. It must also be reported if
-    /// it has reached the index of [`Effect::AwaitIndex`](crate::Effect::AwaitIndex).
+    /// A new state was published. If the members, alarms, versions or command level changed, the
+    /// owner must report the state before it completes the command that changed them. It must also
+    /// report a state that has reached the index of
+    /// [`Effect::AwaitIndex`](crate::Effect::AwaitIndex).
     Applied(Arc<Published>),
-    /// A peer has asked a question. [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
+    /// A peer sent a request. [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
     PeerRequest {
-        /// Identifies the question until it is answered.
+        /// Identifies the request until its response is sent.
         id: PeerRequestId,
-        /// The question.
+        /// The request.
         request: PeerRequest,
     },
-    /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction) knows this revision from now on.
+    /// The hash of the compaction to this revision is available to
+    /// [`Task::HashOfCompaction`](crate::Task::HashOfCompaction).
     CompactionHashed(Revision),
-    /// The member is about to serve clients in an open cluster, and waits for a comparison of its
-    /// data. [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
+    /// The member is about to serve clients in a mixed cluster (one with etcd members), and first
+    /// waits for its data to be compared with its peers'.
+    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once.
     Compare(PeerRequestId),
     /// A peer has connected or disconnected.
     Connection {
         /// The peer.
         peer: NodeId,
-        /// Since when it is connected; `None` if it is not.
+        /// When the peer connected; `None` if it is disconnected.
         since: Option<Time>,
     },
-    /// An entry was applied that some release of etcd applies differently.
+    /// An entry was applied that some etcd release applies differently.
     EtcdMayDiverge,
-    /// A task has ended.
+    /// A task has finished.
     TaskFinished {
-        /// The task.
+        /// The task's ID.
         id: TaskId,
-        /// Its result.
+        /// The task's result.
         result: Result<TaskOutput, TaskError>,
     },
-    /// What the member tells its peers about its program.
+    /// Sets the release and role settings that this member reports to its peers.
     Configured(Introduction),
-    /// With a term, this member leads it and has applied all entries of earlier terms. With `None`,
-    /// it does not.
+    /// Leadership changed. `Some(term)` means that this member is the leader in that term, and has
+    /// applied all entries of earlier terms. Otherwise the value is `None`.
     Leading(Option<Term>),
-    /// A mark was applied. This replaces [`Applied`](Self::Applied).
+    /// A repair mark, the log entry that starts or ends a repair, was applied. This is reported
+    /// instead of [`Applied`](Self::Applied).
     MarkApplied {
         /// The mark.
         mark: RepairMark,
-        /// The state right after it.
+        /// The state immediately after the mark.
         state: Arc<Published>,
     },
-    /// An operator closes or reopens the cluster; a peer cannot.
-    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once, with `Done`, `Prevented` or
-    /// a refusal.
+    /// An operator turns a mixed cluster into an etcdd-only cluster, or back. Peers cannot request
+    /// this. [`Effect::Respond`](crate::Effect::Respond) follows exactly once, with `Done`,
+    /// `Blocked` or `Refused`.
     Migrate {
-        /// Identifies the request until it is answered.
+        /// Identifies the request until its response is sent.
         id: PeerRequestId,
-        /// What the operator requests.
+        /// The requested transition.
         transition: ClusterTransition,
     },
-    /// An operator requests the repair of this member, which can be the local one.
+    /// An operator requests the repair of the given member, which may be the local one.
     /// [`Effect::RepairEnded`](crate::Effect::RepairEnded) follows.
     Repair(NodeId),
-    /// A snapshot or a repair has replaced the data with this state. This replaces
+    /// A snapshot or a repair has replaced the data with this state. This is reported instead of
     /// [`Applied`](Self::Applied).
     Replaced(Arc<Published>),
-    /// An operator asks about an upgrade. [`Effect::Respond`](crate::Effect::Respond) follows exactly
-    /// once, with `Releases` or a refusal.
+    /// An operator queries or finishes a rolling upgrade.
+    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once, with `Releases` or
+    /// `Refused`.
     Upgrade {
-        /// Identifies the request until it is answered.
+        /// Identifies the request until its response is sent.
         id: PeerRequestId,
-        /// What the operator requests.
+        /// The requested action.
         action: UpgradeAction,
     },
-    /// The leader is about to rely on its state alone, and waits for a check of all keyspaces.
-    /// [`Effect::Respond`](crate::Effect::Respond) follows exactly once: with `Done` if a majority
-    /// has the same data and no member differs. No learner may be promoted automatically meanwhile.
+    /// The leader requests a corruption check, because its state is about to become the only source
+    /// of the data, as in a checkpoint. [`Effect::Respond`](crate::Effect::Respond) follows exactly
+    /// once, with `Done` if a majority has the same data and no member differs. Automatic learner
+    /// promotion must not run at the same time.
     Verify(PeerRequestId),
 }
 
-/// What an operator requests about an upgrade.
+/// An operator's request about a rolling upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeAction {
-    /// Only ask the members for their releases.
+    /// Only report the members' releases.
     Status,
-    /// Also raise the level, unless there are obstacles.
+    /// Also raise the command level, which enables the new release's replicated features, unless
+    /// something blocks that.
     Finish,
 }

@@ -1,4 +1,5 @@
-//! What a member knows about itself and its cluster. Only events change it.
+//! A member's current knowledge of itself and its cluster, shared by all background maintenance
+//! jobs. Only events change it.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -16,35 +17,36 @@ use crate::digest::auth_digest;
 use crate::io::TaskIo;
 use crate::policy::UpkeepPolicy;
 
-/// What the events have told the machines.
+/// The information that events have delivered so far. Every maintenance state machine reads it.
 pub(crate) struct UpkeepFacts {
     pub(crate) config: Config,
-    /// The newest state that was reported. It has no view, which would keep old files open.
+    /// The latest reported state, without its engine view, which would keep old files open.
     pub(crate) state: Published,
-    /// False if that state is of an open cluster, and is known to have no key that etcd's hash
-    /// keeps. etcd's hash then depends on the progress of its compaction, and that of releases up
-    /// to 0.1.2 can differ from it.
+    /// False only in a mixed cluster (one with etcd members), when the state is known to have no
+    /// key that etcd's hash treats as live. etcd's hash then depends on the progress of its
+    /// compaction, and the hash of etcdd up to 0.1.2 can differ from it.
     pub(crate) has_keys: bool,
-    /// The term that this member leads, once it has applied all entries of earlier terms.
+    /// The term in which this member is the leader, once it has applied all entries of earlier
+    /// terms.
     pub(crate) leading: Option<Term>,
-    /// When this member has last stopped leading.
+    /// When this member last lost leadership.
     pub(crate) lost_leadership_at: Option<Time>,
-    /// Since when each peer is connected.
+    /// The connected peers, and when each one connected.
     pub(crate) connected: BTreeMap<NodeId, Time>,
-    /// How often the data of this member was replaced, or another one has announced its repair. A
-    /// hash from before that proves nothing.
+    /// How often this member's data was replaced, or another member announced its repair. A hash
+    /// computed before this counter changed is inconclusive.
     pub(crate) replacements: u64,
     /// Whether this member is being repaired.
     pub(crate) is_in_repair: bool,
-    /// Whether members register themselves and expire, because the cluster has a journal.
+    /// Whether the log is a journal in PostgreSQL. Members then register themselves, and expire.
     pub(crate) has_journal: bool,
-    /// In an open cluster, the digest of the users and roles in that state.
+    /// The hash of the users and roles in `state`. It is set only in a mixed cluster.
     pub(crate) auth_digest: Option<u32>,
     pub(crate) member_info: Introduction,
 }
 
 impl UpkeepFacts {
-    /// Takes a reported state, and reads what needs its view.
+    /// Stores a reported state, after computing the values that need its engine view.
     pub(crate) fn update(&mut self, state: &Published) {
         if !Arc::ptr_eq(&self.state.auth, &state.auth) || self.auth_digest.is_none() {
             self.auth_digest =
@@ -55,22 +57,24 @@ impl UpkeepFacts {
         self.connected.retain(|id, _| !state.members.removed.contains(id));
     }
 
-    /// Whether this member has yet to add itself to the members. It can lead before that.
+    /// Returns whether this member has yet to add itself to the membership. It can become the
+    /// leader before that.
     pub(crate) fn is_unregistered(&self) -> bool {
         self.has_journal && !self.state.members.current.contains_key(&self.config.node)
     }
 
-    /// For how long a member may be silent; `None` without the autopilot.
+    /// Returns how long a member may be unresponsive before the autopilot replaces it, or `None` if
+    /// the autopilot is off.
     pub(crate) fn replace_after(&self) -> Option<Duration> {
         self.member_info.steering?.replace_after
     }
 
-    /// Whether the autopilot decides how many voters there are.
+    /// Returns whether the autopilot maintains a target number of voters.
     pub(crate) fn has_voter_target(&self) -> bool {
         self.replace_after().is_some() && self.state.registry().voters > 0
     }
 
-    /// Whether the alarm CORRUPT names this member.
+    /// Returns whether the CORRUPT alarm is active for the member `id`.
     pub(crate) fn has_alarm(&self, id: NodeId) -> bool {
         self.state.alarms.of(AlarmType::Corrupt).iter().any(|alarm| alarm.member_id == id.0)
     }
@@ -79,22 +83,21 @@ impl UpkeepFacts {
         UpkeepPolicy::of(&self.state)
     }
 
-    /// Whether this member's data must not be used.
+    /// Returns whether this member's data must not be used.
     pub(crate) fn is_out_of_service(&self) -> bool {
         self.state.out_of_service().is_some()
     }
 
-    /// The ids of the other members.
+    /// Returns the IDs of the other members.
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.members().filter(|id| *id != self.config.node)
     }
 
-    /// Whether the member is a learner.
     pub(crate) fn is_learner(&self, id: NodeId) -> bool {
         self.state.conf_state.learners.contains(&id)
     }
 
-    /// A member in a sentence.
+    /// Formats a member's ID and name for a message.
     pub(crate) fn describe(&self, id: NodeId) -> String {
         match self.state.members.current.get(&id).map_or("", |member| &member.name) {
             "" => format!("member {id}"),
@@ -102,12 +105,12 @@ impl UpkeepFacts {
         }
     }
 
-    /// The ids of all members, including this one.
+    /// Returns the IDs of all members, including this one.
     pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
         self.state.members.current.keys().copied()
     }
 
-    /// If this member leads, the other voter that has been connected for the longest time.
+    /// Returns the longest-connected other voter, if this member is the leader.
     pub(crate) fn successor_if_leading(&self) -> Option<NodeId> {
         let voters = self.state.conf_state.voters.iter().filter(|id| **id != self.config.node);
         let connected = voters.filter_map(|id| Some((self.connected.get(id)?, *id)));
@@ -115,26 +118,29 @@ impl UpkeepFacts {
     }
 }
 
-/// The answer is true if the engine fails, so that no difference is excused.
+/// Computes [`UpkeepFacts::has_keys`]. Returns true if the engine fails, so that no mismatch is
+/// ignored.
 fn has_keys(state: &Published) -> bool {
     let result = state.snapshot.reader().keeps_any(state.snapshot.revision());
     result.inspect_err(|fault| warn!("error" = %fault, "failed to look for a key")).unwrap_or(true)
 }
 
-/// The pause between two rounds of one of the leader's checks.
+/// The timer between two rounds of a periodic job that only the leader runs.
 #[derive(Default)]
 pub(crate) struct LeaderTimer(Option<Time>);
 
 impl LeaderTimer {
-    /// Waits for the end of a pause at which this member leads, and returns its term. The pause
-    /// begins with the first call. Without a length, it never ends.
+    /// Returns the current term if the timer has expired and this member is a leader that is in
+    /// service. Otherwise returns `None`, and restarts the timer if it has expired. The first call
+    /// starts the timer. With no `interval`, it never expires.
     pub(crate) fn wait(
         &mut self,
         io: &mut TaskIo,
         facts: &UpkeepFacts,
         interval: Option<Duration>,
     ) -> Option<Term> {
-        // Time must pass between two rounds, because a round can end without an event.
+        // The interval must not be zero: a round can finish without any event, and would loop
+        // forever.
         let interval = interval?.max(Duration::from_millis(1));
         loop {
             let end = *self.0.get_or_insert(io.now + interval);

@@ -1,38 +1,39 @@
-//! What an operator wants to know afterwards.
+//! Notable cluster events, such as elections, membership changes and repairs, which members record
+//! for operators.
 
 use alloc::string::String;
 use core::fmt;
 
 use units::NodeId;
 
-/// Something that has happened in a cluster. All members describe it with the same text.
+/// A notable event in a cluster. All members format it with the same text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Incident {
-    /// This member leads.
+    /// The member became the leader.
     Elected(NodeId),
-    /// This member is added.
+    /// The member was added.
     Added(NodeId),
-    /// This learner becomes a voter.
+    /// The learner became a voter.
     Promoted(NodeId),
-    /// This member is removed.
+    /// The member was removed.
     Removed(NodeId),
-    /// This member is drained.
+    /// The member was drained, in preparation for stopping it.
     Drained(NodeId),
-    /// The data of this member is replaced by a verified copy.
+    /// The member's data was replaced with a verified copy.
     Repaired(NodeId),
-    /// The repair of this member has failed.
+    /// The member's repair failed.
     RepairFailed(NodeId),
-    /// The alarm with this name is raised for a member.
+    /// The named alarm was raised for the member.
     AlarmRaised(&'static str, NodeId),
-    /// That alarm is cleared.
+    /// The named alarm was cleared for the member.
     AlarmCleared(&'static str, NodeId),
-    /// A backup was saved or has failed, as this text says.
+    /// A backup was saved or failed. The string is the complete message.
     Backup(String),
 }
 
 impl Incident {
-    /// The name of the group to which the incident belongs.
+    /// Returns the name of the incident's category.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {

@@ -1,4 +1,8 @@
-//! How the machines begin tasks, and wait for results and times.
+//! The interface through which the background maintenance state machines start tasks, and wait for
+//! task results, deadlines and applied indexes.
+//!
+//! Nothing here blocks. A method that waits returns `None`, and the state machine calls it again
+//! after the next event or timeout.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -13,19 +17,19 @@ use crate::error::TaskError;
 use crate::incident::Incident;
 use crate::peer_rpc::{PeerRequest, PeerResponse};
 
-/// The effects that wait for the owner, and what the machines wait for.
+/// The queued effects, and the conditions that the state machines are waiting for.
 pub(crate) struct TaskIo {
-    /// This member.
+    /// This member's ID.
     pub(crate) node: NodeId,
     pub(crate) now: Time,
     pub(crate) effects: VecDeque<Effect>,
-    /// Questions of this member to itself, which do not use the transport.
+    /// Peer requests that this member sends to itself. They bypass the transport.
     pub(crate) local_requests: VecDeque<(TaskId, PeerRequest)>,
-    /// The result that has just arrived. It is dropped if no machine waits for it.
+    /// The task result that has just arrived. It is dropped if no state machine is waiting for it.
     pub(crate) finished: Option<(TaskId, Result<TaskOutput, TaskError>)>,
-    /// The earliest time that a machine waits for.
+    /// The earliest time that a state machine is waiting for.
     pub(crate) deadline: Option<Time>,
-    /// The lowest index that a machine waits for.
+    /// The lowest applied index that a state machine is waiting for.
     pub(crate) awaited_index: Option<Index>,
     last_task_id: u64,
     random: u64,
@@ -48,7 +52,7 @@ impl TaskIo {
         }
     }
 
-    /// Begins a task.
+    /// Starts a task.
     pub(crate) fn run(&mut self, task: Task) -> TaskId {
         self.last_task_id += 1;
         let id = TaskId(self.last_task_id);
@@ -67,7 +71,8 @@ impl TaskIo {
         self.run(Task::Propose { command, urgency: ProposalPriority::Urgent, by_leader_of: None })
     }
 
-    /// Proposes a command. With a term, it is proposed only while this member leads that term.
+    /// Proposes a command. If `by_leader_of` is set, the command is proposed only while this member
+    /// is the leader in that term.
     pub(crate) fn propose(&mut self, command: Command, by_leader_of: Option<Term>) -> TaskId {
         let command = Box::new(command);
         self.run(Task::Propose { command, urgency: ProposalPriority::Normal, by_leader_of })
@@ -77,12 +82,13 @@ impl TaskIo {
         self.effects.push_back(Effect::RecordIncident(incident, reason.to_string()));
     }
 
-    /// Waits for the result of a task.
+    /// Takes the result of a task, or returns `None` if it has not arrived.
     pub(crate) fn result(&mut self, task: TaskId) -> Option<Result<TaskOutput, TaskError>> {
         self.finished.take_if(|(id, _)| *id == task).map(|(_, result)| result)
     }
 
-    /// Waits for the answer to a [`Task::Call`].
+    /// Takes the response to a [`Task::Call`], or returns `None` if it has not arrived. A `Refused`
+    /// response becomes an error.
     pub(crate) fn response(&mut self, task: TaskId) -> Option<Result<PeerResponse, TaskError>> {
         Some(self.result(task)?.and_then(|output| match output {
             TaskOutput::Response(response) => Ok(response.into_result()?),
@@ -90,7 +96,7 @@ impl TaskIo {
         }))
     }
 
-    /// Waits for a time.
+    /// Returns `Some` if `time` has been reached. Otherwise schedules a timeout for it.
     pub(crate) fn wait_until(&mut self, time: Time) -> Option<()> {
         if time <= self.now {
             return Some(());
@@ -99,7 +105,7 @@ impl TaskIo {
         None
     }
 
-    /// Whether the `applied` index has reached `index`. If not, an event follows when it has.
+    /// Returns whether `applied` has reached `index`. If not, requests an event for when it does.
     pub(crate) fn has_reached(&mut self, applied: Index, index: Index) -> bool {
         if applied < index {
             self.awaited_index =
@@ -108,7 +114,8 @@ impl TaskIo {
         applied >= index
     }
 
-    /// A new id for a repair or a check. The step is the golden ratio, which spreads the high bits.
+    /// Returns a new ID for a repair or a check. The increment is derived from the golden ratio, so
+    /// the high bits of successive IDs are well distributed.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.random

@@ -1,51 +1,58 @@
-//! What members do for their cluster besides consensus.
+//! Background maintenance ("upkeep") of a cluster: corruption checks, repairs, learner promotion
+//! and version upgrades.
 //!
 //! ```text
-//!   time, applied entries, leadership ──►┌────────┐──► tasks: ask a member, propose, hash,
-//!   connections, questions of peers ────►│ Upkeep │           fetch a copy, replace the data
-//!   results of tasks ───────────────────►└────────┘──► answers to peers
+//!   time, applied entries, leadership ──►┌────────┐──► tasks: send a peer RPC, propose, hash,
+//!   connections, peer requests ─────────►│ Upkeep │           fetch a copy, replace the data
+//!   task results ───────────────────────►└────────┘──► responses to peers
 //! ```
 //!
-//! [`Upkeep`] consists of small machines, one for each duty:
+//! [`Upkeep`] does no I/O. Its owner (`host` or the simulator) reports events to it, and runs the
+//! tasks that it requests. It consists of small state machines, one for each job. Below, a *mixed
+//! cluster* is one that etcd members may belong to, and the *command level* is the set of
+//! replicated features that a cluster has enabled.
 //!
-//! | module | duty |
+//! | module | job |
 //! |---|---|
-//! | `versions` | publishes the member's name; keeps the cluster's version and level |
-//! | `upgrade` | reports the members' releases, and raises the level for an operator |
-//! | `checks` | compares the hashes of all members, and raises the alarm CORRUPT |
-//! | `beside` | notices differences from etcd, follows its version, and hands over |
-//! | `migration` | closes a cluster that is open for etcd, and reopens it |
+//! | `versions` | publishes the member's name; updates the cluster version and command level |
+//! | `upgrade` | reports the members' releases, and raises the command level for an operator |
+//! | `checks` | compares the hashes of all members, and raises the CORRUPT alarm |
+//! | `mixed_cluster` | detects divergence from etcd, tracks its version, and steps down as leader |
+//! | `migration` | turns a mixed cluster into an etcdd-only cluster, and back |
 //! | `promotion` | promotes learners that have caught up |
-//! | `reconciler` | removes dead and surplus members, and moves the leadership |
+//! | `reconciler` | removes dead and surplus members, and transfers leadership |
 //! | `repair` | replaces a member's data with a copy that a majority confirms |
 //!
-//! Each of them has a method `advance`, which takes one step. It returns `None` if the machine
-//! waits, so a `?` in it reads "wait for this". After each event, all machines advance until all of
-//! them wait. [`OfflineRepair`] is the machine of a member that has no usable engine.
+//! Each state machine has an `advance` method, which takes one step. It returns `None` if the
+//! machine has to wait, so a `?` in it works like `.await`. After each event, all machines advance
+//! until all of them are waiting. A member that has no usable storage engine runs [`OfflineRepair`]
+//! instead.
 //!
 //! # The path of a repair
 //!
-//! 1. The other voters keep and hash their state after one log entry. A member of the majority
-//!    sends it as a snapshot. `repair.rs` lists the functions in order.
-//! 2. The repaired member stores the copy in a second engine, and hashes it again.
-//! 3. A running member applies its log to the copy, and swaps it in at the same applied index. A
-//!    member with damaged files or lost entries fetches the copy before it opens its engine.
+//! 1. The other voters retain and hash their state at one agreed log entry. A member of the
+//!    majority sends that state as a snapshot. `repair.rs` lists the functions in order.
+//! 2. The member under repair stores the copy in a second engine, and hashes it again.
+//! 3. A running member replays its log on the copy, and swaps the copy in at the same applied
+//!    index. A member with damaged files or lost entries fetches the copy before it opens its
+//!    engine.
 //! 4. This crate decides every step, so the simulator runs repairs too. `machine-etcd` and `host`
 //!    only execute its tasks.
 //!
 //! # Invariants
 //!
-//! - Only a proven difference raises the alarm CORRUPT.
-//! - A repair changes nothing before a majority of the voters has confirmed its copy. The repaired
-//!   member has no vote in that.
-//! - No answer contains keys, values or users, because a caller may be no member.
-//! - The cluster's version and level never exceed those of a member.
-//! - Only an operator raises the level of a cluster that is not new.
-//! - While the cluster is open for etcd, its level stays, and its version is that of etcd.
+//! - Only a proven mismatch raises the CORRUPT alarm.
+//! - A repair changes nothing before a majority of the voters has confirmed its copy. The member
+//!   under repair does not count toward that majority.
+//! - No response contains keys, values or users, because the caller might not be a member.
+//! - The cluster version and command level never exceed what any member supports.
+//! - Only an operator raises the command level, unless the cluster is new.
+//! - In a mixed cluster, the command level is fixed, and the cluster version is etcd's.
 //!
 //! # What it does not know
 //!
-//! Threads, clocks, sockets and files. It writes log lines, on which nothing depends.
+//! This crate uses no threads, clocks, sockets or files. It writes log messages, but no behavior
+//! depends on them.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,6 @@
-//! Passes events to the machines, and questions to the one that answers them.
+//! [`Upkeep`], the top-level state machine for background maintenance. It passes events to the
+//! state machine of each job (corruption checks, repairs, promotions and so on), and routes peer
+//! requests to the one that serves them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -29,7 +31,7 @@ use crate::request_error::RequestError;
 use crate::upgrade::UpgradeRequests;
 use crate::versions::{AttributePublisher, DowngradeMonitor, VersionMonitor};
 
-/// The upkeep of a running member.
+/// The background maintenance of a running member.
 pub struct Upkeep {
     io: TaskIo,
     facts: UpkeepFacts,
@@ -49,11 +51,11 @@ pub struct Upkeep {
     repair_requests: RepairRequests,
     repair: OnlineRepair,
     retained_states: RetainedStates,
-    /// The request that waits for a check of the keyspaces.
+    /// The [`Event::Verify`] request that is waiting for a corruption check.
     verification: Option<PeerRequestId>,
-    /// The questions that cannot be answered yet. The owner limits their number.
+    /// The peer requests whose responses are not ready. The owner limits their number.
     pending_requests: Vec<PendingPeerRequest>,
-    /// The answers to this member's questions to itself.
+    /// The responses to requests that this member sent to itself.
     local_responses: VecDeque<(TaskId, PeerResponse)>,
     /// The index of the last [`Effect::AwaitIndex`].
     awaited_index: Option<Index>,
@@ -62,7 +64,8 @@ pub struct Upkeep {
 struct PendingPeerRequest {
     origin: RequestOrigin,
     request: PeerRequest,
-    /// When the answer is [`Answer::Pending`], well before the question times out.
+    /// When to respond with [`PeerResponse::Pending`] if there is no result yet. This is well
+    /// before the caller's timeout.
     pending_at: Option<Time>,
 }
 
@@ -73,7 +76,7 @@ enum RequestOrigin {
 }
 
 impl Upkeep {
-    /// The upkeep of a member that starts with this state.
+    /// Creates the state machine for a member that starts with this state.
     #[must_use]
     pub fn new(now: Time, config: Config, state: &Published) -> Self {
         let mut upkeep = Self {
@@ -118,14 +121,15 @@ impl Upkeep {
         upkeep
     }
 
-    /// The same upkeep, for a member that registers itself in a cluster with a journal.
+    /// Configures the member for a cluster whose log is a journal in PostgreSQL, where each member
+    /// registers itself.
     #[must_use]
     pub fn with_journal(mut self) -> Self {
         self.facts.has_journal = true;
         self
     }
 
-    /// Handles an event, and everything that is due.
+    /// Handles an event, and then runs all work that is due.
     pub fn handle(&mut self, now: Time, event: Event) {
         self.io.now = now;
         match event {
@@ -187,7 +191,7 @@ impl Upkeep {
         self.handle_timeout(now);
     }
 
-    /// Does everything that is due.
+    /// Runs all work that is due.
     pub fn handle_timeout(&mut self, now: Time) {
         self.io.now = now;
         loop {
@@ -206,20 +210,21 @@ impl Upkeep {
         }
     }
 
-    /// The next effect.
+    /// Returns the next effect.
     pub fn poll(&mut self) -> Option<Effect> {
         self.io.effects.pop_front()
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) must be called.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         self.io.deadline
     }
 
-    /// Lets one machine take a step. If all of them wait, `io` has learned what they wait for.
+    /// Lets one state machine take a step. Returns `None` if all of them are waiting; `io` then
+    /// holds the deadline and the index that they are waiting for.
     fn advance(&mut self) -> Option<()> {
-        // The answers come first, because a question can begin work that the machines continue.
+        // Requests are served first, because a request can start work that the machines continue.
         (self.io.deadline, self.io.awaited_index) = (None, None);
         self.serve_requests();
         self.complete_verification();
@@ -259,7 +264,7 @@ impl Upkeep {
 
     fn enqueue_request(&mut self, origin: RequestOrigin, request: PeerRequest) {
         let pending_at = match request {
-            // The proposal of a mark has a timeout of its own, and its question is not repeated.
+            // A mark's proposal has its own timeout, and the caller does not resend this request.
             PeerRequest::Repair(step) if step.action() == RepairAction::Mark => None,
             _ => Some(self.io.now + self.facts.config.request_timeout / 4),
         };
@@ -303,7 +308,7 @@ impl Upkeep {
                 Some(PeerResponse::Release(self.facts.member_info.release.clone()))
             }
             PeerRequest::Status(()) => Some(match self.facts.state.out_of_service() {
-                // The reason can name a key.
+                // The reason is omitted, because it may contain a key.
                 Some(reason) => PeerResponse::OutOfService(format!("since entry {}", reason.index)),
                 None => PeerResponse::Status(status(&self.facts)),
             }),
@@ -321,7 +326,7 @@ impl Upkeep {
                 let failed = |error: RepairError| PeerResponse::RepairFailed(error.to_string());
                 self.serve_repair_step(action, step).map(|response| response.unwrap_or_else(failed))
             }
-            // The owner answers these itself: requests of clients, its probes and its journal.
+            // The owner serves these itself: forwarded client requests, probes and journal queries.
             PeerRequest::KeepAlive(_)
             | PeerRequest::TimeToLive(_)
             | PeerRequest::Promote(_)
@@ -334,7 +339,7 @@ impl Upkeep {
         response.map_or(ResponseTiming::Later, ResponseTiming::Now)
     }
 
-    /// Waits until this member has done its share of a repair.
+    /// Performs this member's side of a repair step. Returns `None` until the step is complete.
     fn serve_repair_step(
         &mut self,
         action: RepairAction,
@@ -362,7 +367,7 @@ impl Upkeep {
     }
 }
 
-/// When a question is answered.
+/// Whether the response to a peer request is ready, comes later, or is not sent at all.
 enum ResponseTiming {
     Now(PeerResponse),
     Later,

@@ -1,32 +1,33 @@
-//! The log entries that begin and end a repair.
+//! Repair marks: the log entries that start and end a repair, which replaces a corrupt member's
+//! data with a verified copy.
 //!
-//! Both are ordinary alarm requests that members of all versions apply alike, so they need no
-//! command level. A fixed number in the field `ID` identifies them. That field has no other meaning
-//! if the header has an id.
+//! Both are ordinary alarm requests, which every release applies in the same way, so they work at
+//! any command level (the cluster's set of enabled features). A fixed value in the command's `ID`
+//! field identifies them. That field is otherwise unused when the command's header has an ID.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
 use state::Command;
 use units::{Entry, EntryKind, NodeId, planted};
 
-/// The value of the field `ID`.
+/// The value of the `ID` field in a mark.
 const MARK_ID: u8 = b'R';
 
-/// The first bytes of such an entry, because `ID` is field 1.
+/// The first bytes of an encoded mark: the protobuf tag of `ID`, which is field 1, and its value.
 const PREFIX: [u8; 2] = [1 << 3, MARK_ID];
 
-/// A log entry that begins or ends a repair.
+/// A log entry that starts or ends a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairMark {
-    /// The voters compare their states after this entry, for the attempt with this id. The entry
-    /// only lists alarms.
+    /// The voters compare their states after this entry, for the repair attempt with this ID. The
+    /// entry only lists alarms, so it changes nothing.
     Compare(u64),
-    /// This member is repaired. The entry clears its alarm CORRUPT.
+    /// The given member has been repaired. The entry clears its CORRUPT alarm.
     Repaired(NodeId),
 }
 
 impl RepairMark {
-    /// The mark in an entry. This is cheap enough for every entry.
+    /// Returns the mark in an entry, if it is one. This is cheap enough to call for every entry.
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Self> {
         if entry.kind != EntryKind::Normal || !entry.data.starts_with(&PREFIX) {
@@ -50,7 +51,7 @@ impl RepairMark {
     }
 }
 
-/// A command about the alarm CORRUPT of a member.
+/// Builds an alarm command for a member's CORRUPT alarm.
 pub(crate) fn corrupt_alarm(action: AlarmAction, member: NodeId) -> Command {
     let (action, alarm) = (action.into(), AlarmType::Corrupt.into());
     let alarm = Some(AlarmRequest { action, member_id: member.0, alarm });

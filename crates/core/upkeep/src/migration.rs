@@ -1,8 +1,13 @@
-//! Closes a cluster that is open for etcd, and reopens a closed one, for an operator.
+//! Implements `etcdctl migrate finish` and `reopen`. Finishing turns a mixed ("open") cluster,
+//! which etcd members may belong to, into an etcdd-only ("closed") cluster. Reopening does the
+//! reverse.
 //!
-//! Any member can do this. It reads the current state, asks all members for their standing, and
-//! proposes a command that names the members that it has asked. The state machine refuses that
-//! command if the members have changed, so no member is overlooked.
+//! Any member can serve these requests. It reads the current state, queries the status of all
+//! members, and proposes a command that identifies the members that it queried. The state machine
+//! refuses that command if the membership has changed, so no member is overlooked.
+//!
+//! Both transitions change the command level, the set of replicated features that the cluster has
+//! enabled. A mixed cluster is always at the first level.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -24,59 +29,61 @@ use crate::io::TaskIo;
 use crate::peer_rpc::{MigrationObstacles, PeerRequest, PeerResponse, PeerStatusReport};
 use crate::request_error::RequestError;
 
-/// The pause before members that lag are asked again. It is about one heartbeat, which tells them
-/// the commit index.
+/// The delay before lagging members are polled again. It is about one heartbeat interval, because a
+/// heartbeat tells them the commit index.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long members that lag are waited for, before the proposal and again after it. The operator's
+/// How long to wait for lagging members, before the proposal and again after it. The operator's
 /// request must not time out meanwhile.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
-/// The operator's request. Only one runs at a time.
+/// The state machine that serves an operator's migration request. Only one request runs at a time.
 #[derive(Default)]
 pub(crate) struct Migration(Option<MigrationRequest>);
 
 struct MigrationRequest {
     id: PeerRequestId,
     transition: ClusterTransition,
-    /// The version for which the cluster was open when the request began.
+    /// The etcd version of the mixed cluster when the request started.
     origin: Option<Version>,
     phase: MigrationPhase,
 }
 
-/// A request goes through these phases from top to bottom.
+/// The phases of a request, in order.
 enum MigrationPhase {
-    /// A member that lags must not take an old state for the requested one.
+    /// Waiting for a read index, so that a lagging member does not mistake a stale state for the
+    /// requested one.
     Linearizing(TaskId),
-    /// With the reported state. Unlike that of the facts, it can read the engine.
+    /// Waiting for the current state. Unlike the state in [`UpkeepFacts`], it can read the engine.
     ReadingState(TaskId, Option<Arc<Published>>),
-    /// With the members, and the obstacles in the state.
+    /// Polling these members. The strings are the obstacles found so far.
     CheckingMembers(Arc<Members>, Vec<String>, StatusPoll),
     Proposing(TaskId),
-    /// The command is applied here, and the other members follow.
+    /// The command is applied locally. Waiting for the other members to apply it.
     Confirming(StatusPoll),
-    /// The leader raises the level of a closed cluster. This is awaited until the time.
+    /// Waiting, until this deadline, for the leader to raise the command level after `finish`.
     AwaitingLevel(Time),
+    /// Storing the etcd version that the cluster had, which is the default for a later `reopen`.
     StoringOrigin(TaskId),
 }
 
-/// What follows a phase.
+/// The result of a phase: the next phase, or the final response.
 enum PhaseResult {
     Next(MigrationPhase),
     End(PeerResponse),
 }
 
-/// Asks members for their standing, repeatedly while some of them lag.
+/// Polls the status of all members, and repeats the poll while any of them lags.
 struct StatusPoll {
     broadcast: Option<Broadcast>,
-    /// When the next probe begins.
+    /// When the next poll starts.
     next: Time,
-    /// When lagging members are not waited for any longer.
+    /// When to stop waiting for lagging members.
     deadline: Time,
 }
 
 impl Migration {
-    /// Begins a request, or refuses it if another one runs.
+    /// Starts a request, or rejects it if another one is running.
     pub(crate) fn request(
         &mut self,
         io: &mut TaskIo,
@@ -92,7 +99,7 @@ impl Migration {
         }
     }
 
-    /// Keeps a reported state, if the request waits for one.
+    /// Stores a reported state, if the request is waiting for one.
     pub(crate) fn observe_state(&mut self, state: Arc<Published>) {
         if let Some(MigrationRequest { phase: MigrationPhase::ReadingState(_, slot), .. }) =
             &mut self.0
@@ -132,11 +139,11 @@ impl MigrationRequest {
                 check_state(io.now, transition, &state)
             }),
             MigrationPhase::CheckingMembers(members, obstacles, poll) => {
-                // After `finish`, a member can still have to apply the level that the others have.
+                // After `finish`, a member may not have applied the new command level yet.
                 let may_lag = opens && obstacles.is_empty();
                 let lags = |peer: &PeerStatusReport| match opens {
                     true => may_lag && !is_migration_level(peer.level),
-                    // It may not have applied the last change of users yet.
+                    // The member may not have applied the latest auth change yet.
                     false => has_different_auth(peer, facts.auth_digest),
                 };
                 let responses = poll.wait(io, members, lags)?;
@@ -148,7 +155,8 @@ impl MigrationRequest {
                     Some(format!("{} {reason}", facts.describe(*id)))
                 }));
                 Ok(if !opens && !is_open {
-                    // The cluster has the first level because some members run the first release.
+                    // The cluster is at the first level only because some members run the first
+                    // release.
                     PhaseResult::End(PeerResponse::Done(()))
                 } else if obstacles.is_empty() {
                     let command = match transition {
@@ -161,7 +169,7 @@ impl MigrationRequest {
                 })
             }
             MigrationPhase::Proposing(task) => match io.result(*task)? {
-                // If the same request at another member came first, this command is refused.
+                // The command is refused if the same request on another member came first.
                 Err(error) if !is_reached(transition, &facts.state) => Err(error),
                 _ => Ok(PhaseResult::Next(MigrationPhase::Confirming(StatusPoll::new(io.now)))),
             },
@@ -200,7 +208,8 @@ impl StatusPoll {
         Self { broadcast: None, next: now, deadline: now + LAG_MAX }
     }
 
-    /// Waits for a probe in which no member lags, or for the last one.
+    /// Returns the responses of the first poll in which no member lags, or of the last poll at the
+    /// deadline. Returns `None` until then.
     fn wait(
         &mut self,
         io: &mut TaskIo,
@@ -223,7 +232,7 @@ impl StatusPoll {
     }
 }
 
-/// This member's answer to [`PeerRequest::Status`].
+/// Returns this member's response to [`PeerRequest::Status`].
 pub(crate) fn status(facts: &UpkeepFacts) -> PeerStatusReport {
     PeerStatusReport {
         is_open: facts.state.open_version().is_some(),
@@ -235,7 +244,8 @@ pub(crate) fn status(facts: &UpkeepFacts) -> PeerStatusReport {
     }
 }
 
-/// Decides from the current state whether the members must be asked.
+/// Decides from the current state whether the request can end at once, or the members must be
+/// polled.
 fn check_state(
     now: Time,
     transition: &ClusterTransition,
@@ -248,7 +258,7 @@ fn check_state(
         ClusterTransition::Finish => Vec::new(),
         ClusterTransition::Reopen(version) => state.obstacles_to_reopen(*version)?,
     };
-    // The cluster is open for another version, so the answers of the members do not matter.
+    // The cluster is already mixed, with another etcd version, so polling cannot change the result.
     if state.open_version().is_some() && !obstacles.is_empty() {
         return Ok(PhaseResult::End(blocked(obstacles)));
     }
@@ -259,8 +269,8 @@ fn check_state(
     )))
 }
 
-/// Whether the state is the requested one. At the first level, other members can be open although
-/// this one is not.
+/// Returns whether the state already reflects the transition. The first level does not count as
+/// finished, because other members may consider the cluster mixed even if this one does not.
 fn is_reached(transition: &ClusterTransition, state: &Published) -> bool {
     match transition {
         ClusterTransition::Finish => state.level > Level::FIRST,
@@ -268,7 +278,8 @@ fn is_reached(transition: &ClusterTransition, state: &Published) -> bool {
     }
 }
 
-/// The cluster is closed even if the former version is not stored.
+/// Ends the request successfully, because the migration is finished even if storing the etcd
+/// version failed.
 fn finish_after_origin(failure: Option<TaskError>) -> PhaseResult {
     if let Some(error) = failure {
         warn!("error" = %error, "failed to store the former version of etcd");
@@ -280,7 +291,8 @@ fn has_different_auth(member: &PeerStatusReport, own: Option<u32>) -> bool {
     member.auth_digest.is_some() && member.auth_digest != own
 }
 
-/// Why a member with this answer prevents the transition. `auth_digest` are this member's.
+/// Returns the reason why a member with this response blocks the transition, if it does.
+/// `auth_digest` is the local member's.
 fn response_obstacle(
     transition: &ClusterTransition,
     response: Option<&Result<PeerResponse, TaskError>>,
@@ -296,7 +308,7 @@ fn response_obstacle(
     }
 }
 
-/// Why a member with this standing prevents the transition.
+/// Returns the reason why a member with this status blocks the transition, if it does.
 fn status_obstacle(
     transition: &ClusterTransition,
     status: Option<PeerStatusReport>,
@@ -333,7 +345,7 @@ fn blocked(reasons: Vec<String>) -> PeerResponse {
     PeerResponse::Blocked(MigrationObstacles { reasons })
 }
 
-/// The answer after a task has failed.
+/// Converts a task's error into the response to the operator.
 fn failure(error: TaskError) -> PeerResponse {
     match error {
         TaskError::Request(RequestError::Refused(Refusal::Unsupported)) => {

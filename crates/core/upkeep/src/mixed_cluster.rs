@@ -1,8 +1,10 @@
-//! The duties of each member of an open cluster, whether it leads or not.
+//! Background jobs that every member runs, leader or not, while it shares a cluster with etcd
+//! members (a mixed cluster).
 //!
-//! No imitation of etcd is complete, so `comparison` looks for differences, and `mismatch` decides
-//! who gives way. `following` keeps the cluster's version at that of etcd. `resignation` passes on
-//! the leadership of a member that is out of service.
+//! etcdd cannot match etcd's behavior in every case, so `comparison` looks for diverged data, and
+//! `mismatch` decides which members stop serving. `etcd_version` keeps the cluster version equal to
+//! that of the etcd members. `step_down` transfers leadership away from a member that is out of
+//! service, that is, one that still votes but does not serve its data.
 
 mod comparison;
 mod etcd_version;

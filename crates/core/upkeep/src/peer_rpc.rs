@@ -1,9 +1,10 @@
-//! The questions that members ask each other outside of raft, and their encoding.
+//! The RPCs that members send each other outside of Raft, and their wire format.
 //!
-//! A message is a version byte followed by protobuf. A member gives no answer to a question that it
-//! cannot decode, so that members of different versions can be mixed.
+//! A message is a version byte followed by protobuf. A member does not respond to a request that it
+//! cannot decode, so members of different releases can share a cluster.
 //!
-//! The caller may be no member, unless peers use TLS. So answers contain no keys, values or users.
+//! Unless peers use TLS, the caller might not be a member. So responses contain no keys, values or
+//! users.
 
 use alloc::string::String;
 use alloc::vec;
@@ -23,70 +24,73 @@ use crate::request_error::{RequestError, TimeoutCause};
 /// The version of the encoding.
 const VERSION: u8 = 1;
 
-/// A question to another member.
+/// A request to another member.
 #[derive(Clone, Copy, PartialEq, Eq, Oneof)]
 #[non_exhaustive]
 pub enum PeerRequest {
-    /// Renew the lease with this id. Only the leader can do that.
+    /// Renews the lease with this ID. Only the leader can do that.
     #[prost(int64, tag = "1")]
     KeepAlive(i64),
-    /// The remaining time of the lease. Only the leader knows it.
+    /// Requests a lease's remaining TTL. Only the leader knows it.
     #[prost(message, tag = "2")]
     TimeToLive(LeaseTtlQuery),
-    /// Make the learner with this id a voter. Only the leader knows whether the learner is ready.
+    /// Promotes the learner with this ID. Only the leader knows whether the learner is ready.
     #[prost(uint64, tag = "3")]
     Promote(u64),
-    /// The version of etcd that the member implements.
+    /// Requests the etcd version that the member implements.
     #[prost(message, tag = "4")]
     Version(()),
-    /// A hash of the member's keyspace at the revision; 0 is the newest.
+    /// Requests the member's keyspace hash at this revision; 0 means the latest.
     #[prost(int64, tag = "5")]
     Hash(i64),
-    /// The highest command level that the member knows. Programs without levels do not answer.
+    /// Requests the highest command level (set of replicated features) that the member supports.
+    /// Releases without command levels do not respond.
     #[prost(message, tag = "6")]
     Level(()),
-    /// A hash for a corruption check. Programs without these checks do not answer.
+    /// Requests a hash for a corruption check. Releases without these checks do not respond.
     #[prost(message, tag = "7")]
     CheckHash(CheckHashRequest),
-    /// A step of a repair. Programs without repairs do not answer.
+    /// Runs one step of a repair. Releases without repairs do not respond.
     #[prost(message, tag = "8")]
     Repair(RepairStep),
-    /// Whether the member's cluster is open for etcd, and what the member supports. Neither etcd
-    /// nor programs without open clusters answer.
+    /// Requests the member's [`PeerStatusReport`]. Neither etcd nor releases without mixed clusters
+    /// respond.
     #[prost(message, tag = "9")]
     Status(()),
-    /// Whether the member has found its journal's database full. Only members with a journal ask.
+    /// Queries whether the member has found the PostgreSQL database that holds the log (the
+    /// journal) to be full. Only members that use a journal send this.
     #[prost(message, tag = "10")]
     JournalFull(()),
-    /// The member's release of etcdd. Neither etcd nor releases up to 0.1.2 answer.
+    /// Requests the member's etcdd release. Neither etcd nor releases up to 0.1.2 respond.
     #[prost(message, tag = "11")]
     Release(()),
-    /// Whether the member's own reads are late. Programs that make none do not answer.
+    /// Requests the member's [`ProbeReport`]. Releases without health probes do not respond.
     #[prost(message, tag = "12")]
     Probe(()),
-    /// The member's settings for the reconciler. Releases without one do not answer.
+    /// Requests the member's [`ReconcilerSettings`]. Releases without a reconciler do not respond.
     #[prost(message, tag = "13")]
     ReconcilerSettings(()),
-    /// What the member has seen since its start. Programs that keep no events do not answer.
+    /// Requests the cluster events that the member has recorded since it started. Releases that
+    /// record none do not respond.
     #[prost(message, tag = "14")]
     Events(()),
-    /// The member's [`PeerFeatures`]. Neither etcd nor releases up to 0.1.4 respond.
+    /// Requests the member's [`PeerFeatures`]. Neither etcd nor releases up to 0.1.4 respond.
     #[doc(hidden)]
     #[prost(message, tag = "15")]
     Features(()),
 }
 
-/// An answer to a [`PeerRequest`].
+/// A response to a [`PeerRequest`].
 #[derive(Clone, PartialEq, Oneof)]
 #[non_exhaustive]
 pub enum PeerResponse {
-    /// The request failed. [`PeerResponse::into_result`] knows the numbers.
+    /// The request failed with this error code. [`PeerResponse::into_result`] decodes it.
     #[prost(uint32, tag = "1")]
     Refused(u32),
-    /// The lease's TTL in seconds, which begins anew; 0 if there is no such lease.
+    /// The renewed lease's TTL in seconds; 0 if the lease does not exist.
     #[prost(int64, tag = "2")]
     Renewed(i64),
-    /// The remaining time of the lease.
+    /// The lease's remaining TTL.
     #[prost(message, tag = "3")]
     TimeToLive(LeaseTtlReply),
     /// The request succeeded.
@@ -98,42 +102,44 @@ pub enum PeerResponse {
     /// The hash of the keyspace.
     #[prost(message, tag = "6")]
     Hashed(Hashed),
-    /// The highest command level that the member knows.
+    /// The highest command level that the member supports.
     #[prost(uint32, tag = "7")]
     Level(u32),
-    /// The work takes longer than a question may. The member has waited for a while, so the
-    /// question can be repeated at once.
+    /// The work takes longer than the RPC timeout, and is still running. The member has already
+    /// waited for a while, so the caller can resend the request immediately.
     #[prost(message, tag = "8")]
     Pending(()),
     /// The voters of the cluster.
     #[prost(message, tag = "9")]
     Voters(VoterList),
-    /// The digest of the state that is kept for a repair.
+    /// The digest of the state that the member retains for a repair.
     #[prost(message, tag = "10")]
     Digest(Digest),
-    /// The next bytes of that state. Only versions without [`RepairAction::Send`] answer so.
+    /// The next chunk of the retained state. Only releases without [`RepairAction::Send`] send
+    /// this.
     #[prost(bytes = "bytes", tag = "11")]
     Chunk(Bytes),
-    /// Why a step of a repair has failed.
+    /// The reason why a repair step failed.
     #[prost(string, tag = "12")]
     RepairFailed(String),
-    /// How the member stands towards etcd.
+    /// The member's migration status and capabilities.
     #[prost(message, tag = "13")]
     Status(PeerStatusReport),
-    /// The cluster cannot be closed or reopened. Only an operator gets this answer.
+    /// The migration cannot be finished, or the cluster cannot be reopened for etcd. Only an
+    /// operator receives this response.
     #[prost(message, tag = "14")]
     Blocked(MigrationObstacles),
     /// Whether the journal's database is full.
     #[prost(bool, tag = "15")]
     JournalFull(bool),
-    /// Why the member is out of service. This replaces [`Status`](Self::Status), so that
-    /// releases up to 0.1.2 do not count the member as ready, either.
+    /// The reason why the member is out of service. It is sent instead of [`Status`](Self::Status),
+    /// so that releases up to 0.1.2 also do not count the member as ready.
     #[prost(string, tag = "16")]
     OutOfService(String),
-    /// The member's release of etcdd.
+    /// The member's etcdd release.
     #[prost(string, tag = "17")]
     Release(String),
-    /// The releases of all members. Only an operator gets this answer.
+    /// The releases of all members. Only an operator receives this response.
     #[prost(message, tag = "18")]
     Releases(upgradepb::StatusResponse),
     /// A [`ProbeReport`].
@@ -142,7 +148,7 @@ pub enum PeerResponse {
     /// The member's settings for the reconciler.
     #[prost(message, tag = "20")]
     ReconcilerSettings(ReconcilerSettings),
-    /// What the member has seen.
+    /// The cluster events that the member has recorded.
     #[prost(message, tag = "21")]
     Events(EventList),
     /// The response to [`PeerRequest::Features`].
@@ -151,79 +157,81 @@ pub enum PeerResponse {
     Features(PeerFeatures),
 }
 
-/// The settings of a member that let its peers save work.
+/// A member's settings that let its peers skip unnecessary work.
 #[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PeerFeatures {
-    /// The format of the engine images that it accepts as snapshots; empty if there is none.
+    /// The engine image format that the member accepts as a snapshot; empty if it accepts none.
     #[prost(string, tag = "1")]
     pub image_format: String,
-    /// Whether it compares the hashes of compactions while it leads.
+    /// Whether the member compares compaction hashes while it is the leader.
     #[prost(bool, tag = "2")]
     pub checks_compactions: bool,
 }
 
-/// The answer to [`PeerRequest::ReconcilerSettings`].
+/// The settings of a member that the leader's reconciler uses to choose voters and leaders.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct ReconcilerSettings {
     /// Whether the member runs with the autopilot.
     #[prost(bool, tag = "1")]
     pub has_autopilot: bool,
-    /// Whether it is to stay a learner.
+    /// Whether the member is a read replica, which stays a learner.
     #[prost(bool, tag = "2")]
     pub is_replica: bool,
-    /// Its priority as a leader.
+    /// The member's leader priority.
     #[prost(sint64, tag = "3")]
     pub priority: i64,
-    /// Whether it does not claim the leadership, because it has just lost it.
+    /// Whether the member declines leadership, because it has just lost it or is being repaired.
     #[prost(bool, tag = "4")]
     pub declines_leadership: bool,
-    /// Whether it has a target for backups.
+    /// Whether the member has a backup target.
     #[prost(bool, tag = "5")]
     pub saves_backups: bool,
 }
 
-/// The answer to [`PeerRequest::Probe`].
+/// The result of a member's health probe, a periodic read. It is the response to
+/// [`PeerRequest::Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[non_exhaustive]
 pub enum ProbeReport {
-    /// The member makes no reads of its own.
+    /// The member runs no probes.
     Unknown = 0,
     /// The member serves all calls.
     Timely = 1,
-    /// Its reads are timely, but it refuses writes that take space.
+    /// The member's reads finish in time, but it rejects writes that need disk space.
     LowOnSpace = 2,
-    /// It waits for a read.
+    /// The member's probe is overdue.
     Late = 3,
-    /// Its last read has succeeded late, and it has space.
+    /// The member's last probe succeeded late, and it has enough disk space.
     Slow = 4,
 }
 
-/// The answer to [`PeerRequest::Status`].
+/// A member's migration status and capabilities. It is the response to [`PeerRequest::Status`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct PeerStatusReport {
-    /// Whether the cluster is open for etcd, in the state that the member has applied.
+    /// Whether the cluster is mixed (open to etcd members), according to the member's applied
+    /// state.
     #[prost(bool, tag = "1")]
     pub is_open: bool,
-    /// The command level of that state.
+    /// The command level of the member's applied state.
     #[prost(uint32, tag = "2")]
     pub level: u32,
-    /// The highest command level that the member knows.
+    /// The highest command level that the member supports.
     #[prost(uint32, tag = "3")]
     pub supported_level: u32,
     /// Whether the member's transport speaks etcd's protocol.
     #[prost(bool, tag = "4")]
     pub speaks_etcd: bool,
-    /// Whether the member serves as a learner, and is to stay one.
+    /// Whether the member is a read replica, which stays a learner.
     #[prost(bool, tag = "5")]
     pub is_replica: bool,
-    /// A digest of users, roles and their revision, without passwords. Releases up to 0.1.2 send
-    /// none.
+    /// A hash of the users, the roles and the auth revision, without passwords. Releases up to
+    /// 0.1.2 do not send it.
     #[prost(fixed32, optional, tag = "6")]
     pub auth_digest: Option<u32>,
 }
 
-/// What prevents an operator from closing or reopening a cluster.
+/// The obstacles to finishing a migration, or to reopening a cluster for etcd.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MigrationObstacles {
     /// A sentence for each obstacle.
@@ -234,7 +242,7 @@ pub struct MigrationObstacles {
 /// The arguments of [`PeerRequest::CheckHash`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct CheckHashRequest {
-    /// Identifies the check, so that a repeated question gets the result of the same computation.
+    /// Identifies the check, so that a resent request gets the result of the same computation.
     #[prost(uint64, tag = "1")]
     pub check_id: u64,
     /// The index that the member must have applied first.
@@ -243,7 +251,7 @@ pub struct CheckHashRequest {
     /// The newest revision that the hash covers.
     #[prost(int64, tag = "3")]
     pub revision: i64,
-    /// Whether to answer with the hash that the compaction to this revision has left.
+    /// Whether to return the hash of the compaction to `revision`, instead of hashing the keyspace.
     #[prost(bool, tag = "4")]
     pub is_compaction: bool,
 }
@@ -251,27 +259,27 @@ pub struct CheckHashRequest {
 /// The arguments of [`PeerRequest::TimeToLive`].
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct LeaseTtlQuery {
-    /// The lease.
+    /// The lease ID.
     #[prost(int64, tag = "1")]
     pub id: i64,
-    /// Whether the answer includes the lease's keys. Only older versions ask for them.
+    /// Whether the response should include the lease's keys. Only older releases set this.
     #[prost(bool, tag = "2")]
     pub keys: bool,
 }
 
-/// The remaining time of a lease.
+/// The remaining TTL of a lease.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct LeaseTtlReply {
-    /// Whether there is such a lease. If not, the other fields have no meaning.
+    /// Whether the lease exists. If not, the other fields are meaningless.
     #[prost(bool, tag = "1")]
     pub exists: bool,
-    /// The seconds until it expires.
+    /// The seconds until the lease expires.
     #[prost(int64, tag = "2")]
     pub remaining_s: i64,
-    /// The TTL with which it was granted.
+    /// The TTL with which the lease was granted.
     #[prost(int64, tag = "3")]
     pub ttl_s: i64,
-    /// Its keys, if the question has asked for them.
+    /// The lease's keys, if they were requested.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub keys: Vec<Bytes>,
 }
@@ -310,40 +318,41 @@ pub struct RepairStep {
     /// A [`RepairAction`].
     #[prost(enumeration = "RepairAction", tag = "1")]
     pub action: i32,
-    /// The member that is repaired.
+    /// The ID of the member under repair.
     #[prost(uint64, tag = "2")]
     pub member: u64,
-    /// Identifies the attempt, so that a late message does not disturb the next one. Only the
-    /// voters and the repaired member know this number.
+    /// Identifies the repair attempt, so that a late message cannot affect the next one. Only the
+    /// voters and the member under repair know this ID.
     #[prost(uint64, tag = "3")]
     pub repair_id: u64,
 }
 
-/// What a [`RepairStep`] asks for.
+/// The operation that a [`RepairStep`] requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[non_exhaustive]
 pub enum RepairAction {
     /// List the voters.
     ListVoters = 0,
-    /// Keep the state after the mark, once that is applied.
+    /// Retain the state at the repair mark (a log entry), once the mark is applied.
     Prepare = 1,
     /// Propose the mark.
     Mark = 2,
-    /// Answer with the digest of the kept state.
+    /// Respond with the digest of the retained state.
     Digest = 3,
-    /// Answer with the next bytes of the kept state. Only versions without `Send` do so.
+    /// Respond with the next chunk of the retained state. Only releases without `Send` do so.
     Chunk = 4,
-    /// Drop the kept state.
+    /// Drop the retained state.
     Release = 5,
-    /// To the member that is repaired: begin, unless a repair runs.
+    /// Sent to the member under repair: start a repair, unless one is running.
     Begin = 6,
-    /// To the member that is repaired: answer with the outcome.
+    /// Sent to the member under repair: respond with the repair's outcome.
     Outcome = 7,
-    /// Send the kept state to the repaired member as a snapshot, and answer when it has arrived.
+    /// Send the retained state to the member under repair as a snapshot, and respond once it has
+    /// arrived.
     Send = 9,
 }
 
-/// The voters of a cluster, sorted by id.
+/// The voters of a cluster, sorted by ID.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VoterList {
     /// The voters.
@@ -351,13 +360,13 @@ pub struct VoterList {
     pub voters: Vec<VoterAddress>,
 }
 
-/// A voter in a [`Roster`].
+/// A voter in a [`VoterList`].
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct VoterAddress {
-    /// Its id.
+    /// The member ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// Its peer URLs.
+    /// The member's peer URLs.
     #[prost(string, repeated, tag = "2")]
     pub urls: Vec<String>,
 }
@@ -375,16 +384,16 @@ impl VoterList {
     }
 }
 
-/// The first bytes of the header of a repair's copy. No frame begins with them.
+/// The prefix of the snapshot header of a repair's copy. No Raft frame starts with it.
 const COPY_PREFIX: &[u8] = b"\0repair";
 
-/// Whether a snapshot with this header is the copy of a repair, and not meant for the node.
+/// Returns whether a snapshot with this header is a repair's copy, rather than a Raft snapshot.
 #[must_use]
 pub fn is_repair_copy(header: &[u8]) -> bool {
     header.starts_with(COPY_PREFIX)
 }
 
-/// The header of the copy for this attempt of a repair.
+/// Returns the snapshot header of the copy for a repair attempt.
 pub(crate) fn copy_header(repair_id: u64) -> Bytes {
     [COPY_PREFIX, &repair_id.to_be_bytes()].concat().into()
 }
@@ -411,7 +420,7 @@ impl PeerRequest {
         frame(&RequestEnvelope { request: Some(self) })
     }
 
-    /// Decodes a message; `None` if that is not possible.
+    /// Decodes a message, or returns `None` if it is malformed or unknown.
     #[must_use]
     pub fn from_wire(bytes: &[u8]) -> Option<Self> {
         unframe::<RequestEnvelope>(bytes)?.request
@@ -425,17 +434,18 @@ impl PeerResponse {
         frame(&ResponseEnvelope { response: Some(self) })
     }
 
-    /// Decodes a message; `None` if that is not possible.
+    /// Decodes a message, or returns `None` if it is malformed or unknown.
     #[must_use]
     pub fn from_wire(bytes: &[u8]) -> Option<Self> {
         unframe::<ResponseEnvelope>(bytes)?.response
     }
 
-    /// This answer, unless it is a refusal.
+    /// Converts a `Refused` response into an error, and returns any other response unchanged.
     ///
     /// # Errors
     ///
-    /// The reason of the refusal. An unknown reason means that the outcome is unknown.
+    /// Returns the error that the code stands for. An unknown code becomes a timeout, because the
+    /// request's outcome is unknown.
     pub fn into_result(self) -> Result<Self, RequestError> {
         let Self::Refused(code) = self else { return Ok(self) };
         let known = ERROR_CODES.iter().find(|(one, _)| *one == code);
@@ -456,8 +466,8 @@ fn unframe<M: Message + Default>(bytes: &[u8]) -> Option<M> {
     }
 }
 
-/// The errors that a member can answer with, and their numbers in the encoding. A member that asks
-/// cannot make use of any other error, so they all have the number 0.
+/// The errors that a member can respond with, and their codes on the wire. A caller cannot act on
+/// any other error, so all others have code 0.
 const ERROR_CODES: [(u32, RequestError); 13] = [
     (1, RequestError::NotPrimary),
     (2, RequestError::NotLeader),

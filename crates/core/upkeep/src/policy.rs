@@ -1,19 +1,23 @@
-//! What the upkeep does in an open cluster, and in a closed one.
+//! How background maintenance differs between a mixed cluster, which etcd members may belong to,
+//! and an etcdd-only cluster.
 
 use state::{CommonVersion, Level, Published};
 
-/// The choices for one state. An operator can open or close the cluster.
+/// The maintenance rules for the current state. They change when an operator finishes a migration
+/// or reopens the cluster for etcd.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpkeepPolicy {
-    /// The version and the level that no leader may raise, because etcd decides them.
+    /// In a mixed cluster, the cluster version and command level. etcd determines them, so an etcdd
+    /// leader must not raise them on its own.
     pub(crate) pinned: Option<CommonVersion>,
-    /// Whether members compare their keys and users by etcd's calls.
+    /// Whether members compare their keys and users in a way that is compatible with etcd's RPCs.
     pub(crate) compares_with_etcd: bool,
-    /// Whether a peer that does not know a question runs an earlier release, and not etcd.
+    /// Whether a peer that does not implement a request must be an older etcdd, rather than etcd.
     pub(crate) has_only_etcdd: bool,
-    /// Whether a learner that differs raises an alarm. That must not stop a cluster of etcd.
+    /// Whether a diverged learner raises the CORRUPT alarm. In a mixed cluster it does not, so that
+    /// a learner cannot stop the etcd members' writes.
     pub(crate) alarms_for_learners: bool,
-    /// Whether members can give each other copies of their state.
+    /// Whether members can repair each other by sending copies of their state.
     pub(crate) allows_repairs: bool,
 }
 

@@ -1,9 +1,9 @@
-//! The leader promotes learners that have caught up.
+//! Automatic learner promotion: the leader promotes learners that have caught up.
 //!
-//! A learner must be healthy, have the log up to the commit index of the round before (§4.2.1), and
-//! have the voters' hash. etcd's rule for a requested promotion does not suffice here: the missing
-//! tenth of a long log can take hours to send, and a learner that has stopped still has the other
-//! nine.
+//! A learner must be healthy, have the log up to the previous round's commit index (Raft thesis
+//! §4.2.1), and have the same keyspace hash as the voters. etcd's rule for a manual promotion, 90%
+//! of the leader's log, is not enough here: the last 10% of a long log can take hours to send, and
+//! a learner that has stopped still has the first 90%.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -22,16 +22,16 @@ use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse};
 use crate::reconciler::{ROUND_INTERVAL, Reconciler};
 
-/// For how long a member must have been connected to count as healthy, as in etcd.
+/// How long a member must have been connected to count as healthy, as in etcd.
 pub const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
-/// The automatic promotion of learners.
+/// The state machine that promotes learners, one at a time.
 #[derive(Default)]
 pub(crate) struct Promotion {
     timer: LeaderTimer,
-    /// The term and the commit index of the last round.
+    /// The term and commit index of the previous round, which a learner must have reached.
     target: Option<(Term, Index)>,
-    /// The members that have reached the goal, and that this round has not examined yet.
+    /// The members that have reached the target, and that this round has not examined yet.
     candidates: Vec<NodeId>,
     phase: PromotionPhase,
 }
@@ -41,18 +41,21 @@ enum PromotionPhase {
     #[default]
     Choosing,
     ReadingProgress(TaskId),
-    /// A replica is never promoted.
+    /// Checking that the learner is not a read replica, which is never promoted.
     QueryingStatus(NodeId, TaskId),
-    /// The learner must answer, because the connection to one that hangs stays open for a while.
+    /// Checking that the learner responds, because the connection to a hung process stays open for
+    /// a while.
     Probing(NodeId, TaskId),
+    /// Waiting for a corruption check that includes the learner.
     Comparing(NodeId),
-    /// The hashes can take minutes, so the learner may have stopped meanwhile.
+    /// Probing the learner again, because hashing can take minutes, and it may have stopped
+    /// meanwhile.
     ProbingAgain(NodeId, TaskId),
     Promoting(NodeId, TaskId),
 }
 
 impl Promotion {
-    /// Whether a promotion is proposed.
+    /// Returns whether a promotion is in flight.
     pub(crate) fn is_promoting(&self) -> bool {
         matches!(self.phase, PromotionPhase::Promoting(..))
     }
@@ -138,7 +141,8 @@ impl Promotion {
         };
         let previous = self.target.replace((status.term, status.commit));
         let Some((_, target)) = previous.filter(|(term, _)| *term == status.term) else { return };
-        // A learner can have received wrong data, and would then help to outvote the right data.
+        // During a CORRUPT alarm, a learner may have received bad data, and could outvote the good
+        // data.
         if !facts.state.alarms.any(AlarmType::Corrupt) {
             let caught_up = status.peers.iter().rev().filter(|peer| peer.matched >= target);
             self.candidates = caught_up.map(|peer| peer.id).collect();
@@ -155,7 +159,8 @@ fn record_promotion(io: &mut TaskIo, facts: &UpkeepFacts, id: NodeId) {
     io.record_incident(Incident::Promoted(id), reason);
 }
 
-/// Sends a question to a member, if it is a learner that has started and has long been connected.
+/// Sends a liveness probe, and returns the phase `next`. Skips the member unless it is a learner
+/// that has started, and has been connected for [`HEALTHY_AFTER`].
 fn probe(
     io: &mut TaskIo,
     facts: &UpkeepFacts,

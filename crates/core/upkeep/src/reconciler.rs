@@ -1,8 +1,10 @@
-//! The leader's share of the autopilot, and the choice of another leader.
+//! The leader's reconciliation loop. It removes dead and surplus members for the autopilot
+//! (automatic membership management), and transfers leadership away from a drained member or to a
+//! preferred one.
 //!
-//! In each round, the leader asks all members and reads their progress. [`rules`] then names at
-//! most one step. The next round begins when that step has ended, so one change happens at a time.
-//! `promotion` fills the vacancies.
+//! In each round, the leader polls all members, and reads their replication progress. [`rules`]
+//! then picks at most one action. The next round starts when that action has finished, so only one
+//! change happens at a time. The `promotion` module fills vacant voter seats.
 
 mod rules;
 
@@ -25,25 +27,26 @@ use crate::incident::Incident;
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse, ReconcilerSettings};
 
-/// The pause between two rounds. A healthy member lags by less.
+/// The interval between two rounds. A healthy member lags by less than this.
 pub(crate) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// For this long after it has lost the leadership, a member does not claim it. So a disk that keeps
-/// stalling costs at most one hand-over in this time.
+/// How long a member declines leadership after losing it. So a disk that keeps stalling causes at
+/// most one leadership transfer in this period.
 const LEADER_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// The state of the duty.
+/// The state machine of the reconciliation loop.
 #[derive(Default)]
 pub(crate) struct Reconciler {
     timer: LeaderTimer,
     phase: ReconcilerPhase,
-    /// The term and the commit index of the last round.
+    /// The term and commit index of the previous round, which a healthy member must have reached.
     target: Option<(Term, Index)>,
-    /// What the rounds of that term have shown.
+    /// Each member's health, as observed in the current term.
     health: BTreeMap<NodeId, MemberHealth>,
-    /// The members at the beginning of this round.
+    /// The membership at the start of this round.
     members: Arc<Members>,
-    /// Without the autopilot: the term and the connections for which no step can be needed.
+    /// The term and peer connection times of the last round. Without the autopilot, no action can
+    /// become necessary until they change.
     stable_for: Option<(Term, Vec<Time>)>,
 }
 
@@ -57,7 +60,7 @@ enum ReconcilerPhase {
     Acting(TaskId, Option<Incident>, ActionReason),
 }
 
-/// This member's answer to [`PeerRequest::ReconcilerSettings`].
+/// Returns this member's response to [`PeerRequest::ReconcilerSettings`].
 pub(crate) fn local_settings(io: &TaskIo, facts: &UpkeepFacts) -> ReconcilerSettings {
     ReconcilerSettings {
         has_autopilot: facts.replace_after().is_some(),
@@ -70,12 +73,12 @@ pub(crate) fn local_settings(io: &TaskIo, facts: &UpkeepFacts) -> ReconcilerSett
 }
 
 impl Reconciler {
-    /// Whether the next step changes nothing in the cluster.
+    /// Returns whether the next call of `advance` cannot start a change to the cluster.
     pub(crate) fn is_waiting(&self) -> bool {
         !matches!(self.phase, ReconcilerPhase::Deciding)
     }
 
-    /// Whether this learner may become a voter at present.
+    /// Returns whether the learner may be promoted now.
     pub(crate) fn may_promote(&self, facts: &UpkeepFacts, id: NodeId) -> bool {
         let is_acting = matches!(self.phase, ReconcilerPhase::Acting(..));
         !facts.has_voter_target() || !is_acting && self.planner(facts).may_promote(id)
@@ -100,7 +103,7 @@ impl Reconciler {
             ReconcilerPhase::ReadingProgress(responses, task) => match io.result(*task)? {
                 Ok(TaskOutput::ConsensusStatus(status)) => {
                     let responses = core::mem::take(responses);
-                    // The first round of a term only sets the goal.
+                    // The first round of a term only sets the target index.
                     let has_target = self.target.is_some_and(|(term, _)| term == status.term);
                     self.update_health(io.now, facts, &responses, &status);
                     if has_target { ReconcilerPhase::Deciding } else { ReconcilerPhase::Idle }
@@ -114,7 +117,8 @@ impl Reconciler {
                     (Ok(_), None) => {}
                     (Err(error), _) => {
                         warn!("reason" = %reason, "error" = %error, "failed to steer the cluster");
-                        // A member that refuses the leadership must prove itself again.
+                        // A member that refused leadership must again be healthy for several
+                        // rounds.
                         self.health.values_mut().for_each(|health| health.healthy_rounds = 0);
                     }
                 }
@@ -124,8 +128,8 @@ impl Reconciler {
         Some(())
     }
 
-    /// A cluster with neither the autopilot nor priorities has a round only after a connection or
-    /// the leader has changed.
+    /// Returns whether a round should run. Without the autopilot or leader priorities, a round runs
+    /// only after a connection or the leader has changed.
     fn is_needed(&self, facts: &UpkeepFacts) -> bool {
         let Some(own) = facts.member_info.steering else { return false };
         let is_preferred = |health: &MemberHealth| health.settings.priority > own.priority;
@@ -138,6 +142,7 @@ impl Reconciler {
                 || self.stable_for != connection_state(facts))
     }
 
+    /// Updates each member's health from its response and its replication progress.
     fn update_health(
         &mut self,
         now: Time,
@@ -147,7 +152,7 @@ impl Reconciler {
     ) {
         let previous = self.target.replace((status.term, status.commit));
         let target = previous.filter(|(term, _)| *term == status.term).map(|(_, target)| target);
-        // Silence counts only within one term, because this member may have been the absent one.
+        // Health resets with each term, because this member may have been the unreachable one.
         self.health.retain(|id, _| target.is_some() && responses.contains_key(id));
         for (id, response) in responses {
             let health = self.health.entry(*id).or_default();
@@ -173,6 +178,8 @@ impl Reconciler {
         }
     }
 
+    /// Starts the action that the rules pick, unless the term or the membership changed during the
+    /// round.
     fn decide(&self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<ReconcilerPhase> {
         let term = facts.leading.filter(|term| self.target.is_some_and(|(of, _)| of == *term))?;
         (self.members == facts.state.members).then_some(())?;

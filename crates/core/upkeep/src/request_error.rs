@@ -1,4 +1,4 @@
-//! Why a request to a member has failed. Members send these reasons to each other.
+//! The errors of requests to a member. Members also send these errors to each other.
 
 use pipeline::RejectedWork;
 use state::Refusal;
@@ -19,7 +19,8 @@ pub enum RequestError {
     /// No leader was known while the request waited.
     #[error("no leader was known while the request waited")]
     NoLeader,
-    /// This member's parts do not support the request, or older members of the cluster do not.
+    /// The request is not supported by this member's components, or by older members of the
+    /// cluster.
     #[error("this member's parts or older members do not support this")]
     NotCapable,
     /// Too few members have ever started for the change to be safe.
@@ -28,7 +29,7 @@ pub enum RequestError {
     /// Only the leader can do this.
     #[error("this member is not the leader")]
     NotLeader,
-    /// This member cannot answer for the lease, because it may not be the leader any more.
+    /// This member cannot serve the lease request, because it may have lost leadership.
     #[error("this member may not be the leader any more")]
     NotPrimary,
     /// The state machine refused the command.
@@ -37,13 +38,13 @@ pub enum RequestError {
     /// This member has stopped.
     #[error("the member has stopped")]
     Stopped,
-    /// No answer arrived in time. A write may have been applied, or may still be applied.
+    /// No response arrived in time. A write may have been applied, or may still be applied.
     #[error("timed out{}", .0.explanation())]
     TimedOut(TimeoutCause),
-    /// The command is larger than a request may be.
+    /// The command exceeds the request size limit.
     #[error("the command is too large")]
     TooLarge,
-    /// Too many requests wait already.
+    /// Too many requests are already queued.
     #[error("too many requests wait already")]
     TooManyRequests,
     /// Too few members are connected for the change to be safe.
@@ -51,12 +52,13 @@ pub enum RequestError {
     Unhealthy,
 }
 
-/// The probable reason why a request was not answered in time.
+/// The probable reason why a request timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeoutCause {
     /// The state machine has not applied all committed entries.
     Applying,
-    /// This member is not connected to the leader, or, if it leads, to a quorum.
+    /// This member is not connected to the leader, or is a leader that is not connected to a
+    /// quorum.
     ConnectionLost,
     /// The leader failed while the request waited, and a new one was elected.
     LeaderFailed,

@@ -1,7 +1,8 @@
-//! Reports the releases of all members, and raises the command level for an operator.
+//! Serves an operator's rolling upgrade requests: reports the release of each member, and raises
+//! the command level, which enables the new release's replicated features.
 //!
-//! Until the level is raised, each member can return to its former release. So it is raised only
-//! if every member answers, and all know the same level.
+//! Until the level is raised, each member can be rolled back to its previous release. So the level
+//! is raised only if every member responds, and all support the same highest level.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -22,14 +23,14 @@ use crate::peer_rpc::{PeerRequest, PeerResponse};
 use crate::request_error::RequestError;
 use crate::versions::version_command;
 
-/// The most requests that run at once. Each `doctor` makes one.
+/// The maximum number of concurrent requests. Each run of `etcdctl doctor` makes one.
 const REQUESTS_MAX: usize = 16;
 
-/// The releases that do not name themselves, by the highest level that they know.
+/// The releases that do not report their release number, identified by their highest command level.
 const LEGACY_RELEASES: [(Level, &str); 3] =
     [(Level(0), "0.1.0"), (Level(4), "0.1.1"), (Level(8), "0.1.2")];
 
-/// The requests of operators.
+/// The upgrade requests in progress.
 #[derive(Default)]
 pub(crate) struct UpgradeRequests(Vec<UpgradeRequest>);
 
@@ -39,10 +40,10 @@ struct UpgradeRequest {
     phase: UpgradePhase,
 }
 
-/// A request goes through these phases from top to bottom.
+/// The phases of a request, in order.
 enum UpgradePhase {
-    /// A member that lags must not overlook a new member. Only `Finish` needs this, so that a
-    /// cluster without a quorum has a status.
+    /// Waiting for a read index, so that a lagging member does not overlook a new member. `Status`
+    /// skips this phase, so that it works without a quorum.
     Linearizing(TaskId),
     QueryingLevels(Broadcast),
     QueryingReleases(PeerResponses, Broadcast),
@@ -50,7 +51,7 @@ enum UpgradePhase {
 }
 
 impl UpgradeRequests {
-    /// Begins a request, or refuses it if too many run.
+    /// Starts a request, or rejects it if too many are running.
     pub(crate) fn request(
         &mut self,
         io: &mut TaskIo,
@@ -75,7 +76,7 @@ impl UpgradeRequests {
         let response = Some(match result {
             Ok(status) => PeerResponse::Releases(status),
             Err(TaskError::Request(error)) => error.into(),
-            // A fault of the engine stops the member.
+            // Any other error is an engine fault, which stops the member.
             Err(_) => RequestError::Stopped.into(),
         });
         io.effects.push_back(Effect::Respond { id: self.0.remove(at).id, response });
@@ -84,7 +85,7 @@ impl UpgradeRequests {
 }
 
 impl UpgradeRequest {
-    /// Waits until the request has ended.
+    /// Drives the request. Returns `None` until it has finished.
     fn wait(
         &mut self,
         io: &mut TaskIo,
@@ -155,6 +156,8 @@ fn status(facts: &UpkeepFacts, levels: &PeerResponses, releases: &PeerResponses)
     status
 }
 
+/// Returns a member's release from its response, or infers it from its highest level. The result is
+/// empty if neither is possible.
 fn release(
     facts: &UpkeepFacts,
     peer_level: Option<Level>,
@@ -162,7 +165,7 @@ fn release(
 ) -> String {
     match response {
         Some(Ok(PeerResponse::Release(release))) => release.clone(),
-        // In an open cluster, the level does not tell the program.
+        // In a mixed cluster the peer may be etcd, so its level does not identify a release.
         Some(response) if is_unsupported(response) && facts.policy().has_only_etcdd => {
             let legacy = LEGACY_RELEASES.iter().find(|(level, _)| Some(*level) == peer_level);
             legacy.map_or("unknown", |(_, release)| release).to_string()
@@ -171,7 +174,8 @@ fn release(
     }
 }
 
-/// Why a member that knows this level prevents the end of the upgrade.
+/// Returns the reason why a member blocks the upgrade, if it does. `peer_level` is the highest
+/// level that the member supports, or `None` if it did not respond.
 fn obstacle(facts: &UpkeepFacts, id: NodeId, peer_level: Option<Level>) -> Option<String> {
     let (member, own) = (facts.describe(id), facts.config.supported.level);
     match peer_level {

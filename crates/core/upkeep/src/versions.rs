@@ -1,6 +1,9 @@
-//! Publishes this member's name and client URLs. The leader also keeps the cluster's version at
-//! what all members support, raises the level of a new cluster, and ends a downgrade. It does none
-//! of this while the cluster is open for etcd.
+//! Publishes this member's name and client URLs, and maintains the cluster version.
+//!
+//! The leader keeps the cluster version at the highest one that all members support, and ends a
+//! downgrade once it is complete. In a new cluster, it also raises the command level (the set of
+//! enabled replicated features), and assigns a timeline (the ID of this history of the cluster). It
+//! does none of this in a mixed cluster, which etcd members may belong to.
 
 use alloc::format;
 use alloc::string::String;
@@ -22,31 +25,32 @@ use crate::facts::{LeaderTimer, UpkeepFacts};
 use crate::io::TaskIo;
 use crate::peer_rpc::PeerRequest;
 
-/// How often the leader asks the members for their versions. etcd's value. In a new term, the first
-/// rounds follow sooner, because the members of a new cluster do not start at the same time.
+/// How often the leader polls the members' versions, as in etcd. In a new term, the first rounds
+/// follow sooner, because the members of a new cluster do not start at the same time.
 const ASK_EVERY: Duration = Duration::from_secs(4);
 
-/// How long to wait after an attempt that failed.
+/// The delay before a failed attempt is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// For so long after the last member of a restored cluster has started, the cluster counts as new.
-/// That is enough for some rounds of questions, and too short to replace a member's release.
+/// How long a restored cluster counts as new after its last member has started. That is enough for
+/// a few polling rounds, and too short to upgrade a member.
 const RESTORE_GRACE: Duration = Duration::from_secs(10);
 
-/// Whether this state contains the member with this name and these client URLs.
+/// Returns whether `state` contains the member with this name and these client URLs.
 #[must_use]
 pub fn is_published(state: &Published, node: NodeId, name: &str, client_urls: &[String]) -> bool {
     let member = state.members.current.get(&node);
     member.is_some_and(|member| member.name == name && member.client_urls == client_urls)
 }
 
-/// A cluster's version as etcd logs it.
+/// Formats a cluster version as `major.minor`, as etcd logs it.
 #[must_use]
 pub fn short_version(version: Version) -> String {
     format!("{}.{}", version.major, version.minor)
 }
 
-/// The command that sets a version and a level. With an ID, the cluster keeps or gets a timeline.
+/// Builds the command that sets the cluster version and command level. If `id` is set, the cluster
+/// keeps its timeline, or gets one with that ID.
 pub(crate) fn version_command(
     state: &Published,
     common: Common,
@@ -59,24 +63,26 @@ pub(crate) fn version_command(
     }
 }
 
-/// Whether the cluster has a timeline although it has not reached the level for it.
+/// Returns whether the cluster has a timeline although it is below [`Level::TIMELINES`].
 fn has_provisional_timeline(state: &Published) -> bool {
     state.level < Level::TIMELINES && !state.timeline().is_unknown()
 }
 
-/// The present version and level, if they must be set again to add or drop a provisional timeline.
-/// That never happens while etcd can be a member, because etcd counts such commands.
+/// Returns the current version and level, if they must be proposed again to add or drop a
+/// provisional timeline. That never happens while etcd can be a member, because etcd counts such
+/// commands.
 fn timeline_update(state: &Published, wants_timeline: bool) -> Option<Common> {
     let is_needed = (Level(1)..Level::TIMELINES).contains(&state.level)
         && wants_timeline != state.timeline().id.is_some();
     is_needed.then_some(Common { version: state.cluster_version?, level: state.level })
 }
 
-/// Proposes this member's name and client URLs until they are applied.
+/// The state machine that proposes this member's name and client URLs until they are applied.
 pub(crate) enum AttributePublisher {
     Waiting(Time),
-    /// A founder that is listed with client URLs must have stored an entry of a leader. Otherwise
-    /// it would take itself for an emptied member after a crash.
+    /// Waiting for a read index. A bootstrap member must have stored an entry from a leader before
+    /// its client URLs are published. Otherwise it would conclude after a crash that its data
+    /// directory had been wiped.
     Linearizing(TaskId),
     Proposing(TaskId),
     Done,
@@ -103,7 +109,8 @@ impl AttributePublisher {
                 Err(_) => Self::Waiting(io.now + RETRY_DELAY),
             },
             Self::Proposing(task) => {
-                // The proposal has failed, or the cluster has not added this member yet.
+                // Still not published: the proposal failed, or the cluster has not added this
+                // member yet.
                 drop(io.result(task)?);
                 Self::Waiting(io.now + RETRY_DELAY)
             }
@@ -122,32 +129,34 @@ impl AttributePublisher {
     }
 }
 
-/// While this member leads, keeps the version at the newest that all members support. In a new
-/// cluster, it does the same with the level.
+/// The leader's state machine that keeps the cluster version at the highest one that all members
+/// support. In a new cluster, it does the same with the command level.
 #[derive(Default)]
 pub(crate) struct VersionMonitor {
     restored: RestoreState,
-    /// The last timeline that this member has seen. If the cluster is opened for etcd and closed
-    /// again, the ID is reused, because a member that lags may not have dropped it.
+    /// The last timeline ID that this member has seen. It is reused if the cluster is reopened for
+    /// etcd and then migrated again, because a lagging member may still have it.
     timeline: Option<TimelineId>,
-    /// Whether a member has not named its level in the last round.
+    /// Whether any member did not report its level in the previous round.
     level_was_missing: bool,
     /// The term of the last round.
     term: Term,
-    /// The pause after it.
+    /// The delay before the next round.
     interval: Duration,
-    /// The members that it has asked.
+    /// The members that the last round queried.
     queried: Vec<NodeId>,
     phase: MonitorPhase,
 }
 
-/// Whether this member has started on restored data, which can have the level of a release.
+/// Whether this member started from a restored snapshot. Such a cluster counts as new, even if its
+/// data has the command level of a release.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum RestoreState {
     #[default]
     No,
     /// Some members have not started yet.
     Starting,
+    /// All members have started, and the cluster counts as new until this time.
     Until(Time),
 }
 
@@ -157,13 +166,13 @@ enum MonitorPhase {
     Idle,
     QueryingVersions(Broadcast),
     QueryingLevels(PeerResponses, Broadcast),
-    /// With the version, if that is new.
+    /// Proposing the command. Holds the cluster version if it changes.
     Proposing(TaskId, Option<Version>),
     Pausing(Time),
 }
 
 impl VersionMonitor {
-    /// The machine of a member that starts with this state.
+    /// Creates the monitor for a member that starts with this state.
     pub(crate) fn new(state: &Published) -> Self {
         let members = &state.members.current;
         // A restore stores the members without client URLs, in the first term.
@@ -174,7 +183,7 @@ impl VersionMonitor {
         Self { restored, ..Self::default() }
     }
 
-    /// Whether the level may be raised without an operator.
+    /// Returns whether the command level may be raised without an operator's request.
     fn may_raise(&self, now: Time, facts: &UpkeepFacts) -> bool {
         facts.state.is_new()
             || self.restored == RestoreState::Starting
@@ -189,12 +198,14 @@ impl VersionMonitor {
         }
         self.timeline = facts.state.timeline().id.or(self.timeline);
         let may_raise = self.may_raise(io.now, facts);
-        // A later leader draws no ID while a member is down, because that may have a dropped one.
+        // Later leaders create no timeline ID while a member is down: it may still have a dropped
+        // one.
         let is_first =
             facts.state.cluster_version.is_none() || may_raise && self.restored != RestoreState::No;
         self.phase = match &mut self.phase {
             MonitorPhase::Idle => {
-                // A leader that is not ready may not have applied the present version and level.
+                // Until `leading` is set, a leader may not have applied the current version and
+                // level.
                 let term = facts
                     .leading
                     .filter(|_| facts.policy().pinned.is_none() && !facts.is_unregistered())?;
@@ -216,7 +227,8 @@ impl VersionMonitor {
             }
             MonitorPhase::QueryingLevels(versions, broadcast) => {
                 let levels = broadcast.wait(io)?;
-                // A lost connection looks like a member without levels, but hardly twice in a row.
+                // A dropped connection looks like a release without levels, but rarely twice in a
+                // row.
                 let is_missing = levels.values().any(is_unsupported);
                 let is_certain =
                     mem::replace(&mut self.level_was_missing, is_missing) || !is_missing;
@@ -231,7 +243,7 @@ impl VersionMonitor {
                 let known = levels.keys().filter_map(|id| reported_level(&levels, *id));
                 let wants_timeline = (is_first || has_provisional_timeline(&facts.state))
                     && known.min() >= Some(Level::TIMELINES);
-                // A member that was added during this round has not answered.
+                // A member that was added during this round has no response, so nothing is raised.
                 let agreed = facts.state.agreed(&Vec::from_iter(facts.members().map(supported)));
                 match agreed
                     .or(timeline_update(&facts.state, wants_timeline).filter(|_| is_certain))
@@ -251,7 +263,8 @@ impl VersionMonitor {
                 MonitorPhase::Pausing(io.now + self.interval)
             }
             MonitorPhase::Pausing(until) => {
-                // A member that has expired may have been the only one that did not answer.
+                // Poll again at once if a member expired: it may have been the only unresponsive
+                // one.
                 let has_expired = facts.has_journal
                     && self.queried.iter().any(|id| facts.state.members.removed.contains(id));
                 if facts.leading == Some(self.term) && !has_expired {
@@ -263,7 +276,7 @@ impl VersionMonitor {
         Some(())
     }
 
-    /// Proposes a version and a level, with etcd's log lines.
+    /// Proposes a cluster version and command level, and logs the same messages as etcd.
     fn propose(
         &self,
         io: &mut TaskIo,
@@ -289,7 +302,8 @@ impl VersionMonitor {
     }
 }
 
-/// Ends the downgrade that is enabled, once all members have its target version.
+/// The leader's state machine that ends an enabled downgrade once all members run its target
+/// version.
 pub(crate) enum DowngradeMonitor {
     Pausing(LeaderTimer),
     QueryingVersions(Term, Broadcast),

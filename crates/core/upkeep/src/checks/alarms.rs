@@ -1,4 +1,4 @@
-//! Raises the alarm CORRUPT for the members that a comparison has named.
+//! Raises the CORRUPT alarm for each member that a hash comparison found to be corrupt.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -13,17 +13,17 @@ use crate::facts::UpkeepFacts;
 use crate::io::TaskIo;
 use crate::mark::corrupt_alarm;
 
-/// The result of a comparison, while its alarms are raised one after the other.
+/// The result of a comparison, and the progress in raising its alarms one at a time.
 pub(super) struct PendingAlarms {
-    /// The moment before the hashes.
+    /// The leader's state before it requested the hashes.
     before: LeaderPosition,
     pub(super) contents: Fingerprints,
     pub(super) corrupt: Vec<NodeId>,
-    /// The named members that have an alarm.
+    /// The corrupt members for which the alarm is active.
     pub(super) alarmed: Vec<NodeId>,
-    /// The message of the log lines.
+    /// The message that is logged for each corrupt member.
     message: &'static str,
-    /// How many of the named members are done.
+    /// How many members of `corrupt` have been processed.
     processed: usize,
     proposal: Option<TaskId>,
 }
@@ -45,7 +45,8 @@ impl PendingAlarms {
         }
     }
 
-    /// Logs the difference, and waits until each named member has an alarm or cannot get one.
+    /// Logs each mismatch, and proposes its alarm. Returns `None` until every corrupt member has an
+    /// alarm or cannot get one.
     pub(super) fn raise_all(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         while let Some(&id) = self.corrupt.get(self.processed) {
             if let Some(task) = self.proposal {
@@ -70,7 +71,7 @@ impl PendingAlarms {
         Some(())
     }
 
-    /// Logs that a member differs, and returns whether the hashes still prove that.
+    /// Logs the mismatch of member `id`, and returns whether the hashes still justify an alarm.
     fn log_and_revalidate(&self, facts: &UpkeepFacts, id: NodeId) -> bool {
         let hashes =
             self.contents.iter().map(|(id, Fingerprint { hash, revision, compacted, .. })| {
@@ -86,8 +87,8 @@ impl PendingAlarms {
         );
         // An operator may have removed the member and disarmed its alarm while this check ran.
         let is_removed = self.contents.keys().any(|id| facts.state.members.removed.contains(id));
-        // A hash can also be that of data that a repair has replaced since. This member's own
-        // repair counts from its beginning, because it changes this member's revision.
+        // A hash may describe data that a repair has replaced since. This member's own repair
+        // counts as soon as it starts, because it changes this member's revision.
         let is_repaired = facts.is_in_repair || facts.replacements != self.before.replacements;
         let is_harmless = !facts.policy().alarms_for_learners && facts.is_learner(id);
         !is_removed && !is_repaired && !is_harmless

@@ -1,9 +1,11 @@
-//! Compares the hashes that the compactions have left on all members.
+//! The leader's compact hash check: compares the hashes that all members computed during their
+//! compactions, and raises the CORRUPT alarm on a mismatch.
 //!
-//! A round compares the compactions after the last verified one, the newest first, until one
-//! differs or is the same on all members.
+//! A round checks the compactions since the last verified one, newest first. It stops at the first
+//! one that has a mismatch or matches on all members.
 //!
-//! etcd gives no samples, so in an open cluster it is asked for `HashKV` at the compacted revision.
+//! etcd members do not implement `PeerRequest::CheckHash`, so they are sent `HashKV` at the
+//! compacted revision instead.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -24,14 +26,14 @@ use crate::io::TaskIo;
 use crate::peer_rpc::{CheckHashRequest, Hashed, PeerRequest, PeerResponse};
 use crate::request_error::RequestError;
 
-/// How many hashes of compactions a member keeps. The oldest one is dropped first. etcd's number.
+/// How many compaction hashes a member retains, as in etcd. The oldest one is dropped first.
 pub const COMPACTION_HASHES_MAX: usize = 10;
 
-/// The regular checks of compactions.
+/// The state machine of the periodic compact hash check.
 #[derive(Default)]
 pub(crate) struct CompactionChecks {
     timer: LeaderTimer,
-    /// The compactions that this member has a hash of, and that are not verified.
+    /// The unverified compactions for which this member has a hash.
     unverified: BTreeSet<Revision>,
     /// How many compactions this round has compared.
     checked: usize,
@@ -42,7 +44,7 @@ pub(crate) struct CompactionChecks {
 enum CompactionCheckPhase {
     #[default]
     Idle,
-    /// The newest compaction below this revision is compared next.
+    /// Refreshing the state, before checking the newest compaction below this revision.
     ReadingState(Revision, TaskId),
     Hashing(Revision, LeaderPosition, Arc<Members>, Broadcast),
     QueryingEtcd(Revision, LeaderPosition, Arc<Members>, Fingerprints, Broadcast),
@@ -50,7 +52,7 @@ enum CompactionCheckPhase {
 }
 
 impl CompactionChecks {
-    /// Adds a compaction that this member has a hash of.
+    /// Records that this member has a hash of the compaction at `revision`.
     pub(crate) fn add(&mut self, revision: Revision) {
         self.unverified.insert(revision);
         if self.unverified.len() > COMPACTION_HASHES_MAX {
@@ -152,8 +154,8 @@ impl CompactionChecks {
     }
 }
 
-/// Adds the answers of etcd to the samples. Also returns how many of its members lack the hash of
-/// this compaction: etcd forgets it when it restarts, and older releases keep none.
+/// Adds the etcd members' hashes to `contents`. Also returns how many etcd members have no hash of
+/// this compaction: etcd loses the hash when it restarts, and older releases do not store one.
 fn add_etcd_hashes(
     mut contents: Fingerprints,
     node: NodeId,
@@ -168,7 +170,7 @@ fn add_etcd_hashes(
     });
     let lacking = queried - responses.len();
     for (id, hashed) in collect_hashes(node, at.0, responses) {
-        // Before 3.6, etcd does not name the revision.
+        // Before 3.6, etcd's response does not include the revision.
         contents.insert(id, Fingerprint::of(Hashed { revision: at.0, ..hashed }));
     }
     (contents, lacking)

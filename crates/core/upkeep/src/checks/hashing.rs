@@ -1,11 +1,11 @@
-//! The hashes that a member contributes to the leader's checks.
+//! Computes this member's hash for the leader's corruption checks.
 //!
-//! A hash of a large keyspace takes longer than a question may. It is therefore computed in the
-//! background, and the leader repeats its question.
+//! Hashing a large keyspace takes longer than the peer RPC timeout. So the hash is computed in the
+//! background, and the leader resends its request until the hash is ready.
 //!
-//! A sample is either of the stored keyspace or of a compaction, as the leader asks. `HashKV`
-//! answers with whichever it has. That does not suit a check, because by etcd's rules the two
-//! hashes of one revision can differ if the revision has deleted the last key.
+//! The leader specifies whether it needs the hash of the stored keyspace or that of a compaction.
+//! `HashKV` returns whichever one the member has. That is unsuitable for a check, because by etcd's
+//! rules the two hashes of one revision can differ if that revision deleted the last key.
 
 use units::{Index, Revision, Time};
 
@@ -16,19 +16,21 @@ use crate::io::TaskIo;
 use crate::peer_rpc::{CheckHashRequest, PeerResponse};
 use crate::request_error::{RequestError, TimeoutCause};
 
-/// The newest sample of each kind: of the keyspace, and of a compaction.
+/// The latest hash request of each kind, and its progress. Slot 0 is for the keyspace, and slot 1
+/// for a compaction.
 #[derive(Default)]
 pub(crate) struct CheckHasher([Option<(CheckHashRequest, HashPhase)>; 2]);
 
 enum HashPhase {
-    /// The member waits for the sample's index, at most until this time.
+    /// Waiting until the request's index is applied, or until this deadline.
     Applying(Time),
     Hashing(TaskId),
     Done(PeerResponse),
 }
 
 impl CheckHasher {
-    /// Waits for the hash. Begins to compute it if no other one of its kind is computed.
+    /// Returns the response to `request`, or `None` while the hash is being computed. A new request
+    /// starts the computation, or is rejected if another hash of the same kind is in progress.
     pub(crate) fn respond(
         &mut self,
         io: &TaskIo,
@@ -53,7 +55,7 @@ impl CheckHasher {
         self.0.iter_mut().flatten().find_map(|(request, phase)| {
             *phase = match *phase {
                 // A member that has applied the index but lacks the revision has lost a write. It
-                // answers with the revision that it has, so that the leader sees the difference.
+                // responds with the revision that it has, so that the leader sees the mismatch.
                 HashPhase::Applying(_)
                     if io.has_reached(facts.state.applied.index, Index(request.index)) =>
                 {
@@ -61,7 +63,7 @@ impl CheckHasher {
                     HashPhase::Hashing(io.run(if request.is_compaction {
                         Task::HashOfCompaction(revision)
                     } else {
-                        // Wrong data can be compacted beyond the leader's newest revision.
+                        // A corrupt member may have compacted beyond the leader's latest revision.
                         Task::Hash(revision.max(facts.state.snapshot.compacted()))
                     }))
                 }
@@ -73,7 +75,7 @@ impl CheckHasher {
                     Ok(TaskOutput::Hashed(hashed)) => PeerResponse::Hashed(hashed),
                     Ok(output) => unreachable!("expected a hash, got {output:?}"),
                     Err(TaskError::Request(error)) => error.into(),
-                    // A fault of the engine stops the member.
+                    // Any other error is an engine fault, which stops the member.
                     Err(_) => RequestError::Stopped.into(),
                 }),
                 HashPhase::Done(_) => return None,

@@ -1,6 +1,9 @@
-//! Compares the stored keyspaces of all members at the leader's newest revision.
+//! The leader's periodic corruption check: compares the keyspace hashes of all members at the
+//! leader's latest revision, and raises the CORRUPT alarm on a mismatch.
 //!
-//! etcd gives no samples, so in an open cluster it is asked for the hash of `HashKV` instead.
+//! If the hashes do not show which member is corrupt, the alarm is raised for [`UNKNOWN`], and the
+//! comparison is retried. etcd members do not implement `PeerRequest::CheckHash`, so they are sent
+//! `HashKV` instead.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -25,24 +28,25 @@ use crate::io::TaskIo;
 use crate::mark::corrupt_alarm;
 use crate::peer_rpc::{CheckHashRequest, Hashed, PeerRequest};
 
-/// How often a check compares again to find the member that differs. An election or a repair can
-/// spoil a comparison.
+/// How often a check retries the comparison to identify the corrupt member. An election or a repair
+/// can invalidate a comparison.
 const RETRIES_MAX: usize = 3;
 
-/// The members that have answered a check, if all of them agree and include a majority of the
-/// voters, and there is no alarm CORRUPT. Otherwise it is empty.
+/// The members that a check has verified. The list is empty unless all compared members match, they
+/// include a majority of the voters, and no CORRUPT alarm is active.
 type CheckResult = Result<Vec<NodeId>, TaskError>;
 
-/// The regular checks, and those that a promotion or a checkpoint requests. One runs at a time.
+/// The state machine that runs the periodic checks, and those requested before a learner promotion
+/// or a checkpoint. One check runs at a time.
 #[derive(Default)]
 pub(crate) struct KeyspaceChecks {
     timer: LeaderTimer,
     is_requested: bool,
     /// The result of the requested check.
     take_result: Option<CheckResult>,
-    /// The comparison with which a check begins.
+    /// The initial comparison of the running check.
     first: Option<FirstComparison>,
-    /// The search for the member that differs, if that comparison has named [`UNKNOWN`].
+    /// The search for the corrupt member, if the initial comparison reported [`UNKNOWN`].
     search: Option<CorruptMemberSearch>,
     /// The proposal that clears the alarm for [`UNKNOWN`].
     clearing: Option<TaskId>,
@@ -51,29 +55,31 @@ pub(crate) struct KeyspaceChecks {
 struct FirstComparison {
     comparison: HashComparison,
     is_requested: bool,
-    /// Whether the alarm for [`UNKNOWN`] was raised before.
+    /// Whether the alarm for [`UNKNOWN`] was already active when the check started.
     was_raised: bool,
     replacements: u64,
 }
 
-/// The alarm for [`UNKNOWN`] has stopped the writes, so all intact members give the same answer.
-/// That alarm is cleared once the differing ones among the suspects have their own alarms or are
-/// repaired, because it would otherwise outlast their repair.
+/// The comparisons that follow an alarm for [`UNKNOWN`], to identify the corrupt member.
+///
+/// That alarm has stopped all writes, so all intact members now report the same hash. It is cleared
+/// once each corrupt suspect has its own alarm or is repaired, because it would otherwise stay
+/// active after the repair.
 struct CorruptMemberSearch {
     suspects: Vec<NodeId>,
-    /// The number of replacements before the difference was found.
+    /// The value of [`UpkeepFacts::replacements`] before the mismatch was found.
     replacements: u64,
     retries: usize,
     comparison: Option<HashComparison>,
 }
 
 impl KeyspaceChecks {
-    /// Requests a check that begins after this call.
+    /// Requests a check that starts after this call.
     pub(crate) fn request(&mut self) {
         self.is_requested = true;
     }
 
-    /// Waits for the result of the requested check.
+    /// Takes the result of the requested check. Returns `None` until that check has finished.
     pub(crate) fn take_result(&mut self) -> Option<CheckResult> {
         self.take_result.take()
     }
@@ -124,7 +130,7 @@ impl KeyspaceChecks {
         Some(())
     }
 
-    /// Acts on the first comparison of a check. Returns the members that it confirms.
+    /// Acts on the initial comparison of a check. Returns the members that it has verified.
     fn conclude(
         &mut self,
         io: &mut TaskIo,
@@ -159,26 +165,28 @@ fn clear_unknown_alarm(io: &mut TaskIo) -> Option<TaskId> {
     Some(io.propose_urgently(corrupt_alarm(AlarmAction::Deactivate, UNKNOWN)))
 }
 
-/// Asks all members for a hash of their keyspaces, and raises the alarm if the hashes differ.
+/// One comparison: requests a keyspace hash from every member, and raises the alarm if the hashes
+/// differ.
 enum HashComparison {
     Starting(TaskId),
     Hashing(CollectedHashes, Broadcast),
     QueryingEtcd(CollectedHashes, Broadcast),
-    /// Afterwards this member has applied every entry that another one had applied for its hash.
+    /// Waiting for a read index, so that this member has applied every entry that a peer had
+    /// applied when it hashed.
     Linearizing(CollectedHashes, TaskId),
     ReadingState(CollectedHashes, TaskId),
     RaisingAlarms(Arc<Members>, PendingAlarms),
 }
 
-/// What a comparison has gathered.
+/// The hashes collected by one comparison, and the leader's state before it requested them.
 #[derive(Clone)]
 struct CollectedHashes {
     before: LeaderPosition,
-    /// Whether a key existed at that moment.
+    /// Whether any key existed at the time of `before`.
     has_keys: bool,
     members: Arc<Members>,
     hashes: Vec<(NodeId, Hashed)>,
-    /// The hashes of members that give no samples.
+    /// The `HashKV` results of the etcd members.
     etcd_hashes: Vec<(NodeId, Hashed)>,
 }
 
@@ -187,7 +195,7 @@ impl HashComparison {
         Self::Starting(io.run(Task::ReportState))
     }
 
-    /// Waits until the comparison has ended.
+    /// Drives the comparison. Returns `None` until it has finished.
     fn wait(
         &mut self,
         io: &mut TaskIo,
@@ -268,20 +276,20 @@ struct ComparisonFindings {
     members: Arc<Members>,
     /// The members whose hashes were compared.
     compared: Vec<NodeId>,
-    /// The members that differ, or [`UNKNOWN`].
+    /// The members found to be corrupt, or [`UNKNOWN`].
     corrupt: Vec<NodeId>,
-    /// The named members that have an alarm.
+    /// The corrupt members for which the alarm is active.
     alarmed: Vec<NodeId>,
 }
 
 impl ComparisonFindings {
-    /// Whether all these members have answered, and no member differs.
+    /// Returns whether all suspects were compared, and no member differs.
     fn all_match(&self, suspects: &[NodeId]) -> bool {
         self.corrupt.is_empty() && self.covers(suspects)
     }
 
-    /// Whether all these members have answered, some member differs from a majority, and each such
-    /// member has an alarm.
+    /// Returns whether all suspects were compared, at least one member differs from the majority,
+    /// and every such member has an alarm.
     fn explains_mismatch(&self, suspects: &[NodeId]) -> bool {
         let has_culprit = !self.corrupt.is_empty() && self.corrupt != [UNKNOWN];
         has_culprit && self.alarmed == self.corrupt && self.covers(suspects)

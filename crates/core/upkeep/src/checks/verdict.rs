@@ -1,4 +1,4 @@
-//! Decides from the hashes of members which of them differ.
+//! Evaluates the hashes of a corruption check, and decides which members are corrupt.
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
@@ -14,14 +14,15 @@ use crate::error::TaskError;
 use crate::facts::UpkeepFacts;
 use crate::peer_rpc::{Hashed, PeerResponse};
 
-/// The member in an alarm if no majority has the same data, as in etcd. It is also used if the
-/// answers depend on timing; see [`evaluate`].
+/// The member ID in an alarm when no majority has the same data, as in etcd. It is also used when
+/// the responses depend on timing; see [`evaluate`].
 pub(super) const UNKNOWN: NodeId = NodeId(0);
 
-/// The content of each member whose hash can be compared.
+/// The fingerprint of each member whose hash can be compared.
 pub(super) type Fingerprints = BTreeMap<NodeId, Fingerprint>;
 
-/// The revisions of this member at one moment.
+/// The leader's revisions and applied index at one point in time. A check records them before and
+/// after the members hash.
 #[derive(Clone, Copy)]
 pub(super) struct LeaderPosition {
     pub(super) revision: i64,
@@ -29,7 +30,7 @@ pub(super) struct LeaderPosition {
     /// See [`UpkeepFacts::replacements`].
     pub(super) replacements: u64,
     applied: Index,
-    /// Whether the alarm CORRUPT is raised, so that no entry changes a key.
+    /// Whether the CORRUPT alarm is active, so that no entry changes a key.
     writes_blocked: bool,
 }
 
@@ -45,21 +46,22 @@ impl LeaderPosition {
         }
     }
 
-    /// Whether intact members can have written or compacted until a later moment. This member's
-    /// own revision does not decide that, because its data can be the wrong one.
+    /// Returns whether intact members may have written or compacted between this position and
+    /// `later`. The leader's own revision alone cannot show that, because the leader may be the
+    /// corrupt member.
     fn may_have_writes_until(self, later: Self) -> bool {
         let writes_blocked = self.writes_blocked && later.writes_blocked;
         self.revision != later.revision || self.applied != later.applied && !writes_blocked
     }
 }
 
-/// The part of an answer that is the same on all intact members.
+/// The fields of a hash response that are equal on all intact members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint {
     pub(super) hash: u32,
     pub(super) revision: i64,
     pub(super) compacted: i64,
-    /// Whether the member has a revision that the same entries have not made on the leader.
+    /// Whether the member has a revision that the same entries did not create on the leader.
     is_ahead: bool,
 }
 
@@ -69,8 +71,8 @@ impl Fingerprint {
         Self { hash, revision, compacted, is_ahead: false }
     }
 
-    /// The content of a member that has hashed between these two moments. Returns `None` if a
-    /// compaction between them has changed the hash.
+    /// Returns the fingerprint of a member that hashed between the two positions, or `None` if a
+    /// compaction between them has changed its hash.
     fn between(before: LeaderPosition, after: LeaderPosition, hashed: Hashed) -> Option<Self> {
         let was_compacted =
             before.compacted < hashed.compacted && hashed.compacted <= after.compacted;
@@ -80,7 +82,8 @@ impl Fingerprint {
     }
 }
 
-/// The hashes among the answers to a sample of this revision. Logs the other answers.
+/// Extracts the hashes from the responses to a hash request for `revision`. Logs a warning for
+/// every other response.
 pub(super) fn collect_hashes(
     node: NodeId,
     revision: i64,
@@ -102,7 +105,8 @@ pub(super) fn collect_hashes(
     responses.into_iter().filter_map(hash).collect()
 }
 
-/// Removes the members that give no samples because they run etcd, and returns them.
+/// Removes the etcd members from `responses`, and returns their IDs. They are recognized by not
+/// implementing the request.
 pub(super) fn take_etcd_members(facts: &UpkeepFacts, responses: &mut PeerResponses) -> Vec<NodeId> {
     let mut etcd_members = Vec::new();
     responses.retain(|id, response| {
@@ -113,11 +117,12 @@ pub(super) fn take_etcd_members(facts: &UpkeepFacts, responses: &mut PeerRespons
     etcd_members
 }
 
-/// The answers to `HashKV` that can be compared with the samples between these two moments.
+/// Returns the `HashKV` results that can be compared with the hashes that etcdd members computed
+/// between the two positions.
 ///
-/// `HashKV` does not wait for an index, so the member may lack a compaction. After a later
-/// compaction, it can answer with the hash that this has left. So only a hash with the leader's
-/// unchanged compacted revision proves anything.
+/// `HashKV` does not wait for a Raft index, so the member may not have applied a compaction yet.
+/// After a later compaction, it may return that compaction's hash. So a hash is conclusive only if
+/// it has the leader's compacted revision, and that revision has not changed.
 pub(super) fn comparable_etcd_hashes(
     before: LeaderPosition,
     after: LeaderPosition,
@@ -127,14 +132,14 @@ pub(super) fn comparable_etcd_hashes(
         hashed.compacted == before.compacted && after.compacted == before.compacted
     };
     let usable = hashes.iter().filter(|(_, hashed)| is_comparable(hashed));
-    // etcd hashes at the requested revision or refuses. Before 3.6, it does not name the revision.
+    // etcd hashes at the requested revision or fails. Before 3.6, its response omits the revision.
     usable.map(|&(id, hashed)| (id, Hashed { revision: before.revision, ..hashed })).collect()
 }
 
-/// Removes the hashes of etcd that can differ from all samples only because it is compacting.
+/// Drops the etcd hashes that may differ from all etcdd hashes only because etcd is compacting.
 ///
-/// If etcd keeps no key at the revision, it also hashes the versions that its compaction has not
-/// removed yet. An equal hash still counts, so that a learner can be promoted.
+/// If no key exists at the revision, etcd also hashes the key versions that its compaction has not
+/// removed yet. A matching hash still counts, so that a learner can be promoted.
 pub(super) fn drop_unstable_hashes(
     mut etcd_hashes: Vec<(NodeId, Hashed)>,
     etcdd_hashes: &[(NodeId, Hashed)],
@@ -147,12 +152,12 @@ pub(super) fn drop_unstable_hashes(
     etcd_hashes
 }
 
-/// Returns the contents of members that have hashed between two moments of the leader, and the
-/// members that differ.
+/// Returns the fingerprints of the members that hashed between the two positions of the leader, and
+/// the IDs of the corrupt members.
 ///
-/// An answer with another revision or compacted revision than the leader's proves a difference
-/// from the leader. But during writes it depends on the moment of the hash, so that two intact
-/// members can answer differently. Such answers therefore name no member.
+/// A response whose revision or compacted revision is not the leader's proves a mismatch with the
+/// leader. But during writes, such a response depends on when the member hashed, so two intact
+/// members can respond differently. The result is then [`UNKNOWN`] instead of a specific member.
 pub(super) fn evaluate(
     before: LeaderPosition,
     after: LeaderPosition,
@@ -172,9 +177,9 @@ pub(super) fn evaluate(
     (fingerprints, if is_uncertain && !corrupt.is_empty() { vec![UNKNOWN] } else { corrupt })
 }
 
-/// The members whose content differs from that of a majority of the voters, or [`UNKNOWN`] if
-/// contents differ and none has a majority. Learners have no vote, because a leader with wrong data
-/// can have sent that data to any number of them.
+/// Returns the members whose fingerprint differs from that of a majority of the voters, or
+/// [`UNKNOWN`] if the fingerprints differ and none has a majority. Learners do not count toward the
+/// majority, because a corrupt leader may have sent its data to any number of them.
 pub(super) fn find_outliers(fingerprints: &Fingerprints, members: &Members) -> Vec<NodeId> {
     let has_majority =
         |one: &&Fingerprint| members.is_majority(|id| fingerprints.get(&id) == Some(*one));
@@ -200,8 +205,8 @@ mod tests {
         writes_blocked: false,
     };
 
-    /// The members that these answers name among the voters 1, 2 and 3, and the learner 4. The
-    /// leader is at revision 10 before the hashes, and at `revision` after them.
+    /// Returns the members reported as corrupt, given the hashes of voters 1, 2 and 3, and learner
+    /// 4. The leader is at revision 10 before the members hash, and at `revision` afterwards.
     fn corrupt_until(revision: i64, hashes: &[Hashed]) -> Vec<u64> {
         corrupt_between(BEFORE, LeaderPosition { revision, compacted: 5, ..BEFORE }, hashes)
     }
@@ -268,22 +273,22 @@ mod tests {
 
     #[test]
     fn revision_mismatches_during_writes_blame_no_intact_member() {
-        // The leader has lost its newest write. Only the second member has hashed late enough to
-        // show it.
+        // The leader has lost its latest write. Only the second member hashed late enough to show
+        // it.
         let ahead = Hashed { newest: 13, ..INTACT };
         assert_eq!(corrupt_until(12, &[INTACT, ahead, INTACT]), [0]);
-        // The leader has an extra write. The learner has hashed before it had the revision.
+        // The leader has an extra write. The learner hashed before it reached the revision.
         let (extra, early) = (Hashed { hash: 2, ..INTACT }, Hashed { revision: 9, ..INTACT });
         assert_eq!(corrupt_until(12, &[extra, INTACT, INTACT, early]), [0]);
     }
 
     #[test]
     fn a_write_missing_only_on_the_leader_blames_no_intact_member() {
-        // Only the second member has hashed after the entry.
+        // Only the second member hashed after applying the entry.
         let hashes = [INTACT, Hashed { newest: 11, ..INTACT }, INTACT];
         let after = LeaderPosition { applied: Index(21), ..BEFORE };
         assert_eq!(corrupt_between(BEFORE, after, &hashes), [0]);
-        // During the alarm, entries are refused, so that member has made the revision alone.
+        // The alarm blocks writes, so the second member must have created that revision on its own.
         let blocked = |position| LeaderPosition { writes_blocked: true, ..position };
         assert_eq!(corrupt_between(blocked(BEFORE), blocked(after), &hashes), [2]);
     }
@@ -291,7 +296,8 @@ mod tests {
     #[test]
     fn a_compaction_missing_only_on_the_leader_blames_no_intact_member() {
         let after = LeaderPosition { applied: Index(21), ..BEFORE };
-        // The leader has lost the compaction, or has refused it because of a wrong earlier one.
+        // The leader has lost the compaction, or has refused it because of an incorrect earlier
+        // one.
         for compacted in [4, 2] {
             let hashes = [INTACT, Hashed { hash: 2, compacted, ..INTACT }, INTACT];
             assert_eq!(corrupt_between(BEFORE, after, &hashes), [0]);

@@ -1,11 +1,12 @@
-//! Compares the revision and the hash of this member with those of each peer.
+//! Detects diverged data in a mixed cluster (one with etcd members), by comparing this member's
+//! revision and keyspace hash with those of each peer.
 //!
-//! Each peer hashes at its own newest revision, because etcd cannot wait for an index. This member
-//! then catches up, and hashes at the same revisions. A difference counts when a later round shows
-//! it again.
+//! Each peer hashes at its own latest revision, because etcd's hash request cannot wait for a Raft
+//! index. This member then catches up, and hashes at the same revisions. A mismatch counts only if
+//! a later round finds it again.
 //!
-//! etcd commits no write while it hashes, so the rest between rounds grows with the data. An idle
-//! cluster is not compared again.
+//! etcd commits no writes while it hashes, so the interval between rounds grows with the data size.
+//! An idle cluster is not compared again.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -27,78 +28,84 @@ use crate::io::TaskIo;
 use crate::mark::corrupt_alarm;
 use crate::peer_rpc::{Hashed, LeaseTtlQuery, PeerRequest, PeerResponse};
 
-/// The shortest regular rest between two rounds.
+/// The minimum regular interval between two rounds.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// The regular rest has a second for so many bytes of data. etcd hashes several hundred times as
-/// much in a second.
+/// The regular interval is one second for this many bytes of data. etcd hashes several hundred
+/// times as much per second.
 const BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// After a doubt or a suspicion, the rest is the regular one divided by this. It doubles with each
-/// round, because a peer may apply the doubtful entry later than this member.
+/// The factor by which the interval shrinks after a suspected mismatch, or after an entry that etcd
+/// may apply differently. The interval then doubles with each round. One early round is not enough,
+/// because a peer may apply that entry later than this member.
 const SPEEDUP: u32 = 32;
 
-/// For how long another hash or a higher revision must last. A compaction can cause one briefly.
+/// How long a different hash or a higher revision must persist before it counts. A compaction can
+/// cause one briefly.
 const MISMATCH_GRACE: Duration = Duration::from_millis(500);
 
-/// For how long a peer must stay at a lower revision. Only this tells it from a peer that lags.
+/// How long a peer must stay at the same lower revision before it counts. Only the duration
+/// distinguishes a peer that lost a write from one that lags.
 const LAG_GRACE: Duration = Duration::from_secs(5);
 
-/// The comparisons of a member of an open cluster. Only one runs at a time.
+/// The state machine that compares this member's data with its peers', one round at a time.
 #[derive(Default)]
 pub(crate) struct PeerComparisons {
-    /// When the last round has ended.
+    /// When the last round ended.
     ended_at: Time,
-    /// The present rest is the regular one divided by this, if it is above 1.
+    /// The divisor of the regular interval. Values up to 1 have no effect.
     speedup: u32,
-    /// The applied index at which all peers were last found equal.
+    /// The applied index at which all peers last matched this member.
     verified: Option<Index>,
-    /// What was found about each peer that seems to differ, and since when.
+    /// The symptom of each peer that seems to have diverged, and when it was first seen.
     suspects: BTreeMap<NodeId, (Symptom, Time)>,
-    /// The requests that wait for a result.
+    /// The requests that are waiting for a comparison to finish.
     waiting: Vec<PeerRequestId>,
     round: ComparisonRound,
     phase: ComparisonPhase,
 }
 
-/// What suggests that a peer differs.
+/// Evidence that a peer's data has diverged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Symptom {
-    /// It has another hash, or a revision that this member lacks.
+    /// The peer has a different hash, or a revision that this member lacks.
     Mismatch,
-    /// It is at this revision, although it has applied the entries of later ones.
+    /// The peer is at this revision, although it has applied the entries that create later ones.
     StuckAt(i64),
 }
 
-/// What a round has gathered.
+/// The data collected during one round.
 #[derive(Default)]
 struct ComparisonRound {
-    /// This member's applied index and revision before any question.
+    /// This member's applied index and revision before it queried any peer.
     before: (Index, i64),
-    /// Whether [`UpkeepFacts::has_keys`] held at each look.
+    /// Whether [`UpkeepFacts::has_keys`] was true both before and after the peers hashed.
     has_keys: bool,
     etcd_peers: BTreeSet<NodeId>,
-    /// The peers that have applied all that they know to be committed.
+    /// The peers that have applied every entry that they know to be committed.
     caught_up: BTreeSet<NodeId>,
-    /// The hashes of peers that are not compared yet.
+    /// The peer hashes that have not been compared yet.
     hashes: Vec<(NodeId, Hashed)>,
     results: BTreeMap<NodeId, DataMatch>,
     symptoms: BTreeMap<NodeId, Symptom>,
 }
 
-/// A round goes through these phases from top to bottom.
+/// The phases of a round, in order.
 #[derive(Default)]
 enum ComparisonPhase {
     #[default]
     Idle,
     ReadingState(TaskId),
-    /// Its heartbeats tell a majority that this member's entries are committed.
+    /// Waiting for a read index. Its heartbeats tell a majority that this member's entries are
+    /// committed.
     Linearizing(TaskId),
     QueryingStatus(Broadcast),
-    /// etcd answers a question about a lease when it has applied its committed entries.
+    /// Waiting for a lease TTL request that serves as a barrier: etcd responds to it only after it
+    /// has applied its committed entries.
     AwaitingPeers(Broadcast),
     QueryingHashes(Broadcast),
-    /// Afterwards this member has applied every entry that a peer had applied for its hash.
+    /// Waiting for a read index, so that this member has applied every entry that a peer had
+    /// applied when it hashed.
     CatchingUp(TaskId),
     ReadingStateAgain(TaskId),
     Hashing(i64, TaskId),
@@ -106,18 +113,18 @@ enum ComparisonPhase {
 }
 
 impl PeerComparisons {
-    /// Makes the next rounds follow soon.
+    /// Shortens the intervals before the next rounds.
     pub(crate) fn speed_up(&mut self) {
         (self.speedup, self.verified) = (2 * SPEEDUP, None);
     }
 
-    /// Has the request answered after a round that leaves no suspicion undecided.
+    /// Queues a request, which completes after a round that leaves no suspected mismatch undecided.
     pub(crate) fn request(&mut self, id: PeerRequestId) {
         self.waiting.push(id);
         self.verified = None;
     }
 
-    /// Forgets all findings, because this member's data was replaced.
+    /// Discards all findings, for example because this member's data was replaced.
     pub(crate) fn reset(&mut self) {
         let waiting = mem::take(&mut self.waiting);
         *self = Self { ended_at: self.ended_at, waiting, ..Self::default() };
@@ -226,6 +233,8 @@ impl PeerComparisons {
         })
     }
 
+    /// Starts the local hash for the next peer revision. If none is left, acts on the round's
+    /// results.
     fn hash_or_conclude(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> ComparisonPhase {
         if let Some((_, Hashed { newest, .. })) = self.round.hashes.first() {
             return ComparisonPhase::Hashing(*newest, io.run(Task::HashAsEtcd(Revision(*newest))));
@@ -276,7 +285,8 @@ impl PeerComparisons {
         self.end_round(io.now)
     }
 
-    /// Counts the peers whose signs have lasted as different. Returns whether others have signs.
+    /// Marks a peer as different once its symptom has outlasted the grace period. Returns whether
+    /// any peer is still undecided.
     fn confirm_symptoms(&mut self, now: Time, facts: &UpkeepFacts) -> bool {
         let ComparisonRound { results, symptoms, .. } = &mut self.round;
         self.suspects
@@ -286,7 +296,8 @@ impl PeerComparisons {
             let suspect = self.suspects.entry(id).or_insert((symptom, now));
             if suspect.0 != symptom {
                 *suspect = (symptom, now);
-                // A peer that has moved on only lags. It must not delay a start, or cause haste.
+                // A peer whose revision advances only lags. It must not delay startup or cause
+                // extra rounds.
                 if symptom != Symptom::Mismatch {
                     continue;
                 }
@@ -313,7 +324,7 @@ impl PeerComparisons {
 }
 
 impl ComparisonRound {
-    /// Notes the peers that are ahead, and drops the hashes that cannot be compared.
+    /// Flags the peers that are ahead of this member, and drops the hashes that cannot be compared.
     fn compare_revisions(&mut self, facts: &UpkeepFacts) {
         let snapshot = &facts.state.snapshot;
         self.has_keys &= facts.has_keys;
@@ -327,7 +338,7 @@ impl ComparisonRound {
         });
     }
 
-    /// Compares the hashes of the peers at this revision with the output of [`Task::HashAsEtcd`].
+    /// Compares the peer hashes at `revision` with `own`, the output of [`Task::HashAsEtcd`].
     fn compare_hashes(&mut self, revision: i64, own: Option<TaskOutput>) {
         let peers = self.hashes.extract_if(.., |(_, hashed)| hashed.newest == revision);
         for (id, hashed) in peers.collect::<Vec<_>>() {

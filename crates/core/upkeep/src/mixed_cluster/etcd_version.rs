@@ -1,8 +1,9 @@
-//! Sets the version of a new open cluster, and raises it when all members that run etcd are
-//! upgraded.
+//! Keeps the cluster version of a mixed cluster (one with etcd members) equal to the etcd members'
+//! version. It sets the version of a new cluster, and raises it once all etcd members are upgraded.
 //!
-//! Entries are applied by the rules of the cluster's version, but a newer etcd has new rules at
-//! once. etcd cannot raise the version itself, because etcdd reports the former one to it.
+//! etcdd applies entries by the rules of the cluster version, whereas an upgraded etcd uses its new
+//! rules immediately. etcd cannot raise the cluster version itself, because etcdd reports the old
+//! version to it.
 
 use core::time::Duration;
 
@@ -17,14 +18,16 @@ use crate::io::TaskIo;
 use crate::peer_rpc::PeerRequest;
 use crate::versions::short_version;
 
-/// How often the members are asked. The rules can differ for so long after an upgrade.
+/// How often the members are polled. After an upgrade, etcd and etcdd can apply different rules for
+/// this long.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The state of the duty.
+/// The state machine that polls the etcd members, and proposes their version as the cluster
+/// version.
 pub(crate) enum VersionTracker {
     Idle(Time),
     QueryingStatus(Broadcast),
-    /// Only the members that run etcd are asked.
+    /// Querying the versions of the etcd members only.
     QueryingVersions(Broadcast),
     Proposing(TaskId),
 }
@@ -43,7 +46,7 @@ impl VersionTracker {
             Self::QueryingStatus(broadcast) => {
                 let statuses = broadcast.wait(io)?;
                 let etcd = statuses.iter().filter(|(_, response)| is_unsupported(response));
-                // A member that is down may run the former etcd.
+                // A member that is down may still run the old etcd version.
                 let all_responded =
                     statuses.values().all(|response| response.is_ok() || is_unsupported(response));
                 all_responded.then(|| {
@@ -70,11 +73,13 @@ impl VersionTracker {
     }
 }
 
+/// Returns the newest etcd minor version that this binary implements.
 fn newest_supported(facts: &UpkeepFacts) -> Version {
     facts.config.supported.version.without_patch()
 }
 
-/// The lowest version of the members that run etcd, if the cluster should have it and does not.
+/// Returns the lowest version among the etcd members, if the cluster version should be raised to
+/// it.
 fn next_version(facts: &UpkeepFacts, versions: &PeerResponses) -> Option<Version> {
     let lowest = versions.keys().map(|id| reported_version(versions, *id)).min()??;
     let lowest = lowest.without_patch().min(newest_supported(facts));

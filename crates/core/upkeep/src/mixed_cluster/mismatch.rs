@@ -1,7 +1,9 @@
-//! Decides who gives way when members of an open cluster differ.
+//! Decides which members stop serving when the data in a mixed cluster (one with etcd members) has
+//! diverged.
 //!
-//! Members that run one program can all be wrong in the same way, and etcd has the data that
-//! clients had before. So etcdd gives way wherever the cluster can serve without it.
+//! Members that run the same binary can all be wrong in the same way, and etcd holds the data that
+//! clients saw before the migration. So an etcdd member takes itself out of service whenever the
+//! cluster can keep serving without it.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -14,21 +16,23 @@ use units::NodeId;
 pub(super) enum DataMatch {
     Equal,
     Different,
-    /// The peer is out of service, so its data does not matter.
+    /// The peer is out of service, so its data is ignored.
     OutOfService,
 }
 
-/// What this member does.
+/// This member's reaction to a comparison.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MismatchAction {
-    /// It serves on. A peer that runs etcdd and differs decides about itself.
+    /// Keep serving. A diverged peer that runs etcdd makes its own decision.
     Serve,
+    /// Stop serving this member's data. The member still stores the log and votes.
     LeaveService,
-    /// It raises the alarm CORRUPT for these voters, which run etcd.
+    /// Raise the CORRUPT alarm for these voters, which run etcd.
     Alarm(Vec<NodeId>),
 }
 
-/// The verdict of the member `node`. `peers` lacks those that could not be compared.
+/// Decides how the member `node` reacts to a comparison. `peers` omits the peers that could not be
+/// compared, and `etcd` contains those that run etcd.
 pub(super) fn decide_action(
     node: NodeId,
     members: &Members,
@@ -49,7 +53,7 @@ pub(super) fn decide_action(
     let etcd_voters: Vec<NodeId> = voters.clone().filter(|id| etcd.contains(id)).collect();
     if etcd_voters.is_empty() || !etcd_voters.iter().all(|id| has_result(*id, DataMatch::Different))
     {
-        // If members that run etcd differ among themselves, they would also serve without etcdd.
+        // If the etcd members differ among themselves, they would keep serving without etcdd too.
         MismatchAction::Serve
     } else if members.is_majority(|id| id == node || has_result(id, DataMatch::Equal)) {
         MismatchAction::Alarm(etcd_voters)
@@ -66,8 +70,8 @@ mod tests {
 
     use super::*;
 
-    /// The verdict of the member 0. Each character is a peer that is equal, different, void or
-    /// silent. Capitals run etcd.
+    /// Returns the action of member 0. Each character of `text` describes a peer: `e` is equal, `d`
+    /// is different, `v` is out of service, and `s` is silent. Uppercase peers run etcd.
     fn action_for(is_learner: bool, text: &str) -> MismatchAction {
         let (mut members, mut peers, mut etcd) =
             (Members::default(), BTreeMap::new(), BTreeSet::new());

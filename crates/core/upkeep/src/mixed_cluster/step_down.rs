@@ -1,7 +1,9 @@
-//! A member that is out of service leads only to hand over.
+//! Transfers leadership away from a member that is out of service, that is, one that still votes
+//! but whose data must not be served.
 //!
-//! It still campaigns, because its log can be the only complete one. As the leader it cannot expire
-//! leases or send snapshots, so it brings a voter that serves up to date, and transfers to it.
+//! Such a member still campaigns, because its log may be the only complete one. As leader it can
+//! neither expire leases nor send snapshots, so it brings a serving voter up to date, and transfers
+//! leadership to that voter.
 
 use alloc::vec::Vec;
 
@@ -14,10 +16,11 @@ use crate::facts::UpkeepFacts;
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse};
 
-/// The attempts to hand over.
+/// The state machine that retries the leadership transfer until it succeeds.
 #[derive(Default)]
 pub(crate) struct LeaderStepDown {
-    /// Each attempt chooses another voter, because one may be too far behind.
+    /// The number of attempts so far. Each one picks the next voter, because a voter may be too far
+    /// behind.
     attempts: usize,
     phase: StepDownPhase,
 }

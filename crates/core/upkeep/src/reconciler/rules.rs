@@ -1,9 +1,14 @@
-//! Which step a leader takes, given the health of the members.
+//! The rules by which the leader picks its next membership change or leadership transfer, given the
+//! health of the members.
 //!
-//! - A voter is removed only if the healthy voters are a quorum without it.
-//! - A dead voter is removed before a replica is promoted. In the other order, the quorum would
-//!   rise while a voter is missing.
-//! - The registry records a removal first. That tells it from an operator's, which is final.
+//! The desired state is in the *registry*, the autopilot's replicated record of the target voter
+//! count, the wanted member names, and the machines. A *replica* is a learner.
+//!
+//! - A voter is removed only if the healthy voters form a quorum without it.
+//! - A dead voter is removed before a replica is promoted. In the other order, the quorum size
+//!   would grow while a voter is missing.
+//! - A removal is first recorded in the registry. That distinguishes it from an operator's removal,
+//!   which is permanent.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -15,20 +20,21 @@ use units::{NodeId, Time};
 
 use crate::peer_rpc::ReconcilerSettings;
 
-/// The rounds for which a voter must be healthy before its priority gives it the leadership.
+/// For how many consecutive rounds a voter must be healthy before its priority makes it the leader.
 const STABLE_ROUNDS: u32 = 5;
 
-/// The replaced members that are remembered. An earlier one counts as removed by an operator.
+/// How many replaced members the registry remembers. An older one is treated as removed by an
+/// operator.
 const REPLACED_MAX: usize = 1_000;
 
-/// What the leader has seen of a member.
+/// The leader's observations of one member.
 #[derive(Clone, Copy, Default)]
 pub(super) struct MemberHealth {
     pub(super) settings: ReconcilerSettings,
-    /// For how many rounds it has answered, and has kept up with the log.
+    /// For how many consecutive rounds the member has responded, and has kept up with the log.
     pub(super) healthy_rounds: u32,
     pub(super) silent_since: Option<Time>,
-    /// Whether it has been silent for too long.
+    /// Whether the member has been unresponsive for longer than `--autopilot-replace-after`.
     pub(super) is_dead: bool,
     pub(super) receives_snapshot: bool,
 }
@@ -62,12 +68,13 @@ pub(super) enum ActionReason {
     Unwanted,
 }
 
-/// All that a step depends on.
+/// All inputs that determine the next action.
 pub(super) struct ActionPlanner<'a> {
     pub(super) leader: NodeId,
-    /// Whether the leader may change the members.
+    /// Whether the leader may change the membership.
     pub(super) has_autopilot: bool,
-    /// Whether the alarm CORRUPT is raised. No replica is promoted then, and a repair needs voters.
+    /// Whether the CORRUPT alarm is active. No member is removed then, because no replica would be
+    /// promoted, and a repair needs voters.
     pub(super) has_corrupt_alarm: bool,
     pub(super) members: &'a Members,
     pub(super) registry: &'a Registry,
@@ -89,6 +96,7 @@ impl ActionPlanner<'_> {
             && self.members.current.get(&id).is_some_and(|it| self.is_promotable(it))
     }
 
+    /// Revokes the certificates of a machine whose member an operator has removed.
     fn plan_revocation(&self) -> Option<(ReconcileAction, ActionReason)> {
         let was_removed_by_operator = |id: u64| {
             self.members.removed.contains(&NodeId(id)) && !self.registry.replaced.contains(&id)
@@ -102,6 +110,8 @@ impl ActionPlanner<'_> {
         ))
     }
 
+    /// Sets the initial voter target to the current voter count, once all live members run the
+    /// autopilot.
     fn plan_voter_target(&self) -> Option<(ReconcileAction, ActionReason)> {
         let mut health = self.all_members().map(|member| self.health(member));
         let is_ready = health.all(|it| it.settings.has_autopilot || it.is_dead);
@@ -119,7 +129,7 @@ impl ActionPlanner<'_> {
             .find_map(|(member, reason)| self.remove(member, reason))
     }
 
-    /// The next step toward the removal of this member, if that is safe.
+    /// Returns the next action toward removing `member`, if the removal is safe.
     fn remove(
         &self,
         member: &Member,
@@ -128,7 +138,7 @@ impl ActionPlanner<'_> {
         let (id, health) = (NodeId(member.id), self.health(member));
         let healthy = self.voters().filter(|it| it.id != id.0 && self.is_healthy(it)).count();
         let keeps_quorum = member.is_learner || 2 * healthy >= self.members.voters();
-        // Without the autopilot, a running member would exit for good.
+        // A running member without the autopilot would exit and never rejoin.
         let can_rejoin = health.settings.has_autopilot || health.silent_since.is_some();
         if !keeps_quorum || !can_rejoin {
             return None;
@@ -151,7 +161,7 @@ impl ActionPlanner<'_> {
         Some((update, reason))
     }
 
-    /// The members that should go, in their order.
+    /// Returns the members that should be removed, most urgent first.
     fn removal_candidates(&self) -> [Option<(&Member, ActionReason)>; 4] {
         let is_dead = |member: &&Member| self.health(member).is_dead;
         let learners = || self.all_members().filter(|member| member.is_learner);
@@ -172,7 +182,7 @@ impl ActionPlanner<'_> {
         {
             return None;
         }
-        // By this order of names, `etcdd-10` goes before `etcdd-9`.
+        // Longer names compare as higher, so `etcdd-10` is removed before `etcdd-9`.
         let voter = self.voters().min_by_key(|voter| {
             let (priority, name) = (self.health(voter).settings.priority, &voter.name);
             let rank = (!self.health(voter).is_dead, self.is_wanted(voter), self.is_healthy(voter));
@@ -191,7 +201,7 @@ impl ActionPlanner<'_> {
                 ActionReason::Drained,
             ));
         }
-        // A new leader would start the transfer again.
+        // A new leader would have to restart the snapshot transfer.
         if self.health.values().any(|health| health.receives_snapshot) {
             return None;
         }
@@ -225,12 +235,14 @@ impl ActionPlanner<'_> {
         member.is_learner && may_vote && self.is_healthy(member)
     }
 
-    /// A drained member is about to stop, so no quorum may depend on it.
+    /// Returns whether a quorum may depend on the member. A drained member is about to stop, so it
+    /// does not count.
     fn is_healthy(&self, member: &Member) -> bool {
         self.health(member).healthy_rounds > 0 && !self.registry.drained.contains(&member.id)
     }
 
-    /// A member has no name until it has started.
+    /// Returns whether the registry's list of member names admits the member. A member that has
+    /// never started has no name yet, and counts as wanted.
     fn is_wanted(&self, member: &Member) -> bool {
         member.name.is_empty() || self.registry.wants(&member.name)
     }
@@ -261,9 +273,9 @@ mod tests {
 
     use super::*;
 
-    /// The step of the leader 1. A word describes a member: `v`oter or `l`earner, and `s`ilent,
-    /// `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding, `m`anual (without the autopilot), or
-    /// `c`atching up from a snapshot.
+    /// Returns the action that leader 1 picks. Each word describes a member: `v`oter or `l`earner,
+    /// and `s`ilent, `d`ead, `u`nwanted, d`r`ained, `p`referred, `y`ielding (declines leadership),
+    /// `m`anual (without the autopilot), or `c`atching up from a snapshot.
     fn planned_action(voters: u32, words: &str) -> String {
         let (mut members, mut health) = (Members::default(), BTreeMap::new());
         let mut registry = proto::message!(Registry { voters: voters, replaced: (1..9).collect() });

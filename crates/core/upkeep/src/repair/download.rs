@@ -1,4 +1,5 @@
-//! Receives the copy from one member of the majority, and verifies it.
+//! The download stage of a repair: receives a copy of the state from one voter of the majority,
+//! stores it in a second storage engine, and verifies it against the majority's digest.
 
 use backend::Fault;
 use bytes::Bytes;
@@ -14,24 +15,24 @@ use crate::error::{RepairError, TaskError};
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerResponse, RepairAction, copy_header};
 
-/// A copy on its way into the second engine.
+/// A copy that is being downloaded into the second engine.
 pub(super) struct CopyDownload {
     attempt: RepairAttempt,
     sender: NodeId,
     confirmed: Digest,
     receiving: TaskId,
-    /// The question to the sender, until it has sent everything.
+    /// The request in flight to the sender, until it has sent everything.
     step: Option<SentStep>,
-    /// The chunk that is stored, if the sender answers with chunks.
+    /// The task that stores the current chunk, if the sender responds with chunks.
     storing: Option<TaskId>,
-    /// Whether the sender has shown that it knows `Send`.
+    /// Whether the sender has shown that it implements `Send`.
     supports_send: bool,
-    /// The error of the sender.
     sender_error: Option<RepairError>,
 }
 
 impl CopyDownload {
-    /// Prepares the second engine for the snapshot, and then asks a member to send it.
+    /// Prepares the second engine for the snapshot, and then requests it from one member of
+    /// `majority`.
     pub(super) fn start(
         io: &mut TaskIo,
         attempt: RepairAttempt,
@@ -46,8 +47,8 @@ impl CopyDownload {
         Self { attempt, sender, confirmed, receiving, step, storing, supports_send, sender_error }
     }
 
-    /// Checks the digest that this member has computed from the stored copy. The voters in the copy
-    /// must be those that were counted. Otherwise the majority may be one of another membership.
+    /// Checks the digest that this member computed from the stored copy. The copy must also list
+    /// the voters that were counted, or else the majority may belong to a different membership.
     pub(super) fn verify(
         &self,
         copy: ReceivedCopy,
@@ -64,14 +65,14 @@ impl CopyDownload {
         Ok(copy.marker)
     }
 
-    /// Waits until the copy is stored.
+    /// Drives the download. Returns `None` until the copy is stored or the download has failed.
     pub(super) fn wait(&mut self, io: &mut TaskIo) -> Option<Result<ReceivedCopy, RepairError>> {
         self.poll_sender(io);
         Some(match (io.result(self.receiving)?, self.sender_error.take()) {
             (Ok(TaskOutput::Copy(copy)), _) => Ok(copy),
             (Ok(output), _) => unreachable!("expected a copy, got {output:?}"),
-            // The content has ended early because of the sender. After any other error of the
-            // engine, the sender fails because of that.
+            // The data is truncated because the sender failed, so report the sender's error. Any
+            // other engine error is itself the cause of the sender's failure.
             (Err(TaskError::Engine(Fault::Corrupt { .. })), Some(sender_error)) => {
                 Err(sender_error)
             }
@@ -79,8 +80,8 @@ impl CopyDownload {
         })
     }
 
-    /// Repeats the question to the sender until it has sent everything or has failed. An older
-    /// version does not answer `Send`. It answers `Chunk` with the next bytes of the copy.
+    /// Resends the request until the sender has sent everything or has failed. An older release
+    /// does not respond to `Send`, so this falls back to fetching the copy with `Chunk` requests.
     fn poll_sender(&mut self, io: &mut TaskIo) -> Option<()> {
         let (attempt, sender) = (self.attempt, self.sender);
         if self.storing.and_then(|task| io.result(task)).is_some_and(|stored| stored.is_ok()) {
@@ -106,7 +107,7 @@ impl CopyDownload {
                     self.sender_error =
                         Some(last.err().unwrap_or_else(|| step.unexpected_response()));
                 }
-                // This ends the content, so `receiving` ends even if some of it is missing.
+                // An empty chunk marks the end, so `receiving` finishes even if data is missing.
                 io.run(Task::StoreChunk(Bytes::new()));
                 None
             }

@@ -1,4 +1,6 @@
-//! Finds the state that a majority of the voters has, fetches a copy of it, and verifies that.
+//! Obtains a verified copy of the state for a repair. The voters hash their states at one log
+//! entry, the *mark*. This member finds the digest that a majority agrees on, downloads a copy from
+//! one of those voters, and verifies it.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -22,32 +24,33 @@ pub(crate) struct CopyFetch {
     phase: FetchPhase,
 }
 
-/// An attempt goes through these phases from top to bottom.
+/// The phases of an attempt, in order.
 enum FetchPhase {
-    /// The other voters begin to wait for the mark.
+    /// Telling the other voters to wait for the mark.
     Preparing(Broadcast),
-    /// One of them proposes it.
+    /// One voter proposes the mark.
     Marking(SentStep),
-    /// They are asked in turn for their digests. Those that have one are asked again, so that they
-    /// keep their states.
+    /// Polling the voters round-robin for their digests. Voters that have already reported one are
+    /// polled too, so that their retained states do not expire.
     Comparing(SentStep),
     /// One member of the majority sends its state.
     Copying(CopyDownload),
-    /// The voters drop their states. An error in any phase leads here.
+    /// Telling the voters to drop their states. An error in any phase leads here.
     Releasing(Result<Marker, RepairError>, Broadcast),
 }
 
 impl CopyFetch {
     pub(super) fn start(io: &mut TaskIo, voters: Vec<NodeId>) -> Self {
         let (attempt, node) = (RepairAttempt::new(io, io.node), io.node);
-        // The data of this member has no vote.
+        // This member's own data does not count toward the majority.
         let others = voters.iter().copied().filter(|id| *id != node || planted!(OwnDigestCounted));
         let broadcast = Broadcast::start(io, others, attempt.request(RepairAction::Prepare));
         let tally = DigestTally { voters, digests: BTreeMap::new(), failures: Vec::new() };
         Self { attempt, tally, phase: FetchPhase::Preparing(broadcast) }
     }
 
-    /// Waits until the second engine has a verified copy. Returns its last entry.
+    /// Drives the attempt, and returns `None` until it has finished. On success, the second engine
+    /// holds a verified copy, and the result is the copy's last entry.
     pub(super) fn wait(&mut self, io: &mut TaskIo) -> Option<Result<Marker, RepairError>> {
         loop {
             let (attempt, tally) = (self.attempt, &mut self.tally);
@@ -56,7 +59,8 @@ impl CopyFetch {
                     for (id, response) in broadcast.wait(io)? {
                         tally.record(id, check_response(id, RepairAction::Prepare, response));
                     }
-                    // No voter has a digest yet. This fails if too few voters take part.
+                    // No voter has a digest yet, but this already fails if too few voters
+                    // participate.
                     tally.majority().map(|_| {
                         let proposer = attempt.choose_member(&tally.participants());
                         FetchPhase::Marking(attempt.send(io, proposer, RepairAction::Mark))
@@ -87,7 +91,7 @@ impl CopyFetch {
                     Ok(self.release(io, verified))
                 }
                 FetchPhase::Releasing(result, broadcast) => {
-                    // A state that is not released expires by itself.
+                    // Errors are ignored, because a state that is not released expires by itself.
                     broadcast.wait(io)?;
                     return Some(result.clone());
                 }
@@ -102,13 +106,13 @@ impl CopyFetch {
     }
 }
 
-/// The voters that take part in an attempt, and their answers.
+/// The voters that participate in an attempt, and their digests.
 struct DigestTally {
-    /// All voters, including the member that is repaired if it is one.
+    /// All voters, including the member under repair if it is one.
     voters: Vec<NodeId>,
-    /// The members that take part. The value is `None` until the member has hashed its state.
+    /// The participating voters. A value is `None` until that voter has hashed its state.
     digests: BTreeMap<NodeId, Option<Digest>>,
-    /// Why the other members do not take part.
+    /// The errors of the voters that do not participate.
     failures: Vec<RepairError>,
 }
 
@@ -126,7 +130,8 @@ impl DigestTally {
         };
     }
 
-    /// The digest of a majority with its members; `None` if a majority is still possible.
+    /// Returns the majority's digest and its members, or `None` if there is no majority yet. Fails
+    /// once a majority is impossible.
     fn majority(&self) -> Result<Option<(Digest, Vec<NodeId>)>, RepairError> {
         let needed = if planted!(RepairFromMinority) { 1 } else { self.voters.len() / 2 + 1 };
         let groups =
@@ -149,7 +154,7 @@ impl DigestTally {
         self.digests.keys().copied().collect()
     }
 
-    /// The member whose turn follows that of `last`.
+    /// Returns the participant after `last`, in round-robin order.
     fn next_after(&self, last: Option<NodeId>) -> NodeId {
         let mut later = self.digests.keys().filter(|id| Some(**id) > last);
         *later.next().or(self.digests.keys().next()).expect("a majority is still possible")

@@ -1,13 +1,15 @@
-//! Fetches a copy for a member that cannot run, because its engine is damaged or missing, or
-//! because its log lacks entries that it has acknowledged.
+//! Offline repair: fetches a verified copy of the state for a member that cannot start, because its
+//! storage engine is damaged or missing, or because its log lacks entries that it has acknowledged.
 //!
-//! Such a member does not know its peers, because the engine has the list of members. It waits
-//! until one of them connects, and asks that one. It takes no part in consensus meanwhile.
+//! Such a member does not know its peers, because the membership is stored in the engine. It waits
+//! until a peer connects, and requests the voter list from that peer. It does not participate in
+//! consensus meanwhile.
 //!
-//! The copy also makes up for forgotten acknowledgements and votes. Its last entry, the mark, was
-//! proposed after this member had stopped, and a majority has applied it without this member. So
-//! the copy contains every entry that was committed with this member's help. A candidate that this
-//! member has voted for lacks the mark, and neither that majority nor this member votes for it.
+//! The copy also compensates for lost acknowledgements and votes. Its last entry, the repair mark,
+//! was proposed after this member stopped, and a majority applied it without this member. So the
+//! copy contains every entry that was committed with this member's acknowledgement. A candidate
+//! that this member voted for earlier lacks the mark, so neither that majority nor this member
+//! votes for it again.
 
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -25,36 +27,37 @@ use crate::error::{RepairError, TaskError};
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerRequest, PeerResponse, RepairAction, VoterList};
 
-/// No attempt begins after this time. It is enough for peers that start together with this member.
+/// No attempt starts after this much time. It is long enough for peers that start at the same time
+/// as this member.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause between attempts: about the time of an election.
+/// The delay between attempts, about one election timeout.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The machine of a member that fetches a copy before it starts. Its only effects are
-/// [`Effect::SetPeers`], and the tasks `Ask`, `ReceiveCopy`, `StoreChunk` and `DiscardCopy`.
+/// The state machine of a member that fetches a copy before it starts. Its only effects are
+/// [`Effect::SetPeers`], and the tasks `Call`, `ReceiveCopy`, `StoreChunk` and `DiscardCopy`.
 pub struct OfflineRepair {
     io: TaskIo,
     until: Time,
-    /// The peer that has last sent a frame or a question.
+    /// The peer that most recently sent a Raft message or a request.
     contact: Option<NodeId>,
-    /// The voters that the attempts have found.
+    /// The voters discovered by all attempts so far.
     peers: BTreeMap<u64, Peer>,
     phase: OfflinePhase,
 }
 
 enum OfflinePhase {
-    /// The member waits until this time, and for a peer.
+    /// Waiting until this time has passed and a peer has connected.
     Waiting(Time),
     ListingVoters(SentStep),
     Fetching(CopyFetch),
-    /// An attempt has failed.
+    /// Deleting the copy of a failed attempt.
     Discarding(RepairError, TaskId),
     Ended(Result<Marker, RepairError>),
 }
 
 impl OfflineRepair {
-    /// Begins the repair of this member. `seed` is an unpredictable number.
+    /// Starts the repair of the member `node`. `seed` must be random.
     #[must_use]
     pub fn new(now: Time, node: NodeId, seed: u64) -> Self {
         let (io, until) = (TaskIo::new(now, node, seed), now + RETRY_TIMEOUT);
@@ -64,14 +67,15 @@ impl OfflineRepair {
         repair
     }
 
-    /// The answer of such a member to a question; `None` if it gives none.
+    /// Returns the response that a member in offline repair sends to a peer request, or `None` if
+    /// it does not respond.
     #[must_use]
     pub fn respond(request: PeerRequest) -> Option<PeerResponse> {
         let is_step = matches!(request, PeerRequest::Repair(_));
         is_step.then(|| PeerResponse::RepairFailed(RepairError::NoEngine.to_string()))
     }
 
-    /// Reports that a peer has sent a frame or a question.
+    /// Reports that a peer has sent a Raft message or a request.
     pub fn peer_seen(&mut self, now: Time, by: NodeId) {
         self.contact = Some(by);
         self.handle_timeout(now);
@@ -83,7 +87,7 @@ impl OfflineRepair {
         self.handle_timeout(now);
     }
 
-    /// Does everything that is due.
+    /// Runs all work that is due.
     pub fn handle_timeout(&mut self, now: Time) {
         (self.io.now, self.io.deadline) = (now, None);
         while let Some(next) = self.next() {
@@ -93,19 +97,19 @@ impl OfflineRepair {
         }
     }
 
-    /// The next effect.
+    /// Returns the next effect.
     pub fn poll(&mut self) -> Option<Effect> {
         self.io.effects.pop_front()
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) must be called.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         self.io.deadline
     }
 
-    /// The last entry of the verified copy in the second engine, or the error of the last attempt.
-    /// `None` until the repair has ended.
+    /// Returns the last entry of the verified copy in the second engine, or the last attempt's
+    /// error. Returns `None` until the repair has finished.
     #[must_use]
     pub fn outcome(&self) -> Option<&Result<Marker, RepairError>> {
         if let OfflinePhase::Ended(outcome) = &self.phase { Some(outcome) } else { None }
@@ -133,7 +137,7 @@ impl OfflineRepair {
                 fetch.wait(io)?.map(|copy| OfflinePhase::Ended(Ok(copy)))
             }
             OfflinePhase::Discarding(error, task) => {
-                // The next attempt removes what is left, or fails with the reason.
+                // On an error, the next attempt deletes the leftovers, or fails with that error.
                 drop(io.result(*task)?);
                 if io.now >= self.until {
                     return Some(Ok(OfflinePhase::Ended(Err(error.clone()))));
@@ -147,8 +151,8 @@ impl OfflineRepair {
 
     fn start_fetch(&mut self, list: VoterList) -> OfflinePhase {
         let voters = list.ids();
-        // Peers are only added. The list can come from a member that lags, and the transport would
-        // tell a peer that is left out that it was removed from the cluster.
+        // Never remove a peer. The list may come from a lagging member, and the transport would
+        // tell an omitted peer that it was removed from the cluster.
         for voter in list.voters.into_iter().filter(|voter| voter.id != self.io.node.0) {
             self.peers.insert(voter.id, Peer { id: NodeId(voter.id), urls: voter.urls });
         }

@@ -1,8 +1,9 @@
-//! Repairs a member while it runs.
+//! Online repair: replaces a running member's data with a copy that a majority has confirmed.
 //!
-//! The copy applies this member's log until it has the member's applied index. It then replaces the
-//! engine's content atomically. The applied index stays the same, so consensus and the log are not
-//! involved, and a crash leaves either the old or the new content.
+//! The copy is a voter's state at one log entry, the *mark*. This member replays its own log on the
+//! copy until the copy reaches its applied index. The copy then replaces the engine's content
+//! atomically. The applied index does not change, so consensus and the log are not involved, and a
+//! crash leaves either the old or the new content.
 
 use alloc::boxed::Box;
 
@@ -18,45 +19,48 @@ use crate::mark::RepairMark;
 use crate::peer_rpc::VoterList;
 use crate::request_error::{RequestError, TimeoutCause};
 
-/// How often a repaired member proposes to clear its alarm. An election can lose a proposal.
+/// How many times a repaired member proposes to clear its alarm. An election can drop a proposal.
 const PROPOSALS_MAX: usize = 3;
 
 type RepairResult = Result<(), RepairError>;
 
-/// The repair of this member. It goes through these states from top to bottom.
+/// The state machine that repairs this member. The states are listed in order.
 pub(crate) enum OnlineRepair {
-    /// The member gets a verified copy.
+    /// Fetching a verified copy.
     Fetching(Box<CopyFetch>),
-    /// The member applies its log up to the mark, at most until this time.
+    /// Waiting until this member has applied the mark's index, or until the deadline.
     ReachingMark(Index, Time),
-    /// The copy applies most of the later entries, while the state machine continues.
+    /// Replaying most of the later entries on the copy, while the state machine keeps running.
     ReplayingOnCopy(TaskId),
-    /// A leader hands over, because it could not renew leases while its data is replaced.
+    /// Transferring leadership, because a leader cannot renew leases while its data is being
+    /// replaced.
     Transferring(TaskId),
-    /// The copy applies the last entries, and replaces the data.
+    /// Replaying the last entries on the copy, and swapping it in.
     Replacing(TaskId),
-    /// The member clears its alarm, with the number of this proposal.
+    /// Proposing to clear the CORRUPT alarm. The number counts the attempts.
     ClearingAlarm(usize, TaskId),
-    /// That proposal has failed, and the member waits for an election.
+    /// That proposal failed. Waiting for one election timeout before the next attempt.
     BackingOff(usize, Time),
-    /// The copy is removed. An error in any state leads here.
+    /// Deleting the copy. An error in any state leads here.
     Discarding(RepairResult, TaskId),
-    /// No repair runs. This is the outcome of the last one.
+    /// No repair is running. Holds the outcome of the last one.
     Idle(RepairResult),
 }
 
 impl OnlineRepair {
-    /// The outcome is asked for only after a repair has begun.
+    /// The state at startup. Peers request the outcome only after they have started a repair, so a
+    /// request in this state means that the member restarted during the repair.
     pub(crate) const INITIAL: Self = Self::Idle(Err(RepairError::Restarted));
 
-    /// Begins a repair, unless one runs.
+    /// Starts a repair, unless one is running.
     pub(crate) fn start(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> RepairResult {
         if !facts.config.supports_second_engine {
             return Err(RequestError::NotCapable.into());
         }
         if self.outcome().is_some() {
             info!("local-member-id" = %io.node, "starting a repair");
-            // The copy needs the entries after the mark, which is proposed after this.
+            // The replay needs the entries after the mark, so pin the log before the mark is
+            // proposed.
             io.effects.push_back(Effect::PinLog);
             let voters = VoterList::of(&facts.state.members).ids();
             *self = Self::Fetching(Box::new(CopyFetch::start(io, voters)));
@@ -64,7 +68,7 @@ impl OnlineRepair {
         Ok(())
     }
 
-    /// The outcome of the last repair; `None` while it runs.
+    /// Returns the outcome of the last repair, or `None` while a repair is running.
     pub(crate) fn outcome(&self) -> Option<&RepairResult> {
         if let Self::Idle(outcome) = self { Some(outcome) } else { None }
     }

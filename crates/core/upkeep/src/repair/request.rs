@@ -1,4 +1,6 @@
-//! Asks members to repair themselves, for an operator or because of the alarm CORRUPT.
+//! Tells members to repair themselves, on an operator's request or because of a CORRUPT alarm, and
+//! polls them for the outcome. A repair replaces a member's data with a copy that a majority
+//! confirms.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -12,26 +14,26 @@ use crate::incident::Incident;
 use crate::io::TaskIo;
 use crate::peer_rpc::{PeerResponse, RepairAction};
 
-/// The pause after an automatic attempt. It doubles with each repair that fails, because each
-/// attempt can make all voters read their data.
+/// The initial backoff after an automatic repair attempt. It doubles with each failure, because
+/// each attempt can make all voters read all their data.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The repairs that this member has requested.
 #[derive(Default)]
 pub(crate) struct RepairRequests {
-    /// The step that each member was last sent: `Begin`, and then `Outcome` until it has one.
+    /// The step in flight to each member: first `Begin`, and then `Outcome` until the repair ends.
     requests: BTreeMap<NodeId, SentStep>,
-    /// The read with which this member makes sure that its alarm is current.
+    /// The linearizable read that confirms that this member's alarm is still active.
     confirming: Option<TaskId>,
-    /// The members in `requests` that the alarm CORRUPT has named.
+    /// The members in `requests` that have had a CORRUPT alarm.
     alarmed: BTreeSet<NodeId>,
     backoff: Duration,
     retry_at: Time,
 }
 
 impl RepairRequests {
-    /// Asks a member to repair itself, unless it was asked already.
+    /// Tells a member to repair itself, unless a request for it is already in flight.
     pub(crate) fn request(&mut self, io: &mut TaskIo, member: NodeId) {
         self.requests.entry(member).or_insert_with(|| {
             RepairAttempt::new(io, member).send(io, member, RepairAction::Begin)
@@ -71,7 +73,8 @@ impl RepairRequests {
         Some(())
     }
 
-    /// Requests this member's repair whenever the alarm CORRUPT names it, if that is enabled.
+    /// Requests this member's own repair whenever it has a CORRUPT alarm, if automatic repair is
+    /// enabled.
     fn repair_if_alarmed(&mut self, io: &mut TaskIo, facts: &UpkeepFacts) -> Option<()> {
         let needs_repair =
             facts.config.auto_repair && facts.has_alarm(io.node) && facts.policy().allows_repairs;
@@ -82,8 +85,8 @@ impl RepairRequests {
             (self.confirming, self.retry_at) = (None, io.now + BACKOFF_MIN);
         } else if needs_repair && !self.requests.contains_key(&io.node) {
             io.wait_until(self.retry_at)?;
-            // A member that applies old entries after a start can have an alarm that is cleared
-            // later.
+            // While it replays old entries after a restart, a member can see an alarm that a later
+            // entry clears.
             self.confirming = Some(io.run(Task::Linearize));
         } else {
             return None;

@@ -1,4 +1,5 @@
-//! Sends a step of a repair to a member, and interprets the answer.
+//! The client side of the repair protocol: sends one step of a repair to a member, and converts the
+//! response into a result.
 
 use alloc::boxed::Box;
 
@@ -17,7 +18,7 @@ pub(super) struct RepairAttempt {
     pub(super) id: u64,
 }
 
-/// A step that waits for its answer.
+/// A step that has been sent, and is awaiting its response.
 #[derive(Clone, Copy)]
 pub(super) struct SentStep {
     pub(super) attempt: RepairAttempt,
@@ -44,7 +45,8 @@ impl RepairAttempt {
         SentStep { attempt: self, to, action, task }
     }
 
-    /// Chooses at random, so that one broken member does not make every attempt fail.
+    /// Picks one of the members at random, so that a single broken member cannot fail every
+    /// attempt.
     pub(super) fn choose_member(self, members: &[NodeId]) -> NodeId {
         assert!(!members.is_empty(), "repair {} has no member to choose from", self.id);
         members[usize::from(self.id.to_be_bytes()[0]) % members.len()]
@@ -52,18 +54,19 @@ impl RepairAttempt {
 }
 
 impl SentStep {
-    /// Waits for the answer. An error names the member that was asked.
+    /// Takes the response, or returns `None` if it has not arrived. An error includes the peer's
+    /// ID.
     pub(super) fn response(self, io: &mut TaskIo) -> Option<Result<PeerResponse, RepairError>> {
         Some(check_response(self.to, self.action, io.response(self.task)?))
     }
 
-    /// The error for an answer that does not belong to this step.
+    /// Returns the error for a response that does not match this step.
     pub(super) fn unexpected_response(self) -> RepairError {
         RepairError::Member(self.to, Box::new(TaskError::UnexpectedAnswer.into()))
     }
 }
 
-/// A member's answer to an action, or an error that names the member.
+/// Passes a successful response through, and turns any failure into an error with the peer's ID.
 pub(super) fn check_response(
     from: NodeId,
     action: RepairAction,

@@ -1,8 +1,9 @@
-//! A voter keeps its state after a mark, and sends it to the member that is repaired.
+//! A voter's side of a repair: it retains its state at one log entry (the *mark*), hashes that
+//! state, and sends it to the member under repair.
 //!
-//! Without TLS, any program can send steps in a member's name. A voter therefore does not answer a
-//! step with data. It sends a snapshot, and the transport connects to the URL that the cluster has
-//! registered for that member.
+//! Without TLS, any process can impersonate a member and send repair steps. So a voter never puts
+//! data into a response. It sends a snapshot instead, for which the transport connects to the peer
+//! URL that the cluster has registered for that member.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -19,13 +20,13 @@ use crate::mark::RepairMark;
 use crate::peer_rpc::{PeerResponse, RepairStep, copy_header};
 use crate::request_error::RequestError;
 
-/// A state is dropped if it is not used for this long, because its view keeps old files of the
-/// engine open. This is several times the timeout of a question.
+/// A state is dropped after being unused for this long, because its view keeps old engine files
+/// open. This is several times the peer RPC timeout.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 type StepResult = Result<PeerResponse, RepairError>;
 
-/// The states that are kept, at most one for each member of the cluster.
+/// The states retained for repairs, at most one for each member under repair.
 #[derive(Default)]
 pub(crate) struct RetainedStates(BTreeMap<NodeId, RetainedState>);
 
@@ -33,14 +34,14 @@ pub(crate) struct RetainedStates(BTreeMap<NodeId, RetainedState>);
 struct RetainedState {
     repair_id: u64,
     expires: Time,
-    /// `None` before the mark.
+    /// `None` until the mark is applied.
     state: Option<Arc<Published>>,
     mark: OnceTask,
     digest: OnceTask,
     copy: OnceTask,
 }
 
-/// A task that runs once, however often it is asked for.
+/// A task that runs only once, even if its step is resent.
 #[derive(Default)]
 struct OnceTask {
     task: Option<TaskId>,
@@ -48,7 +49,7 @@ struct OnceTask {
 }
 
 impl RetainedStates {
-    /// `Prepare`: begins to wait for the mark.
+    /// Serves `Prepare`: starts waiting for the mark.
     pub(crate) fn prepare(
         &mut self,
         io: &TaskIo,
@@ -66,7 +67,7 @@ impl RetainedStates {
         Ok(PeerResponse::Done(()))
     }
 
-    /// `Mark`: proposes the mark, and waits until it is applied.
+    /// Serves `Mark`: proposes the mark. Returns `None` until it is applied.
     pub(crate) fn mark(&mut self, io: &mut TaskIo, step: RepairStep) -> Option<StepResult> {
         let Some(retained) = self.find(io, step) else { return Some(Err(RepairError::NoState)) };
         let mark = RepairMark::Compare(step.repair_id);
@@ -74,8 +75,8 @@ impl RetainedStates {
         retained.mark.reply()
     }
 
-    /// Keeps the state after a mark and begins to hash it, if this member waits for that mark.
-    /// The state machine ends a group of entries at each mark, and reports that state.
+    /// Retains `state` and starts hashing it, if this member is waiting for that mark. The state
+    /// machine ends its apply batch at each mark, so `state` is exactly the state at the mark.
     pub(crate) fn on_mark_applied(
         &mut self,
         io: &mut TaskIo,
@@ -91,14 +92,14 @@ impl RetainedStates {
         }
     }
 
-    /// `Digest`: waits for the mark, and for the digest of the state after it.
+    /// Serves `Digest`. Returns `None` until the mark is applied and its state is hashed.
     pub(crate) fn digest(&mut self, io: &TaskIo, step: RepairStep) -> Option<StepResult> {
         self.find(io, step)
             .map_or(Some(Err(RepairError::NoState)), |retained| retained.digest.reply())
     }
 
-    /// `Send`: sends the state, and waits until it has arrived. The transport knows the registered
-    /// URLs of the member, because its addition was applied before the mark.
+    /// Serves `Send`: sends the state, and returns `None` until it has arrived. The transport knows
+    /// the member's registered URLs, because the member was added before the mark.
     pub(crate) fn send(&mut self, io: &mut TaskIo, step: RepairStep) -> Option<StepResult> {
         let Some(RetainedState { state: Some(state), copy, .. }) = self.find(io, step) else {
             return Some(Err(RepairError::NoState));
@@ -110,13 +111,13 @@ impl RetainedStates {
         copy.reply()
     }
 
-    /// `Release`: drops the state.
+    /// Serves `Release`: drops the state.
     pub(crate) fn release(&mut self, step: RepairStep) -> PeerResponse {
         self.0.retain(|_, retained| retained.repair_id != step.repair_id);
         PeerResponse::Done(())
     }
 
-    /// Collects the results of tasks, and drops the states of members that have stopped asking.
+    /// Collects task results, and drops the states that have expired.
     pub(crate) fn advance(&mut self, io: &mut TaskIo) -> Option<()> {
         self.0.retain(|_, retained| io.wait_until(retained.expires).is_none());
         let jobs = self
@@ -137,7 +138,8 @@ impl RetainedStates {
             .0
             .get_mut(&NodeId(step.member))
             .filter(|retained| retained.repair_id == step.repair_id)?;
-        // A wait for a mark that never arrives must end, for example if a snapshot has skipped it.
+        // Extend the expiry only after the mark, which may never arrive, as when a snapshot skips
+        // it.
         if retained.state.is_some() {
             retained.expires = io.now + IDLE_MAX;
         }

@@ -10,15 +10,15 @@ use crate::peer_rpc::PeerRequest;
 /// The number of voters in the copy.
 const VOTERS: u64 = 5;
 
-/// Stands for a member that is down.
+/// The hash value that stands for a member that is down.
 const DOWN: u32 = 0;
 
 fn digest(stored: u32) -> Digest {
     Digest { stored, ..Digest::default() }
 }
 
-/// Fetches a copy for member 1. The other voters report these hashes, and send a copy with the hash
-/// 1 by this action.
+/// Fetches a copy for member 1. The other voters report `hashes`. They implement only `send_action`
+/// for the transfer, and always send a copy with hash 1.
 fn fetch(hashes: &[u32], send_action: RepairAction) -> Result<Marker, RepairError> {
     let mut io = TaskIo::new(Time::ZERO, NodeId(1), 0);
     let mut fetch = CopyFetch::start(&mut io, (1..).map(NodeId).take(hashes.len() + 1).collect());
