@@ -1,9 +1,12 @@
-//! From a clean stop to the next start, `DIR/member/stopped` has the applied index, and then the
-//! names in the log's directory, one in each line.
+//! The clean shutdown record, `DIR/member/stopped`.
 //!
-//! A copy of the directory carries this list. So if the copy is written over another directory, the
-//! log can tell its own files from the ones that were there. At other times the file is empty, so
-//! that every copy replaces the list at its target.
+//! Between a clean shutdown and the next start, the file contains the applied index, followed by
+//! the file names in the log directory, one per line.
+//!
+//! A backup of the data directory includes this list. If the backup is copied over another data
+//! directory, the Raft log uses the list to distinguish its own files from those that were already
+//! there. At all other times the file is empty rather than missing, so that any backup overwrites
+//! the list at its destination.
 
 use std::path::Path;
 use std::{fs, io};
@@ -14,39 +17,40 @@ use units::Index;
 
 use crate::Error;
 
-/// The name of the file in `member`.
+/// The file's name in the `member` directory.
 pub(crate) const STOPPED: &str = "stopped";
 
-/// The last line. A note without it was cut off, and may lack names.
+/// The last line of the file. A file without it is truncated, and its list may be incomplete.
 const END_LINE: &str = "end\n";
 
-/// Writes the note into the directory `member`. It is not synced, because it is safe to lose.
+/// Writes the record to the `member` directory. It is not synced, because losing it is harmless.
 pub(crate) fn write(member: &Path, log: &Path, applied: Index) -> io::Result<()> {
     let mut text = format!("{applied}\n");
-    // The witness of a journal's member is a file.
+    // The list stays empty if `log` is not a directory.
     for entry in log.is_dir().then(|| fs::read_dir(log)).transpose()?.into_iter().flatten() {
         text += &format!("{}\n", entry?.file_name().display());
     }
     fs::write(member.join(STOPPED), text + END_LINE)
 }
 
-/// Durably empties the note.
+/// Truncates the file to zero length, and syncs it.
 pub(crate) fn clear(member: &Path) -> io::Result<()> {
     let path = member.join(STOPPED);
     match fs::File::create(&path).and_then(|file| file.sync_all()) {
-        // A full disk may have no room for a new file, and must not prevent a start.
+        // Creating a file can fail on a full disk, which must not prevent the member from starting.
         Err(error) if is_disk_full(&error) && !path.exists() => Ok(()),
         cleared => cleared,
     }
 }
 
-/// How far this engine of the directory `member` has come.
+/// Returns the engine's applied position, and the log files listed at the last clean shutdown.
 pub(crate) fn engine_progress(
     member: &Path,
     engine: &dyn Backend,
 ) -> Result<EngineProgress, Error> {
     let applied = state::applied_position(&*engine.view()).map_err(Error::Engine)?;
-    // Without a valid note, the log only refuses more. One with another index is left over itself.
+    // A missing or invalid record is safe: the log then only becomes stricter about its files. A
+    // record with a different applied index is stale, and is ignored.
     let text = fs::read_to_string(member.join(STOPPED)).unwrap_or_default();
     let names =
         text.strip_prefix(&format!("{}\n", applied.index)).and_then(|it| it.strip_suffix(END_LINE));

@@ -1,14 +1,15 @@
-//! Converts a data directory: moves its data to another engine or another raft log.
+//! Converts a stopped member's data directory to a different storage engine or Raft log.
 //!
 //! ```text
-//!   source ──► copy ──► opened by the source's parts ──► hashed
-//!     locked meanwhile        │ records, entries
-//!   unfinished ──► written by the new parts ──► closed, opened again, hashed ──► finished
+//!   source (locked) ──► temporary copy ──► opened with the old components ──► hashed
+//!                                              │ records, entries
+//!   unfinished output ──► written by the new components ──► reopened, hashed ──► finished
 //! ```
 //!
-//! Opening an engine changes its files. The conversion therefore opens a copy, and the source stays
-//! as it is, bit for bit. No server opens the new directory before its last note is written. This
-//! also holds after a crash, and when the converted data differs from the source.
+//! Opening an engine modifies its files, so the conversion opens a copy and leaves the source
+//! untouched. The output is marked as unfinished until the last step, and no server opens an
+//! unfinished directory. This also protects against a crash, and against converted data that
+//! differs from the source.
 
 mod keyspace;
 
@@ -33,55 +34,58 @@ use crate::source::LockedSource;
 use crate::target::TargetDir;
 use crate::{ChosenStores, Error, LogSite, Parts, Progress, Step, machine};
 
-/// A data directory to convert, its destination, and the new parts.
+/// The settings of a conversion: the source, the destination, and the new components.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conversion {
-    /// The source. No server may use it meanwhile. Only
-    /// [`to_etcd_in_place`](Self::to_etcd_in_place) changes it.
+    /// The source data directory. No server may use it during the conversion. Only
+    /// [`to_etcd_in_place`](Self::to_etcd_in_place) modifies it.
     pub data_dir: PathBuf,
-    /// The directory of the source's raft log, if this is not in the data directory (`--wal-dir`).
+    /// The source's Raft log directory, if it is outside the data directory (`--wal-dir`).
     pub wal_dir: Option<PathBuf>,
-    /// The new data directory. It must be empty or missing. During the conversion it needs twice
-    /// the space of the source.
+    /// The new data directory, which must be empty or missing. During the conversion, it needs
+    /// twice as much space as the source.
     pub output_dir: PathBuf,
     /// The new engine. `None` keeps the source's engine.
     pub backend: Option<String>,
-    /// The new raft log. `None` keeps the source's raft log.
+    /// The new Raft log. `None` keeps the source's Raft log.
     pub raft_log: Option<String>,
 }
 
 /// The result of a conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Converted {
-    /// The names of the source's raft log and engine.
+    /// The names of the source's Raft log and engine.
     pub from: (String, String),
-    /// The names of the new directory's raft log and engine.
+    /// The names of the new directory's Raft log and engine.
     pub to: (String, String),
-    /// The newest revision of the keyspace. The hash is of this revision.
+    /// The latest revision of the keyspace, at which `hash` was computed.
     pub revision: i64,
     /// The revision of the last compaction; −1 if there was none.
     pub compacted: i64,
-    /// etcd's hash of the keyspace, as `etcdctl endpoint hashkv` shows it.
+    /// The keyspace hash, as printed by `etcdctl endpoint hashkv`.
     pub hash: u32,
     /// The number of records in all tables.
     pub records: u64,
-    /// The number of log entries after the log's marker. A member starts with these.
+    /// The number of log entries after the log's snapshot marker. A member loads these when it
+    /// starts.
     pub entries: u64,
-    /// A description of what a crash had left at the end of the source's log. The copy was opened
-    /// without it. `None` if there was nothing to repair.
+    /// Describes the torn write that a crash had left at the end of the source's log, and that the
+    /// conversion discarded. `None` if the log was intact.
     pub repaired: Option<String>,
 }
 
 impl Conversion {
-    /// Runs the conversion and reports its progress to `on_progress`. If it fails, its unfinished output
-    /// stays on disk. No server opens that output, and the next attempt replaces it.
+    /// Runs the conversion, and reports progress to `on_progress`.
+    ///
+    /// After a failure, the unfinished output stays on disk. No server opens it, and the next
+    /// attempt replaces it.
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] if a server uses the source. In this case nothing has been created. Other
-    /// errors mean that the source is damaged or was not written by etcdd, that the output
-    /// directory is not empty, that a part is missing or stores nothing on disk, or that the
-    /// converted data differs from the source.
+    /// Returns [`Error::InUse`], without creating anything, if a server is using the source. Also
+    /// fails if the source is damaged or was not written by etcdd, if the output directory is not
+    /// empty, if a component is unavailable or not durable, or if the converted data differs from
+    /// the source.
     pub fn run(
         &self,
         parts: impl Into<Parts>,
@@ -100,7 +104,7 @@ impl Conversion {
         }
         let new_stores = choose(&parts, &to)?;
         check_durable(&new_stores)?;
-        // The source is locked before anything is created, so that a refusal leaves no output.
+        // Lock the source first, so that no output is left behind if it is in use.
         let source = stopped.lock()?;
         let target =
             TargetDir::create(&self.output_dir, &[&self.data_dir, &stopped.root, source.log()])?;
@@ -122,7 +126,7 @@ impl Conversion {
             )?;
             (summary, opened.repaired)
         };
-        // The new directory is opened again, because only this shows what is on the disk.
+        // Reopen the new directory, to verify what has actually reached the disk.
         let after = {
             let (opened, backend) = open_stores(&new_stores, &log, &engine)?;
             DataDirSummary::read(
@@ -148,26 +152,27 @@ impl Conversion {
     }
 }
 
-/// The data of a member of etcdd that does not run.
+/// The location and the components of a stopped etcdd member's data.
 pub(crate) struct StoppedMember {
     /// The data directory.
     pub(crate) root: PathBuf,
-    /// The parts that wrote it.
+    /// The components that wrote the directory.
     pub(crate) chosen: ChosenStores,
     pub(crate) log: PathBuf,
     pub(crate) engine: PathBuf,
 }
 
-/// The state of a stopped member after all entries of its log.
+/// The state of a stopped member after all entries of its log have been applied.
 pub(crate) struct ReplayedState {
     pub(crate) machine: Machine,
-    /// The ids of the member and its cluster.
+    /// The member ID and the cluster ID.
     pub(crate) identity: Identity,
-    /// Whether the log lacks the engine's last entry, or ends before the high-water mark.
+    /// Whether the log lacks the engine's last applied entry, or ends before the high-water mark.
     ///
-    /// No write is missing after a crash during the installation of a snapshot, and a copy of a
-    /// running member has a state that existed. But the log may also be left over from before the
-    /// member got a `--wal-dir`. Then the last writes are in that directory.
+    /// This can be harmless: a crash during a snapshot installation loses no write, and a copy of a
+    /// running member holds a state that once existed. But the log may also be a leftover from
+    /// before the member was given a `--wal-dir`, in which case the latest writes are in that
+    /// directory.
     pub(crate) is_log_stale: bool,
 }
 
@@ -184,7 +189,7 @@ impl StoppedMember {
         Ok(Self { chosen: choose(parts, &names)?, log, engine: member.join(&names.engine), root })
     }
 
-    /// Like [`find`](Self::find), but refuses a journal's member, because it has no raft log.
+    /// Like [`find`](Self::find), but rejects a member that uses a journal, which has no Raft log.
     pub(crate) fn find_convertible(
         parts: &Parts,
         root: &Path,
@@ -212,8 +217,9 @@ impl StoppedMember {
         Ok(Index(HighWaterMark::at(&self.root.join("member")).read()?))
     }
 
-    /// Like [`open_copy_unchecked`](Self::open_copy_unchecked), but refuses a stale log. The new directory
-    /// has no mark, so its member would not notice.
+    /// Like [`open_copy_unchecked`](Self::open_copy_unchecked), but rejects a log that ends before
+    /// the high-water mark. The new directory has no high-water mark, so its member could not
+    /// detect the missing entries.
     pub(crate) fn open_copy(
         &self,
         source: &LockedSource,
@@ -228,7 +234,7 @@ impl StoppedMember {
         Ok((opened, backend))
     }
 
-    /// Copies the log and the engine to the target's temporary folder, and opens them there.
+    /// Copies the log and the engine to the target's scratch directory, and opens them there.
     fn open_copy_unchecked(
         &self,
         source: &LockedSource,
@@ -243,7 +249,8 @@ impl StoppedMember {
         Ok((opened.map_err(Error::Raftlog)?, backend))
     }
 
-    /// Checks, after the log was applied, that the cluster knows the member that wrote it.
+    /// Checks that the member that wrote the log belongs to the engine's cluster. Call this after
+    /// the log has been applied.
     pub(crate) fn check_log_owner(&self, owner: Identity, machine: &Machine) -> Result<(), Error> {
         let (members, id) = (&machine.published().members, owner.node);
         let is_known = members.current.contains_key(&id) || members.removed.contains(&id);
@@ -278,7 +285,7 @@ impl StoppedMember {
                 self.check_log_owner(opened.identity, &machine)?;
                 opened.last.index < self.high_water_mark()?
             }
-            // The engine of a journal's member is all of its state.
+            // A member that uses a journal has no entries on disk, so its engine is always ahead.
             Err(StartMismatch::EngineAhead) => !self.chosen.names.uses_journal(),
             Err(StartMismatch::LogAhead) => {
                 return Err(Error::DataDir(format!(
@@ -292,7 +299,7 @@ impl StoppedMember {
     }
 }
 
-/// The name of etcdd's in-memory parts.
+/// The name of the in-memory engine, and of the in-memory Raft log.
 const IN_MEMORY: &str = "memory";
 
 fn not_durable_error(part: &str) -> Error {
@@ -300,8 +307,8 @@ fn not_durable_error(part: &str) -> Error {
 }
 
 fn choose(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
-    // The in-memory parts may not be compiled in. Then `Parts::choose` would recommend their
-    // feature, but this would not help.
+    // If the in-memory components are not compiled in, `Parts::choose` would suggest enabling their
+    // feature, although they cannot be converted anyway.
     if names.log == IN_MEMORY && parts.logs.get(IN_MEMORY).is_none() {
         return Err(not_durable_error("--raft-log=memory"));
     }
@@ -314,6 +321,7 @@ fn choose(parts: &Parts, names: &StoreNames) -> Result<ChosenStores, Error> {
     Ok(parts.choose(Some(&names.log), Some(&names.engine))?)
 }
 
+/// Fails unless both the Raft log and the engine store their data on disk.
 pub(crate) fn check_durable(chosen: &ChosenStores) -> Result<(), Error> {
     let StoreNames { log, engine } = &chosen.names;
     let forgets = match (chosen.log.is_durable(), chosen.engine.is_durable()) {
@@ -338,7 +346,7 @@ fn check_stores_exist(chosen: &ChosenStores, log: &Path, engine: &Path) -> Resul
     Err(Error::DataDir(format!("{missing}; etcdutl snapshot salvage saves the data that is left")))
 }
 
-/// Opens the raft log and the engine. This locks both.
+/// Opens the Raft log and the engine, which locks both.
 fn open_stores(
     chosen: &ChosenStores,
     log: &Path,
@@ -349,7 +357,7 @@ fn open_stores(
     Ok((opened, backend))
 }
 
-/// The content of a data directory, for comparison.
+/// Hashes and counts of a data directory's content, used to compare the output with the source.
 #[derive(Debug, PartialEq, Eq)]
 struct DataDirSummary {
     keyspace: KeyspaceSummary,
@@ -381,11 +389,12 @@ impl DataDirSummary {
     }
 }
 
+/// Returns the location of a Raft log in `directory`, with fsync enabled.
 pub(crate) fn log_site(directory: &Path) -> LogSite<'_> {
     LogSite { directory, skips_syncs: false }
 }
 
-/// Checks that a member could start from this log and this state.
+/// Checks that the log continues from the engine's applied index, so that a member could start.
 pub(crate) fn check_log_matches_engine(
     opened: &Opened,
     published: &Published,

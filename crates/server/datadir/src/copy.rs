@@ -1,7 +1,8 @@
-//! Copies a snapshot file or the directory of a stopped member, so that its state can be read.
+//! Loads a snapshot file or a stopped member's data directory into a temporary engine, so that
+//! tools can read its state.
 //!
-//! Opening an engine or a log changes its files, and a snapshot file has no index of its keys. So
-//! the state is read from an engine in a temporary directory, and the source stays as it is.
+//! The source cannot be read directly: opening an engine or a log modifies its files, and a
+//! snapshot file has no key index. With the temporary copy, the source stays untouched.
 
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -24,30 +25,31 @@ use crate::source::LockedSource;
 use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Parts, machine};
 
-/// The limit of learners has no effect on keys, and the member's own limit is not known.
+/// The member's `--max-learners` is unknown here, and has no effect on keys.
 const LEARNERS_MAX: usize = usize::MAX;
 
-/// The state in a snapshot file or a data directory, in an engine of its own.
+/// The state of a snapshot file or a data directory, loaded into a temporary engine.
 ///
-/// The engine is in the directory `scratch`, which must be missing or empty. The caller removes
-/// that directory after it has dropped the machine, and also after an error.
+/// Each constructor creates the engine in the directory `scratch`, which must be missing or empty.
+/// The caller must remove that directory after dropping the state machine, or after an error.
 #[non_exhaustive]
 pub struct StateCopy {
-    /// The state machine. It does not lead, so its leases do not expire.
+    /// The state machine. It is never the leader, so its leases do not expire.
     pub machine: Machine,
-    /// The ids of the member and its cluster. A snapshot file has none.
+    /// The member ID and the cluster ID. `None` for a snapshot file.
     pub identity: Option<Identity>,
 }
 
 impl StateCopy {
-    /// Loads a snapshot file, or etcd's `member/snap/db`. If the file has a SHA-256, it is checked.
+    /// Loads a snapshot file, or etcd's `member/snap/db`. Verifies the SHA-256, if the file has
+    /// one.
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] if etcd uses the file. Otherwise it is damaged or is not a database of
-    /// etcd, or the disk fails.
+    /// Returns [`Error::InUse`] if etcd is using the file. Also fails if the file is damaged or is
+    /// not an etcd database, or on an I/O error.
     pub fn of_snapshot(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
-        // Opening a named pipe would block. `BoltDatabase::open` refuses it.
+        // Lock only regular files: opening a named pipe would block. `BoltDatabase::open` rejects one.
         let _lock = file.is_file().then(|| lock_shared(file)).transpose()?;
         Self::load(parts, file, scratch)
     }
@@ -75,18 +77,20 @@ impl StateCopy {
         Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
     }
 
-    /// Whether a member that is restored from a snapshot file has this `HashKV` at its newest
-    /// revision. The file is loaded into `scratch` only if reading it gives another hash. The
-    /// caller may hold a lock on it.
+    /// Returns whether a member restored from this snapshot file would report `hash` as its
+    /// `HashKV` at the latest revision.
+    ///
+    /// The file is loaded into `scratch` only if hashing it directly gives a different result. The
+    /// caller may hold a lock on the file.
     ///
     /// # Errors
     ///
-    /// As [`of_snapshot`](Self::of_snapshot).
+    /// Same as [`of_snapshot`](Self::of_snapshot).
     pub fn has_hash(parts: &Parts, file: &Path, scratch: &Path, hash: u32) -> Result<bool, Error> {
         if crate::etcd::hash_kv(file, 0)?.hash == hash {
             return Ok(true);
         }
-        // Releases up to 0.1.2 have recorded hashes by other rules.
+        // Releases up to 0.1.2 computed the hash differently, so accept either algorithm.
         let mut machine = Self::load(parts, file, scratch)?.machine;
         machine::finish_compaction(&mut machine)?;
         let state = machine.published();
@@ -94,11 +98,12 @@ impl StateCopy {
         Ok(hashes.into_iter().flatten().any(|response| response.hash == hash))
     }
 
-    /// Loads a snapshot of etcd as a member of an open cluster would.
+    /// Loads an etcd snapshot the way a member of a mixed cluster (etcd and etcdd) would.
     ///
     /// # Errors
     ///
-    /// As [`of_snapshot`](Self::of_snapshot), and if such a member would refuse the data.
+    /// Same as [`of_snapshot`](Self::of_snapshot). Also fails if such a member would reject the
+    /// data.
     pub fn for_mixed_cluster(parts: &Parts, file: &Path, scratch: &Path) -> Result<Self, Error> {
         let database = BoltDatabase::open(file)?;
         let version = database.file().cluster_version()?;
@@ -115,13 +120,14 @@ impl StateCopy {
         Ok(Self { machine: machine::open(&backend, LEARNERS_MAX)?, identity: None })
     }
 
-    /// Copies the data directory of a member of etcdd or of etcd, and applies all entries of its
-    /// log, as [`Save::run`](crate::etcd::Save::run) does. The directory is locked meanwhile.
+    /// Copies the data directory of an etcdd or etcd member, and applies all entries of its log,
+    /// like [`Save::run`](crate::etcd::Save::run). The directory is locked for the duration.
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, its
-    /// log does not fit its engine, its parts are not available, or the disk fails.
+    /// Returns [`Error::InUse`] if a server is using the directory. Also fails if the directory is
+    /// empty or damaged, if its log does not match its engine, if its components are unavailable,
+    /// or on an I/O error.
     pub fn of_directory(
         parts: &Parts,
         root: &Path,
@@ -154,8 +160,8 @@ impl StateCopy {
     }
 }
 
-/// Like [`StoppedMember::replay_log`], but refuses an engine that is newer than the log, because a reader
-/// of the state would not notice that the last writes are missing.
+/// Like [`StoppedMember::replay_log`], but rejects a stale log, because a reader of the state would
+/// not notice that the latest writes are missing.
 fn replay_complete_log(
     stopped: &StoppedMember,
     source: &LockedSource,
@@ -175,28 +181,28 @@ fn replay_complete_log(
     Ok((machine, identity))
 }
 
-/// The default parts. They must store data on disk, because the state may not fit into memory.
+/// Chooses the default components. They must be durable, because the state may not fit in memory.
 fn default_durable_stores(parts: &Parts) -> Result<ChosenStores, Error> {
     let chosen = parts.choose(None, None)?;
     check_durable(&chosen)?;
     Ok(chosen)
 }
 
-/// Detects an etcd that has the database open, and keeps etcd from opening it.
+/// Takes a shared lock, which fails if etcd has the database open, and stops etcd from opening it.
 fn lock_shared(path: &Path) -> Result<LockableFile, Error> {
     let file =
         LockableFile::from(File::open(path).map_err(|error| io_error("opening", path, &error))?);
-    // Other errors mean that the file system has no locks. etcd cannot use the file there.
+    // Any other error means that the file system has no locks, so etcd cannot be using the file.
     if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return Err(Error::InUse(path.to_owned()));
     }
     Ok(file)
 }
 
-/// Checks that a file without a SHA-256 does not end with a part of one.
+/// Checks that a file without a SHA-256 trailer is a whole database, with no partial trailer.
 fn check_length(path: &Path) -> Result<(), Error> {
     let length = path.metadata().map_err(|error| io_error("stat", path, &error))?.len();
-    // A whole database is what a SHA-256 can follow.
+    // The length is valid if appending a SHA-256 would give the length of a snapshot file.
     if digest::is_present(length + digest::BYTES as u64) {
         return Ok(());
     }

@@ -1,20 +1,23 @@
-//! The data directory: its layout, and the checks before a member uses it.
+//! The layout of a data directory, and the checks that run before a member uses one.
+//!
+//! A member that uses a journal, which is a shared log in an external database, has no Raft log
+//! here.
 //!
 //! ```text
-//!   DIR/member/parts    the names of the parts that wrote the other entries
-//!   DIR/member/wal      the raft log of the part `wal`; others use raft-NAME (see also --wal-dir)
-//!   DIR/member/lsm      the engine of the part `lsm`; others use NAME
-//!   DIR/member/witness  instead of a raft log, what a journal's member knows of its journal
+//!   DIR/member/parts    the names of the Raft log and the engine that wrote the directory
+//!   DIR/member/wal      the default Raft log; others use raft-NAME (see also --wal-dir)
+//!   DIR/member/lsm      the default engine; others use their own NAME
+//!   DIR/member/witness  replaces the Raft log with a journal: the last known term and leader
 //!   DIR/member/spool    snapshots that are being received
-//!   DIR/member/repair   the files of a repair
-//!   DIR/member/reserve  space that is freed when the disk is nearly full
-//!   DIR/member/snap/db  a text that makes etcd refuse the directory
+//!   DIR/member/repair   marker files and engine copies for a repair
+//!   DIR/member/reserve  a ballast file, deleted when the disk is nearly full
+//!   DIR/member/snap/db  a placeholder text file that stops etcd from using the directory
 //!
-//!   DIR/member/high-water-mark  an index that the raft log must reach
+//!   DIR/member/high-water-mark  a committed index that the Raft log is known to contain
 //!
 //!   DIR/member/converting    a conversion from etcd that is in progress
-//!   DIR/member/etcd-former   etcd's files after the conversion, which nothing reads
-//!   DIR/member/leaving       a conversion for etcd that is in progress
+//!   DIR/member/etcd-former   etcd's original files after that conversion; never read
+//!   DIR/member/leaving       a conversion to etcd that is in progress
 //! ```
 
 mod owner;
@@ -44,15 +47,15 @@ pub use self::parts_file::StoreNames;
 pub(crate) use self::parts_file::{FILE as NOTE, IN_JOURNAL};
 pub(crate) use home::fsync_dir as sync_directory;
 
-/// The files of `recovery_files.rs` in `member`.
+/// The names of the files in `member` that [`RecoveryFiles`](crate::RecoveryFiles) manages.
 pub(crate) const TIMELINE: &str = "timeline.json";
 pub(crate) const FORCE_TOKEN: &str = "forced";
 pub(crate) const FORCE_IDS: &str = "forced-ids";
 
-/// The file of `times_file.rs` in `member`.
+/// The name of the file in `member` that [`TimesFile`](crate::TimesFile) manages.
 pub(crate) const TIMES: &str = "times";
 
-/// Only the owner has access, as with etcd.
+/// The permissions of new directories: owner only, as in etcd.
 pub(crate) const DIR_MODE: u32 = 0o700;
 
 /// The location of a member's data, from its flags.
@@ -60,29 +63,29 @@ pub(crate) const DIR_MODE: u32 = 0o700;
 pub struct DataLocation<'a> {
     /// `--data-dir`
     pub root: &'a Path,
-    /// `--wal-dir`, if the raft log is not in the data directory.
+    /// `--wal-dir`, if the Raft log is outside the data directory.
     pub wal_dir: Option<&'a Path>,
     /// `--unsafe-no-fsync`
     pub skips_syncs: bool,
 }
 
-/// The paths in a data directory.
+/// A member's data directory, with the paths of its subdirectories.
 #[derive(Debug)]
 pub struct DataDir {
-    /// The directory of the member's own files.
+    /// The `member` subdirectory, which holds the member's files.
     pub member: PathBuf,
-    /// The raft log's directory.
+    /// The Raft log's directory.
     pub log: PathBuf,
     /// The engine's directory.
     pub engine: PathBuf,
-    /// The directory for received snapshots.
+    /// The directory that buffers snapshots received from the leader.
     pub spool: PathBuf,
     root: PathBuf,
     skips_syncs: bool,
 }
 
 impl DataDir {
-    /// The paths that these parts use.
+    /// Computes the paths for the chosen components, without accessing the disk.
     #[must_use]
     pub fn at(location: &DataLocation<'_>, chosen: &ChosenStores) -> Self {
         let member = location.root.join("member");
@@ -103,7 +106,7 @@ impl DataDir {
     ///
     /// # Errors
     ///
-    /// When other parts or etcd wrote the directory.
+    /// Fails if the directory was written by etcd, or by different components.
     pub fn inspect(&self, chosen: &ChosenStores) -> Result<DataDirContents, Error> {
         if chosen.names.log == IN_JOURNAL && DirOwner::of(&self.root)? == DirOwner::Etcd {
             return Err(not_a_journal_member_error(&self.root));
@@ -120,46 +123,46 @@ impl DataDir {
         })
     }
 
-    /// The disk space that the log takes.
+    /// Returns the disk space used by the Raft log.
     #[doc(hidden)]
     #[must_use]
     pub fn log_bytes(&self) -> u64 {
         home::disk_usage(&self.log)
     }
 
-    /// The mark that shows whether the log is stale or missing.
+    /// Returns the high-water mark file, which is used to detect a stale or missing Raft log.
     #[must_use]
     pub fn high_water_mark(&self) -> HighWaterMark {
         HighWaterMark::at(&self.member)
     }
 
-    /// Where the log is, and how it is written.
+    /// Returns the Raft log's directory and fsync setting.
     #[must_use]
     pub fn log_site(&self) -> LogSite<'_> {
         LogSite { directory: &self.log, skips_syncs: self.skips_syncs }
     }
 
-    /// Creates the missing directories in which these parts store their data, and notes the names
-    /// of the parts. A new directory also gets its [placeholder](Self::write_placeholder).
+    /// Creates the missing directories for the chosen components, and records the components' names
+    /// in `member/parts`. A new directory also gets a [placeholder](Self::write_placeholder).
     ///
     /// # Errors
     ///
-    /// When the file system reports an error, or when another process has noted other parts
-    /// meanwhile.
+    /// Fails on an I/O error, or if another process has concurrently recorded different components.
     pub fn create(&self, chosen: &ChosenStores) -> Result<(), Error> {
         make(&self.root, "cannot access data directory")?;
         make(&self.member, "cannot access member directory")?;
-        // An existing directory waits for the cluster's level, so that older versions can return.
+        // Older releases reject the placeholder. To allow a rollback, an existing directory gets it
+        // only once the cluster has enabled the command level for it.
         if StoreNames::read(&self.member)?.is_none() {
-            // This folder comes first, because a lone placeholder counts as a failed restore.
+            // Create `spool` first: a directory with only a placeholder counts as a failed restore.
             make(&self.spool, "cannot access the directory for snapshots")?;
             sync_ancestors(&self.spool)?;
             self.write_placeholder()?;
         }
-        // The note comes before any data, because data without a note counts as that of `wal` and
-        // `lsm`.
+        // Write the `parts` file before any data. Without it, data is assumed to belong to `wal`
+        // and `lsm`.
         chosen.names.write(&self.member)?;
-        // The log creates its own directory, so only the one above it is made here.
+        // The log creates its own directory, so only its parent is created here.
         let Some(parent) = self.log.parent().filter(|parent| *parent != self.member) else {
             return Ok(());
         };
@@ -167,49 +170,49 @@ impl DataDir {
         sync_ancestors(parent)
     }
 
-    /// Writes the file `member/snap/db`, unless it exists. Afterwards etcd refuses the directory,
-    /// and so do the versions of etcdd that do not know [`initial_state::Level::PLACEHOLDER`].
+    /// Writes the placeholder `member/snap/db`, unless it exists. From then on, etcd refuses to use
+    /// the directory, and so do etcdd releases that predate [`initial_state::Level::PLACEHOLDER`].
     ///
     /// # Errors
     ///
-    /// When the file system reports an error, or when etcd has created its database meanwhile.
+    /// Fails on an I/O error, or if etcd has created its database in the meantime.
     pub fn write_placeholder(&self) -> Result<(), Error> {
         check_owned_by_etcdd(&self.root)?;
         write_placeholder(&self.member)
     }
 
-    /// Notes that the log and the engine are closed, after the entry with this index.
+    /// Records that the log and the engine were closed cleanly, at this applied index.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn record_clean_stop(&self, applied: Index) -> Result<(), Error> {
         let written = clean_stop::write(&self.member, &self.log, applied);
         written.map_err(|error| io_error("cannot write", &self.member.join(STOPPED), &error))
     }
 
-    /// Durably empties that note. This precedes the first write to the log.
+    /// Durably clears the clean shutdown record. Call this before the first write to the log.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn clear_clean_stop(&self) -> Result<(), Error> {
         let cleared = clean_stop::clear(&self.member);
         cleared.map_err(|error| io_error("cannot write", &self.member.join(STOPPED), &error))
     }
 
-    /// Opens the log that continues this engine.
+    /// Opens the Raft log that belongs to this engine.
     ///
     /// # Errors
     ///
-    /// When the log or the engine cannot be read, or is damaged.
+    /// Fails if the log or the engine is unreadable or damaged.
     pub fn open_log(&self, chosen: &ChosenStores, engine: &dyn Backend) -> Result<Opened, Error> {
         let progress = clean_stop::engine_progress(&self.member, engine)?;
         chosen.log.open_for_engine(&self.log_site(), &progress).map_err(Error::Raftlog)
     }
 }
 
-/// The sentence that names the command for a damaged data directory.
+/// Returns the advice, for an error message, on how to salvage a damaged data directory.
 #[must_use]
 pub fn salvage_hint(data_dir: &Path, wal_dir: Option<&Path>) -> String {
     let wal_dir =
@@ -218,8 +221,8 @@ pub fn salvage_hint(data_dir: &Path, wal_dir: Option<&Path>) -> String {
     format!("to save the intact data, run etcdutl snapshot salvage {flags} salvaged.db")
 }
 
-/// The name of the log's directory. It contains the part's name, so that no part opens the log of
-/// another one.
+/// Returns the directory name for a Raft log implementation. Each has its own, so that none opens
+/// another's files.
 pub(crate) fn log_dir_name(part: &str) -> String {
     match part {
         "wal" => part.to_owned(),
@@ -228,8 +231,9 @@ pub(crate) fn log_dir_name(part: &str) -> String {
     }
 }
 
+/// Creates `dir` and its parents, if they are missing. `failure` prefixes the error message.
 fn make(dir: &Path, failure: &str) -> Result<(), Error> {
-    // The parent of a relative path may be empty. It means the current directory.
+    // The parent of a relative path can be empty, which means the current directory.
     if dir.as_os_str().is_empty() || dir.is_dir() {
         return Ok(());
     }
@@ -240,24 +244,24 @@ fn make(dir: &Path, failure: &str) -> Result<(), Error> {
         .map_err(|error| io_error(&format!("{failure}: mkdir"), dir, &error))
 }
 
-/// Makes the names in a directory durable.
+/// Fsyncs a directory, which makes its entries durable.
 pub(crate) fn sync_dir(directory: &Path) -> Result<(), Error> {
     sync_directory(directory).map_err(|error| io_error("syncing", directory, &error))
 }
 
-/// Makes the name of a directory durable, and those of the directories above it.
+/// Fsyncs the ancestors of a directory, which makes its whole path durable.
 pub(crate) fn sync_ancestors(directory: &Path) -> Result<(), Error> {
     home::sync_ancestors(directory)
         .map_err(|error| io_error("syncing the path of", directory, &error))
 }
 
+/// Wraps an I/O error with the operation that failed and its path.
 pub(crate) fn io_error(doing: &str, dir: &Path, error: &io::Error) -> Error {
     Error::DataDir(format!("{doing} {}: {}", dir.display(), go::os_error_message(error)))
 }
 
-/// Raises the limit of open files to the maximum that the system allows, as programs in Go do. If
-/// that fails, the process keeps its limit. Only programs should call this function, because a
-/// library must not change the limit.
+/// Raises the soft limit on open files to the hard limit, as the Go runtime does. Errors are
+/// ignored. The limit is process-wide, so only binaries should call this, not libraries.
 pub fn raise_descriptors_max() {
     let limit = getrlimit(Resource::Nofile);
     _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });

@@ -1,32 +1,32 @@
-//! The errors of data directories and of the choice of parts.
+//! Errors from using a data directory, and from choosing a component.
 
 use std::path::PathBuf;
 
 use state::Halt;
 
-/// Why a data directory cannot be used. The message is one line, with etcd's text where etcd has
-/// one.
+/// The reason why a data directory cannot be used. The message is a single line, and matches etcd's
+/// where etcd has an equivalent error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The directory's content is wrong, as the message explains.
+    /// The directory has unexpected content, or an operation on it failed. The message has details.
     #[error("{0}")]
     DataDir(String),
-    /// The engine cannot be used.
+    /// The storage engine failed.
     #[error(transparent)]
     Engine(#[from] backend::Fault),
     /// Another process has locked this file.
     #[error("{} is in use by another process", .0.display())]
     InUse(PathBuf),
-    /// The raft log cannot be used.
+    /// The Raft log failed.
     #[error(transparent)]
     Raftlog(#[from] raftlog::Fault),
-    /// A part with this name is not available.
+    /// The requested component is not available.
     #[error("{}", .0.0)]
     Unavailable(Unavailable),
 }
 
-/// Why a part cannot be chosen. If a Cargo feature would compile the part in, the text names that
-/// feature.
+/// The reason why a component cannot be chosen. If a Cargo feature would compile it in, the message
+/// names that feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unavailable(pub String);
 

@@ -1,30 +1,33 @@
-//! Snapshot files, and the data directories of etcd 3.4 to 3.7.
+//! Reads and writes snapshot files, and the data directories of etcd 3.4 to 3.7.
 //!
 //! ```text
-//!   snapshot file ──► Restore ──► directory of etcdd, for a new cluster
-//!   snapshot file ──► JournalRestore ──► a new cluster in a journal
-//!   etcd's directory ──► adopt ──► directory of etcdd ──► Conversion::to_etcd ──► etcd's
-//!   directory of either ──► Save ──► snapshot file
+//!   snapshot file ──► Restore ──► etcdd directory, for a new cluster
+//!   snapshot file ──► JournalRestore ──► new cluster in a journal (an external database)
+//!   etcd directory ──► adopt ──► etcdd directory ──► Conversion::to_etcd ──► etcd directory
+//!   etcd or etcdd directory ──► Save ──► snapshot file
 //! ```
 //!
-//! A directory of etcd has its raft log in `member/wal`, its database in `member/snap/db`, and its
-//! members in the `.snap` files beside that. A snapshot file is such a database, followed by its
-//! SHA-256.
+//! etcd keeps its Raft log in `member/wal`, its database in `member/snap/db`, and the cluster
+//! membership in `member/snap/*.snap`. A snapshot file is such a database, followed by its SHA-256.
 //!
-//! If the whole cluster stops, each conversion translates the entries of the log. In an open
-//! cluster the other members keep running, so no entry may change: [`adopt_rolling`] and
-//! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of it.
+//! If the whole cluster is stopped, a conversion translates the log entries. In a mixed cluster,
+//! where etcd and etcdd run together, the other members keep running, so the entries must stay
+//! unchanged. [`adopt_rolling`] and
+//! [`Conversion::to_etcd_in_place`](crate::Conversion::to_etcd_in_place) convert one member of such
+//! a cluster.
 //!
-//! A member reads its state twice for a snapshot file, because the file begins with its size and
-//! its root. It streams the file without storing it, so a backup also works on a full disk.
+//! A running member makes two passes over its state to produce a snapshot file, because the file
+//! starts with its size and root page. The file is streamed rather than stored, so a backup also
+//! works on a full disk.
 //!
-//! A restore writes versions straight into the new engine, and sorts the other tables in a
-//! temporary one. So large values are written once, and memory does not grow with the file.
+//! A restore writes key versions directly to the new engine, and sorts the other tables in a
+//! temporary engine. So large values are written only once, and memory use does not grow with the
+//! file size.
 //!
-//! Converted data stays in the same directory, because every tool that copies, removes or restores
-//! a member knows only that one. Before etcd 3.6, the members come from the `.snap` file and the
-//! log, because old databases can list members that do not exist. The way back removes etcd's
-//! former files, because an etcd on them would have forgotten its votes.
+//! A directory is converted in place, because the tools that copy, remove or restore a member know
+//! only that path. Before etcd 3.6, the membership is read from the `.snap` file and the log,
+//! because old databases can list members that do not exist. Converting back to etcd deletes etcd's
+//! original files, because an etcd started on them would have forgotten its later votes.
 
 mod adopt;
 mod database;
@@ -66,7 +69,7 @@ pub use self::save::{Save, SavedSnapshot};
 use crate::Error;
 use crate::directory::DirOwner;
 
-/// Whether the directory is etcd's, and was not converted for etcdd.
+/// Returns whether the directory belongs to etcd, and has not been converted to etcdd.
 pub(crate) fn is_used_by_etcd(root: &Path) -> Result<bool, Error> {
     Ok(DirOwner::of(root)? == DirOwner::Etcd && separate_dir::find(root)?.is_none())
 }

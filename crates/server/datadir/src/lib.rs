@@ -1,30 +1,37 @@
-//! Data directories: the engines and raft logs that write them, and conversions between these.
+//! Opens, converts, saves and restores the data directory of a member.
+//!
+//! The storage engine and the Raft log are pluggable components, which this crate's types call
+//! *parts*. [`Parts`] lists the available ones, and flags choose one of each.
 //!
 //! ```text
 //!   features ──► Parts::compiled_in ─┐
-//!   custom parts ──► offer ──────────┴─► Parts ── choose ──► Chosen ──► DataDir::look
-//!                                          └──────────────────────────► Conversion
+//!   custom parts ──► offer ──────────┴─► Parts ── choose ──► ChosenStores ──► DataDir::inspect
+//!                                          └────────────────────────────────► Conversion
 //! ```
 //!
-//! Members and `etcdutl` open data directories through this crate. `etcdutl` needs no other crate
-//! of the server.
+//! Both the server and `etcdutl` open data directories through this crate, so `etcdutl` depends on
+//! no other server crate.
 //!
 //! # Invariants
 //!
-//! - Only the parts that wrote a directory open it. A note in the directory contains their names.
-//! - [`DataDir::inspect`] changes nothing in a directory.
-//! - All data of a member is in its data directory and the directory of its log. etcd refuses them.
-//! - A conversion changes no file of its source until it has checked that the new files contain the
-//!   same data. Servers open the new files only after that.
+//! - A directory is opened only with the components that wrote it. The file `member/parts` records
+//!   their names.
+//! - [`DataDir::inspect`] does not modify the directory.
+//! - All of a member's data is in its data directory and its log directory. etcd refuses to start
+//!   on them.
+//! - A conversion modifies no source file until it has verified that the new files contain the same
+//!   data. No server opens the new files before that.
 //!
 //! # What it does not know
 //!
-//! Flags and running members. It connects only to a journal, for a restore.
+//! Command-line flags and running members. The only connection that this crate makes is to a
+//! journal, during a restore.
 //!
 //! # Where to start
 //!
-//! [`Parts`], then [`DataDir`] and [`Conversion`]. [`etcd`] reads and writes snapshot files and
-//! the data directories of etcd. A member with a [journal](Journals) keeps only a [`JournalMemberData`].
+//! [`Parts`], then [`DataDir`] and [`Conversion`]. The [`etcd`] module reads and writes snapshot
+//! files and etcd's data directories. A member that uses a [journal](Journals), which is a shared
+//! log in an external database, has no Raft log on disk and stores only a [`JournalMemberData`].
 
 mod clean_stop;
 mod convert;
@@ -60,6 +67,6 @@ pub use progress::{Progress, Step, throttled};
 pub use recovery_files::RecoveryFiles;
 pub use times_file::TimesFile;
 
-// A released name, which programs may still use.
+// The released name of `PartKind`, kept for applications that use it.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::PartKind as Kind;

@@ -1,4 +1,7 @@
-//! The data of a journal's member: an engine that may be lost, and a witness.
+//! The local data of a member that uses a journal, which is a shared log in an external database.
+//!
+//! Such a member stores an engine, which it can reload from the journal, and a leader record in
+//! `member/witness`: the latest term and leader that it has seen.
 
 use std::sync::Arc;
 
@@ -11,24 +14,26 @@ use units::{ClusterId, Index, NodeId};
 use crate::parts::{LeaderRecordFile, random_id};
 use crate::{DataDir, Error, machine};
 
-/// The locked engine and witness of a journal's member.
+/// The locked local data of a member that uses a journal: its engine and its leader record.
 pub struct JournalMemberData {
     backend: Arc<dyn Backend>,
-    /// Where the engine's state ends.
+    /// The applied position and the membership of the engine's state.
     marker: Marker,
     leader_record: LeaderRecordFile,
     was_replaced: bool,
 }
 
 impl JournalMemberData {
-    /// Opens the copy in a directory that was [made](DataDir::create). An engine that is damaged, or
-    /// [noted](DataDir::write_repair_note) as damaged, is set aside and replaced by an empty one. So is
-    /// one that the alarm CORRUPT names, because the alarm would not name the member's new ID.
+    /// Opens the local data in a directory that [`DataDir::create`] has prepared.
+    ///
+    /// An engine that is damaged, or [marked](DataDir::write_repair_note) as damaged, is moved
+    /// aside and replaced with an empty one. The same happens if a CORRUPT alarm names this member:
+    /// it gets a new ID at every start, so the alarm would no longer apply to it.
     ///
     /// # Errors
     ///
-    /// When another process uses the directory, when the witness is damaged or was removed, or when
-    /// the disk fails.
+    /// Fails if another process is using the directory, if the leader record is damaged or was
+    /// deleted, or on an I/O error.
     pub fn open(
         data: &DataDir,
         open_engine: impl Fn() -> Result<Arc<dyn Backend>, Fault>,
@@ -75,19 +80,19 @@ impl JournalMemberData {
         Ok(copy)
     }
 
-    /// Whether [`open`](Self::open) has set an engine aside.
+    /// Returns whether [`open`](Self::open) replaced a damaged engine with an empty one.
     #[must_use]
     pub fn was_replaced(&self) -> bool {
         self.was_replaced
     }
 
-    /// Whether the engine has applied entries.
+    /// Returns whether the engine has applied any entry.
     #[must_use]
     pub fn has_state(&self) -> bool {
         self.marker.position.index > Index(0)
     }
 
-    /// The cluster from which the copy has data; `None` if the member has received none.
+    /// Returns the cluster that the local data belongs to, or `None` if there is no data yet.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.leader_record
@@ -95,12 +100,12 @@ impl JournalMemberData {
             .filter(|_| self.has_state() || self.leader_record.has_seen_leader())
     }
 
-    /// Draws a new member ID. Returns the engine, and an empty log that continues after its state.
-    /// The log holds the directory's lock.
+    /// Picks a new random member ID. Returns the engine, and an empty log that continues from its
+    /// applied index. The log keeps the directory locked.
     ///
     /// # Errors
     ///
-    /// When the copy has data of another cluster, or when the disk fails.
+    /// Fails if the local data belongs to a different cluster, or on an I/O error.
     pub fn into_stores(self, cluster: ClusterId) -> Result<(Arc<dyn Backend>, Opened), Error> {
         if let Some(known) = self.cluster().filter(|known| *known != cluster) {
             return Err(Error::DataDir(format!(

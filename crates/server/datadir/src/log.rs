@@ -1,4 +1,4 @@
-//! Copies a raft log to another one, and hashes it for comparison.
+//! Reads, copies and hashes the Raft log of a stopped member.
 
 use raftlog::{Identity, LogReader, Marker, Opened, RaftLog, ReadError};
 use units::{Entry, HardState, Index, Position};
@@ -7,12 +7,12 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::progress::ProgressFn;
 use crate::{Error, Progress, Step};
 
-/// Limit of the entries in memory, in bytes.
+/// The maximum size of the entries that are read into memory at once.
 const CHUNK_BYTES: usize = 8 << 20;
 
-/// The content of a log that a member starts from, for comparison. Trimmed entries are left out,
-/// even if they can still be read: they only serve peers that lag, and these can receive a snapshot
-/// instead.
+/// The metadata and a hash of a Raft log, used to compare two logs. Entries up to the snapshot
+/// marker are excluded even if they are still readable: only slow followers need them, and those
+/// can receive a snapshot instead.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct LogDigest {
     identity: Identity,
@@ -44,8 +44,8 @@ impl LogDigest {
         })
     }
 
-    /// Writes the content of one log to another one, and makes it durable. The other log must be
-    /// empty and belong to the same member.
+    /// Copies one log to another, and syncs it. The destination must be empty, and belong to the
+    /// same member.
     pub(crate) fn copy_entries(
         &self,
         from: &Opened,
@@ -61,7 +61,7 @@ impl LogDigest {
     }
 }
 
-/// Writes the hard state and the entries after a marker to an empty log, durably. Each entry passes
+/// Durably writes the hard state and the entries after `marker` to an empty log. Each entry passes
 /// through `translate`.
 pub(crate) fn copy(
     from: &Opened,
@@ -80,14 +80,14 @@ pub(crate) fn copy(
     append_and_sync(&mut *log, &[], Some(HardState { commit, ..from.hard_state }))
 }
 
-/// Gives an empty log a term and a vote, and lets it begin after a marker.
+/// Writes the term and the vote to an empty log, and makes it start after `marker`.
 pub(crate) fn initialize(
     log: &mut dyn RaftLog,
     state: HardState,
     marker: &Marker,
 ) -> Result<(), Error> {
     append_and_sync(log, &[], Some(HardState { commit: Index(0), ..state }))?;
-    // A new log begins with the default marker, so that one need not be installed.
+    // A new log already has the default marker.
     if *marker != Marker::default() {
         log.install(marker)?;
     }
@@ -128,10 +128,11 @@ pub(crate) fn for_each_entry(
     for_each_chunk(opened, after, &mut |chunk| chunk.into_iter().try_for_each(&mut *visit))
 }
 
-/// The position of an entry that is not before the log's marker.
+/// Returns the term and index of the entry at `index`, which must not precede the log's marker.
 pub(crate) fn position_at(opened: &Opened, index: Index) -> Position {
     let marker = opened.marker.position;
-    // An entry at the marker's index may be one that a snapshot has replaced.
+    // At the marker's index, use the marker's term: a snapshot may have superseded the stored
+    // entry.
     let run = opened.runs.iter().rfind(|run| run.first <= index && marker.index < index);
     Position { term: run.map_or(marker.term, |run| run.term), index }
 }

@@ -1,4 +1,4 @@
-//! The state machine of a member that does not run.
+//! Opens the state machine of a stopped member, for offline tools.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use units::NodeId;
 
 use crate::Error;
 
-/// The limits of one step of a compaction. No request waits for it, so they only bound memory.
+/// The limits of one compaction step. No request is waiting, so they only bound memory use.
 const COMPACTION_BUDGET: Budget = Budget { versions_max: 4096, bytes_max: 16 << 20 };
 
-/// The shortest TTL with etcd's default timeouts, in seconds.
+/// The minimum lease TTL with etcd's default timeouts, in seconds.
 const TTL_MIN_S: i64 = 2;
 
-/// Opens the machine. Nothing is written. `learners_max` matters only if the machine applies an
-/// entry that adds a learner.
+/// Opens the state machine without writing to the engine. `learners_max` matters only if the caller
+/// applies an entry that adds a learner.
 pub(crate) fn open(backend: &Arc<dyn Backend>, learners_max: usize) -> Result<Machine, Error> {
-    // This machine never leads, so it has no deadlines.
+    // This state machine is never the leader, so lease timing does not matter.
     let lease = LeaseConfig {
         ttl_min_s: TTL_MIN_S,
         election_timeout: Duration::ZERO,
@@ -44,18 +44,18 @@ pub(crate) fn open(backend: &Arc<dyn Backend>, learners_max: usize) -> Result<Ma
     Ok(machine)
 }
 
-/// The state that a member would publish if it started with this engine.
+/// Returns the state that a member would serve if it started with this engine.
 pub(crate) fn published(backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
     Ok(open(backend, 0)?.published().clone())
 }
 
-/// Finishes the compaction that is due, if there is one.
+/// Runs the pending compaction to completion, if there is one.
 pub(crate) fn finish_compaction(machine: &mut Machine) -> Result<(), Error> {
     while machine.compaction_step(COMPACTION_BUDGET)?.is_some() {}
     Ok(())
 }
 
-/// The place in the log after which a member with this state continues.
+/// Returns the log marker from which a member with this state continues.
 pub(crate) fn marker(published: &Published) -> Marker {
     Marker { position: published.applied, conf_state: published.conf_state.as_ref().clone() }
 }

@@ -1,4 +1,5 @@
-//! Keeps a data directory usable for its user after root has run a tool on it.
+//! Restores file ownership in a data directory after root has run a tool on it, so that the
+//! member's user can still open it.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -8,15 +9,15 @@ use std::path::Path;
 use crate::Error;
 use crate::directory::io_error;
 
-/// If root runs this program, gives root's files below `directory/member` and below a separate
-/// `wal_dir` to the owners of these folders. Engines create files whenever they are opened.
+/// When running as root, changes each root-owned file under `directory/member` and `wal_dir` to the
+/// owner of that directory. This is needed because engines create files whenever they are opened.
 ///
 /// # Errors
 ///
-/// When a file cannot be read or changed.
+/// Fails if a file cannot be read, or its owner cannot be changed.
 pub fn restore_ownership(directory: &Path, wal_dir: Option<&Path>) -> Result<(), Error> {
     for dir in [&*directory.join("member")].into_iter().chain(wal_dir) {
-        // The tool has reported a missing directory.
+        // Ignore a missing directory, which the tool has already reported.
         if let Ok(owner) = fs::metadata(dir)
             && owner.uid() != 0
             && rustix::process::geteuid().is_root()
@@ -28,7 +29,8 @@ pub fn restore_ownership(directory: &Path, wal_dir: Option<&Path>) -> Result<(),
     Ok(())
 }
 
-/// A symbolic link and a second name of a file can lead out of the directory, so neither is given.
+/// Changes the owner of root's files under `dir`. Skips symlinks and files with several hard links,
+/// because both can refer to files outside the directory.
 fn chown_recursively(dir: &Path, owner: &Metadata) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -1,4 +1,7 @@
-//! The available engines, raft logs and journals, and the choice of one of each.
+//! The pluggable storage components, called *parts* in the API: engines, Raft logs and journals.
+//!
+//! Cargo features and embedding applications make components available, and flags choose one of
+//! each kind. A journal is a shared log in an external database, which replaces the Raft log.
 
 mod choices;
 mod engine;
@@ -18,38 +21,38 @@ pub use self::log::{LogPart, LogSite};
 use crate::directory::IN_JOURNAL;
 use crate::{StoreNames, Unavailable};
 
-/// The available engines and raft logs.
+/// The available engines and Raft logs.
 #[derive(Clone, Debug)]
 pub struct Parts {
-    /// The raft logs, for the flag `--raft-log`.
+    /// The Raft logs that `--raft-log` can choose.
     pub logs: Choices<dyn LogPart>,
-    /// The engines, for the flag `--backend`.
+    /// The engines that `--backend` can choose.
     pub engines: Choices<dyn EnginePart>,
 }
 
-/// The chosen raft log and engine, with their names.
+/// The chosen Raft log and engine, with their names.
 #[derive(Clone)]
 pub struct ChosenStores {
-    /// The raft log.
+    /// The Raft log.
     pub log: Arc<dyn LogPart>,
     /// The engine.
     pub engine: Arc<dyn EnginePart>,
-    /// Their names.
+    /// The names under which they were chosen.
     pub names: StoreNames,
 }
 
 impl Parts {
-    /// The parts that this crate's features have compiled in.
+    /// Returns the components that this crate's Cargo features have compiled in.
     #[must_use]
     pub fn compiled_in() -> Self {
         Self { logs: log::compiled_in(), engines: engine::compiled_in() }
     }
 
-    /// Chooses the parts with these names. `None` chooses the first part of its kind.
+    /// Chooses a Raft log and an engine by name. `None` chooses the default.
     ///
     /// # Errors
     ///
-    /// When a part with this name is not available.
+    /// Fails if no component with that name is available.
     pub fn choose(
         &self,
         log: Option<&str>,
@@ -60,11 +63,12 @@ impl Parts {
         Ok(ChosenStores { log, engine, names: StoreNames { log: log_name, engine: engine_name } })
     }
 
-    /// Chooses the engine of a journal's member. Such a member has no choice of a log.
+    /// Chooses the engine for a member that uses a journal. Such a member has no Raft log to
+    /// choose.
     ///
     /// # Errors
     ///
-    /// When an engine with this name is not available.
+    /// Fails if no engine with that name is available.
     pub fn choose_for_journal(&self, engine: Option<&str>) -> Result<ChosenStores, Unavailable> {
         let (name, engine) = self.engines.choose(engine)?;
         let names = StoreNames { log: IN_JOURNAL.to_owned(), engine: name };

@@ -1,18 +1,18 @@
-//! Reports of the progress of long work on data directories.
+//! Progress reporting for long-running operations on data directories.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// The shortest interval between two shown reports of the same step.
+/// The minimum interval between two displayed reports of the same step.
 const DISPLAY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Records between two reports.
+/// The number of records between two progress reports.
 pub(crate) const RECORDS_PER_REPORT: u64 = 4096;
 
-/// The progress of a conversion. It is reported often, so a program need not show every report.
+/// The progress of a conversion. Reports are frequent, so callers need not display every one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The present step.
+    /// The current step.
     pub step: Step,
     /// How much of the step is done, in the unit of the step.
     pub done: u64,
@@ -20,7 +20,7 @@ pub struct Progress {
     pub total: Option<u64>,
 }
 
-/// The steps of a conversion, in their order.
+/// The steps of a conversion, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// Copies the source. The unit is bytes.
@@ -29,16 +29,17 @@ pub enum Step {
     Hash,
     /// Writes the records with the new engine. The unit is records.
     Move,
-    /// Writes the log's entries with the new raft log. The unit is entries.
+    /// Writes the entries with the new Raft log. The unit is entries.
     MoveLog,
     /// Reads and hashes the new directory. The unit is records.
     Check,
 }
 
-/// Receives reports of progress.
+/// A callback that receives progress reports.
 pub(crate) type ProgressFn<'a> = &'a mut dyn FnMut(Progress);
 
-/// Passes on the start and the end of each step, and one report a second between them.
+/// Wraps `display` so that it receives only the first and last report of each step, and at most one
+/// report per second in between.
 pub fn throttled(mut display: impl FnMut(Progress)) -> impl FnMut(Progress) {
     let mut last_displayed: Option<(Step, Instant)> = None;
     move |progress| {

@@ -1,9 +1,13 @@
-//! The small files that a start reads before it opens the engine.
+//! The small disaster recovery files that a member reads at startup, before it opens its engine.
+//!
+//! A *timeline* is one history of a cluster, which starts with a bootstrap, a restore or a forced
+//! start. A member is *fenced*, and refuses to start, once its cluster has been restored or forced
+//! elsewhere.
 //!
 //! ```text
-//!   DIR/member/timeline.json   the timeline, the other voters, and whether the member is fenced
+//!   DIR/member/timeline.json   the timeline, the other members, and whether the member is fenced
 //!   DIR/member/forced          a token and the peer URLs, while --force-new-cluster is set
-//!   DIR/member/forced-ids      the used IDs of --force-new-cluster-on, one in each line
+//!   DIR/member/forced-ids      the IDs that --force-new-cluster-on has already used, one per line
 //! ```
 
 use std::fs::{self, File, Permissions};
@@ -17,24 +21,25 @@ use lifecycle::force::{ForceRecord, LastStart};
 use crate::Error;
 use crate::directory::{FORCE_IDS, FORCE_TOKEN, TIMELINE, io_error, sync_directory};
 
-/// The files of one data directory. Each write is atomic and durable.
+/// The recovery files of one data directory. Each write is atomic and durable, except that a fence
+/// is written in place on a full disk.
 #[derive(Clone, Debug)]
 pub struct RecoveryFiles {
     member: PathBuf,
 }
 
 impl RecoveryFiles {
-    /// The files in this data directory. It need not exist.
+    /// Locates the files in this data directory, which need not exist.
     #[must_use]
     pub fn at(data_dir: &Path) -> Self {
         Self { member: data_dir.join("member") }
     }
 
-    /// The record of the timeline, or the default if there is none.
+    /// Reads the timeline record, or returns the default if the file does not exist.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read, or is damaged.
+    /// Fails if the file is unreadable or damaged.
     pub fn timeline(&self) -> Result<TimelineRecord, Error> {
         let Some(bytes) = self.read(TIMELINE)? else { return Ok(TimelineRecord::default()) };
         serde_json::from_slice(&bytes).map(TimelineRecord::reloaded).map_err(|error| {
@@ -45,16 +50,17 @@ impl RecoveryFiles {
         })
     }
 
-    /// Stores the record. A blank one needs no file.
+    /// Stores the timeline record. A blank record removes the file.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn set_timeline(&self, record: &TimelineRecord) -> Result<(), Error> {
         let text = serde_json::to_string(record).expect("the record is plain data");
         let written = self.write(TIMELINE, (!record.is_blank()).then_some(&text));
-        // A fence must be stored and lifted on a full disk too. The file's block has room for it,
-        // and a torn write keeps the member out.
+        // Setting and lifting a fence must work on a full disk too, so fall back to overwriting the
+        // file. Its existing block has enough space. A torn write is safe, because a damaged file
+        // stops the member from starting.
         let was_fenced = || self.timeline().is_ok_and(|stored| stored.fence().is_some());
         let path = self.member.join(TIMELINE);
         written.or_else(|error| match record.fence().is_some() || was_fenced() {
@@ -63,11 +69,11 @@ impl RecoveryFiles {
         })
     }
 
-    /// What the directory remembers about `--force-new-cluster`.
+    /// Reads what earlier starts have recorded about `--force-new-cluster`.
     ///
     /// # Errors
     ///
-    /// When a file cannot be read.
+    /// Fails if a file is unreadable.
     pub fn force_record(&self) -> Result<ForceRecord, Error> {
         let text = |name| -> Result<_, Error> {
             Ok(self.read(name)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
@@ -78,11 +84,12 @@ impl RecoveryFiles {
         })
     }
 
-    /// Stores what differs in this record. The two files are those that release 0.1.4 reads.
+    /// Writes the fields of `record` that have changed. They are in two files, for compatibility
+    /// with release 0.1.4.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn set_force_record(&self, record: &ForceRecord) -> Result<(), Error> {
         let stored = self.force_record()?;
         if stored.last_start != record.last_start {
@@ -115,7 +122,7 @@ impl RecoveryFiles {
     }
 }
 
-/// Changes a file without giving up its space.
+/// Overwrites an existing file without releasing its disk blocks, which works on a full disk.
 fn overwrite_in_place(path: &Path, text: &str) -> io::Result<()> {
     let mut file = File::options().write(true).open(path)?;
     file.write_all(text.as_bytes())?;
@@ -127,7 +134,7 @@ fn replace_atomically(path: &Path, text: &str) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     let mut file = File::create(&temporary)?;
     if rustix::process::geteuid().is_root() {
-        // The member's user must be able to read what root has written with `etcdutl`.
+        // The member's user must be able to read a file that root has written with `etcdutl`.
         file.set_permissions(Permissions::from_mode(0o644))?;
     }
     file.write_all(text.as_bytes())?;

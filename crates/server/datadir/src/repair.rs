@@ -1,14 +1,20 @@
-//! The files of a repair.
+//! The files in `member/repair`, which a member uses to replace a damaged or outdated engine with a
+//! copy from its peers.
+//!
+//! A *repair note* is a marker file that tells the next start what is wrong. It contains the reason
+//! as text.
 //!
 //! ```text
-//!   DIR/member/repair/damaged   a note that the next start must replace the engine, and why
-//!   DIR/member/repair/copy      the engine in which a copy from other members is verified
-//!   DIR/member/repair/forked    a note that the member has led apart from its cluster
-//!   DIR/member/repair/former    the engine that a start has last replaced
-//!   DIR/member/repair/left-open a note that the other members have left etcd for a closed cluster
-//!   DIR/member/repair/outdated  a note that the log lacks acknowledged entries, and why
-//!   DIR/member/repair/refused   a note that the other members have another history
-//!   DIR/member/repair/stale     a note that the log ends before the high-water mark
+//!   copy        the engine in which the copy from the peers is verified
+//!   former      the engine that was most recently replaced
+//!
+//!   damaged     note: the engine is damaged, and the next start must replace it
+//!   forked      note: the member has acted as leader separately from its cluster
+//!   left-open   note: this member left etcd for a mixed cluster, but its peers are etcdd-only
+//!   outdated    note: the Raft log lacks acknowledged entries or votes
+//!   refused     note: the peers have a different history, so no repair may run
+//!   removed     note: the member was removed from the cluster
+//!   stale       note: the Raft log ends before the high-water mark
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -21,55 +27,56 @@ use crate::target::create_dirs;
 use crate::{DataDir, Error};
 
 impl DataDir {
-    /// The directory for the copy that a repair fetches.
+    /// Returns the directory for the engine copy that a repair fetches from the peers.
     #[must_use]
     pub fn repair_copy_dir(&self) -> PathBuf {
         self.repair_dir().join("copy")
     }
 
-    /// Durably leaves a note for the next start, with this text.
+    /// Durably writes a repair note for the next start, with `why` as its content.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn write_repair_note(&self, note: RepairNote, why: &str) -> Result<(), Error> {
         self.write_note(&self.note_path(note), why)
     }
 
-    /// Notes durably that the other members have another history, and how that has shown.
+    /// Durably records that the peers have a different history, which blocks further repairs. `why`
+    /// describes the evidence.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn refuse_repairs(&self, why: &str) -> Result<(), Error> {
         self.write_note(&self.refused_note_path(), why)
     }
 
-    /// Durably removes the notes that the log is outdated or forked, if they exist.
+    /// Durably removes the `outdated` and `forked` notes, if they exist.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn clear_outdated_notes(&self) -> Result<(), Error> {
         self.clear_repair_note(RepairNote::Outdated)?;
         self.clear_repair_note(RepairNote::Forked)
     }
 
-    /// Durably removes a note, if it exists.
+    /// Durably removes a repair note, if it exists.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn clear_repair_note(&self, note: RepairNote) -> Result<(), Error> {
         let note = self.note_path(note);
         ignore_not_found(&note, fs::remove_file(&note).and_then(|()| self.sync_dirs()))
     }
 
-    /// Checks that no start has refused repairs.
+    /// Checks that no earlier start has blocked repairs.
     ///
     /// # Errors
     ///
-    /// When the note of [`refuse_repairs`](Self::refuse_repairs) exists, or cannot be read.
+    /// Fails if the note from [`refuse_repairs`](Self::refuse_repairs) exists, or is unreadable.
     pub fn check_repairable(&self) -> Result<(), Error> {
         let note = self.refused_note_path();
         let Some(why) = read_note(&note)? else { return Ok(()) };
@@ -82,12 +89,13 @@ impl DataDir {
         )))
     }
 
-    /// Puts the copy in the engine's place. `align_log` runs while there is no engine. After a crash,
-    /// the engine therefore either matches the log, or is missing and is repaired again.
+    /// Replaces the engine with the fetched copy. `align_log` must make the Raft log match the
+    /// copy, and runs while no engine is in place. So after a crash, the engine either matches the
+    /// log, or is missing and gets repaired again.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error, or `align_log` fails.
+    /// Fails on an I/O error, or if `align_log` fails.
     pub fn install_repair_copy(
         &self,
         align_log: impl FnOnce() -> Result<(), Error>,
@@ -99,13 +107,13 @@ impl DataDir {
         self.clear_outdated_notes()
     }
 
-    /// Removes the copy and the notes that a member finds again by itself, unless a crash has
-    /// interrupted the copy's adoption. The former engine always stays. The caller must hold the
-    /// lock of the log or of the engine.
+    /// Removes the fetched copy, and the notes for conditions that a member would detect again by
+    /// itself. Does nothing if a crash interrupted the installation of the copy. The replaced
+    /// engine is always kept. The caller must hold the lock on the log or on the engine.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn clean_up_repair(&self) -> Result<(), Error> {
         if !self.engine.exists() && self.former_engine_dir().exists() {
             return Ok(());
@@ -118,14 +126,15 @@ impl DataDir {
         ignore_not_found(&copy, fs::remove_dir_all(&copy))
     }
 
-    /// Renames the member's files, so that the directory is empty for a start. They replace the
-    /// files that were set aside for the same reason before. Returns their path.
+    /// Renames the member's directories, so that the next start finds no data. This replaces any
+    /// data that was set aside earlier for the same reason. Returns the new path of `member`.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     pub fn set_aside(&self, why: SetAsideReason) -> Result<PathBuf, Error> {
-        // The log goes first, because the next start completes this for an engine without a log.
+        // Move the log first. After a crash in between, the next start finds an engine without a
+        // log, and finishes the job.
         let log = Some(&self.log).filter(|log| !log.starts_with(&self.member) && log.exists());
         for path in log.into_iter().chain([&self.member]) {
             let target = set_aside_path(path, why);
@@ -137,13 +146,13 @@ impl DataDir {
         Ok(set_aside_path(&self.member, why))
     }
 
-    /// Whether the directory has the files of a member that was replaced.
+    /// Returns whether the data directory contains the set-aside files of a replaced member.
     #[must_use]
     pub fn has_replaced_data(&self) -> bool {
         set_aside_path(&self.member, SetAsideReason::Replaced).exists()
     }
 
-    /// The gravest note that a start has left, and its text.
+    /// Returns the most severe repair note that exists, and its text.
     pub(crate) fn most_severe_note(&self) -> Result<Option<(RepairNote, String)>, Error> {
         for note in [
             RepairNote::Forked,
@@ -160,7 +169,7 @@ impl DataDir {
         Ok(None)
     }
 
-    /// Moves the engine out of its place atomically, if there is one. Returns its new path.
+    /// Atomically moves the engine, if there is one, to `repair/former`. Returns that path.
     pub(crate) fn set_engine_aside(&self) -> Result<PathBuf, Error> {
         let former_dir = self.former_engine_dir();
         if self.engine.exists() {
@@ -193,7 +202,7 @@ impl DataDir {
         self.repair_dir().join("former")
     }
 
-    /// The file of a note.
+    /// Returns the path of a repair note.
     #[must_use]
     pub fn note_path(&self, note: RepairNote) -> PathBuf {
         self.repair_dir().join(match note {

@@ -1,4 +1,4 @@
-//! Locks the source of a conversion, and copies it.
+//! Locks the Raft log and the engine of a stopped member, and copies their files for a conversion.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,29 +10,31 @@ use crate::directory::io_error;
 use crate::progress::ProgressFn;
 use crate::{Error, Progress, Step};
 
-/// Bytes between two reports of progress.
+/// The number of bytes copied between two progress reports.
 const CHUNK_BYTES: u64 = 8 << 20;
 
-/// The folder in a mount point that only the administrator can read.
+/// The directory at the top of a mount point that only root can read.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The locked files of a raft log and an engine. Each file has every kind of lock that the parts
-/// use. This detects a server that has the directory open, and keeps others from opening it.
+/// The locked files of a Raft log and an engine. Each file is locked in every way that any
+/// component uses. This detects a running server, and stops other servers from opening the
+/// directory.
 pub(crate) struct LockedSource {
-    /// The log's directory, and the engine's.
+    /// The log directory, then the engine directory.
     roots: [PathBuf; 2],
     files: Vec<LockedFile>,
 }
 
 struct LockedFile {
-    /// The index of the root that contains the file. `path` is relative to this root.
+    /// The index into `roots` of the directory that `path` is relative to.
     root: usize,
     path: PathBuf,
     file: LockableFile,
 }
 
 impl LockedSource {
-    /// Locks all files, or returns [`Error::InUse`]. A missing directory has none.
+    /// Locks all files under `roots`, or returns [`Error::InUse`]. A missing directory counts as
+    /// empty.
     pub(crate) fn lock(roots: [PathBuf; 2]) -> Result<Self, Error> {
         let mut files = Vec::new();
         for (root, path) in list_files_oldest_first(&roots)? {
@@ -46,8 +48,8 @@ impl LockedSource {
             files.push(LockedFile { root, path, file });
         }
         files.sort_by(|a: &LockedFile, b| (a.root, &a.path).cmp(&(b.root, &b.path)));
-        // A server may have run while the files were locked one by one. Then the set of files has
-        // usually changed.
+        // A server may have run while the files were being locked one by one. That usually changes
+        // the set of files, so list them again.
         let locked = files.iter().map(|locked| (locked.root, &locked.path));
         if !list_files(&roots)?.iter().map(|(root, path)| (*root, path)).eq(locked) {
             return Err(Error::InUse(roots[0].clone()));
@@ -55,12 +57,13 @@ impl LockedSource {
         Ok(Self { roots, files })
     }
 
-    /// The log's directory.
+    /// Returns the log directory.
     pub(crate) fn log(&self) -> &Path {
         &self.roots[0]
     }
 
-    /// Copies the log's directory, and the engine's if there is a second target.
+    /// Copies the log directory to `targets[0]`, and the engine directory to `targets[1]` if
+    /// present.
     pub(crate) fn copy(
         &self,
         targets: &[PathBuf],
@@ -94,7 +97,7 @@ fn is_missing(directory: &Path) -> bool {
     matches!(directory.try_exists(), Ok(false))
 }
 
-/// Creates the folders of a directory in a new one. An engine needs its empty folders, too.
+/// Recreates a directory tree without its files. Engines also need their empty directories.
 fn copy_directory_tree(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
@@ -118,7 +121,7 @@ fn copy(mut file: &File, target: &Path, on_progress: &mut dyn FnMut(u64)) -> io:
     }
 }
 
-/// All files below the roots, sorted by path.
+/// Returns all files under the roots, sorted, as pairs of a root index and a relative path.
 fn list_files(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
     let mut files = Vec::new();
     for (root_index, root) in roots.iter().enumerate().filter(|(_, root)| !is_missing(root)) {
@@ -149,10 +152,11 @@ fn list_files(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
     Ok(files)
 }
 
-/// All files below the roots, the oldest change first. A server locks some files when it starts,
-/// and these are older than the files that it creates later. The conversion therefore finds a
-/// running server by its old files. It never locks a file that the server has just created and is
-/// about to lock, because this would make the server fail.
+/// Returns all files under the roots, least recently modified first.
+///
+/// A server locks some files at startup, and those are older than the files that it creates later.
+/// Locking in this order therefore detects a running server by an old file. It never locks a file
+/// that the server has just created and is about to lock, which would make the server fail.
 fn list_files_oldest_first(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>, Error> {
     let mut by_age = Vec::new();
     for (root, path) in list_files(roots)? {
@@ -168,8 +172,8 @@ fn list_files_oldest_first(roots: &[PathBuf; 2]) -> Result<Vec<(usize, PathBuf)>
     Ok(by_age.into_iter().map(|(_, root, path)| (root, path)).collect())
 }
 
-/// The error for a failed operation. A file that has vanished since it was listed was removed by a
-/// running server.
+/// Converts an I/O error. If a file has vanished since it was listed, a running server must have
+/// removed it, so the result is [`Error::InUse`].
 fn io_error_or_in_use(doing: &str, path: &Path, error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::NotFound => Error::InUse(path.to_owned()),
@@ -177,8 +181,8 @@ fn io_error_or_in_use(doing: &str, path: &Path, error: &io::Error) -> Error {
     }
 }
 
-/// Takes both kinds of shared locks, because engines use `flock`, but logs in etcd's format lock
-/// the file description. Returns `false` if another process holds an exclusive lock.
+/// Takes both kinds of shared lock: engines use `flock`, but etcd's WAL uses open file description
+/// locks. Returns `false` if another process holds an exclusive lock.
 fn try_lock_both(file: &LockableFile) -> io::Result<bool> {
     match file.try_lock_shared().and_then(|()| file.try_lock_ofd(LockMode::Shared)) {
         Ok(()) => Ok(true),
@@ -198,7 +202,8 @@ mod tests {
     use super::LockedSource;
     use crate::Error;
 
-    /// Creates the directories of a log and an engine, with locked files of these ages in seconds.
+    /// Creates a log and an engine directory with locked files. `files` has their names and their
+    /// ages in seconds.
     fn roots(temp_dir: &TempDir, files: &[(&str, u64)]) -> ([PathBuf; 2], Vec<File>) {
         let roots = ["log", "engine"].map(|name| temp_dir.path().join(name));
         for root in &roots {
@@ -215,8 +220,8 @@ mod tests {
         (roots, locked)
     }
 
-    /// A server creates a file and then locks it. It would fail if a conversion locked the file
-    /// first.
+    /// A server creates a file and then locks it, and would fail if a conversion locked it in
+    /// between.
     #[test]
     fn a_running_server_is_detected_by_its_oldest_file() {
         let temp_dir = TempDir::new().expect("there is room");

@@ -1,5 +1,5 @@
-//! A data directory that is being created. Neither etcdd nor etcd opens it before it is finished,
-//! also not after a crash.
+//! The output directory of a conversion or a restore. Neither etcdd nor etcd opens it until it is
+//! finished, even after a crash.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -13,26 +13,28 @@ use crate::directory::{
     DIR_MODE, StoreNames, io_error, sync_ancestors, sync_dir, write_placeholder,
 };
 
-/// The folder for temporary files. etcd does not know the note in an unfinished directory, but it
-/// refuses a directory that has a folder of this name beside `member`.
+/// The name of the scratch directory. etcdd recognizes an unfinished directory by its `parts` file,
+/// which etcd ignores. But etcd refuses a data directory that contains both `member` and `proxy`.
 const SCRATCH: &str = "proxy";
-/// The name of that folder while it is removed from a finished directory for etcd.
+/// The name of the scratch directory while it is being deleted from a finished etcd directory.
 const DISCARDED: &str = "proxy.tmp";
 
-/// A new data directory.
+/// A data directory that is being created.
 pub(crate) struct TargetDir {
     root: PathBuf,
     pub(crate) member: PathBuf,
-    /// A folder for temporary files.
+    /// A directory for temporary files.
     pub(crate) scratch: PathBuf,
-    /// Whether the root existed before.
+    /// Whether `root` existed before.
     existed: bool,
-    /// Keeps a second process from taking the directory for an interrupted one.
+    /// Stops a second process from mistaking the directory for the leftover of an interrupted
+    /// attempt.
     _lock: LockableFile,
 }
 
 impl TargetDir {
-    /// Whether the directory is missing or empty, or has only what an interrupted attempt has left.
+    /// Returns whether the directory is missing, is empty, or has only the leftovers of an
+    /// interrupted attempt.
     pub(crate) fn is_available(root: &Path) -> Result<bool, Error> {
         let mut entries = match fs::read_dir(root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
@@ -46,7 +48,8 @@ impl TargetDir {
         Ok(entries.all(|entry| is_interrupted && entry.is_ok_and(is_leftover)))
     }
 
-    /// Creates the directory, which must be outside the sources.
+    /// Creates and locks the directory, and marks it as unfinished. It must be outside all
+    /// `sources`.
     pub(crate) fn create(root: &Path, sources: &[&Path]) -> Result<Self, Error> {
         let check_available = || {
             let occupied = || Error::DataDir(format!("{} is not empty", root.display()));
@@ -68,13 +71,13 @@ impl TargetDir {
             sync_ancestors(&target.member)?;
             StoreNames::mark_unfinished(&target.member)?;
             target.clear()?;
-            // etcd must refuse the directory before it has any data.
+            // Create `proxy` before any data is written, so that etcd refuses the directory.
             create_dirs(&target.scratch).and_then(|()| sync_dir(root))
         })?;
         Ok(target)
     }
 
-    /// Runs a step, and removes the new directory if it fails.
+    /// Runs `step`, and removes the new directory if the step fails.
     pub(crate) fn undo_on_error<T>(
         &self,
         step: impl FnOnce() -> Result<T, Error>,
@@ -88,19 +91,20 @@ impl TargetDir {
         remove_tree(if self.existed { &self.member } else { &self.root })
     }
 
-    /// Marks the directory as finished and written by these parts.
+    /// Marks the directory as finished, and records the components that wrote it.
     pub(crate) fn finish(&self, names: &StoreNames) -> Result<(), Error> {
         write_placeholder(&self.member)?;
         self.remove_durably(&self.scratch)?;
         names.mark_finished(&self.member)
     }
 
-    /// Finishes a directory for etcd, which has no note.
+    /// Finishes a directory for etcd, which must have no `parts` file.
     pub(crate) fn finish_for_etcd(&self) -> Result<(), Error> {
-        // Removing the copies takes long, and a later attempt needs the note if it is interrupted.
+        // Delete the large copies first. That is slow, and if it is interrupted, a retry needs the
+        // `parts` file to recognize the leftovers.
         remove_subdirs(&self.scratch)?;
-        // One rename takes away both the folder that stops etcd, and the note that lets a later
-        // attempt remove the data.
+        // Move the `parts` file into `proxy`. A single rename then removes both `proxy`, which
+        // keeps etcd out, and the file that allows a retry to delete the data.
         StoreNames::move_file(&self.member, &self.scratch)?;
         let discarded = self.root.join(DISCARDED);
         let renamed = fs::rename(&self.scratch, &discarded);
@@ -113,8 +117,8 @@ impl TargetDir {
         remove_tree(dir).and_then(|()| sync_dir(&self.root))
     }
 
-    /// Removes all data durably. The note stays, so that a crash leaves a directory that is
-    /// unfinished.
+    /// Durably removes all data. The `parts` file stays, so that the directory is still marked as
+    /// unfinished after a crash.
     fn clear(&self) -> Result<(), Error> {
         remove_subdirs(&self.member)?;
         sync_dir(&self.member)?;
@@ -122,7 +126,7 @@ impl TargetDir {
     }
 }
 
-/// The error of a step, together with the error of undoing the step, if there is one.
+/// Combines the error of a step with the error from cleaning up after it, if there is one.
 pub(crate) fn with_cleanup_error(error: Error, cleanup: Result<(), Error>) -> Error {
     match cleanup {
         Ok(()) => error,
@@ -134,19 +138,19 @@ pub(crate) fn with_cleanup_error(error: Error, cleanup: Result<(), Error>) -> Er
 pub(crate) fn lock_dir(directory: &Path) -> Result<LockableFile, Error> {
     let file = File::open(directory).map_err(|error| io_error("opening", directory, &error))?;
     let file = LockableFile::from(file);
-    // Other errors mean that the file system cannot lock directories, as on NFS.
+    // Any other error means that the file system cannot lock directories, as on NFS.
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         return Err(Error::InUse(directory.to_owned()));
     }
     Ok(file)
 }
 
-/// Creates a file that only its owner can read, or empties an existing one.
+/// Creates a file that only its owner can access, or truncates an existing one.
 pub(crate) fn create_file(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
 }
 
-/// Removes all folders in a directory, and leaves its files.
+/// Removes all subdirectories of a directory, and keeps its files.
 fn remove_subdirs(directory: &Path) -> Result<(), Error> {
     let failed = |error| io_error("reading", directory, &error);
     for entry in fs::read_dir(directory).map_err(failed)? {
@@ -158,7 +162,7 @@ fn remove_subdirs(directory: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes a directory with its content, if it exists.
+/// Removes a directory and everything in it, if it exists.
 pub(crate) fn remove_tree(directory: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -166,14 +170,13 @@ pub(crate) fn remove_tree(directory: &Path) -> Result<(), Error> {
     }
 }
 
-/// Checks that the new directory is not inside the source, because creating it there would change
-/// the source.
+/// Checks that the new directory is not inside the source, which creating it would modify.
 fn check_outside_source(root: &Path, source: &Path) -> Result<(), Error> {
     let canonical = |path: &Path| path.canonicalize();
     let source = canonical(source).map_err(|error| io_error("resolving", source, &error))?;
     let mut ancestor =
         std::path::absolute(root).map_err(|error| io_error("resolving", root, &error))?;
-    // Only an existing path can be resolved, and the new directory may be missing.
+    // Only an existing path can be canonicalized, so use the nearest existing ancestor.
     while !ancestor.exists() && ancestor.pop() {}
     let ancestor =
         canonical(&ancestor).map_err(|error| io_error("resolving", &ancestor, &error))?;
@@ -191,7 +194,7 @@ pub(crate) fn create_dirs(directory: &Path) -> Result<(), Error> {
     created.map_err(|error| io_error("creating", directory, &error))
 }
 
-/// The directory that a path is in.
+/// Returns the directory that contains `path`, which is `.` for a bare file name.
 pub(crate) fn parent_dir(path: &Path) -> Option<&Path> {
     path.parent().map(
         |parent_dir| if parent_dir.as_os_str().is_empty() { Path::new(".") } else { parent_dir },

@@ -1,6 +1,10 @@
-//! `DIR/member/times`: a line with the timeline, and then the map from time to revision.
+//! The file `DIR/member/times`, which persists the map from wall-clock time to revision.
 //!
-//! The file is never synced, so that it cannot delay the Raft log. A power cut leaves a gap.
+//! Its first line names the timeline that the revisions belong to: the cluster's history since its
+//! last bootstrap, restore or forced start. The encoded map follows.
+//!
+//! The file is never synced, so that it cannot delay the Raft log. A power failure can therefore
+//! leave a gap in the map.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -11,16 +15,17 @@ use recovery::times::{BYTES_MAX, TimeMap, TimeSample};
 
 use crate::directory::TIMES;
 
-/// The file with a member's [`TimeMap`].
+/// The file that stores a member's [`TimeMap`].
 #[derive(Debug)]
 pub struct TimesFile {
     path: PathBuf,
-    /// The timeline, the first sample and the length of the map that this value has saved.
+    /// The timeline, the first sample and the encoded length of the map at the last successful
+    /// save.
     saved: Option<(Timeline, Option<TimeSample>, usize)>,
 }
 
 impl TimesFile {
-    /// The file in this data directory. It need not exist.
+    /// Locates the file in this data directory. The file need not exist.
     #[must_use]
     pub fn at(data_dir: &Path) -> Self {
         Self { path: data_dir.join("member").join(TIMES), saved: None }
@@ -30,7 +35,7 @@ impl TimesFile {
     ///
     /// # Errors
     ///
-    /// When the file exists but cannot be read, or its first line is damaged.
+    /// Fails if the file exists but is unreadable, or if its first line is damaged.
     pub fn load(&self) -> io::Result<(Timeline, TimeMap)> {
         let mut bytes = Vec::new();
         if self.path.exists() {
@@ -44,7 +49,7 @@ impl TimesFile {
         ))
     }
 
-    /// Whether [`save`](Self::save) has nothing to write.
+    /// Returns whether [`save`](Self::save) has nothing to write.
     #[must_use]
     pub fn is_current(&self, timeline: &Timeline, map: &TimeMap) -> bool {
         self.unsaved_bytes(timeline, map).is_some_and(<[u8]>::is_empty)
@@ -54,7 +59,7 @@ impl TimesFile {
     ///
     /// # Errors
     ///
-    /// When the file system reports an error. The next call replaces the file.
+    /// Fails on an I/O error. The next call then rewrites the whole file.
     pub fn save(&mut self, timeline: &Timeline, map: &TimeMap) -> io::Result<()> {
         let unsaved = self.unsaved_bytes(timeline, map);
         self.saved = None;
@@ -69,6 +74,7 @@ impl TimesFile {
         Ok(())
     }
 
+    /// Returns the bytes to append to the file, or `None` if the whole file must be rewritten.
     fn unsaved_bytes<'a>(&self, timeline: &Timeline, map: &'a TimeMap) -> Option<&'a [u8]> {
         let (saved, first, bytes) = self.saved.as_ref()?;
         map.as_bytes().get(*bytes..).filter(|_| saved == timeline && *first == map.samples().next())

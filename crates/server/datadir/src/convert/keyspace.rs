@@ -13,10 +13,10 @@ use crate::machine::published;
 use crate::progress::{ProgressFn, RECORDS_PER_REPORT};
 use crate::{Error, Progress, Step};
 
-/// The content of an engine, for comparison.
+/// Hashes and counts of an engine's content, used to compare two engines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyspaceSummary {
-    /// etcd's hash of the keyspace. The next two fields say which revisions it covers.
+    /// etcd's keyspace hash (`HashKV`), which covers the revisions from `compacted` to `revision`.
     pub(super) hash: u32,
     pub(super) revision: i64,
     pub(super) compacted: i64,
@@ -28,7 +28,7 @@ pub(super) struct KeyspaceSummary {
 }
 
 impl KeyspaceSummary {
-    /// Reads all records twice: for etcd's hash, and for the digest.
+    /// Reads all records twice: once for etcd's hash, and once for the digest.
     pub(super) fn read(
         published: &Published,
         (step, total): (Step, Option<u64>),
@@ -49,7 +49,7 @@ impl KeyspaceSummary {
         })
     }
 
-    /// Writes all records of one engine to another one, and makes them durable.
+    /// Copies all records from one engine to another, and makes them durable.
     pub(super) fn copy_records(
         &self,
         from: &Arc<dyn Backend>,
@@ -63,7 +63,7 @@ impl KeyspaceSummary {
     }
 }
 
-/// An iterator over all records that also counts and digests them.
+/// An iterator over all records that also counts and hashes them, and reports progress.
 struct HashingRecords<'a> {
     export: StateExport,
     digest: Box<Xxh3>,
@@ -90,7 +90,7 @@ impl Records for HashingRecords<'_> {
         if let Some((table, key, value)) = &record {
             self.digest.update(&[table.id]);
             for bytes in [key, value] {
-                // Without the lengths, a byte could move from a key to its value unnoticed.
+                // Hash the length too, so that moving a byte from key to value changes the digest.
                 self.digest.update(&(bytes.len() as u64).to_be_bytes());
                 self.digest.update(bytes);
             }

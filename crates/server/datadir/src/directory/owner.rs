@@ -1,4 +1,7 @@
-//! Which program a data directory belongs to, and the file that tells etcd.
+//! Detects whether a data directory belongs to etcd or to etcdd, and writes the placeholder.
+//!
+//! The placeholder is a text file at `member/snap/db`, where etcd expects its database. It stops
+//! etcd from starting on an etcdd directory.
 
 use std::borrow::Cow;
 use std::fs::{self, File};
@@ -11,34 +14,34 @@ use super::{StoreNames, io_error, make, sync_dir};
 use crate::Error;
 use crate::target::create_file;
 
-/// The folder in `member` that has the files of a conversion from etcd.
+/// The working directory, inside `member`, of an in-place conversion from etcd.
 pub(crate) const CONVERTING: &str = "converting";
 
-/// The folder in `member` that has the files of a conversion for etcd.
+/// The working directory, inside `member`, of an in-place conversion to etcd.
 pub(crate) const LEAVING: &str = "leaving";
 
-/// The file in [`LEAVING`] that commits that conversion.
+/// The file in [`LEAVING`] whose creation commits the conversion to etcd.
 pub(crate) const COMMITTED: &str = "committed";
 
-/// The program whose data is in a directory.
+/// The server whose data a directory contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DirOwner {
-    /// The directory is etcdd's, or has no data.
+    /// The directory belongs to etcdd, or has no data.
     Etcdd,
-    /// The directory is etcd's.
+    /// The directory belongs to etcd.
     Etcd,
-    /// etcd's data is converted, but not all files are in their places.
+    /// A conversion from etcd is committed, but has not moved all files into place yet.
     ConvertingFromEtcd,
-    /// The data is converted for etcd, but not all files are in their places.
+    /// A conversion to etcd is committed, but has not moved all files into place yet.
     ConvertingToEtcd,
-    /// The directory is etcdd's, but a database of etcd was put into it.
+    /// The directory belongs to etcdd, but an etcd database was copied into it.
     Both,
 }
 
-/// What the file `member/snap/db` is.
+/// The kind of file at `member/snap/db`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DbFileKind {
-    /// It is missing or empty.
+    /// The file is missing or empty.
     Missing,
     Placeholder,
     Other,
@@ -53,7 +56,8 @@ impl DirOwner {
         let has_etcdd_data = StoreNames::file_exists(&member) || member.join("lsm").exists();
         let looks_like_etcd =
             || member.join("snap").exists() || has_only(&member, &["wal", CONVERTING]);
-        // If root has begun the conversion, the member's user cannot look into that folder.
+        // If root started the conversion, the member's user cannot read `leaving`. So an error
+        // counts as committed.
         let is_leaving = || member.join(LEAVING).join(COMMITTED).try_exists().unwrap_or(true);
         Ok(match DbFileKind::of(&member)? {
             DbFileKind::Other if has_etcdd_data => Self::Both,
@@ -81,16 +85,17 @@ impl DbFileKind {
     }
 }
 
-/// Whether a directory has no other entries than these.
+/// Returns whether every entry of a directory is one of `names`.
 fn has_only(directory: &Path, names: &[&str]) -> bool {
     let is_listed = |entry: fs::DirEntry| names.iter().any(|name| entry.file_name() == *name);
     fs::read_dir(directory).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(is_listed)))
 }
 
-/// Checks that the directory is etcdd's alone, or has no data.
+/// Checks that the directory belongs only to etcdd, or has no data.
 pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
     let member = root.join("member");
-    // An unfinished directory can have both folders below, and its own error says more.
+    // Report an unfinished directory first. It can contain both `member` and `proxy`, and would
+    // otherwise get the less helpful error below.
     let names = StoreNames::read(&member)?;
     if member.exists() && root.join("proxy").exists() {
         return Err(Error::DataDir(
@@ -102,7 +107,7 @@ pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
         && DbFileKind::of(&member)? == DbFileKind::Placeholder;
     let (shown, member) = (root.display(), member.display());
     Err(Error::DataDir(match DirOwner::of(root)? {
-        // etcd's tools leave this when they are asked to restore the placeholder.
+        // etcd's tools leave such a directory if they are told to restore from the placeholder.
         DirOwner::Etcdd if has_only_placeholder => format!(
             "{member}/snap/db is a copy of etcdd's placeholder, and {shown} has no data: save the \
              original directory with etcdutl snapshot save --data-dir and restore that file, or \
@@ -133,24 +138,25 @@ pub(super) fn check_owned_by_etcdd(root: &Path) -> Result<(), Error> {
     }))
 }
 
-/// A path as one word of a command that an operator pastes into a shell.
+/// Quotes a path for use in a shell command that an operator can copy and paste.
 #[must_use]
 pub fn shell_word(path: &Path) -> String {
     let text = path.to_string_lossy();
-    // Only a zero byte cannot be quoted, and no path that exists has one.
+    // Quoting fails only for a NUL byte, which no existing path contains.
     shlex::try_quote(&text).map_or_else(|_| text.to_string(), Cow::into_owned)
 }
 
-/// Makes `member/snap/db` the placeholder, atomically and durably. This replaces a database.
+/// Atomically and durably writes the placeholder to `member/snap/db`, replacing any database there.
 pub(crate) fn write_placeholder(member: &Path) -> Result<(), Error> {
     if DbFileKind::of(member)? == DbFileKind::Placeholder {
         return Ok(());
     }
     let snap = member.join("snap");
-    // A folder `snap` without the file would look like etcd's, so a new one gets its name last.
+    // An empty `snap` directory would look like etcd's. So a new one is filled under a temporary
+    // name, and then renamed.
     let dir = if snap.exists() { snap.clone() } else { member.join("snap.tmp") };
     make(&dir, "cannot access snapshot directory")?;
-    // If a crash leaves this file, etcd removes it because of its name.
+    // If a crash leaves this file behind, etcd deletes it because its name starts with `tmp`.
     let (temporary, path) = (dir.join("tmp.placeholder"), dir.join("db"));
     let written = create_file(&temporary).and_then(|mut file| {
         file.write_all([TITLE, ADVICE].concat().as_bytes())?;

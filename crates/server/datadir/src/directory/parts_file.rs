@@ -1,4 +1,7 @@
-//! The note in a data directory that names the parts that wrote it.
+//! The file `member/parts`, which names the Raft log and the engine that wrote a data directory.
+//!
+//! While a conversion or a restore is writing the directory, the file marks it as unfinished
+//! instead.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,31 +10,34 @@ use std::path::{Path, PathBuf};
 use super::{check_owned_by_etcdd, io_error, sync_directory};
 use crate::Error;
 
-/// The name of the note's file, in the member's directory.
+/// The file's name in the `member` directory.
 pub(crate) const FILE: &str = "parts";
 
-/// The first line of a note. Notes of other formats begin with another line.
+/// The first line of the file, which identifies its format version.
 const HEADER: &str = "etcdd data directory 1";
 
-/// The content of the note while a conversion is writing the directory.
+/// The file's content while a conversion or a restore is writing the directory.
 const UNFINISHED: &str = "etcdd data directory, not finished\n";
 
-/// Stands for the raft log of a journal's member. No part can have this name, so every release that
-/// knows no journals refuses the directory.
+/// The Raft log name recorded by a member that uses a journal (a shared log in an external
+/// database). It is not a valid component name, so releases without journal support reject the
+/// directory.
 pub(crate) const IN_JOURNAL: &str = "in_journal";
 
-/// The names of the parts that write a data directory. A part cannot read the data of another one.
-/// If it took the directory for an empty one, the member would lose its votes.
+/// The names of the Raft log and the engine that write a data directory.
+///
+/// One implementation cannot read another's files. If it treated the directory as empty instead,
+/// the member would forget its Raft vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreNames {
-    /// The raft log.
+    /// The name of the Raft log, as in `--raft-log`.
     pub log: String,
-    /// The engine.
+    /// The name of the engine, as in `--backend`.
     pub engine: String,
 }
 
 impl StoreNames {
-    /// Reads the names of the parts that wrote a data directory.
+    /// Reads the names recorded in a data directory. Fails unless it contains etcdd's data.
     pub(crate) fn of(data_dir: &Path) -> Result<Self, Error> {
         let member = data_dir.join("member");
         check_owned_by_etcdd(data_dir)?;
@@ -39,7 +45,7 @@ impl StoreNames {
         Self::read(&member)?.ok_or_else(none)
     }
 
-    /// Checks that these parts wrote the directory, or that it is new.
+    /// Checks that the directory is new, or was written by these components.
     pub(super) fn check(&self, member: &Path) -> Result<(), Error> {
         let Some(found) = Self::read(member)? else { return Ok(()) };
         if found == *self {
@@ -65,12 +71,12 @@ impl StoreNames {
         }))
     }
 
-    /// Whether these are the parts of a journal's member.
+    /// Returns whether the member uses a journal instead of a Raft log.
     pub(crate) fn uses_journal(&self) -> bool {
         self.log == IN_JOURNAL
     }
 
-    /// Whether the directory has a note.
+    /// Returns whether the `parts` file exists.
     pub(crate) fn file_exists(member: &Path) -> bool {
         member.join(FILE).exists()
     }
@@ -101,8 +107,8 @@ impl StoreNames {
         Ok(Some(names))
     }
 
-    /// A directory without a note, but with data, was written by a version of etcdd that had no
-    /// other parts than these.
+    /// Infers the names for a directory that has data but no `parts` file. The releases that wrote
+    /// such directories supported only `wal` and `lsm`.
     fn infer_legacy(member: &Path) -> Option<Self> {
         let is_old = member.join("wal").exists() || member.join("lsm").exists();
         is_old.then(|| Self { log: "wal".to_owned(), engine: "lsm".to_owned() })
@@ -116,18 +122,18 @@ impl StoreNames {
         lines.next().is_none().then_some(Self { log, engine })
     }
 
-    /// Marks the directory as unfinished, durably. No server opens it until [`StoreNames::mark_finished`]
-    /// is called.
+    /// Durably marks the directory as unfinished. No server opens it until
+    /// [`StoreNames::mark_finished`] is called.
     pub(crate) fn mark_unfinished(member: &Path) -> Result<(), Error> {
         replace(member, UNFINISHED)
     }
 
-    /// Marks the directory as finished and written by these parts, atomically and durably.
+    /// Atomically and durably marks the directory as finished, and records these names.
     pub(crate) fn mark_finished(&self, member: &Path) -> Result<(), Error> {
         replace(member, &self.text())
     }
 
-    /// Whether the directory is marked as unfinished, or a crash has interrupted the marking.
+    /// Returns whether the directory is marked as unfinished, or a crash interrupted that marking.
     pub(crate) fn is_unfinished(member: &Path) -> bool {
         let prefix = format!("{FILE}.tmp-");
         let is_temporary =
@@ -139,7 +145,7 @@ impl StoreNames {
         }
     }
 
-    /// Removes the note, after all other names in the directory are durable.
+    /// Removes the file, after first making the directory's other entries durable.
     pub(crate) fn remove_file(member: &Path) -> Result<(), Error> {
         let path = member.join(FILE);
         let removed = sync_directory(member)
@@ -148,7 +154,7 @@ impl StoreNames {
         removed.map_err(|error| io_error("removing", &path, &error))
     }
 
-    /// Moves the note to another folder, after all other names in the directory are durable.
+    /// Moves the file to `destination`, after first making the directory's other entries durable.
     pub(crate) fn move_file(member: &Path, destination: &Path) -> Result<(), Error> {
         let path = member.join(FILE);
         let moved = sync_directory(member)
@@ -161,12 +167,12 @@ impl StoreNames {
         format!("{HEADER}\nraft-log={}\nbackend={}\n", self.log, self.engine)
     }
 
-    /// Writes the note atomically and durably, unless there is one.
+    /// Atomically and durably creates the file. If it exists, checks that it has the same names.
     pub(super) fn write(&self, member: &Path) -> Result<(), Error> {
         let path = member.join(FILE);
         match self.write_new(member, &path) {
-            // Two processes may start at the same time with different parts. The one that writes
-            // its note later fails here.
+            // Two processes may start at the same time with different components. The one that
+            // loses the race fails here.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.check(member),
             written => written.map_err(|error| io_error("writing", &path, &error)),
         }
@@ -176,12 +182,12 @@ impl StoreNames {
         let temporary = write_temporary(member, &self.text())?;
         let renamed =
             rename_no_replace(&temporary, path, |temporary, path| fs::hard_link(temporary, path));
-        // An existing note needs this too, because its writer may have ended before its own sync.
+        // Sync even if the file already existed: its writer may have crashed before syncing.
         sync_directory(member).and(renamed)
     }
 }
 
-/// The error for a journal's member that is given the directory of a member with a raft log.
+/// Returns the error for starting with `--consensus=journal` on a directory that has a Raft log.
 pub(super) fn not_a_journal_member_error(directory: &Path) -> Error {
     Error::DataDir(format!(
         "{} belongs to a member with a raft log, and cannot be used with --consensus=journal: to \
@@ -191,9 +197,9 @@ pub(super) fn not_a_journal_member_error(directory: &Path) -> Error {
     ))
 }
 
-/// Renames a file, unless the new name is taken. A link does this atomically. If the file system
-/// has no links, the file is renamed, and replaces a file that another process creates at the same
-/// time.
+/// Renames a file, but fails if the destination exists. `link` creates a hard link, which makes
+/// this atomic. On a file system without hard links, this falls back to a check and a plain rename,
+/// which can overwrite a file that another process creates in between.
 pub(super) fn rename_no_replace(
     temporary: &Path,
     path: &Path,
@@ -212,13 +218,13 @@ pub(super) fn rename_no_replace(
     linked
 }
 
-/// Whether an error may mean that the file system has no links. Linux then answers `EPERM`, and
-/// network file systems answer `EOPNOTSUPP` or `ENOSYS`.
+/// Returns whether the error may mean that the file system has no hard links. Linux returns `EPERM`
+/// in that case, and network file systems return `EOPNOTSUPP` or `ENOSYS`.
 fn are_links_unsupported(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported)
 }
 
-/// Writes a note to a temporary file, and returns its path.
+/// Writes `text` to a temporary file in `member`, syncs it, and returns its path.
 fn write_temporary(member: &Path, text: &str) -> io::Result<PathBuf> {
     let temporary = member.join(format!("{FILE}.tmp-{}", std::process::id()));
     let mut file = File::create(&temporary)?;
@@ -227,7 +233,7 @@ fn write_temporary(member: &Path, text: &str) -> io::Result<PathBuf> {
     Ok(temporary)
 }
 
-/// Replaces the note. All other names in the directory are made durable first.
+/// Atomically replaces the file, after first making the directory's other entries durable.
 fn replace(member: &Path, text: &str) -> Result<(), Error> {
     let path = member.join(FILE);
     let replaced = write_temporary(member, text).and_then(|temporary| {

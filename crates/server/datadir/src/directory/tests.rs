@@ -18,7 +18,7 @@ fn inspect(root: &Path) -> Result<DataDir, String> {
     inspect_with(root, &default_stores()).map_err(|error| error.to_string())
 }
 
-/// Whether the directory has an engine, and whether it has a log.
+/// Returns whether the directory has an engine, and whether it has a log.
 fn has_engine_and_log(data: &DataDir) -> (bool, bool) {
     let contents = data.inspect(&default_stores()).expect("it is ours");
     (contents.has_engine, contents.has_log)
@@ -33,7 +33,7 @@ fn inspect_creates_nothing_and_create_makes_the_directory() {
     assert!(!temporary.path().join("a").exists(), "it was only looked at");
     data.create(&default_stores()).expect("it can be made");
     assert!(dir.join("member").is_dir());
-    // The directories of the engine and the log show that the member has been started.
+    // An engine exists as soon as its directory does, but a log only once it has a segment.
     fs::create_dir_all(&data.engine).expect("it can be created");
     fs::create_dir_all(&data.log).expect("it can be created");
     assert_eq!(has_engine_and_log(&data), (true, false));
@@ -60,7 +60,7 @@ fn an_etcd_directory_is_rejected_and_not_modified() {
 fn missing_support_for_hard_links_and_directory_fsync_is_tolerated() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let (temporary_file, path) = (temporary.path().join("making"), temporary.path().join("named"));
-    // Linux answers `EPERM` or `EOPNOTSUPP` if the file system has no links.
+    // Linux returns `EPERM` or `EOPNOTSUPP` if the file system has no hard links.
     for errno in [1, 95] {
         let unsupported_link = |_: &Path, _: &Path| Err(io::Error::from_raw_os_error(errno));
         fs::write(&temporary_file, "new").expect("it can be written");
@@ -73,7 +73,7 @@ fn missing_support_for_hard_links_and_directory_fsync_is_tolerated() {
         assert_eq!(fs::read_to_string(&path).expect("it is there"), "new");
         fs::remove_file(&path).expect("it can be removed");
     }
-    // Linux answers `EINVAL` if the file system cannot sync directories.
+    // Linux returns `EINVAL` if the file system cannot sync directories.
     sync_directory(Path::new("/proc")).expect("the error is ignored");
     sync_directory(&path).expect_err("it is not there");
 }
@@ -112,13 +112,13 @@ fn a_directory_opens_only_with_the_components_that_wrote_it() {
         ),
         "{text}"
     );
-    // No part opens a directory with a damaged note, not even the parts that wrote it.
+    // A damaged `parts` file is rejected, even with the components that wrote the directory.
     chosen.names.engine = "lsm".to_owned();
     for damaged in ["", "etcdd data directory 2\nraft-log=wal\nbackend=lsm\n"] {
         fs::write(&parts_file, damaged).expect("it can be written");
         assert!(rejection(&chosen).contains("does not say which parts wrote the directory"));
     }
-    // A directory without a note was written by `wal` and `lsm`.
+    // A directory without a `parts` file is assumed to be written by `wal` and `lsm`.
     fs::remove_file(&parts_file).expect("it can be removed");
     fs::create_dir(temporary.path().join("member/lsm")).expect("it can be created");
     inspect(&chosen).expect("it is ours");

@@ -1,6 +1,9 @@
-//! Lets a member start on the data directory of a stopped member of etcd, by converting it in
-//! place. `import.rs` writes the new files, or `beside.rs` if the other members run. `exchange.rs`
-//! puts them into the places of the old ones.
+//! Converts a stopped etcd member's data directory in place, so that etcdd can start on it. This is
+//! called *adopting* the directory.
+//!
+//! `import.rs` writes the new files if the whole cluster is stopped, and `mixed_import.rs` does so
+//! if the other members are running. `from_etcd_swap.rs` then replaces etcd's files with the new
+//! ones.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,45 +21,46 @@ use crate::source::LockedSource;
 use crate::target::{TargetDir, lock_dir, with_cleanup_error};
 use crate::{ChosenStores, Error, Progress, StoreNames};
 
-/// The settings of a member that may find a directory of etcd.
+/// The settings of a starting member, whose data directory may belong to etcd.
 #[derive(Clone, Debug)]
 pub struct Adoption {
     /// `--data-dir`
     pub data_dir: PathBuf,
     /// `--wal-dir`
     pub wal_dir: Option<PathBuf>,
-    /// `--max-learners`, with which etcd has applied its entries too.
+    /// `--max-learners`. etcd applied its entries with the same limit.
     pub learners_max: usize,
-    /// The parts of the member.
+    /// The member's Raft log and engine.
     pub chosen: ChosenStores,
 }
 
-/// Finds out what these members do.
+/// A callback that determines whether the given members are running or stopped.
 type ProbePeersFn<'a> = &'a mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>;
 
-/// Converts the data directory if it is etcd's, or continues a conversion that was interrupted. If
-/// an earlier version has converted it to a separate directory, moves that data back. Afterwards
-/// all data of the member is in the data directory and the directory of the log.
+/// Converts the data directory if it belongs to etcd, or resumes an interrupted conversion. If an
+/// earlier release converted it into a separate directory, moves that data back. Afterwards, all of
+/// the member's data is in the data directory and the log directory.
 ///
 /// The other members must be [stopped](ConversionPeers::Stopped).
 ///
 /// # Errors
 ///
-/// Another process uses the directory, its data cannot be converted, or the disk fails. The
-/// directory is then either etcd's as before, or the next call continues.
+/// Fails if another process is using the directory, if its data cannot be converted, or on an I/O
+/// error. The directory then either still belongs to etcd, or the next call resumes the conversion.
 pub fn adopt(adoption: &Adoption, on_progress: &mut dyn FnMut(Progress)) -> Result<(), Error> {
     adopt_rolling(adoption, &mut |_| Ok(ConversionPeers::Stopped), on_progress)
 }
 
-/// Like [`adopt`], but the other members may run.
+/// Like [`adopt`], but for a rolling migration, in which the other members may be running.
 ///
-/// `probe_peers` gets the other members that the directory lists. It is called at most once, before the
-/// database is read. It is not called if there are no others, or if no conversion begins.
+/// `probe_peers` receives the other members listed in the directory, and returns whether they are
+/// running. It is called at most once, before the database is loaded. It is not called if there are
+/// no other members, or if no new conversion starts.
 ///
 /// # Errors
 ///
-/// As [`adopt`]. If `probe_peers` fails, or if the member cannot run beside etcd, the directory stays
-/// etcd's.
+/// Same as [`adopt`]. If `probe_peers` fails, or if the member cannot run alongside etcd, the
+/// directory still belongs to etcd.
 pub fn adopt_rolling(
     adoption: &Adoption,
     probe_peers: &mut dyn FnMut(&[Member]) -> Result<ConversionPeers, Error>,
@@ -67,7 +71,7 @@ pub fn adopt_rolling(
     }
     let _lock = lock_dir(&adoption.data_dir.join("member"))?;
     let swap = FromEtcdSwap::new(&adoption.data_dir, adoption.wal_dir.as_deref());
-    // Another process may have done the work before this one got the lock.
+    // Check again: another process may have done the conversion before this one got the lock.
     let _sources = match adoption.next_step()? {
         None => return Ok(()),
         Some(AdoptionStep::Resume) => Vec::new(),
@@ -87,20 +91,20 @@ pub fn adopt_rolling(
     swap.finish()
 }
 
-/// What must happen before a member can open its directory.
+/// The step that is required before a member can open its directory.
 enum AdoptionStep {
     Convert,
-    /// The member's data is in this separate directory.
+    /// Move the member's data back from this separate directory, which an earlier release wrote.
     MoveBack(PathBuf),
     Resume,
 }
 
 impl Adoption {
-    /// Whether [`adopt`] has anything to do.
+    /// Returns whether [`adopt`] has anything to do.
     ///
     /// # Errors
     ///
-    /// When the directory cannot be read.
+    /// Fails if the directory cannot be read.
     pub fn is_needed(&self) -> Result<bool, Error> {
         Ok(self.next_step()?.is_some())
     }
@@ -122,13 +126,13 @@ impl Adoption {
         self.wal_dir.clone().unwrap_or_else(|| default_wal_dir(&self.data_dir))
     }
 
-    /// Whether etcd has ended before it created its first file.
+    /// Returns whether etcd exited before it created its first file.
     fn is_unused(&self) -> bool {
         let snap = fs::read_dir(snap_dir(&self.data_dir));
         !self.wal().exists() && snap.is_ok_and(|mut entries| entries.next().is_none())
     }
 
-    /// Writes the new files, and commits the exchange. Returns the locks on etcd's files.
+    /// Writes the new files, and commits the swap. Returns the locks on etcd's files.
     fn convert(
         &self,
         swap: &FromEtcdSwap<'_>,
@@ -163,7 +167,7 @@ impl Adoption {
         Ok(source)
     }
 
-    /// Locks the files of the separate directory, and those of etcd.
+    /// Locks the files in the separate directory, and etcd's files.
     fn lock_both_dirs(&self, separate: &Path) -> Result<Vec<LockedSource>, Error> {
         let (member, names) = (separate.join("member"), StoreNames::of(separate)?);
         let etcdd_dirs = [member.join(log_dir_name(&names.log)), member.join(&names.engine)];

@@ -1,4 +1,4 @@
-//! A database file of etcd: opening it, copying it to an engine, and writing one.
+//! etcd's bbolt database file: opens one, loads it into an engine, and writes one from a state.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
@@ -23,7 +23,7 @@ use crate::progress::{ProgressFn, RECORDS_PER_REPORT};
 use crate::target::{TargetDir, create_file, remove_tree};
 use crate::{ChosenStores, Error, Progress, Step, machine};
 
-/// A release of etcd 3.
+/// Returns the version `3.minor.0`.
 pub(super) const fn etcd_version(minor: u16) -> Version {
     Version { major: 3, minor, patch: 0 }
 }
@@ -31,32 +31,33 @@ pub(super) const fn etcd_version(minor: u16) -> Version {
 /// The newest storage version that can be read.
 pub(super) const NEWEST_VERSION: Version = etcd_version(7);
 
-/// The cache of the engine that sorts the keys of a file.
+/// The cache size of the temporary engine that sorts a file's keys.
 const SCRATCH_CACHE_BYTES: usize = 8 << 20;
-/// The limit of its memtables, of which it usually needs a quarter. With smaller ones, it merges
-/// its files again and again, which takes a tenth of the time of a restore.
+/// The total memtable size of that engine, which usually needs a quarter of it. Smaller memtables
+/// cause repeated merges, which take a tenth of the restore time.
 const SCRATCH_MEMTABLES_BYTES: usize = 128 << 20;
 
-/// Fills the second engine from a file. The first engine is for temporary data.
+/// A function that loads a file. Its arguments are the file, a temporary engine, and the
+/// destination.
 type LoadFn<'a> =
     &'a dyn Fn(&database::DatabaseFile<'_>, &dyn Backend, &dyn Backend) -> Result<(), Fault>;
 
-/// Receives the buckets and the records of a state.
+/// A callback that receives each bucket and each record of a state.
 type ItemVisitor<'a> = &'a mut dyn FnMut(DumpItem<'_>) -> io::Result<()>;
 
 /// An open database or snapshot file.
 pub(crate) struct BoltDatabase {
     path: PathBuf,
     pub(crate) reader: BoltReader,
-    /// The records that are read instead of the bucket of the v2 store. If they are present, the
-    /// file is one of etcd, and the bucket of the limits is ignored.
+    /// Records that replace the file's v2 store bucket. If this is `Some`, the file is treated as
+    /// etcd's own, and etcdd's other buckets (limits, registry and timeline) read as empty.
     v2: Option<Vec<(Bytes, Bytes)>>,
-    /// Another thread sets this to end the reading of keys with a fault.
+    /// Set by another thread to cancel a load. Reading the next key then returns a fault.
     pub(super) is_cancelled: AtomicBool,
 }
 
 impl BoltDatabase {
-    /// Opens a file, and checks that a known version of etcd could have written it.
+    /// Opens a file, and checks that its storage version is supported.
     pub(crate) fn open(path: &Path) -> Result<Self, Error> {
         let database = Self::open_any_version(path)?;
         match database.version(META, STORAGE_VERSION)? {
@@ -68,7 +69,7 @@ impl BoltDatabase {
         }
     }
 
-    /// Opens a file without looking at its storage version.
+    /// Opens a file without checking its storage version.
     pub(super) fn open_any_version(path: &Path) -> Result<Self, Error> {
         fs::metadata(path).map_err(|error| io_error("stat", path, &error))?;
         let reader = BoltReader::open(path)?;
@@ -84,13 +85,14 @@ impl BoltDatabase {
         Ok(Self { path: path.to_owned(), reader, v2: None, is_cancelled: AtomicBool::new(false) })
     }
 
-    /// The database of a member of etcd. If that was restored from a snapshot of etcdd, it may have
-    /// buckets of etcdd, which etcd has never used.
+    /// Hides the buckets that only etcdd uses. An etcd member that was restored from an etcdd
+    /// snapshot can still have them in its database, but has never kept them up to date.
     pub(super) fn ignoring_etcdd_buckets(self) -> Self {
         Self { v2: Some(Vec::new()), ..self }
     }
 
-    /// A version that is stored as text. A level may follow it, if this program knows that.
+    /// Reads a version that is stored as text. The text may end with an etcdd command level, which
+    /// is an error if this release does not support that level.
     pub(super) fn version(&self, bucket: &str, key: &[u8]) -> Result<Option<Version>, Error> {
         let parse = |text: &[u8]| CommonVersion::read(str::from_utf8(text).ok()?);
         let common = self.file().read_value(bucket, key, parse)?;
@@ -103,12 +105,12 @@ impl BoltDatabase {
         Ok(common.map(|common| common.version))
     }
 
-    /// The buckets, for the crate `state`.
+    /// Returns the buckets in the form that the `state` crate reads.
     pub(crate) fn file(&self) -> database::DatabaseFile<'_> {
         self.file_with_callback(&|| {})
     }
 
-    /// The same, with a function that is called for each version of a key.
+    /// Like [`file`](Self::file), but calls `on_version` for each key version that is read.
     fn file_with_callback<'a>(&'a self, on_version: &'a dyn Fn()) -> database::DatabaseFile<'a> {
         let failed = |error: String| Fault::Io { doing: "reading the database".to_owned(), error };
         let fault = move |error: bolt::Error| failed(error.to_string());
@@ -136,7 +138,8 @@ impl BoltDatabase {
         database::DatabaseFile { name: self.path.display().to_string(), bucket: Box::new(bucket) }
     }
 
-    /// Runs a step that reads all versions, and reports its progress. Returns their number.
+    /// Runs `read`, which must read all key versions, and reports its progress. Returns the number
+    /// of versions.
     fn read_with_progress<T>(
         &self,
         (step, total): (Step, Option<u64>),
@@ -155,7 +158,7 @@ impl BoltDatabase {
         Ok(done)
     }
 
-    /// Compares the file with a state, record by record. Returns the number of versions.
+    /// Compares the file with a state, record by record. Returns the number of key versions.
     pub(super) fn compare(
         &self,
         published: &Published,
@@ -167,8 +170,8 @@ impl BoltDatabase {
         })
     }
 
-    /// Creates the target's engine with the content of the file, and verifies it. The state has no
-    /// members yet.
+    /// Creates the target's engine, loads the file into it, and verifies the result. The loaded
+    /// state has no members yet.
     pub(crate) fn load(
         &self,
         chosen: &ChosenStores,
@@ -178,7 +181,7 @@ impl BoltDatabase {
         self.load_with(chosen, target, on_progress, &database::load)
     }
 
-    /// Like [`load`](Self::load), for a member of an open cluster.
+    /// Like [`load`](Self::load), for a member of a mixed cluster of etcd and etcdd.
     pub(crate) fn load_mixed(
         &self,
         state: &MixedClusterState,
@@ -201,8 +204,9 @@ impl BoltDatabase {
         let engine = target.member.join(&chosen.names.engine);
         let scratch = target.scratch.join("engine");
         let versions = self.read_with_progress((Step::Move, None), on_progress, |file| {
-            // With a member's options, the files have their usual size and need fewer syncs.
-            // Replacing the content uses neither the cache nor memtables.
+            // Use the server's options rather than the tool options, so that the files have their
+            // normal size and need fewer syncs. `replace` uses neither the cache nor memtables, so
+            // this costs no memory.
             let into = with_parallel_replace(&chosen.names.engine, chosen.engine.open(&engine)?);
             let sorter = chosen.engine.open_within(
                 &scratch,
@@ -210,13 +214,13 @@ impl BoltDatabase {
                 SCRATCH_MEMTABLES_BYTES,
             )?;
             fill(file, &*sorter, &*into)?;
-            // Limits are written after the keys, in an ordinary batch.
+            // Quotas and rate limits follow the keys in an ordinary batch, which needs a sync.
             into.sync()
         })?;
         remove_tree(&scratch)?;
-        // The engine is opened again, because only this shows what is on the disk.
+        // Reopen the engine, to verify what has actually reached the disk.
         let backend = chosen.engine.open_for_tools(&engine)?;
-        // Leases, users and alarms are parsed here for the first time.
+        // This is the first time that leases, users and alarms are parsed, so blame the file.
         let published = machine::published(&backend)
             .map_err(|error| Error::DataDir(format!("{}: {error}", self.path.display())))?;
         self.compare(&published, Some(versions), on_progress)?;
@@ -224,7 +228,7 @@ impl BoltDatabase {
     }
 }
 
-/// Writes a database file durably. `fill` wraps errors of its source with [`io::Error::other`].
+/// Writes and syncs a database file. `fill` must wrap its own read errors in [`io::Error::other`].
 pub(super) fn write(
     path: &Path,
     fill: impl FnOnce(&mut BoltWriter<BufWriter<&File>>) -> io::Result<()>,
@@ -246,7 +250,7 @@ pub(super) fn dump(
     Ok(records)
 }
 
-/// Like [`dump`], for an etcd that takes this member's place in an open cluster.
+/// Like [`dump`], for an etcd that replaces this member in a mixed cluster.
 pub(super) fn dump_mixed(
     path: &Path,
     published: &Published,
@@ -254,16 +258,17 @@ pub(super) fn dump_mixed(
 ) -> Result<u64, Error> {
     let records =
         write_items(path, on_progress, |visit| database::dump_for_etcd(published, visit))?;
-    // etcd gets the v2 store in the `.snap` file.
+    // etcd reads the v2 store from the `.snap` file, so the database lacks it. Supply it for the
+    // comparison.
     let written = BoltDatabase { v2: Some(v2_records(published)?), ..BoltDatabase::open(path)? };
     written.compare(published, None, on_progress)?;
     Ok(records)
 }
 
-/// The records that [`dump`] writes to the bucket of the v2 store.
+/// Returns the records that [`dump`] writes to the v2 store bucket.
 fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     let (mut records, mut bucket) = (Vec::new(), "");
-    // The visitor ends the dump after that bucket, because the large ones follow.
+    // Stop the dump after the v2 bucket, because the large buckets follow it.
     let _stopped_early = database::dump(published, &mut |item| {
         match item {
             DumpItem::BucketRecords(name) if name > V2 => return Err(()),
@@ -278,7 +283,7 @@ fn v2_records(published: &Published) -> Result<Vec<(Bytes, Bytes)>, Fault> {
     Ok(records)
 }
 
-/// Writes the items that `list` passes on. Returns the number of records.
+/// Writes a database file from the items that `list` produces. Returns the number of records.
 fn write_items(
     path: &Path,
     on_progress: ProgressFn<'_>,

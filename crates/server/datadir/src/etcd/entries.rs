@@ -1,7 +1,8 @@
-//! Translates the entries of a raft log between etcd and etcdd.
+//! Translates Raft log entries between etcd and etcdd.
 //!
-//! The result depends only on the entry, so all members of a cluster get equal logs. An entry keeps
-//! its index and its term. If the other program has no use for its command, it becomes empty.
+//! The translation depends only on the entry, so all members of a cluster end up with identical
+//! logs. An entry keeps its index and term. If the destination server has no use for the command,
+//! the entry becomes a no-op.
 
 use std::path::Path;
 
@@ -20,15 +21,16 @@ use super::snap;
 use super::v2::member_id_in_path;
 use crate::Error;
 
-/// From this version on, entries contain the hashes of passwords, and not the passwords.
+/// The first etcd version whose entries contain password hashes instead of plaintext passwords.
 pub(super) const PASSWORD_HASH_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
-/// Why an entry whose [effect depends on the version](depends_on_version) is not converted.
+/// The error text for an entry whose [effect depends on the etcd version](depends_on_version).
 const VERSION_DEPENDENT: &str = "versions of etcd apply it differently, and it is not in the database \
     yet; start the cluster with its present program and without clients, write any key, and stop \
     it with SIGTERM";
 
-/// The command in an entry of either program. It is empty for all other entries.
+/// Decodes the command in an etcd or etcdd entry. Returns an empty command for entries without one,
+/// such as configuration changes and etcd's v2 requests.
 fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     if entry.kind != EntryKind::Normal || V2Request::of(entry).is_some() {
         return Ok(Command::default());
@@ -40,13 +42,13 @@ fn command(entry: &Entry, log: &Path) -> Result<Command, Error> {
     })
 }
 
-/// Whether etcd may have applied the entry, although this program cannot decode it.
+/// Returns whether etcdd cannot decode the entry, although etcd may have applied it.
 fn is_only_for_etcd(entry: &Entry, log: &Path) -> bool {
     command(entry, log).is_err() && UndecodableCommand::read(&entry.data).is_some()
 }
 
-/// Translates an entry of etcd. Up to the index `stored`, the database has the effects of all
-/// commands, so only the changes of members remain.
+/// Translates an etcd entry for etcdd. The database already contains the effects of all commands up
+/// to index `stored`, so only membership changes and member attributes are kept from those entries.
 pub(super) fn from_etcd(
     entry: Entry,
     stored: Index,
@@ -66,7 +68,7 @@ pub(super) fn from_etcd(
     if is_stored || is_version_or_login(&command) {
         return Ok(Entry { data: Bytes::new(), ..entry });
     }
-    // Only etcd 3.4 has passwords in its entries.
+    // Only etcd 3.4 writes plaintext passwords to its entries.
     let has_password = password(&command).is_some_and(|(plain, _)| !plain.is_empty());
     if has_password || depends_on_version(&command, auth) {
         return Err(entry_error(&entry, log, VERSION_DEPENDENT));
@@ -74,8 +76,9 @@ pub(super) fn from_etcd(
     Ok(Entry { data: state::encode(&command), ..entry })
 }
 
-/// Gives a translated entry etcd's result, although the converted state is below
-/// [`Level::IMPORTED`]. `published` is the state after the committed entries before it.
+/// Makes a translated entry have the same result as in etcd, or fails. The results could differ
+/// because the converted state is below the command level [`Level::IMPORTED`]. `published` is the
+/// state after the committed entries that precede this one.
 pub(super) fn preserve_etcd_result(
     entry: Entry,
     published: &Published,
@@ -84,13 +87,15 @@ pub(super) fn preserve_etcd_result(
     let is_next = entry.index == published.applied.index.next();
     match published.level_for(&command(&entry, log)?)? {
         Ok(level) if level < Level::IMPORTED => Ok(entry),
-        // etcd has refused the command. Version 3.4 does not store the index of such an entry.
+        // etcd rejected the command, so make it a no-op. etcd 3.4 does not advance its consistent
+        // index for such an entry.
         Err(_) if is_next => Ok(Entry { data: Bytes::new(), ..entry }),
         Ok(_) | Err(_) => Err(entry_error(&entry, log, VERSION_DEPENDENT)),
     }
 }
 
-/// Whether a member of an open cluster could go out of service at this entry.
+/// Returns whether applying this entry could take an etcdd member of a mixed cluster out of
+/// service.
 pub(super) fn could_stop_member(
     entry: &Entry,
     version: Version,
@@ -104,13 +109,13 @@ pub(super) fn could_stop_member(
         || state::open::incompatibility(&command, Some(version)).is_some())
 }
 
-/// The command of an entry that closes or opens the cluster.
+/// Returns the entry's command if it switches the cluster between mixed and etcdd-only.
 pub(super) fn migration_command(entry: &Entry) -> Option<Command> {
     let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone())?;
     state::decode(data).ok().filter(|command| state::open::transition(command).is_some())
 }
 
-/// Whether the entry closes an open cluster that has these members.
+/// Returns whether the entry makes a mixed cluster with these members etcdd-only.
 pub(super) fn finishes_migration(entry: &Entry, members: &Members) -> bool {
     migration_command(entry).is_some_and(|command| {
         matches!(CommandOp::of(&command), CommandOp::Transition(ClusterTransition::Finish, digest)
@@ -118,14 +123,15 @@ pub(super) fn finishes_migration(entry: &Entry, members: &Members) -> bool {
     })
 }
 
-/// Translates an entry of etcdd for every etcd from 3.4 on.
+/// Translates an etcdd entry into one that etcd 3.4 and all later versions can apply.
 pub(super) fn to_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Error> {
     if entry.kind != EntryKind::Normal {
         return Ok(entry);
     }
     let mut command = command(&entry, log)?;
-    // etcd 3.4 does not know this command, and members of etcd publish their names at each start.
-    // A request of the v2 API has nothing to remove, because the conversion needs an empty store.
+    // Drop etcdd's own commands. Also drop `SetAttributes`: etcd 3.4 does not know it, and etcd
+    // members publish their names at every start. A v2 request has nothing to delete, because the
+    // conversion requires an empty v2 store.
     if matches!(
         CommandOp::of(&command),
         CommandOp::RecordBackup(_)
@@ -141,7 +147,7 @@ pub(super) fn to_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Er
     if has_hash || depends_on_version(&command, auth) {
         return Err(entry_error(&entry, log, VERSION_DEPENDENT));
     }
-    // The expiry of a lease has no revision of users and roles, which etcd 3.5 would refuse.
+    // A lease expiry carries no auth revision, and etcd 3.5 would reject it for that reason.
     let is_revocation = matches!(CommandOp::of(&command), CommandOp::Revoke(_));
     let expiry = command.header.as_mut().filter(|_| is_revocation);
     if let Some(header) =
@@ -152,6 +158,7 @@ pub(super) fn to_etcd(entry: Entry, auth: &Auth, log: &Path) -> Result<Entry, Er
     Ok(Entry { data: command.encode_to_vec().into(), ..entry })
 }
 
+/// Translates a v2 request that publishes a member's attributes. All others become empty commands.
 fn command_from_v2(request: &V2Request) -> Result<Command, &'static str> {
     let mut command = Command::default();
     if !matches!(request.method.as_str(), "PUT" | "POST") {
@@ -169,14 +176,16 @@ fn command_from_v2(request: &V2Request) -> Result<Command, &'static str> {
     Ok(command)
 }
 
-/// Whether the command is about versions or tokens, which do not outlast a change of the program.
+/// Returns whether the command sets a version or issues a token. Neither carries over when a
+/// cluster switches between etcd and etcdd.
 fn is_version_or_login(command: &Command) -> bool {
     use CommandOp::{LogIn, SetDowngrade, SetVersion, TestDowngrade};
     matches!(CommandOp::of(command), LogIn(_) | SetDowngrade(_) | SetVersion(_) | TestDowngrade(_))
 }
 
-/// Whether one member may have permitted the command, and another one would refuse it after the
-/// conversion. In transactions, etcd 3.5.1 does not check leases, `prev_kv` and nested ones.
+/// Returns whether one member may have permitted the command while another would reject it after
+/// the conversion. In transactions, etcd 3.5.1 does not check the permissions for leases, `prev_kv`
+/// and nested transactions.
 fn depends_on_version(command: &Command, auth: &Auth) -> bool {
     let is_unchecked = |op: &RequestOp| match &op.request {
         Some(Request::RequestPut(put)) => put.prev_kv || put.lease != 0,
@@ -188,7 +197,8 @@ fn depends_on_version(command: &Command, auth: &Auth) -> bool {
         && txn.success.iter().chain(&txn.failure).any(is_unchecked)
 }
 
-/// The password and the hash in a command, also those of a user that is to have none.
+/// Returns the plaintext password and the hash in a command, even if it adds a user with the
+/// `no_password` option.
 fn password(command: &Command) -> Option<(&str, &str)> {
     let CommandOp::ChangeUsers(change) = CommandOp::of(command) else { return None };
     match change {
@@ -197,7 +207,7 @@ fn password(command: &Command) -> Option<(&str, &str)> {
     }
 }
 
-/// The error for an entry that cannot be converted.
+/// Returns the error for an entry that cannot be converted.
 pub(super) fn entry_error(entry: &Entry, log: &Path, why: &str) -> Error {
     let (index, log) = (entry.index, log.display());
     Error::DataDir(format!("entry {index} of the raft log in {log} cannot be converted: {why}"))
@@ -210,7 +220,8 @@ mod tests {
 
     use super::*;
 
-    /// The commands that an entry becomes for etcdd and for etcd, if authentication is enabled.
+    /// Translates an entry in both directions, with authentication enabled. Returns the command for
+    /// etcdd, and the one for etcd.
     fn translated(data: Bytes) -> [Result<Command, Error>; 2] {
         let entry = Entry { kind: EntryKind::Normal, term: Term(2), index: Index(9), data };
         let (auth, log) = (Auth::open(true, 5, vec![], vec![]).unwrap(), Path::new("wal"));

@@ -1,20 +1,22 @@
-//! Puts converted files into the places of etcd's, so that a crash at any step can be continued.
+//! Replaces etcd's files in a data directory with the converted ones. The swap can be resumed after
+//! a crash at any step.
 //!
 //! ```text
-//!   member/converting/new        the new data directory, while it is written
-//!                     former     collects etcd's files
-//!                     wal-dir    exists if the member has --wal-dir, and contains its value
+//!   member/converting/new        the new data directory, while it is being written
+//!                     former     collects etcd's original files
+//!                     wal-dir    contains the value of --wal-dir, if that flag is set
 //!                     separate   exists if the new files are in a separate directory instead
 //! ```
 //!
-//! 1. The new files are written. The directory is still etcd's, and the next attempt begins again.
-//! 2. One rename replaces `member/snap/db` with the placeholder. This commits the exchange: etcd
-//!    refuses the directory, and the next start of etcdd continues with the following steps.
-//! 3. etcd's files move to `former`, which then becomes `member/etcd-former`.
-//! 4. The new files move to their places, the note of the parts last.
+//! 1. The new files are written. The directory still belongs to etcd, and a retry starts over.
+//! 2. A single rename replaces `member/snap/db` with a placeholder text file. This is the commit
+//!    point: etcd now refuses to start, and etcdd resumes with the remaining steps when it starts.
+//! 3. etcd's files move to `former`, which is then renamed to `member/etcd-former`.
+//! 4. The new files move into place, the `parts` file last.
 //! 5. `converting` is removed.
 //!
-//! Files move one by one, because each folder may be a mount point or a link to another disk.
+//! Files are moved one by one, because any directory may be a mount point or a symlink to another
+//! disk.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -29,11 +31,11 @@ use crate::directory::{
 use crate::target::{create_dirs, create_file, parent_dir, remove_tree};
 use crate::{Error, StoreNames};
 
-/// The folder in `member` that has etcd's files after a conversion. If it exists already, a number
-/// is appended.
+/// The directory in `member` that keeps etcd's original files after a conversion. If the name is
+/// taken, a number is appended.
 const FORMER: &str = "etcd-former";
 
-/// The exchange in one data directory.
+/// The in-place swap of etcd's files for etcdd's, in one data directory.
 pub(super) struct FromEtcdSwap<'a> {
     root: &'a Path,
     wal_dir: Option<&'a Path>,
@@ -41,11 +43,11 @@ pub(super) struct FromEtcdSwap<'a> {
     work_dir: PathBuf,
 }
 
-/// The folders in a data directory that have the files of etcd from before a conversion.
+/// Returns the directories in which conversions have kept etcd's original files.
 ///
 /// # Errors
 ///
-/// The directory cannot be read.
+/// Fails if the data directory cannot be read.
 pub fn former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
     let member = root.join("member");
     let is_former = |name: &OsString| {
@@ -59,11 +61,12 @@ pub fn former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
         .collect())
 }
 
-/// Removes the [former files](former_files), and returns their folders. The member may run.
+/// Deletes [etcd's original files](former_files), and returns the directories that contained them.
+/// The member may be running.
 ///
 /// # Errors
 ///
-/// The directory has no finished data of etcdd, or the disk fails.
+/// Fails if the directory has no complete etcdd data, or on an I/O error.
 pub fn remove_former_files(root: &Path) -> Result<Vec<PathBuf>, Error> {
     if let Some(separate) = separate_dir::find(root)? {
         return Err(Error::DataDir(format!(
@@ -84,15 +87,16 @@ impl<'a> FromEtcdSwap<'a> {
         Self { root, wal_dir, work_dir: member.join(CONVERTING), member }
     }
 
-    /// Where the new data directory must be written.
+    /// Returns the path at which the caller must write the new data directory.
     pub(super) fn new_root(&self) -> PathBuf {
         self.work_dir.join("new")
     }
 
-    /// Begins with an empty folder. The exchange must not be committed.
+    /// Creates a fresh working directory. Must not be called after the commit.
     pub(super) fn begin(&self) -> Result<(), Error> {
         self.abort()?;
-        // With the placeholder, the rest of a conversion for etcd would count as unfinished again.
+        // Remove what a conversion to etcd has left. Once the placeholder is written, those
+        // leftovers would look like an unfinished conversion.
         remove_tree(&self.member.join(LEAVING))?;
         create_dirs(&self.former_dir().join("snap"))?;
         let write_wal_dir =
@@ -100,20 +104,20 @@ impl<'a> FromEtcdSwap<'a> {
         self.wal_dir.map_or(Ok(()), write_wal_dir)
     }
 
-    /// Notes that the new files are in the [separate directory](separate_dir).
+    /// Records that the new files are in the [separate directory](separate_dir).
     pub(super) fn mark_separate(&self) -> Result<(), Error> {
         self.write_marker("separate", b"")
     }
 
-    /// Removes everything that was written. The exchange must not be committed.
+    /// Removes the working directory. Must not be called after the commit.
     pub(super) fn abort(&self) -> Result<(), Error> {
         remove_tree(&self.work_dir)
     }
 
-    /// Keeps etcd's database under another name, and replaces it with the placeholder.
+    /// Saves etcd's database in `former`, and replaces it with the placeholder.
     pub(super) fn commit(&self) -> Result<(), Error> {
         let (db, archive) = (snap_dir(self.root).join(DB), self.former_dir().join("snap"));
-        // The database keeps its name until it is replaced, because etcd would create a new one.
+        // Link or copy instead of moving: if `db` were ever missing, etcd would create a new one.
         if db.exists() && (db.is_symlink() || fs::hard_link(&db, archive.join(DB)).is_err()) {
             copy_file(&db, &archive.join(DB))?;
         }
@@ -123,7 +127,7 @@ impl<'a> FromEtcdSwap<'a> {
         write_placeholder(&self.member)
     }
 
-    /// Does the steps after the commit that are not done yet.
+    /// Runs the remaining steps after the commit.
     pub(super) fn finish(&self) -> Result<(), Error> {
         if !StoreNames::file_exists(&self.member) {
             self.check_wal_dir_flag()?;
@@ -150,7 +154,9 @@ impl<'a> FromEtcdSwap<'a> {
         create_file(&path).and_then(write).map_err(|error| io_error("writing", &path, &error))
     }
 
-    /// Checks that the log does not end up in two places. A copy of it may have another path.
+    /// Checks that `--wal-dir` has not changed since the swap started, so that the log is not split
+    /// between two directories. A different path is accepted if it is not empty, because the log
+    /// directory may have been copied there.
     fn check_wal_dir_flag(&self) -> Result<(), Error> {
         let path = self.work_dir.join("wal-dir");
         let remedy = match (fs::read(&path), self.wal_dir) {
@@ -174,7 +180,7 @@ impl<'a> FromEtcdSwap<'a> {
     fn archive_etcd_files(&self) -> Result<(), Error> {
         let wal = self.wal_dir.map_or_else(|| default_wal_dir(self.root), Path::to_owned);
         for (from, name) in [(snap_dir(self.root), "snap"), (wal, "wal")] {
-            // etcd has no folders there, but a mount point has `lost+found`.
+            // Skip subdirectories. etcd creates none here, but a mount point has `lost+found`.
             let is_etcd_file = |name: &OsString| name != DB && !from.join(name).is_dir();
             move_entries(&from, &self.former_dir().join(name), &is_etcd_file)?;
         }
@@ -190,7 +196,7 @@ impl<'a> FromEtcdSwap<'a> {
         sync_dir(&self.member).and_then(|()| sync_dir(&self.work_dir))
     }
 
-    /// Moves the new files from the folder `member` of another data directory to their places.
+    /// Moves the new files into place from `new`, the `member` directory of another data directory.
     fn install_from(&self, new: &Path) -> Result<(), Error> {
         if StoreNames::file_exists(&self.member) {
             return Ok(());
@@ -198,7 +204,7 @@ impl<'a> FromEtcdSwap<'a> {
         let Some(stores) = StoreNames::read(new)?.filter(|_| StoreNames::file_exists(new)) else {
             return Err(self.missing_data_error(&new.display().to_string()));
         };
-        // An earlier member in this directory may have left its mark.
+        // An earlier member in this directory may have left a high-water mark behind.
         home::HighWaterMark::at(&self.member).reset()?;
         let log = log_dir_name(&stores.log);
         let log_dir = self.wal_dir.map_or_else(|| self.member.join(&log), Path::to_owned);
@@ -214,7 +220,7 @@ impl<'a> FromEtcdSwap<'a> {
                 self.install_from(&separate.join("member"))?;
                 remove_tree(&separate.join("member"))?;
                 sync_dir(&separate)?;
-                // The directory stays if it is a mount point, or if it has files of the operator.
+                // This fails harmlessly for a mount point, or if the operator has put files there.
                 let _stays = fs::remove_dir(&separate);
             }
             None if StoreNames::file_exists(&self.member) => {}
@@ -223,8 +229,8 @@ impl<'a> FromEtcdSwap<'a> {
                     .missing_data_error("its folder etcdd, or beside it with the suffix .etcdd"));
             }
         }
-        // The version that wrote these files must be able to open them again. If `snap` is a mount
-        // point, that version refuses the directory.
+        // Remove the placeholder, so that a rollback to the release that wrote these files stays
+        // possible. If `snap` is a mount point, it stays, and that release rejects the directory.
         let snap = snap_dir(self.root);
         match fs::rename(&snap, self.work_dir.join("snap")) {
             Err(error)
@@ -248,7 +254,7 @@ impl<'a> FromEtcdSwap<'a> {
     }
 }
 
-/// The names in a directory, in order. A missing directory has none.
+/// Returns the sorted entry names of a directory, or an empty list if it does not exist.
 pub(super) fn sorted_entry_names(directory: &Path) -> Result<Vec<OsString>, Error> {
     let listed = fs::read_dir(directory)
         .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
@@ -260,7 +266,7 @@ pub(super) fn sorted_entry_names(directory: &Path) -> Result<Vec<OsString>, Erro
     Ok(sorted_entry_names)
 }
 
-/// Moves the chosen entries of a directory to another one, durably.
+/// Durably moves the entries that `should_move` selects from one directory to another.
 pub(super) fn move_entries(
     from: &Path,
     to: &Path,
@@ -270,7 +276,7 @@ pub(super) fn move_entries(
         return Ok(());
     }
     create_dirs(to)?;
-    // The entries must not vanish with a folder whose own name is not durable.
+    // Make `to` itself durable first, or a crash could lose it together with the moved entries.
     parent_dir(to).map_or(Ok(()), sync_dir)?;
     for name in sorted_entry_names(from)?.into_iter().filter(should_move) {
         move_entry(&from.join(&name), &to.join(&name))?;
@@ -278,7 +284,8 @@ pub(super) fn move_entries(
     sync_dir(to).and_then(|()| sync_dir(from))
 }
 
-/// Renames a file or a folder. On another file system, copies it and then removes its files.
+/// Renames a file or directory. If that is impossible, as across file systems, copies the files and
+/// then deletes the originals.
 fn move_entry(from: &Path, to: &Path) -> Result<(), Error> {
     use io::ErrorKind::{CrossesDevices, DirectoryNotEmpty, ResourceBusy};
 
@@ -294,7 +301,7 @@ fn move_entry(from: &Path, to: &Path) -> Result<(), Error> {
     }
 }
 
-/// Copies a file durably. The copy gets its name when it is complete.
+/// Copies a file atomically and durably, through a temporary file.
 fn copy_file(from: &Path, to: &Path) -> Result<(), Error> {
     let partial = to.with_added_extension("tmp");
     let copied = fs::copy(from, &partial)

@@ -1,12 +1,12 @@
-//! Reads the data directory of a stopped member of etcd into a new engine and a new log.
+//! Imports the data directory of a stopped etcd member into a new engine and a new Raft log.
 //!
 //! ```text
-//!   member/snap/db ──► new engine, compared record by record
+//!   member/snap/db ──► new engine, verified record by record
 //!   member/wal ──► copy ──► committed entries: applied to the new engine
-//!                      └──► term, vote and the other entries: new log
+//!                      └──► term, vote and uncommitted entries: written to the new log
 //! ```
 //!
-//! etcd's files are only read.
+//! etcd's files are never modified.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,23 +29,23 @@ use crate::source::LockedSource;
 use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Parts, log, machine};
 
-/// The opened files of a member of etcd.
+/// The opened files of an etcd member.
 pub(super) struct EtcdFiles {
-    /// A copy of the log.
+    /// A temporary copy of the Raft log.
     pub(super) opened: Opened,
     pub(super) database: BoltDatabase,
-    /// The last index whose effect the database has.
+    /// etcd's consistent index: the last entry whose effect is in the database.
     pub(super) stored: Index,
-    /// The position of the next two fields. It is not after `stored`.
+    /// The log position at which `members` and `v2_store` were recorded. It is at most `stored`.
     pub(super) position: Position,
     pub(super) members: Members,
     pub(super) v2_store: SnapV2Store,
-    /// The directory of etcd's log, for errors.
+    /// etcd's log directory, for error messages.
     pub(super) log: PathBuf,
 }
 
 impl EtcdFiles {
-    /// Copies the log to the target's temporary folder, and opens all files.
+    /// Copies the log to the target's scratch directory, and opens all files.
     pub(super) fn open(
         root: &Path,
         source: &LockedSource,
@@ -55,7 +55,8 @@ impl EtcdFiles {
         let mut opened = open_log(source, target.scratch.join("log"), on_progress)?;
         let dir = snap_dir(root);
         let (database, stored) = open_database(&dir, &opened, &target.scratch)?;
-        // etcd does not sync a new commit index, but it applies only committed entries.
+        // etcd does not sync commit index updates. But it applies only committed entries, so the
+        // commit index is at least `stored`.
         opened.hard_state.commit = opened.hard_state.commit.max(stored);
         if opened.hard_state.commit == Index(0) {
             let text = "has not joined its cluster yet: remove it, and start again";
@@ -66,7 +67,8 @@ impl EtcdFiles {
         Ok(Self { opened, database, stored, position, members, v2_store, log })
     }
 
-    /// The other members. A change that is not committed yet only adds members and URLs.
+    /// Returns the other members of the cluster. An uncommitted membership change may or may not
+    /// take effect, so it only adds members and URLs, and never removes any.
     pub(super) fn other_members(&self) -> Result<Vec<Member>, Error> {
         let mut members = self.members.clone();
         log::for_each_entry(&self.opened, self.position.index, &mut |entry| {
@@ -97,21 +99,21 @@ impl EtcdFiles {
     }
 }
 
-/// A new engine with the content of etcd's database, and a copy of etcd's log.
+/// An import in progress: a new engine loaded from etcd's database, and a copy of etcd's log.
 pub(crate) struct EtcdImport {
     opened: Opened,
     backend: Arc<dyn Backend>,
     machine: Machine,
-    /// The last index whose effect the database has.
+    /// etcd's consistent index: the last entry whose effect is in the database.
     stored: Index,
-    /// Follows the v2 store through the entries that are translated.
+    /// Tracks the v2 store as the entries are translated.
     v2: V2Replay,
-    /// The directory of etcd's log, for errors.
+    /// etcd's log directory, for error messages.
     log: PathBuf,
 }
 
 impl EtcdImport {
-    /// Creates the target's engine. The number is `--max-learners`.
+    /// Creates the target's engine from etcd's database. `learners_max` is `--max-learners`.
     pub(crate) fn load(
         root: &Path,
         source: &LockedSource,
@@ -127,7 +129,7 @@ impl EtcdImport {
         )
     }
 
-    /// The same for files that are open already.
+    /// Like [`load`](Self::load), for files that are already open.
     pub(super) fn from_files(
         files: EtcdFiles,
         (chosen, learners_max): (&ChosenStores, usize),
@@ -138,7 +140,7 @@ impl EtcdImport {
         let backend = database.load(chosen, target, on_progress)?;
         database::set_members(&*backend, &members, position)?;
         v2_store.write(&*backend)?;
-        // A cluster that has not chosen its version yet has 3.0.
+        // etcd stores 3.0 until the cluster has decided on a version, so ignore that value.
         if let Some(version) =
             database.version(CLUSTER, CLUSTER_VERSION)?.filter(|it| *it >= etcd_version(4))
         {
@@ -149,7 +151,7 @@ impl EtcdImport {
         Ok(Self { opened, backend, machine, stored, v2, log })
     }
 
-    /// Applies the committed entries, and writes the target's log with the others.
+    /// Applies the committed entries, and writes the uncommitted ones to the target's log.
     pub(super) fn into_member(
         mut self,
         chosen: &ChosenStores,
@@ -166,7 +168,7 @@ impl EtcdImport {
         match_etcd_segment(&self.log, &dir, published.applied.index)
     }
 
-    /// Applies all entries. Also returns the ids of the member and its cluster.
+    /// Applies all entries, committed or not. Returns the state, and the member and cluster IDs.
     pub(crate) fn replay_log(mut self) -> Result<(Machine, Identity), Error> {
         self.apply_up_to(self.opened.last.index)?;
         Ok((self.machine, self.opened.identity))
@@ -175,7 +177,7 @@ impl EtcdImport {
     fn apply_up_to(&mut self, last: Index) -> Result<(), Error> {
         let Self { opened, machine, stored, v2, log, .. } = self;
         log::for_each_chunk(opened, machine.published().applied.index, &mut |chunk| {
-            // The translation of an entry depends on the state before it.
+            // Apply entries one by one, because each translation depends on the preceding state.
             for entry in chunk.into_iter().take_while(|entry| entry.index <= last) {
                 let entry = translate(entry, *stored, machine.published(), v2, log)?;
                 machine.apply(Time::default(), &[entry])?;
@@ -186,7 +188,7 @@ impl EtcdImport {
     }
 }
 
-/// Each entry must be translated once, in the order of the log.
+/// Translates an etcd entry for etcdd. Call this exactly once per entry, in log order.
 fn translate(
     entry: Entry,
     stored: Index,
@@ -200,12 +202,13 @@ fn translate(
     entries::preserve_etcd_result(entries::from_etcd(entry, stored, &state.auth, log)?, state, log)
 }
 
-/// Gives the only segment of a new log the name of etcd's last one. `kubeadm` undoes an upgrade by
-/// copying a backup over the directory. That then replaces the segment, which etcd could not read
-/// as a continuation of its own. The segment also gets etcd's length, so that the log begins no
-/// second one during the upgrade.
+/// Gives the new log's only segment the name and the length of etcd's last segment.
+///
+/// `kubeadm` rolls back an upgrade by copying a backup over the data directory. With the same name,
+/// the backup overwrites etcdd's segment, which etcd could not read as a continuation of its own
+/// log. With etcd's length, the log does not start a second segment during the upgrade.
 fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), Error> {
-    /// The length of etcd's segments.
+    /// The size to which etcd preallocates its segments.
     const ETCD_SEGMENT_BYTES: u64 = 64_000_000;
     let segments = |directory| -> Result<Vec<String>, Error> {
         let names =
@@ -214,7 +217,7 @@ fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), 
     };
     let (etcd_segments, new_segments) = (segments(etcd_log)?, segments(new)?);
     let (Some(last), [only]) = (etcd_segments.last(), &new_segments[..]) else { return Ok(()) };
-    // etcd's tools look for a marker only in segments that begin before it.
+    // etcd's tools search for a snapshot marker only in segments that start at or before its index.
     if first_index(last) > Some(marker) {
         return Ok(());
     }
@@ -228,13 +231,13 @@ fn match_etcd_segment(etcd_log: &Path, new: &Path, marker: Index) -> Result<(), 
     sync_dir(new)
 }
 
-/// The index in the name of a segment.
+/// Parses the first index from the file name of a WAL segment.
 fn first_index(name: &str) -> Option<Index> {
     let (_, first) = name.strip_suffix(".wal")?.split_once('-')?;
     u64::from_str_radix(first, 16).ok().map(Index)
 }
 
-/// Locks the files of a member of etcd.
+/// Locks the log and the `snap` directory of an etcd member.
 pub(crate) fn lock_etcd_files(root: &Path, wal: PathBuf) -> Result<LockedSource, Error> {
     if !wal.is_dir() {
         return Err(Error::DataDir(format!(
@@ -249,7 +252,7 @@ pub(crate) fn lock_etcd_files(root: &Path, wal: PathBuf) -> Result<LockedSource,
     LockedSource::lock([wal.clone(), snap.unwrap_or(wal)])
 }
 
-/// Copies the log of etcd and opens the copy, because opening a log changes its files.
+/// Copies etcd's log and opens the copy, because opening a log modifies its files.
 fn open_log(
     source: &LockedSource,
     copy: PathBuf,
@@ -258,13 +261,13 @@ fn open_log(
     let (_, wal) = Parts::compiled_in().logs.choose(Some(WAL))?;
     source.copy(std::slice::from_ref(&copy), on_progress)?;
     wal.open(&log_site(&copy)).map_err(|fault| {
-        // The copy is removed, so the error must name the original.
+        // The copy is temporary, so the error must name the original path.
         let (copy, original) = (copy.to_string_lossy(), source.log().to_string_lossy());
         Error::DataDir(fault.to_string().replace(&*copy, &original))
     })
 }
 
-/// Opens the database that belongs to the log. Also returns the last index whose effect it has.
+/// Opens the database that matches the log. Also returns its consistent index.
 fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDatabase, Index), Error> {
     let open = |path: &Path| -> Result<_, Error> {
         let database = BoltDatabase::open(path)?.ignoring_etcdd_buckets();
@@ -274,7 +277,7 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
     };
     let (first, last) = (log.marker.position.index, log.last.index);
     let mut path = dir.join(DB);
-    // Like etcd, begin with an empty database if there is none. The log must then be complete.
+    // Like etcd, start from an empty database if there is none. The log must then be untrimmed.
     let size = fs::metadata(&path).map(|metadata| metadata.len()).map_err(|error| error.kind());
     if matches!(size, Ok(0) | Err(io::ErrorKind::NotFound)) {
         path = scratch.join(DB);
@@ -283,7 +286,7 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
         })?;
     }
     let (mut database, mut stored) = open(&path)?;
-    // The member may have stopped before it installed a database that it had received.
+    // The member may have stopped after receiving a snapshot, but before installing it.
     let received = dir.join(format!("{:016x}.snap.db", first.0));
     if stored < first && received.exists() {
         (database, stored) = open(&received)?;
@@ -311,7 +314,8 @@ fn open_database(dir: &Path, log: &Opened, scratch: &Path) -> Result<(BoltDataba
     )))
 }
 
-/// The members and the v2 store at some position of the log. The entries after it must be applied.
+/// Returns the membership and the v2 store, and the log position at which they were recorded. The
+/// caller must apply the entries after that position.
 fn members(
     database: &BoltDatabase,
     dir: &Path,
@@ -319,8 +323,8 @@ fn members(
     stored: Index,
 ) -> Result<(Members, SnapV2Store, Position), Error> {
     let marker = opened.marker.position;
-    // Before etcd 3.6, the list in the database can lack changes, or have members of the cluster
-    // from which a snapshot was restored.
+    // Before etcd 3.6, the member list in the database can miss changes, or still contain the
+    // members of the cluster that a restored snapshot came from. So use the `.snap` file.
     if database.version(CLUSTER, CLUSTER_VERSION)? < Some(etcd_version(6)) {
         let (members, v2_store) = snap::read(dir, marker)?;
         return Ok((members, v2_store, marker));

@@ -1,4 +1,5 @@
-//! The status and the hash of a database or snapshot file. The file is only read.
+//! Computes the status and the keyspace hash of an etcd database or snapshot file, without
+//! modifying the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -17,12 +18,12 @@ use super::parallel::join_parallel;
 use super::{DB, snap_dir};
 use crate::Error;
 
-/// What `etcdutl snapshot status` shows.
+/// The values that `etcdutl snapshot status` prints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotStatus {
-    /// The CRC-32C of all names, keys and values.
+    /// The CRC-32C of all bucket names, keys and values.
     pub hash: u32,
-    /// The revision of the newest version; 0 if there is none.
+    /// The revision of the latest key version; 0 if there is none.
     pub revision: i64,
     /// The number of keys that exist at this revision.
     pub keys: u64,
@@ -37,17 +38,17 @@ pub struct SnapshotStatus {
 pub struct FileHashKv {
     /// The hash.
     pub hash: u32,
-    /// The newest revision that it covers.
+    /// The latest revision that the hash covers.
     pub revision: i64,
     /// The revision of the last compaction; −1 if there was none.
     pub compacted: i64,
 }
 
-/// Checks all pages of a file, and its SHA-256 if it has one, and describes it.
+/// Verifies all pages of a file, and its SHA-256 if it has one, and returns its status.
 ///
 /// # Errors
 ///
-/// The file cannot be read, is damaged, or is not a database of etcd.
+/// Fails if the file is unreadable or damaged, or is not an etcd database.
 pub fn status(path: &Path) -> Result<SnapshotStatus, Error> {
     let database = BoltDatabase::open_any_version(path)?;
     let (checked, status) =
@@ -77,17 +78,17 @@ fn compute_status(database: &BoltDatabase) -> Result<SnapshotStatus, Error> {
     Ok(SnapshotStatus { hash, revision, keys: counter.live_keys(), bytes: reader.size(), version })
 }
 
-/// The cluster's version in a data directory of etcd. A directory that was converted from a closed
-/// cluster has none.
+/// Reads the cluster version from an etcd data directory. Returns `None` for a directory that was
+/// converted from an etcdd-only cluster.
 ///
 /// # Errors
 ///
-/// The database cannot be read, or is damaged.
+/// Fails if the database is unreadable or damaged.
 pub fn cluster_version(root: &Path) -> Result<Option<Version>, Error> {
     BoltDatabase::open_any_version(&snap_dir(root).join(DB))?.version(CLUSTER, CLUSTER_VERSION)
 }
 
-/// Fails if the file ends with a wrong SHA-256. Returns whether it ends with one.
+/// Verifies the file's SHA-256 trailer. Returns `false` if there is none, and fails if it is wrong.
 pub(crate) fn check_digest(path: &Path) -> Result<bool, Error> {
     let format_digest = |digest: [u8; 32]| digest.map(|byte| byte.to_string()).join(" ");
     match digest::verify(path)? {
@@ -102,12 +103,12 @@ pub(crate) fn check_digest(path: &Path) -> Result<bool, Error> {
     }
 }
 
-/// Hashes the keyspace in a file at a revision; 0 is the newest. It needs memory for each key that
-/// was changed or deleted since the last compaction.
+/// Hashes the keyspace in a file at a revision, where 0 means the latest. Memory use grows with the
+/// number of keys that were modified or deleted since the last compaction.
 ///
 /// # Errors
 ///
-/// The file cannot be read or is damaged, or the revision is compacted or in the future.
+/// Fails if the file is unreadable or damaged, or if the revision is compacted or in the future.
 pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
     let database = BoltDatabase::open(path)?;
     let file = database.file();
@@ -127,10 +128,12 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
         }
         requested => requested,
     };
-    // Up to the compacted revision, only the versions that are current at `revision` count. Unlike
-    // an engine, the file does not link a version to the one that it supersedes.
+    // At or below the compacted revision, only versions that are still current at `revision` are
+    // hashed. Unlike an engine, the file does not link a version to its predecessor, so a first
+    // pass finds the superseded ones.
     let (mut counter, mut changed) = (LiveKeyCounter::new(compactions), BTreeMap::new());
-    // etcd takes a key that the revision deletes for deleted, even if the revision puts it again.
+    // etcd treats a key that `revision` deletes as deleted, even if the same revision puts it
+    // again.
     let (mut deleted, mut put_again) = (BTreeSet::new(), BTreeSet::new());
     if compacted.0 > 0 {
         each_version(&file, revision, |stored, _| {
@@ -149,6 +152,7 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
             }
         })?;
     }
+    // If etcd finds no live key at `revision`, it hashes the superseded versions too.
     let is_keep_set_empty = usize::try_from(counter.live_keys()) == Ok(put_again.len());
     let mut hash = crc32c(KEY.as_bytes());
     each_version(&file, revision, |stored, (key, value)| {
@@ -162,7 +166,7 @@ pub fn hash_kv(path: &Path, requested: i64) -> Result<FileHashKv, Error> {
     Ok(FileHashKv { hash, revision: revision.0, compacted: compacted.0 })
 }
 
-/// Passes the versions up to a revision to the visitor, with their keys and values in the file.
+/// Calls `visit` for each key version up to revision `last`, with its raw bbolt key and value.
 fn each_version(
     file: &DatabaseFile<'_>,
     last: Revision,
@@ -179,13 +183,14 @@ fn each_version(
     Ok(())
 }
 
-/// Counts the living keys in a history. It remembers keys only if a compaction is unfinished.
+/// Counts the live keys in a sequence of key versions. It needs per-key memory only if a compaction
+/// is unfinished.
 struct LiveKeyCounter {
     compactions: CompactionRevisions,
-    /// The living keys in the part of the history that is being compacted. Any of their versions
-    /// may be missing there.
+    /// The live keys among the revisions that are being compacted. Any of their versions may
+    /// already be gone, so creations and deletions cannot be counted there.
     uncertain: BTreeSet<u128>,
-    /// The creations minus the deletions in the other parts.
+    /// The number of creations minus the number of deletions in all other revisions.
     net_created: i64,
 }
 
@@ -199,7 +204,7 @@ impl LiveKeyCounter {
         if stored.at.main > scheduled {
             self.net_created += i64::from(is_creation(stored)) - i64::from(stored.tombstone);
         } else if scheduled == finished {
-            // A compaction leaves one version of each key.
+            // A finished compaction leaves at most one version of each key.
             self.net_created += i64::from(!stored.tombstone);
         } else if stored.tombstone {
             self.uncertain.remove(&key_hash(stored));
@@ -213,12 +218,12 @@ impl LiveKeyCounter {
     }
 }
 
-/// Whether the version is the first one of a generation.
+/// Returns whether this version created its key, and so starts a generation.
 fn is_creation(stored: &Stored) -> bool {
     stored.record.as_ref().is_some_and(|record| record.meta.version == 1)
 }
 
-/// Stands for the version's key, in less memory.
+/// Returns a hash of the version's key, which takes less memory than the key itself.
 fn key_hash(stored: &Stored) -> u128 {
     stored.record.as_ref().map_or(0, |record| xxh3_128(&record.key()))
 }

@@ -1,4 +1,8 @@
-//! Creates a cluster in a journal from a snapshot file.
+//! Restores a snapshot file as a new cluster in a journal.
+//!
+//! A journal is a shared log in an external database, such as PostgreSQL, that members use instead
+//! of Raft. The snapshot becomes the cluster's first checkpoint: the stored copy of the state from
+//! which members start.
 
 use std::path::PathBuf;
 
@@ -12,16 +16,16 @@ use crate::convert::check_durable;
 use crate::target::TargetDir;
 use crate::{ChosenStores, Error, Progress, machine, random_id};
 
-/// A snapshot file that is to become the first checkpoint of a new cluster.
+/// The settings for restoring a snapshot file into a journal.
 #[derive(Clone, Debug)]
 pub struct JournalRestore {
-    /// The snapshot file. It is only read.
+    /// The snapshot file, which is not modified.
     pub snapshot: PathBuf,
-    /// An existing directory for a temporary engine with the file's content.
+    /// An existing directory for the temporary engine into which the file is loaded.
     pub scratch: PathBuf,
-    /// Whether the file may lack its SHA-256 or have a wrong one.
+    /// Whether to accept a file whose SHA-256 is missing or wrong.
     pub skips_hash_check: bool,
-    /// By how much the revision is raised. Unless this is 0, all older revisions are compacted.
+    /// The amount to add to the revision. If it is not 0, all older revisions are compacted.
     pub bump: u64,
 }
 
@@ -29,19 +33,19 @@ pub struct JournalRestore {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RestoredCluster {
-    /// Its ID.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// Its newest revision.
+    /// The cluster's latest revision.
     pub revision: i64,
 }
 
 impl JournalRestore {
-    /// Loads the file into a temporary engine, and compares the two. Then it stores the state
-    /// without members. The cluster is created last, so no member sees a part of it.
+    /// Loads the file into a temporary engine, verifies it, and stores the state, without members,
+    /// as a checkpoint. The cluster is created last, so no member can see a partial restore.
     ///
     /// # Errors
     ///
-    /// The cluster exists, the file is damaged, or the disk or the journal fails.
+    /// Fails if the cluster already exists, if the file is damaged, or on a disk or journal error.
     pub fn run(
         &self,
         chosen: &ChosenStores,
@@ -50,7 +54,7 @@ impl JournalRestore {
     ) -> Result<RestoredCluster, Error> {
         check_durable(chosen)?;
         check_no_cluster(journal)?;
-        // Loading can take longer than a database keeps an idle connection.
+        // Close the connection for now: loading can take longer than the database's idle timeout.
         journal.rest();
         let file = SnapshotFile { path: &self.snapshot, skips_hash_check: self.skips_hash_check };
         let database = file.open()?;

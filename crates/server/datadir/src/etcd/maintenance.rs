@@ -1,4 +1,5 @@
-//! Defragmenting and migrating the data directory of a stopped member, of etcdd or of etcd.
+//! Offline maintenance of a stopped etcdd or etcd member's data directory: `etcdutl defrag` and
+//! `etcdutl migrate`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -18,18 +19,18 @@ use crate::convert::StoppedMember;
 use crate::directory::{io_error, sync_directory};
 use crate::{Error, Parts};
 
-/// Returns the space of compacted history to the file system.
+/// Defragments a data directory, which returns the space of compacted history to the file system.
 ///
 /// # Errors
 ///
-/// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, or the
-/// disk fails. Its content is unchanged then.
+/// Returns [`Error::InUse`] if a server is using the directory. Also fails if the directory is
+/// empty or damaged, or on an I/O error. The data is unchanged after an error.
 pub fn defragment(parts: &Parts, root: &Path) -> Result<(), Error> {
     if is_used_by_etcd(root)? {
         return rewrite(root, |_| {});
     }
     let StoppedMember { chosen, engine, .. } = StoppedMember::find(parts, root, None)?;
-    // Opening would create a missing engine, and hide its loss.
+    // Opening a missing engine would create an empty one, and hide the data loss.
     fs::metadata(&engine).map_err(|error| io_error("stat", &engine, &error))?;
     match chosen.engine.open_for_tools(&engine) {
         Err(Fault::Locked { .. }) => Err(Error::InUse(engine)),
@@ -37,34 +38,34 @@ pub fn defragment(parts: &Parts, root: &Path) -> Result<(), Error> {
     }
 }
 
-/// A change of the storage version, which lets an older etcd open a directory of a newer one.
+/// A storage version change, which lets an older etcd open a directory that a newer one wrote.
 #[derive(Clone, Debug)]
 pub struct StorageMigration {
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The major and the minor version of the etcd that is to open it.
+    /// The major and minor version of the etcd that will open the directory.
     pub target: (u16, u16),
-    /// Whether the version is also set if that etcd may not understand the data.
+    /// Whether to set the version even if that etcd may not understand the data (`--force`).
     pub is_forced: bool,
 }
 
 /// The result of a [`StorageMigration`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MigrationOutcome {
-    /// The directory already had the version.
+    /// The directory already had the target version.
     Unchanged,
-    /// The directory has the new version.
+    /// The version was changed.
     Updated,
-    /// The version was set in spite of this error.
+    /// The version was changed despite this error.
     Forced(Error),
 }
 
 impl StorageMigration {
-    /// Changes the version. A directory of etcdd always has the newest one.
+    /// Changes the storage version. An etcdd directory always has the newest one.
     ///
     /// # Errors
     ///
-    /// As [`defragment`], or the data does not suit the version.
+    /// Same as [`defragment`]. Also fails if the data cannot be migrated to the target version.
     pub fn run(&self, parts: &Parts) -> Result<MigrationOutcome, Error> {
         let root = &self.data_dir;
         let target = Version { major: self.target.0, minor: self.target.1, patch: 0 };
@@ -85,7 +86,7 @@ impl StorageMigration {
         if current == target {
             return Ok(MigrationOutcome::Unchanged);
         }
-        // The log needs no check, because etcd 3.5 knows all entries that 3.6 and 3.7 write.
+        // The log needs no check, because etcd 3.5 understands all entries that 3.6 and 3.7 write.
         let migrated = match check_supported(current.max(target)) {
             Ok(()) => MigrationOutcome::Updated,
             Err(error) if self.is_forced => MigrationOutcome::Forced(error),
@@ -118,7 +119,7 @@ fn check_supported(version: Version) -> Result<(), Error> {
     Err(Error::DataDir(text))
 }
 
-/// Opens etcd's database with the lock that etcd takes.
+/// Opens etcd's database with the same exclusive lock that etcd takes.
 fn open_exclusive(root: &Path) -> Result<(BoltDatabase, LockableFile), Error> {
     let path = snap_dir(root).join(DB);
     let lock = File::open(&path).map_err(|error| io_error("opening", &path, &error))?;
@@ -130,14 +131,14 @@ fn open_exclusive(root: &Path) -> Result<(BoltDatabase, LockableFile), Error> {
     }
 }
 
-/// Replaces etcd's database atomically by a copy without free pages. `change` edits its bucket
-/// `meta`.
+/// Atomically replaces etcd's database with a copy that has no free pages. `change` edits the
+/// `meta` bucket.
 fn rewrite(root: &Path, change: impl FnOnce(&mut BTreeMap<Bytes, Bytes>)) -> Result<(), Error> {
     let (BoltDatabase { reader, .. }, lock) = open_exclusive(root)?;
     let dir = snap_dir(root);
     let mut meta = reader.records(META.as_bytes())?.collect::<Result<_, _>>()?;
     change(&mut meta);
-    // If a crash leaves the copy, etcd removes it because of its name.
+    // If a crash leaves the copy behind, etcd deletes it because its name starts with `tmp`.
     let copy = dir.join("tmp.db");
     let written = database::write(&copy, |writer| {
         for bucket in reader.buckets().map_err(io::Error::other)? {
@@ -154,7 +155,7 @@ fn rewrite(root: &Path, change: impl FnOnce(&mut BTreeMap<Bytes, Bytes>)) -> Res
         Ok(())
     });
     let replace = || {
-        // The user of etcd must still own the file if an administrator runs this.
+        // Preserve the file's owner, in case this runs as root.
         let owner = lock.metadata()?;
         if owner.uid() != fs::metadata(&copy)?.uid() {
             chown(&copy, Some(owner.uid()), Some(owner.gid()))?;

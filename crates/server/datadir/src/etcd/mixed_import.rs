@@ -1,15 +1,19 @@
-//! Reads the data directory of etcd into a new engine and a new log, while the other members run.
+//! Imports an etcd data directory into a new engine and Raft log while the other members keep
+//! running. The member then continues in a mixed cluster of etcd and etcdd.
+//!
+//! In the diagram, `position` is the entry at which the membership is known, and `stored` is the
+//! last entry whose effect is in etcd's database.
 //!
 //! ```text
-//!   position        stored          commit          last
-//!      ├───────────────┼───────────────┼───────────────┤
-//!       only members    applied as      not applied
-//!       and their names they are
-//!               ├──────────── new log, unchanged ──────┤
+//!   position            stored            commit            last
+//!      ├──────────────────┼─────────────────┼────────────────┤
+//!       only membership    applied           not applied
+//!       and names applied  unchanged
+//!                 ├──────────── new log, entries unchanged ──┤
 //! ```
 //!
-//! This member can become the leader and send its entries to etcd, so none of them may change. What
-//! it cannot apply exactly as etcd does is an error.
+//! This member can become the leader and replicate its entries to etcd, so no entry may be
+//! modified. The import fails on any entry that etcdd cannot apply exactly as etcd does.
 
 use std::path::Path;
 
@@ -29,33 +33,34 @@ use crate::progress::ProgressFn;
 use crate::target::TargetDir;
 use crate::{ChosenStores, Error, log, machine};
 
-/// The oldest version of a cluster in which a member can run.
+/// The oldest cluster version with which etcdd can run in a mixed cluster.
 const CLUSTER_VERSION_MIN: Version = etcd_version(4);
 
-/// Limit of the committed entries in the new log. etcd keeps as many for members that lag, so that
-/// they need no snapshot.
+/// The maximum number of committed entries in the new log. etcd retains the same number, so that
+/// slow followers can catch up without a snapshot.
 pub(super) const RETAINED_ENTRIES_MAX: u64 = 5000;
 
-/// Why an entry that only etcd can apply is not converted.
+/// The error text for an entry that only etcd can apply, and that is not in the database yet.
 const ONLY_ETCD_CAN_APPLY: &str = "only etcd can apply it, and it is not in the database yet; start this \
     member with etcd, write any key with the v3 API, and stop it with SIGTERM";
 
-/// Why a directory is not converted if etcd has applied the entry of `etcdctl migrate finish`. etcd
-/// applies that entry without effect, and all later ones by the rules of an open cluster.
+/// The error text for a directory in which etcd has applied the `etcdctl migrate finish` entry.
+/// etcd treats that entry as a no-op, and so applies all later entries by the rules of a mixed
+/// cluster.
 const MISSED_MIGRATION_FINISH: &str = "it has closed the cluster while this member ran etcd; remove this member, \
     and add it again with etcdd and an empty directory";
 
-/// The conversion of one member of a running cluster.
+/// The import of one etcd member of a running cluster.
 pub(super) struct MixedImport<'a> {
-    /// The data directory, for errors.
+    /// The data directory, for error messages.
     pub(super) root: &'a Path,
     pub(super) files: EtcdFiles,
-    /// Names an etcd that does not check all permissions in transactions.
+    /// Describes a peer whose etcd is too old to check all permissions in transactions, if any.
     pub(super) outdated: Option<String>,
 }
 
 impl MixedImport<'_> {
-    /// Writes the target's engine and log. The number is `--max-learners`.
+    /// Writes the target's engine and log. `learners_max` is `--max-learners`.
     pub(super) fn into_member(
         self,
         (chosen, learners_max): (&ChosenStores, usize),
@@ -82,15 +87,15 @@ impl MixedImport<'_> {
 
         let position = log::position_at(opened, retained_after);
         let marker = Marker { position, ..machine::marker(machine.published()) };
-        // The segment does not get the name of etcd's last one, as it does in `import.rs`. etcd
-        // must not start on a backup that is copied over it, because it would lose votes.
+        // Unlike in `import.rs`, the segment is not renamed to match etcd's last one. etcd must not
+        // be able to start on a backup that is copied over this log, because it would forget votes.
         let log_dir = target.member.join(log_dir_name(&chosen.names.log));
         let new = chosen.log.create(&log_site(&log_dir), opened.identity)?;
         log::copy(opened, new, &marker, &mut Ok)
     }
 
-    /// The state that the database is loaded with. It has the cluster's version at `stored`, and
-    /// gets the v2 store later.
+    /// Returns the cluster state to load the database with. It has the cluster version as of
+    /// `stored`. Its v2 store is empty, and is written later.
     fn initial_state(&self) -> Result<MixedClusterState, Error> {
         let EtcdFiles { opened, database, stored, position, members, v2_store, .. } = &self.files;
         let mut version = v2_store.version.or(database.file().cluster_version()?);
@@ -120,8 +125,8 @@ impl MixedImport<'_> {
         }
     }
 
-    /// Checks the entries that the database lacks. Returns the index after which the new log
-    /// begins.
+    /// Checks that etcdd can apply the entries that are not in the database yet. Returns the index
+    /// after which the new log starts.
     fn check_log(&self, version: Version) -> Result<Index, Error> {
         let EtcdFiles { opened, stored, log, .. } = &self.files;
         let commit = opened.hard_state.commit;
@@ -132,7 +137,9 @@ impl MixedImport<'_> {
             if is_fatal && entry.index > *stored {
                 return Err(entries::entry_error(&entry, log, ONLY_ETCD_CAN_APPLY));
             }
-            // The marker has the present members. A peer that would stop gets a snapshot instead.
+            // Start the new log after the last membership change, because its marker holds the
+            // current membership. Also start after any entry that would stop an etcdd peer, so that
+            // such a peer receives a snapshot instead.
             if entry.index <= commit && (is_fatal || entry.kind != EntryKind::Normal) {
                 retained_after = retained_after.max(entry.index);
             }
@@ -141,7 +148,7 @@ impl MixedImport<'_> {
         Ok(retained_after)
     }
 
-    /// The v2 store after the entries that the database has. `any_state` can be any state.
+    /// Returns the v2 store as of `stored`. The content of `any_state` does not affect the result.
     fn replay_v2_store(
         &self,
         any_state: &Published,
@@ -158,7 +165,7 @@ impl MixedImport<'_> {
         v2.content()
     }
 
-    /// Applies the changes of members and of their names among the entries that the database has.
+    /// Applies only the membership changes and member attributes among the entries up to `stored`.
     fn replay_membership(&self, machine: &mut Machine) -> Result<(), Error> {
         let EtcdFiles { opened, stored, position, log, .. } = &self.files;
         log::for_each_entry(opened, opened.marker.position.index, &mut |entry| {
@@ -176,13 +183,13 @@ impl MixedImport<'_> {
         })
     }
 
-    /// Applies the committed entries that the database lacks.
+    /// Applies the committed entries that are not in the database yet.
     fn apply_committed(&self, machine: &mut Machine) -> Result<(), Error> {
         let EtcdFiles { opened, stored, log, .. } = &self.files;
         log::for_each_entry(opened, *stored, &mut |entry| {
             if entry.index <= opened.hard_state.commit {
                 let applied = machine.apply(Time::default(), std::slice::from_ref(&entry))?;
-                // Older patches of etcd apply such an entry, and newer ones refuse it.
+                // Older etcd patch releases apply such an entry, while newer ones reject it.
                 if !applied.divergence_risks.is_empty() {
                     return Err(entries::entry_error(&entry, log, ONLY_ETCD_CAN_APPLY));
                 }
@@ -191,7 +198,7 @@ impl MixedImport<'_> {
         })
     }
 
-    /// Checks that a member with this state can run beside etcd.
+    /// Checks that a member with this state can run alongside etcd.
     fn check_state(&self, published: &Published, version: Version) -> Result<(), Error> {
         let has_auth = published.auth.is_enabled();
         let why = match (published.downgrade, &self.outdated) {

@@ -1,4 +1,4 @@
-//! Runs the steps of loading a database on several threads.
+//! Speeds up loading a database by reading and writing on separate threads.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, SyncSender};
@@ -7,28 +7,29 @@ use std::{mem, panic, thread, vec};
 use backend::{Backend, Batch, Fault, Records, Stats, Table, View};
 use bytes::Bytes;
 
-/// The size of the records that are passed to the other thread at once. Waking a thread costs much
-/// less than writing them.
+/// The size of a chunk of records for the writer thread. At this size, waking the thread costs much
+/// less than writing the records.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The memory that a record needs besides its key and its value.
+/// The memory that a record needs in addition to its key and value.
 const RECORD_OVERHEAD: usize = 128;
-/// The chunks that wait for the engine. They let the source continue during a sync.
+/// The maximum number of queued chunks. The queue lets the reader continue while the engine syncs.
 const CHUNKS_MAX: usize = 16;
 
 type TableRecord = (Table, Bytes, Bytes);
 
-/// Records, or the fault of their source. An empty chunk follows the last record.
+/// A chunk of records, or the reader's fault. An empty chunk marks the end of the records.
 type RecordChunk = Result<Vec<TableRecord>, Fault>;
 
-/// An engine whose `replace` writes on another thread, while the caller's thread reads the source.
+/// An engine wrapper whose `replace` writes on a new thread, while the calling thread reads.
 struct ParallelReplace(Arc<dyn Backend>);
 
-/// Makes the engine of this name write on another thread in `replace`. `lsm` does that by itself.
+/// Wraps `engine` so that `replace` writes on another thread. `lsm` already does that itself.
 pub(super) fn with_parallel_replace(name: &str, engine: Arc<dyn Backend>) -> Arc<dyn Backend> {
     if name == "lsm" { engine } else { Arc::new(ParallelReplace(engine)) }
 }
 
-/// Runs `background` on a new thread with this name, and `foreground` on this one. Waits for both.
+/// Runs `background` on a new thread called `name`, and `foreground` on the current thread. Waits
+/// for both.
 pub(super) fn join_parallel<A: Send, B>(
     name: &str,
     background: impl FnOnce() -> A + Send,
@@ -60,7 +61,7 @@ impl Backend for ParallelReplace {
 
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault> {
         let (sender, chunks) = mpsc::sync_channel(CHUNKS_MAX);
-        // Each side owns its end of the channel, so that the other one stops when it ends.
+        // Each closure owns its end of the channel, so when one returns, the other stops too.
         let mut received =
             ChannelRecords { chunks, chunk: Vec::new().into_iter(), is_finished: false };
         let write = move || self.0.replace(&mut received);
@@ -72,7 +73,8 @@ impl Backend for ParallelReplace {
     }
 }
 
-/// Sends all records. Ends early if the source or the engine fails; the engine returns the fault.
+/// Sends all records in chunks. Stops early if the source or the engine fails. In both cases, the
+/// engine's `replace` returns the fault.
 fn send_records(records: &mut dyn Records, sender: &SyncSender<RecordChunk>) {
     let (mut chunk, mut bytes) = (Vec::new(), 0);
     let end = loop {
@@ -96,7 +98,7 @@ fn send_records(records: &mut dyn Records, sender: &SyncSender<RecordChunk>) {
     }
 }
 
-/// The records of another thread.
+/// The records that another thread sends through a channel.
 struct ChannelRecords {
     chunks: Receiver<RecordChunk>,
     chunk: vec::IntoIter<TableRecord>,
@@ -106,7 +108,7 @@ struct ChannelRecords {
 impl Records for ChannelRecords {
     fn next(&mut self) -> Result<Option<TableRecord>, Fault> {
         if self.chunk.as_slice().is_empty() && !self.is_finished {
-            // Without the empty chunk, the records are incomplete.
+            // If the channel closes before the empty final chunk, the records are incomplete.
             let chunk = self.chunks.recv().map_err(|error| Fault::Io {
                 doing: "receiving the records of the database".to_owned(),
                 error: error.to_string(),

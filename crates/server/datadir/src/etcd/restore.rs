@@ -1,4 +1,4 @@
-//! Creates the data directory of a member of a new cluster from a snapshot file.
+//! Restores a snapshot file into the data directory of a member of a new cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,37 +25,37 @@ use crate::target::{TargetDir, create_dirs, parent_dir, remove_tree};
 use crate::{ChosenStores, Error, Progress, clean_stop, log, machine};
 
 /// The niceness of the thread that computes the SHA-256. Writing the engine keeps two cores busy,
-/// and comparing it only one. With two cores, the hash therefore takes the time that is left over.
+/// but verifying it only one. On a two-core machine, the hash therefore uses only idle CPU time.
 const DIGEST_NICE: i32 = 8;
 
-/// The term of a restored state.
+/// The Raft term of a restored member.
 const FIRST_TERM: Term = Term(1);
 
-/// A snapshot file, and the member that is to start with its content. The fields are the flags of
-/// `etcdutl snapshot restore`.
+/// The settings of a restore: a snapshot file, and the member that will start from it. The fields
+/// mirror the flags of `etcdutl snapshot restore`.
 #[derive(Clone, Debug)]
 pub struct Restore {
-    /// The snapshot file. It is only read.
+    /// The snapshot file, which is not modified.
     pub snapshot: PathBuf,
     /// The new data directory. It must be empty or missing.
     pub data_dir: PathBuf,
-    /// The new directory of the raft log, if this is not in the data directory. It must be missing.
+    /// The new Raft log directory, if it is outside the data directory. It must not exist.
     pub wal_dir: Option<PathBuf>,
     /// The name of the member.
     pub name: String,
-    /// Its peer URLs, separated by commas.
+    /// The member's peer URLs, separated by commas.
     pub peer_urls: String,
     /// The names and peer URLs of all members, as in `--initial-cluster`.
     pub cluster: String,
-    /// The token from which the new ids are computed.
+    /// The cluster token, from which the new member and cluster IDs are derived.
     pub token: String,
-    /// Whether the file may lack its SHA-256 or have a wrong one.
+    /// Whether to accept a file whose SHA-256 is missing or wrong.
     pub skips_hash_check: bool,
-    /// By how much the revision is raised. Unless this is 0, all older revisions are compacted.
+    /// The amount to add to the revision. If it is not 0, all older revisions are compacted.
     pub bump: u64,
 }
 
-/// The members of a new cluster, sorted by id.
+/// Returns the initial members of a new cluster, sorted by ID.
 #[must_use]
 pub fn bootstrap_members(cluster: &BTreeMap<String, Urls>, token: &str) -> Vec<Member> {
     let member = |(name, urls): (&String, &Urls)| Member {
@@ -89,12 +89,14 @@ enum InitialClusterError {
 }
 
 impl Restore {
-    /// Writes the directory with these parts, and compares it with the file. If this fails, nothing
-    /// is left. If it is interrupted, no server opens the directory, and it can be run again.
+    /// Writes the data directory with the chosen components, and verifies it against the file. A
+    /// failure leaves nothing behind. After an interruption, no server opens the directory, and the
+    /// restore can be run again.
     ///
     /// # Errors
     ///
-    /// The flags contradict each other, the file is damaged, a directory exists, or the disk fails.
+    /// Fails if the flags are inconsistent, if the file is damaged, if the data directory is not
+    /// empty or the log directory exists, or on an I/O error.
     pub fn run(
         &self,
         chosen: &ChosenStores,
@@ -114,11 +116,12 @@ impl Restore {
         self.run_in_place(chosen, on_progress)
     }
 
-    /// Like [`run`](Self::run), but the log's directory may be an empty mount point.
+    /// Like [`run`](Self::run), but the log directory may exist, for example as an empty mount
+    /// point.
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run).
+    /// Same as [`run`](Self::run).
     pub fn run_in_place(
         &self,
         chosen: &ChosenStores,
@@ -135,17 +138,17 @@ impl Restore {
             self.write(backend, (identity, &members), (chosen, &target))
         });
         if written.is_err() {
-            // A directory stays if another process has put something into it.
+            // Remove the parents that this call created, unless another process has used them.
             drop(new_parents.into_iter().try_for_each(fs::remove_dir));
         }
         written
     }
 
-    /// The ids of the new member and its cluster, and all members of that cluster.
+    /// Returns the new member and cluster IDs, and the members of the new cluster.
     ///
     /// # Errors
     ///
-    /// The flags contradict each other.
+    /// Fails if the flags are inconsistent.
     pub fn members(&self) -> Result<(Identity, Members), Error> {
         self.parse_membership().map_err(|why| Error::DataDir(why.to_string()))
     }
@@ -165,19 +168,21 @@ impl Restore {
         }
         let mut opened = chosen.log.create(&log_site(&log_dir), identity)?;
         let state = HardState { term: FIRST_TERM, ..HardState::default() };
-        // The log begins after the marker, so members that join later receive the whole state.
+        // The log starts after a snapshot marker, so members that join later receive a full
+        // snapshot.
         let initialized =
             log::initialize(&mut *opened.log, state, &machine::marker(machine.published()));
         let applied = machine.published().applied.index;
         drop((opened, machine, backend));
-        // The log may be outside the target. It is removed only here, where this call has made it.
+        // The log may be outside the target, so `undo_on_error` does not cover it. Remove it only
+        // from here on, where this call is known to have created it.
         let written =
             initialized.and_then(|()| write_state_files(&target.member, &log_dir, applied));
         let finished = written.and_then(|()| target.finish(&chosen.names));
         finished.or_else(|error| remove_tree(&log_dir).and(Err(error)))
     }
 
-    /// The ids and the members that the flags describe. The errors are etcd's.
+    /// Derives the IDs and the members from the flags. The error messages match etcd's.
     fn parse_membership(&self) -> Result<(Identity, Members), InitialClusterError> {
         let advertised = Urls::parse_list(&self.peer_urls)?;
         let cluster = urls::parse_cluster(&self.cluster)?;
@@ -214,8 +219,9 @@ impl Restore {
     }
 }
 
-/// Writes the files that a member creates later. If the directory is copied over an old one, that
-/// member's files would otherwise stay, and describe another history.
+/// Writes the high-water mark, the timeline record and the clean shutdown record, which a member
+/// would otherwise create later. If the restored directory is copied over an old one, they
+/// overwrite the old member's files, which describe a different history.
 fn write_state_files(member: &Path, log: &Path, applied: Index) -> Result<(), Error> {
     home::HighWaterMark::at(member).raise(applied.0)?;
     let write = || {
@@ -227,7 +233,7 @@ fn write_state_files(member: &Path, log: &Path, applied: Index) -> Result<(), Er
     write().map_err(|error| io_error("cannot write to", member, &error))
 }
 
-/// A snapshot file that is restored.
+/// A snapshot file that is being restored.
 pub(super) struct SnapshotFile<'a> {
     pub(super) path: &'a Path,
     pub(super) skips_hash_check: bool,
@@ -243,8 +249,8 @@ impl SnapshotFile<'_> {
         Ok(database)
     }
 
-    /// Creates the target's engine, while another thread checks the file's SHA-256. A wrong one
-    /// ends the loading.
+    /// Loads the file into the target's engine, while another thread verifies the SHA-256. A
+    /// mismatch cancels the load.
     pub(super) fn load(
         &self,
         database: &BoltDatabase,
@@ -259,7 +265,7 @@ impl SnapshotFile<'_> {
         };
         let (checked, loaded) =
             join_parallel("sha256", check, || database.load(chosen, target, on_progress))?;
-        // A wrong digest is reported first, because it explains the other errors.
+        // Report a digest mismatch first, because it explains any error from the load.
         checked.and(loaded)
     }
 
@@ -274,17 +280,18 @@ impl SnapshotFile<'_> {
     }
 }
 
-/// Makes a loaded engine the first state of a cluster with these members, and raises its revision
-/// by `bump`.
+/// Makes a loaded engine the initial state of a new cluster with these members, and adds `bump` to
+/// its revision.
 pub(super) fn bootstrap_state(
     backend: &Arc<dyn Backend>,
     members: &Members,
     bump: u64,
 ) -> Result<Machine, Error> {
-    // As in etcd, the log continues as if one entry had added each member. The index 0 would stand
-    // for an empty engine.
+    // As in etcd, the log continues as if one entry had added each member. The index is at least 1,
+    // because 0 means an empty engine.
     let applied = Position { term: FIRST_TERM, index: Index(members.current.len().max(1) as u64) };
-    // If the data needs a level, the last of these entries raises the level instead.
+    // If the data uses features that need a higher command level, the last of these entries enables
+    // that level instead.
     let level = Some(database::needed_level(&*backend.view())?).filter(|it| *it > Level::FIRST);
     let index = Index(applied.index.0 - u64::from(level.is_some()));
     database::set_members(&**backend, members, Position { index, ..applied })?;
@@ -301,7 +308,8 @@ pub(super) fn bootstrap_state(
     Ok(machine)
 }
 
-/// Applies an entry that raises the level, so that programs that lack it refuse the member.
+/// Applies an entry that raises the command level, so that releases without that level reject the
+/// member's data.
 fn apply_command_level(
     machine: &mut Machine,
     level: Level,
@@ -312,9 +320,9 @@ fn apply_command_level(
     Ok(())
 }
 
-/// Whether two URLs are equal, literally or after their host names are resolved.
+/// Returns whether two URLs are equal, either literally or after resolving their host names.
 fn is_same_endpoint(one: &Url, other: &Url) -> bool {
-    // A name that cannot be resolved has no address, so it equals only itself.
+    // A name that cannot be resolved has no addresses, so it can only match literally.
     let addresses = |url: &Url| -> BTreeSet<_> {
         (url.host(), url.port()).to_socket_addrs().into_iter().flatten().collect()
     };

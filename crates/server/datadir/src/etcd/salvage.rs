@@ -1,7 +1,7 @@
-//! Writes a snapshot file from what is intact in a damaged data directory.
+//! Writes a snapshot file from the intact data in a damaged data directory.
 //!
-//! The state is that of the engine, plus the log's valid entries that follow it. If the engine is
-//! missing or damaged, the log is enough as long as it has never been trimmed.
+//! The snapshot contains the engine's state, plus the valid log entries that follow it. If the
+//! engine is missing or damaged, the log alone is enough, provided that it has never been trimmed.
 
 use std::path::{Path, PathBuf};
 
@@ -18,25 +18,25 @@ use crate::source::LockedSource;
 use crate::target::TargetDir;
 use crate::{Error, Parts, Progress, machine};
 
-/// The state that a salvaged snapshot file has.
+/// Describes what a salvage recovered, and what damage it found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SalvageReport {
-    /// The newest revision.
+    /// The latest revision in the snapshot file.
     pub revision: i64,
     /// The index of the last entry that was applied.
     pub index: u64,
-    /// How many of the entries came from the log, and not from the engine.
+    /// The number of entries that were replayed from the log, on top of the engine's state.
     pub replayed: u64,
-    /// The index of an entry that the member is known to have committed.
+    /// The highest index that the member is known to have committed.
     pub committed: u64,
-    /// Why the engine was not used.
+    /// The reason why the engine was not used, if it was missing or damaged.
     pub engine_damage: Option<String>,
-    /// Why later entries may be missing.
+    /// The reason why later entries may be missing, if the log was not intact.
     pub log_damage: Option<String>,
 }
 
-/// A copy of a damaged data directory.
+/// A temporary copy of a damaged data directory.
 struct DamagedCopy<'a> {
     save: &'a Save,
     original: &'a StoppedMember,
@@ -50,8 +50,8 @@ impl Save {
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] if a server uses the directory. Otherwise it has no intact state, or the
-    /// disk fails.
+    /// Returns [`Error::InUse`] if a server is using the directory. Also fails if it contains no
+    /// intact state, or on an I/O error.
     pub fn salvage(
         &self,
         parts: &Parts,
@@ -120,7 +120,8 @@ impl DamagedCopy<'_> {
         })
     }
 
-    /// Applies the entries that follow the machine's state. Returns what is wrong with the log.
+    /// Applies the log entries after the machine's applied index. Returns a description of the
+    /// log's damage, if any.
     fn replay(&self, machine: &mut Machine) -> Result<Option<String>, Error> {
         let (log, site) = (&self.original.chosen.log, log_site(&self.log));
         let (marker, shown) = (machine::marker(machine.published()), self.original.log.display());
@@ -149,7 +150,8 @@ impl DamagedCopy<'_> {
             ))),
             Err(fault @ (raftlog::Fault::Corrupt { .. } | raftlog::Fault::Foreign { .. })) => {
                 let mut entries = log.salvage(&site, applied.index)?.into_iter().peekable();
-                // With another term at the engine's index, the rest belongs to a replaced log.
+                // Skip the engine's last applied entry. If its term differs, the log is from a
+                // replaced history, and the check below applies nothing.
                 entries.next_if(|entry| (entry.index, entry.term) == (applied.index, applied.term));
                 let next = applied.index.next();
                 if entries
@@ -164,7 +166,7 @@ impl DamagedCopy<'_> {
         }
     }
 
-    /// The text of a fault, with the original paths instead of the copy's.
+    /// Formats a fault, and replaces the temporary paths in it with the original ones.
     fn describe_with_original_paths(&self, fault: &impl ToString) -> String {
         let paths = [(&self.log, &self.original.log), (&self.engine, &self.original.engine)];
         paths.into_iter().fold(fault.to_string(), |text, (copy, original)| {

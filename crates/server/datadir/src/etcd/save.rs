@@ -1,4 +1,4 @@
-//! Writes a snapshot file from the data directory of a stopped member, of etcdd or of etcd.
+//! Writes a snapshot file from the data directory of a stopped etcdd or etcd member.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -17,44 +17,44 @@ use crate::source::LockedSource;
 use crate::target::{TargetDir, parent_dir, remove_tree};
 use crate::{Error, Parts, Progress, machine};
 
-/// A restore replaces all members, so the limit of learners has no effect on the saved data.
+/// A restore replaces all members, so the learner limit has no effect on the saved data.
 pub(super) const LEARNERS_MAX: usize = usize::MAX;
 
-/// A data directory, and the snapshot file that is to get its data. The fields are the arguments
-/// of `etcdutl snapshot save`.
+/// The settings for saving a data directory to a snapshot file. The fields mirror the arguments of
+/// `etcdutl snapshot save`.
 #[derive(Clone, Debug)]
 pub struct Save {
-    /// The data directory. It is only read, and no server may use it meanwhile.
+    /// The data directory. It is not modified, and no server may use it during the save.
     pub data_dir: PathBuf,
-    /// The directory of its raft log, if this is not in the data directory.
+    /// The Raft log directory, if it is outside the data directory.
     pub wal_dir: Option<PathBuf>,
-    /// The snapshot file. Its disk needs room for a copy of the data directory, too.
+    /// The snapshot file to write. Its disk also needs space for a copy of the data directory.
     pub file: PathBuf,
 }
 
-/// The state that a snapshot file has.
+/// Describes the state in a saved snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedSnapshot {
-    /// The newest revision.
+    /// The latest revision.
     pub revision: i64,
-    /// The index of the last entry of the log that was applied.
+    /// The index of the last applied log entry.
     pub index: u64,
-    /// The directory of the raft log, if the log lacks entries that the member has applied. The
-    /// last writes may be missing then, so the caller should warn.
+    /// The Raft log directory, if that log lacks entries that the member has applied. The snapshot
+    /// may then miss the latest writes, so the caller should print a warning.
     pub outdated_log: Option<PathBuf>,
 }
 
 impl Save {
-    /// Applies the log to a copy of the engine, writes the file, and compares the two. The file
-    /// gets its name when it is complete.
+    /// Replays the log on a copy of the engine, writes the file, and verifies it against that copy.
+    /// The file is renamed into place only when it is complete.
     ///
-    /// All entries count, as with `--force-new-cluster`: the commit index on the disk lags, so the
-    /// cluster may have acknowledged the entries after it.
+    /// As with `--force-new-cluster`, all entries are applied. The commit index on disk lags
+    /// behind, so the cluster may have acknowledged entries beyond it.
     ///
     /// # Errors
     ///
-    /// [`Error::InUse`] if a server uses the directory. Otherwise it has no data or is damaged, or
-    /// the disk fails.
+    /// Returns [`Error::InUse`] if a server is using the directory. Also fails if the directory is
+    /// empty or damaged, or on an I/O error.
     pub fn run(
         &self,
         parts: &Parts,
@@ -98,7 +98,7 @@ impl Save {
         Ok(())
     }
 
-    /// Runs a step with a temporary directory beside the file.
+    /// Runs `step` with a temporary directory next to the snapshot file.
     pub(super) fn with_scratch<T>(
         &self,
         root: &Path,
@@ -111,7 +111,8 @@ impl Save {
         let target = TargetDir::create(&scratch, &[&root.join("member"), source.log()])?;
         let saved = target.undo_on_error(|| step(&target))?;
         target.discard()?;
-        // An interrupted attempt may have created the directory, which `discard` keeps then.
+        // `discard` keeps a directory that already existed, such as one from an interrupted
+        // attempt.
         remove_tree(&scratch)?;
         sync_dir(dir)?;
         Ok(saved)

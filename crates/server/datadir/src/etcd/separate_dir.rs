@@ -1,7 +1,8 @@
-//! Finds the separate directory to which release 93cde8e has converted a directory of etcd.
+//! Finds data that an early etcdd release (commit 93cde8e) converted from etcd into a separate
+//! directory, instead of in place.
 //!
-//! That release left etcd's files in `DIR`, and wrote to `DIR.etcdd` or `DIR/etcdd`. The file
-//! `member/origin` there has a fingerprint of etcd's database.
+//! That release left etcd's files in `DIR`, and wrote its own to `DIR.etcdd` or `DIR/etcdd`. There,
+//! the file `member/origin` holds a fingerprint of the etcd database that was converted.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -15,18 +16,18 @@ use crate::Error;
 use crate::directory::{DirOwner, io_error};
 use crate::target::TargetDir;
 
-/// The name of the separate directory, or the extension of its name.
+/// The name of the separate directory inside `DIR`, or the extension appended to `DIR`.
 const NAME: &str = "etcdd";
 
-/// The file in the separate directory's `member` that has the fingerprint.
+/// The file in the separate directory's `member` that holds the fingerprint.
 pub(super) const ORIGIN: &str = "origin";
 
-/// The beginning of a database that contains both meta pages, with any size of pages. etcd changes
-/// them at each start.
+/// The length of the database prefix that is hashed. It covers both bbolt meta pages at any page
+/// size, and etcd rewrites those at every start.
 const FINGERPRINT_BYTES: u64 = 128 << 10;
 
-/// The separate directory that has the data of the member with this `--data-dir`, if there is one.
-/// It is an error if the directory of etcd has changed since the conversion.
+/// Returns the separate directory that holds the data of the member with this `--data-dir`, if
+/// there is one. Fails if etcd's directory has changed since the conversion.
 pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
     let owner = DirOwner::of(root)?;
     let Some(separate) = locate(root)?.filter(|_| owner != DirOwner::ConvertingFromEtcd) else {
@@ -34,11 +35,12 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
     };
     let (db, origin) = (snap_dir(root).join(DB), origin(&separate));
     let is_unchanged = owner == DirOwner::Etcd && db.exists() && has_fingerprint(&db, &origin)?;
-    // Restoring the same snapshot again gives the same fingerprint, in a newer file.
+    // Also compare modification times: restoring the same snapshot again gives the same
+    // fingerprint.
     if is_unchanged && modified(&db)? <= modified(&origin)? {
         return Ok(Some(separate));
     }
-    // Only the operator knows which data is wanted. A wrong choice would lose writes.
+    // Only the operator knows which data to keep, and the wrong choice would lose writes.
     let (root, new) = (root.display(), separate.display());
     let remedy = if is_unchanged {
         format!("run touch {}", origin.display())
@@ -51,8 +53,8 @@ pub(crate) fn find(root: &Path) -> Result<Option<PathBuf>, Error> {
     )))
 }
 
-/// Checks that a separate directory is used with its own log. `--wal-dir` still names etcd's log,
-/// which has the same ids but lacks all later entries.
+/// Checks that a separate directory is used with its own log. `--wal-dir` may still point to etcd's
+/// log, which has the same IDs but lacks all entries since the conversion.
 pub(crate) fn check_log(member: &Path, own_log: &Path, chosen_log: &Path) -> Result<(), Error> {
     let is_different =
         own_log.canonicalize().is_ok_and(|own_log| chosen_log.canonicalize().ok() != Some(own_log));
@@ -66,7 +68,7 @@ pub(crate) fn check_log(member: &Path, own_log: &Path, chosen_log: &Path) -> Res
     )))
 }
 
-/// The finished separate directory. The content of `root` is not checked.
+/// Returns the separate directory, if a finished one exists. Does not check the content of `root`.
 pub(super) fn locate(root: &Path) -> Result<Option<PathBuf>, Error> {
     let (inside, next_to) = (root.join(NAME), sibling(root));
     match (is_converted(&inside)?, is_converted(&next_to)?) {
@@ -81,8 +83,8 @@ pub(super) fn locate(root: &Path) -> Result<Option<PathBuf>, Error> {
     }
 }
 
-/// Whether a conversion has finished this directory. It is an error if the directory cannot be
-/// read, because another conversion would lack its writes.
+/// Returns whether `new` is the output of a finished conversion. An unreadable directory is an
+/// error, because converting again would lose the writes stored in it.
 fn is_converted(new: &Path) -> Result<bool, Error> {
     let has_origin = || origin(new).try_exists().map_err(|error| io_error("stat", new, &error));
     Ok(new.is_dir() && has_origin()? && !TargetDir::is_available(new)?)
@@ -106,7 +108,7 @@ fn origin(separate: &Path) -> PathBuf {
     separate.join("member").join(ORIGIN)
 }
 
-/// The path beside the directory, also if `root` is a link or ends with a dot.
+/// Returns the path `DIR.etcdd`. Resolves `root` first, because it may be a symlink or end in `.`.
 fn sibling(root: &Path) -> PathBuf {
     root.canonicalize().unwrap_or_else(|_| root.to_owned()).with_added_extension(NAME)
 }

@@ -1,5 +1,5 @@
-//! The `.snap` files of etcd. Each contains the v2 store as JSON, in which etcd 3.4 and 3.5 keep
-//! the members of the cluster. [`state::open`] reads and writes that JSON.
+//! Reads and writes etcd's `.snap` files. Each contains the v2 store as JSON, which is where etcd
+//! 3.4 and 3.5 keep the cluster membership. [`state::open`] encodes and decodes that JSON.
 
 use std::fs;
 use std::io::Write;
@@ -22,7 +22,7 @@ fn snap_path(dir: &Path, position: Position) -> PathBuf {
     dir.join(format!("{:016x}-{:016x}.snap", position.term.0, position.index.0))
 }
 
-/// Reads the members and the v2 store at a marker of the log.
+/// Reads the membership and the v2 store from the `.snap` file for this log position.
 pub(super) fn read(dir: &Path, position: Position) -> Result<(Members, SnapV2Store), Error> {
     if position == Position::default() {
         return Ok(Default::default());
@@ -41,7 +41,7 @@ pub(super) fn read(dir: &Path, position: Position) -> Result<(Members, SnapV2Sto
     Ok((members.with_learners(&learners), v2))
 }
 
-/// The JSON of the store, and the learners of the raft configuration.
+/// Decodes a `.snap` file into the store's JSON and the learner IDs of the Raft configuration.
 fn decode(bytes: Bytes) -> Option<(Bytes, Vec<u64>)> {
     let file = snappb::Snapshot::decode(bytes).ok()?;
     let data = file.data.filter(|data| Some(crc32c::crc32c(data)) == file.crc)?;
@@ -49,7 +49,7 @@ fn decode(bytes: Bytes) -> Option<(Bytes, Vec<u64>)> {
     Some((data?, metadata?.conf_state?.learners))
 }
 
-/// The part of the store that belongs to clients.
+/// Extracts the client data and the cluster version from the store's JSON.
 pub(super) fn parse_v2_store(store: &Value) -> Option<SnapV2Store> {
     let top = &store["Root"]["Children"];
     let nodes = read_v2(store)?.nodes;
@@ -62,13 +62,15 @@ pub(super) fn parse_v2_store(store: &Value) -> Option<SnapV2Store> {
     Some(SnapV2Store {
         nodes,
         index,
-        // Without such an event, changes of members have filled the whole history.
+        // If membership changes have displaced all client writes from the event history, fall back
+        // to the current index.
         last_write: writes.max().unwrap_or(index),
         version: top["0"]["Children"]["version"]["Value"].as_str().and_then(|v| v.parse().ok()),
     })
 }
 
-/// Builds a member from its hexadecimal id and from JSON objects with some of its fields.
+/// Builds a member from its hexadecimal ID, and from JSON objects that each hold some of its
+/// fields.
 pub(super) fn parse_member(id: &str, objects: &[&str]) -> Option<Member> {
     let mut fields = Map::new();
     for text in objects {
@@ -78,7 +80,7 @@ pub(super) fn parse_member(id: &str, objects: &[&str]) -> Option<Member> {
     serde_json::from_value(fields.into()).ok()
 }
 
-/// Writes the file for the applied position of a state, durably.
+/// Writes and syncs the `.snap` file for a state's applied position.
 pub(super) fn write(dir: &Path, published: &Published) -> Result<(), Error> {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
     let conf_state = raftpb::ConfState {
@@ -88,7 +90,8 @@ pub(super) fn write(dir: &Path, published: &Published) -> Result<(), Error> {
     };
     let Position { term, index } = published.applied;
     let (conf_state, term, index) = (Some(conf_state), Some(term.0), Some(index.0));
-    // Without a version, the file suits every etcd. A member of an open cluster needs the real one.
+    // Without a cluster version, the file works with every etcd. A member of a mixed cluster needs
+    // the actual version.
     let version = published.open_version().and(published.cluster_version);
     let snapshot = raftpb::Snapshot {
         data: Some(write_store(&published.members, version, &published.v2_content()?).into()),

@@ -1,4 +1,5 @@
-//! Conversions of one member of an open cluster, from etcd and back.
+//! Tests for converting one member of a mixed cluster from etcd to etcdd and back, and for
+//! restores.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ use crate::{Conversion, Error, Parts, log, machine};
 
 const RUNNING: ConversionPeers = ConversionPeers::Running { outdated: None };
 
-/// The directory of the first of three members.
+/// The data directory of member 1 in a three-member cluster.
 struct Fixture {
     temp_dir: TempDir,
     root: PathBuf,
@@ -59,7 +60,8 @@ fn v2(method: &str, path: &'static str, value: &'static str) -> Bytes {
     V2Request { method, path, value, ..V2Request::default() }.encode_to_vec().into()
 }
 
-/// The entry that closes a cluster with these members.
+/// Encodes the `etcdctl migrate finish` command, which makes a cluster with these members
+/// etcdd-only.
 fn finish(ids: &[u64]) -> Bytes {
     let current = ids.iter().map(|id| (NodeId(*id), member(*id))).collect();
     state::encode(&state::open::finish(&Members { current, ..Members::default() }))
@@ -92,8 +94,8 @@ fn entries_of(opened: &Opened) -> Vec<Entry> {
 }
 
 impl Fixture {
-    /// Writes a directory of etcd. Its log has the founders, the entries that the database has,
-    /// other committed ones, and uncommitted ones.
+    /// Writes an etcd data directory. Its log has the bootstrap entries, then `stored` (already in
+    /// the database), then `committed` (not in the database), then `uncommitted`.
     fn new([stored, committed, uncommitted]: [&[Bytes]; 3]) -> Self {
         let mut entries = state::bootstrap(&[1, 2, 3].map(member));
         let all = (4..).zip(stored.iter().chain(committed).chain(uncommitted));
@@ -115,7 +117,7 @@ impl Fixture {
         let mut machine = machine::open(&backend, 1).unwrap();
         let mut applied = entries[..stored].to_vec();
         for entry in &mut applied {
-            // The database does not contain the keys of the v2 API, and etcd closes no cluster.
+            // etcd keeps v2 keys out of its database, and treats migration commands as no-ops.
             if V2Request::of(entry).is_some_and(|request| request.to_store_request().is_some())
                 || super::entries::migration_command(entry).is_some()
             {
@@ -137,7 +139,7 @@ impl Fixture {
         Self { temp_dir, root, wal_dir: None, entries, hard_state }
     }
 
-    /// A member of a cluster of etcd 3.5, with one key of each kind of entry.
+    /// Creates an etcd 3.5 member with one stored, one committed and one uncommitted put.
     fn typical() -> Self {
         let name = v2("PUT", "/0/members/2/attributes", r#"{"name":"b","clientURLs":[]}"#);
         let stored = [version(0), name, v2("PUT", "/0/version", "3.5.0"), put("a")];
@@ -155,7 +157,7 @@ impl Fixture {
         self
     }
 
-    /// Returns the ids of the members that the conversion asks for.
+    /// Converts the directory to etcdd. Returns the IDs of the members that the conversion probed.
     fn adopt(&self, probe_result: Result<ConversionPeers, Error>) -> Result<Vec<u64>, Error> {
         let adoption = Adoption {
             data_dir: self.root.clone(),
@@ -200,7 +202,7 @@ impl Fixture {
         assert_eq!(entries_of(opened), self.entries[after..]);
     }
 
-    /// Checks the directory that the usual one becomes on the way back.
+    /// Checks the result of converting the [`typical`](Self::typical) member back to etcd.
     fn check_owned_by_etcd(&self) {
         assert_eq!(DirOwner::of(&self.root), Ok(DirOwner::Etcd));
         assert_eq!(former_files(&self.root), Ok(Vec::new()));
@@ -320,14 +322,14 @@ fn v2_keys_and_the_v2_index_survive_a_round_trip_through_etcdd() {
     let position = fixture.open_log().marker.position;
     let (_, store) = snap::read(&snap_dir(&fixture.root), position).unwrap();
     let keys: Vec<&[u8]> = store.nodes.iter().map(v2store::Node::key).collect();
-    // Three members and the version come first.
+    // Adding three members and setting the version use up the first four v2 indexes.
     let expected = ["/q", "/q/00000000000000000006", "/q/00000000000000000008"];
     assert_eq!((keys, store.index), (expected.map(str::as_bytes).to_vec(), 8));
 }
 
 #[test]
 fn deleted_v2_keys_do_not_block_a_conversion_to_etcd() {
-    // A conversion stores nothing without nodes. The directories of a deleted user remain.
+    // An empty v2 store is not imported. A deleted user leaves its parent directories behind.
     for (path, is_used) in [("/1/a", false), ("/2/users/a", true)] {
         let stored = [version(5), v2("PUT", path, "1"), v2("DELETE", path, ""), put("a")];
         let fixture = Fixture::new([&stored, &[], &[]]);
@@ -354,14 +356,15 @@ fn in_place_conversion_is_rejected_once_the_migration_is_finished_or_finishing()
 
 #[test]
 fn a_member_never_stays_in_mixed_mode_past_the_migrate_finish_entry() {
-    // The members come from the log before etcd 3.6, and from the database afterwards.
+    // The membership comes from the log before etcd 3.6, and from the database since then.
     for minor in [5, 6] {
         let fixture = Fixture::new([&[version(minor), finish(&[1, 2, 3]), put("a")], &[], &[]]);
         let error = fixture.adopt(Ok(RUNNING)).unwrap_err().to_string();
         assert!(error.contains("entry 5 ") && error.contains("has closed the cluster"), "{error}");
         assert_eq!(DirOwner::of(&fixture.root), Ok(DirOwner::Etcd));
 
-        // All members have refused the first entry, and the database lacks the second one.
+        // Every member rejected the first `finish`, which has the wrong member list. The second one
+        // is not in the database yet, so etcdd applies it.
         let fixture =
             Fixture::new([&[version(minor), finish(&[1, 2])], &[finish(&[1, 2, 3])], &[]]);
         fixture.adopt(Ok(RUNNING)).unwrap();
@@ -374,7 +377,8 @@ fn a_member_never_stays_in_mixed_mode_past_the_migrate_finish_entry() {
 fn an_unreadable_conversion_to_etcd_counts_as_committed() {
     let fixture = Fixture::typical();
     fixture.adopt(Ok(RUNNING)).unwrap();
-    // Permissions would not stop root. A file in the place of the folder causes an error, too.
+    // Permissions would not stop root, so cause the error by putting a file where the directory
+    // belongs.
     fs::write(fixture.root.join("member").join(LEAVING), "").unwrap();
     assert_eq!(DirOwner::of(&fixture.root), Ok(DirOwner::ConvertingToEtcd));
 }
@@ -382,7 +386,7 @@ fn an_unreadable_conversion_to_etcd_counts_as_committed() {
 #[test]
 fn a_conversion_to_etcd_resumes_after_a_crash_at_any_step() {
     let (parts, count) = (Parts::compiled_in(), ToEtcdSwap::steps().len());
-    // `None` ends before the commit. The last but one action gives the directory to etcd.
+    // `None` stops before the commit. The second-to-last step hands the directory over to etcd.
     for done in [None].into_iter().chain((0..count).map(Some)) {
         let fixture = Fixture::typical().with_wal_dir();
         fixture.adopt(Ok(RUNNING)).unwrap();
@@ -451,7 +455,7 @@ fn a_restore_loads_an_intact_file_and_cleans_up_after_a_damaged_one() {
         fs::write(&restore.snapshot, file).unwrap();
         restore.run(&Parts::compiled_in().choose(None, None).unwrap(), &mut |_| {})
     };
-    // Only the digest finds a changed value. An erased page also ends the loading.
+    // Only the digest detects a modified value. An erased page also makes the load itself fail.
     let middle = intact.len() / 2;
     let value = middle + intact[middle..].windows(8).position(|it| it == b"vvvvvvvv").unwrap();
     for erased in [value..value + 1, middle..middle + (64 << 10)] {

@@ -1,7 +1,9 @@
-//! Converts a data directory of etcdd to one on which etcd starts, with the same ids.
+//! Converts an etcdd data directory to one that etcd can start on, with the same member and cluster
+//! IDs.
 //!
-//! The directory of a closed cluster suits etcd 3.4 to 3.7, and all members must be converted. That
-//! of an open cluster keeps its version and its entries, so the other members can keep running.
+//! For an etcdd-only cluster, the result works with etcd 3.4 to 3.7, and all members must be
+//! converted. For a mixed cluster of etcd and etcdd, the cluster version and the log entries stay
+//! unchanged, so the other members can keep running.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,15 +30,15 @@ use crate::{
 };
 
 impl Conversion {
-    /// Writes a data directory for etcd instead of other parts, and compares its database with the
-    /// source. If this fails, nothing is left. If it is interrupted, no server opens the directory,
-    /// and it can be run again.
+    /// Writes an etcd data directory to `output_dir`, and verifies its database against the source.
+    /// A failure leaves no output behind. After an interruption, no server opens the output, and
+    /// the conversion can be run again.
     ///
-    /// When etcd has started on the new directory, the source must not be used again.
+    /// Once etcd has started on the new directory, the source must not be used again.
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run).
+    /// Same as [`run`](Self::run).
     pub fn to_etcd(
         &self,
         parts: &Parts,
@@ -58,16 +60,16 @@ impl Conversion {
         Ok(converted)
     }
 
-    /// Replaces the files of a member of an open cluster with those for etcd, while the other
-    /// members may run. Only `data_dir` and `wal_dir` are used. At most one of the two programs
-    /// accepts the directory at any time, and another call continues an interrupted one.
+    /// Converts a member of a mixed cluster to etcd in place. The other members may keep running.
+    /// Only `data_dir` and `wal_dir` are used. etcd and etcdd never both accept the directory, and
+    /// a second call resumes an interrupted conversion.
     ///
-    /// Returns `None` if the directory is etcd's already, or if an earlier call has written and
-    /// compared the files.
+    /// Returns `None` if the directory already belongs to etcd, or if this call only finished
+    /// moving the files that an earlier call wrote and verified.
     ///
     /// # Errors
     ///
-    /// As [`run`](Self::run), or the cluster is closed.
+    /// Same as [`run`](Self::run). Also fails if the cluster is etcdd-only.
     pub fn to_etcd_in_place(
         &self,
         parts: &Parts,
@@ -86,14 +88,14 @@ impl Conversion {
         if is_used_by_etcd(root)? {
             return swap.clean_up().map(|()| None);
         }
-        // The locks keep a server out until the old files are removed.
+        // Hold the locks until the old files are deleted, so that no server starts on them.
         let (converted, _source) = self.prepare(&swap, parts, on_progress)?;
         swap.commit()?;
         swap.finish()?;
         Ok(Some(converted))
     }
 
-    /// Writes the new files of a conversion in place. Also returns the locks on the old ones.
+    /// Writes the new files for an in-place conversion. Also returns the locks on the old files.
     pub(super) fn prepare(
         &self,
         swap: &ToEtcdSwap<'_>,
@@ -125,7 +127,7 @@ impl Conversion {
     }
 }
 
-/// A copy of a member's data that etcd can continue from.
+/// An opened copy of a member's data, checked and ready to be written in etcd's format.
 struct EtcdExport<'a> {
     stopped: &'a StoppedMember,
     source: &'a LockedSource,
@@ -158,7 +160,7 @@ impl<'a> EtcdExport<'a> {
         Ok(export)
     }
 
-    /// Checks that etcd can take the place of a member of an open cluster.
+    /// Checks that etcd can replace this member of a mixed cluster.
     fn check_mixed_member(&self) -> Result<(), Error> {
         let (root, log) = (&self.stopped.root, self.source.log());
         let location = DataLocation { root, wal_dir: Some(log), skips_syncs: false };
@@ -224,8 +226,8 @@ fn no_data_error(root: &Path) -> Error {
     Error::DataDir(format!("{} holds no data", root.display()))
 }
 
-/// Applies the committed entries that the engine lacks after a crash, unless etcd can apply them.
-/// An older etcd does not know all commands of a closed cluster.
+/// Applies the committed entries that a crash kept from reaching the engine, except those that can
+/// be left to etcd. Older etcd versions do not know all commands of an etcdd-only cluster.
 fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Published>, Error> {
     let mut machine = machine::open(backend, 0)?;
     check_log_matches_engine(opened, machine.published())?;
@@ -237,7 +239,8 @@ fn apply_committed(opened: &Opened, backend: &Arc<dyn Backend>) -> Result<Arc<Pu
         Ok(())
     })?;
     apply_up_to(opened, &mut machine, last_transition)?;
-    // etcd applies the other entries of an open cluster, also one at which this member has stopped.
+    // In a mixed cluster, leave the remaining entries to etcd. It can also apply an entry that
+    // stopped this member.
     if machine.published().open_version().is_none() || machine.published().applied.index == Index(0)
     {
         apply_up_to(opened, &mut machine, commit)?;
@@ -250,7 +253,8 @@ fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<()
     let mut should_apply = true;
     log::for_each_chunk(opened, machine.published().applied.index, &mut |mut chunk| {
         chunk.retain(|entry| {
-            // Whether a learner is admitted depends on a flag of the member, so etcd must decide.
+            // Stop before a learner is added. That depends on `--max-learners`, so etcd must
+            // decide.
             should_apply &= entry.index <= last && !adds_learner(entry);
             should_apply
         });
@@ -259,7 +263,7 @@ fn apply_up_to(opened: &Opened, machine: &mut Machine, last: Index) -> Result<()
     })
 }
 
-/// Fails if the state has data of the v2 API, or if an entry after it may create some.
+/// Fails if the state contains v2 API data, or if an unapplied entry may create some.
 fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
     let mut has_data = published.v2()?.has_data()?;
     log::for_each_chunk(opened, published.applied.index, &mut |chunk| {
@@ -280,7 +284,7 @@ fn check_no_v2(opened: &Opened, published: &Published, root: &Path) -> Result<()
     )))
 }
 
-/// The refusal to convert a member of a closed cluster in place.
+/// Returns the error for an in-place conversion of a member of an etcdd-only cluster.
 fn etcdd_only_error(root: &Path, published: &Published) -> Error {
     let members = published.members.current.values();
     let urls: Vec<&str> = members.filter_map(|one| Some(&**one.client_urls.first()?)).collect();
@@ -292,8 +296,8 @@ fn etcdd_only_error(root: &Path, published: &Published) -> Error {
     ))
 }
 
-/// Fails if the state has quotas or limits of users, or if an entry after it changes them. etcd
-/// would drop them silently.
+/// Fails if the state contains prefix quotas or per-user rate limits, or if an unapplied entry
+/// changes them. etcd would silently drop them.
 fn check_no_limits(opened: &Opened, published: &Published, root: &Path) -> Result<(), Error> {
     let mut has_limits = !published.limits().is_empty();
     log::for_each_entry(opened, published.applied.index, &mut |entry| {

@@ -1,17 +1,19 @@
-//! Puts files for etcd into the places of etcdd's, so that a crash at any step can be continued.
+//! Replaces etcdd's files in a data directory with files converted for etcd. The swap can be
+//! resumed after a crash at any step.
 //!
 //! ```text
-//!   member/leaving/new         the new data directory, while it is written
-//!                  committed   contains the value of --wal-dir, if the member has one
+//!   member/leaving/new         the new data directory, while it is being written
+//!                  committed   the commit marker; contains the value of --wal-dir, if any
 //! ```
 //!
-//! 1. The new files are written. The directory is still etcdd's, and the next attempt begins again.
-//! 2. `committed` gets its name. etcdd refuses the directory, and so does etcd, because of the
-//!    placeholder. The next attempt continues with the following steps.
-//! 3. etcdd's files are removed, and etcd's former ones. The note of the parts goes last, because
-//!    it tells the old log from the new one.
-//! 4. The new log and the `.snap` file move to their places.
-//! 5. One rename replaces the placeholder with the database. The directory is etcd's.
+//! 1. The new files are written. The directory still belongs to etcdd, and a retry starts over.
+//! 2. `committed` is created atomically. etcdd now refuses to start, and so does etcd, because
+//!    `member/snap/db` is still etcdd's placeholder file. A retry resumes with the remaining steps.
+//! 3. etcdd's files are deleted, and so are etcd's original files from an earlier conversion. The
+//!    `parts` file goes last: while it exists, the log directory holds the old log.
+//! 4. The new log and the `.snap` file move into place.
+//! 5. A single rename replaces the placeholder with the database. The directory now belongs to
+//!    etcd.
 //! 6. `leaving` is removed.
 
 use std::ffi::OsString;
@@ -30,7 +32,8 @@ use crate::directory::{
 use crate::target::{create_file, remove_tree};
 use crate::{Error, StoreNames};
 
-/// What etcdd may have in `member`, besides the folders of its parts.
+/// The entries that etcdd may create in `member`, other than the chosen log's and engine's
+/// directories.
 const ETCDD_ENTRIES: [&str; 10] = [
     home::HighWaterMark::FILE,
     FORCE_IDS,
@@ -44,7 +47,7 @@ const ETCDD_ENTRIES: [&str; 10] = [
     "spool",
 ];
 
-/// The handover of one data directory.
+/// The in-place swap of etcdd's files for etcd's, in one data directory.
 pub(super) struct ToEtcdSwap<'a> {
     root: &'a Path,
     wal_dir: Option<&'a Path>,
@@ -52,7 +55,7 @@ pub(super) struct ToEtcdSwap<'a> {
     work_dir: PathBuf,
 }
 
-/// A step after the commit. It can be repeated until the directory is etcd's.
+/// A step after the commit. Steps are idempotent until the directory belongs to etcd.
 type SwapStep<'a> = fn(&ToEtcdSwap<'a>) -> Result<(), Error>;
 
 impl<'a> ToEtcdSwap<'a> {
@@ -61,19 +64,20 @@ impl<'a> ToEtcdSwap<'a> {
         Self { root, wal_dir, work_dir: member.join(LEAVING), member }
     }
 
-    /// Where the new data directory must be written.
+    /// Returns the path at which the caller must write the new data directory.
     pub(super) fn new_root(&self) -> PathBuf {
         self.work_dir.join("new")
     }
 
-    /// Removes everything that was written. The handover must not be committed.
+    /// Removes the working directory. Must not be called after the commit.
     pub(super) fn abort(&self) -> Result<(), Error> {
         remove_tree(&self.work_dir)
     }
 
-    /// Makes etcdd refuse the directory. The new files must be durable.
+    /// Writes the commit marker, after which etcdd refuses to start. The new files must be durable.
     pub(super) fn commit(&self) -> Result<(), Error> {
-        // The following steps rely on both files, and a directory of an earlier release lacks them.
+        // The later steps rely on the `parts` file and the placeholder, which directories from
+        // older releases lack.
         if !StoreNames::file_exists(&self.member) {
             StoreNames::of(self.root)?.mark_finished(&self.member)?;
         }
@@ -88,13 +92,13 @@ impl<'a> ToEtcdSwap<'a> {
         sync_dir(&self.work_dir)
     }
 
-    /// Does the steps after the commit that are not done yet.
+    /// Runs the remaining steps after the commit.
     pub(super) fn finish(&self) -> Result<(), Error> {
         self.check_wal_dir_flag()?;
         Self::steps().iter().try_for_each(|step| step(self))
     }
 
-    /// The steps after the commit, in their order.
+    /// Returns the steps after the commit, in order.
     pub(super) fn steps() -> [SwapStep<'a>; 6] {
         [
             Self::remove_old_files,
@@ -106,7 +110,7 @@ impl<'a> ToEtcdSwap<'a> {
         ]
     }
 
-    /// Ends a handover after the directory has become etcd's. Does nothing if there is none.
+    /// Removes the working directory, if it exists, once the data directory belongs to etcd.
     pub(super) fn clean_up(&self) -> Result<(), Error> {
         if !self.work_dir.exists() {
             return Ok(());
@@ -120,7 +124,7 @@ impl<'a> ToEtcdSwap<'a> {
         self.wal_dir.map_or_else(|| default_wal_dir(self.root), Path::to_owned)
     }
 
-    /// The absolute path in `--wal-dir`; empty without that flag.
+    /// Returns `--wal-dir` as the bytes of an absolute path, or no bytes if the flag is not set.
     fn absolute_wal_dir(&self) -> Result<Vec<u8>, Error> {
         let Some(wal_dir) = self.wal_dir else { return Ok(Vec::new()) };
         let path =
@@ -128,7 +132,8 @@ impl<'a> ToEtcdSwap<'a> {
         Ok(path.components().collect::<PathBuf>().into_os_string().into_encoded_bytes())
     }
 
-    /// Checks that no other log is removed, and that the new one does not end up in two places.
+    /// Checks that `--wal-dir` has not changed since the commit. Otherwise an unrelated log could
+    /// be deleted, or the new log could be split between two directories.
     fn check_wal_dir_flag(&self) -> Result<(), Error> {
         let path = self.work_dir.join(COMMITTED);
         let recorded = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
@@ -157,8 +162,8 @@ impl<'a> ToEtcdSwap<'a> {
                 .extension()
                 .is_some_and(|extension| extension == "wal" || extension == "tmp")
         };
-        // The folders stay, because each may be a mount point or a link to another disk. A log in
-        // `member/wal` can be left over from before the member got `--wal-dir`.
+        // Keep the directories, because each may be a mount point or a symlink to another disk.
+        // `member/wal` can hold a stale log from before the member was given a `--wal-dir`.
         remove_entries(&default_wal_dir(self.root), &is_segment)?;
         if let Some(wal_dir) = self.wal_dir {
             let is_non_wal_log_file = |name: &OsString| stores.log != WAL && name != "lost+found";
@@ -209,7 +214,7 @@ impl<'a> ToEtcdSwap<'a> {
         )))
     }
 
-    /// If an administrator runs the conversion, the member's user must own the new files.
+    /// When running as root, changes the owner of the new files to the owner of `member`.
     fn chown_new_files(&self) -> Result<(), Error> {
         let metadata = fs::metadata(&self.member);
         let metadata = metadata.map_err(|error| io_error("stat", &self.member, &error))?;
@@ -236,7 +241,7 @@ impl<'a> ToEtcdSwap<'a> {
     }
 }
 
-/// Removes the chosen files and folders of a directory, durably. The directory may be missing.
+/// Durably removes the entries that `should_remove` selects. The directory may be missing.
 fn remove_entries(
     directory: &Path,
     should_remove: &dyn Fn(&OsString) -> bool,

@@ -1,8 +1,9 @@
-//! Follows the v2 store through a log of etcd, and translates the requests that change it.
+//! Replays etcd's v2 store along an etcd log, and translates the requests that modify it.
 //!
-//! The index of the store is not in the log, and also counts changes of members. So a copy of the
-//! store in memory applies every entry, and each translated request names the index before it. The
-//! result depends only on the entries up to the request, so all members get equal logs.
+//! The v2 store's index is not recorded in the log, and membership changes advance it too. So an
+//! in-memory copy of the store applies every entry, and each translated request carries the index
+//! that preceded it. The result depends only on the entries up to that request, so all members end
+//! up with identical logs.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,19 +17,20 @@ use v2store::{Code, NoRecords, Node, Store};
 
 use crate::Error;
 
-/// The v2 store in a `.snap` file.
+/// The v2 store, as read from a `.snap` file.
 #[derive(Default)]
 pub(super) struct SnapV2Store {
     /// The keys, users and roles.
     pub(super) nodes: Vec<Node>,
     pub(super) index: u64,
-    /// The index of the last change of these nodes.
+    /// The v2 index of the last write to `nodes`.
     pub(super) last_write: u64,
-    /// The cluster's version.
+    /// The cluster version.
     pub(super) version: Option<Version>,
 }
 
-/// The state of etcd after the entries so far. etcd keeps all of it in memory, too.
+/// etcd's v2 store and membership after the entries replayed so far. Like etcd, this keeps all of
+/// it in memory.
 pub(super) struct V2Replay {
     tables: Overlay,
     index: u64,
@@ -38,7 +40,7 @@ pub(super) struct V2Replay {
 }
 
 impl SnapV2Store {
-    /// Writes the store to an engine that has none.
+    /// Writes the store to an engine that has no v2 data yet.
     pub(super) fn write(&self, backend: &dyn Backend) -> Result<(), Error> {
         if !self.nodes.is_empty() {
             backend.write(self.tables().into_batch())?;
@@ -54,19 +56,19 @@ impl SnapV2Store {
 }
 
 impl V2Replay {
-    /// Begins to follow a store.
+    /// Starts a replay from this store and this membership.
     pub(super) fn new(store: &SnapV2Store, members: Members, learners_max: usize) -> Self {
         let (tables, members) = (store.tables(), Arc::new(members));
         Self { tables, index: store.index, version: store.version, members, learners_max }
     }
 
-    /// The data of the v2 API, and etcd's index.
+    /// Returns the v2 API data, and etcd's v2 index.
     pub(super) fn content(&self) -> Result<V2Content, Error> {
         Ok(V2Content { nodes: Store::open(&self.tables)?.nodes()?, index: self.index })
     }
 
-    /// Takes the next entry into account. Returns its command if it changes keys, users or roles of
-    /// the v2 API. `state` can be any state of the machine.
+    /// Applies the next entry. Returns the translated command if the entry modifies v2 keys, users
+    /// or roles. The content of `state` does not affect the result.
     pub(super) fn apply_entry(
         &mut self,
         entry: &Entry,
@@ -98,13 +100,15 @@ impl V2Replay {
         Ok((written.events > 0).then(|| state::v2::command(&request)))
     }
 
-    /// How often etcd changes its own part of the store for an entry.
+    /// Tracks an entry that changes the membership, the cluster version or a member's attributes.
+    /// etcd keeps these in the v2 store too, so this returns how far the entry advances the v2
+    /// index.
     fn apply_cluster_change(&mut self, entry: &Entry, state: &Published) -> u64 {
         if let Some(change) = MemberChange::of_entry(entry) {
             let before = Arc::clone(&self.members);
             self.members =
                 state::predict_members(state, Arc::clone(&before), entry, self.learners_max);
-            // Members are copied if the change is admitted, even if it leaves them equal.
+            // An accepted change always allocates a new `Members`, even if the content is equal.
             let is_admitted = !Arc::ptr_eq(&before, &self.members);
             return if is_admitted { v2_index_increment(&change) } else { 0 };
         }
@@ -115,7 +119,8 @@ impl V2Replay {
     }
 }
 
-/// The cluster's version that an entry sets, and the member whose attributes it sets.
+/// Returns the cluster version that an entry sets, and the ID of the member whose attributes it
+/// sets.
 pub(super) fn version_and_member_set_by(entry: &Entry) -> (Option<Version>, Option<u64>) {
     if let Some(request) = V2Request::of(entry) {
         let text = str::from_utf8(&request.value).ok().filter(|_| request.path == "/0/version");
@@ -123,7 +128,7 @@ pub(super) fn version_and_member_set_by(entry: &Entry) -> (Option<Version>, Opti
         let member = member_id_in_path(&path).and_then(|id| u64::from_str_radix(id, 16).ok());
         return (text.and_then(|text| text.parse().ok()), member);
     }
-    // The translation of the entry reports a malformed command.
+    // Ignore a malformed command here. It is reported when the entry is translated.
     let data = (entry.kind == EntryKind::Normal).then(|| entry.data.clone());
     let command = data.and_then(|data| state::decode(data).ok()).unwrap_or_default();
     match CommandOp::of(&command) {
@@ -133,7 +138,7 @@ pub(super) fn version_and_member_set_by(entry: &Entry) -> (Option<Version>, Opti
     }
 }
 
-/// The hexadecimal id in the path of a member's attributes.
+/// Extracts the hexadecimal member ID from a path of the form `/0/members/ID/attributes`.
 pub(super) fn member_id_in_path(path: &str) -> Option<&str> {
     path.strip_prefix("/0/members/")?.strip_suffix("/attributes")
 }

@@ -32,7 +32,7 @@ impl Fixture {
         Self { root: temp_dir.path().join("data"), temp_dir, chosen }
     }
 
-    /// The directory of a stopped member that has seen a leader, and applied a put.
+    /// Creates the directory of a stopped member that has seen a leader and applied a put.
     fn with_data() -> Self {
         let fixture = Self::empty();
         let (backend, mut opened) = fixture.begin(CLUSTER).unwrap();
@@ -69,7 +69,7 @@ impl Fixture {
         self.open()?.into_stores(cluster)
     }
 
-    /// Saves a snapshot, and returns a restore of it.
+    /// Saves a snapshot, and returns the settings to restore it into a journal.
     fn save_snapshot(&self) -> JournalRestore {
         let file = self.temp_dir.path().join("snapshot");
         let save = Save { data_dir: self.root.clone(), wal_dir: None, file: file.clone() };
@@ -206,7 +206,7 @@ fn a_restore_creates_a_cluster_without_members_once() {
     let (marker, _) = hosting::checkpoint::read(&mut journal, checkpoint).unwrap();
     assert_eq!((marker.position.index, marker.conf_state.voters), (head.last, Vec::new()));
     assert_eq!(fs::read_dir(&restore.scratch).unwrap().count(), 0);
-    // The cluster is checked before the file.
+    // The existing cluster is reported before the missing file.
     fs::remove_file(&restore.snapshot).unwrap();
     assert_fails_with(restore.run(&fixture.chosen, &mut journal, &mut |_| {}), "already has");
 }

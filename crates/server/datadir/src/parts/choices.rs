@@ -1,45 +1,45 @@
-//! The available parts of one kind, by name.
+//! A list of interchangeable components, such as engines, from which a flag chooses one by name.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::Unavailable;
 
-/// The available parts of one kind. A flag chooses one of them by its name. Clones share the parts.
+/// The available components ("parts") of one kind, by name. Clones share the components.
 pub struct Choices<P: ?Sized> {
     kind: PartKind,
     available: Vec<(String, Arc<P>)>,
 }
 
-/// Names in a data directory that no part may use. Names that begin with `raft-` are also taken.
+/// Names that a component cannot have, because data directories use them for other files. The
+/// prefix `raft-` is reserved too.
 const RESERVED_NAMES: [&str; 6] = ["parts", "reserve", "snap", "spool", "tmp", "wal"];
 
-/// A kind of part, for flags and error messages.
+/// Describes a kind of component, such as engines, for error messages.
 #[derive(Clone, Copy, Debug)]
 pub struct PartKind {
-    /// The flag that chooses a part of this kind.
+    /// The flag that chooses a component of this kind.
     pub flag: &'static str,
-    /// What messages call a part of this kind.
+    /// The name of this kind in messages, such as "engine".
     pub noun: &'static str,
-    /// The names of etcdd's own parts, each with the feature that compiles it in.
+    /// The names of etcdd's built-in components, each with the Cargo feature that compiles it in.
     pub features: &'static [(&'static str, &'static str)],
 }
 
 impl<P: ?Sized> Choices<P> {
-    /// These parts, with their names. The first one is the default.
+    /// Creates a list from named components. The first one is the default.
     #[must_use]
     pub fn of<const N: usize>(kind: PartKind, parts: [(&str, Arc<P>); N]) -> Self {
         let available = parts.map(|(name, part)| (name.to_owned(), part)).into();
         Self { kind, available }
     }
 
-    /// Adds a part after the others. It replaces a part with the same name.
+    /// Adds a component at the end of the list, and removes any other with the same name.
     ///
     /// # Panics
     ///
-    /// When the name is empty or contains other characters than lower-case letters, digits and
-    /// dashes, or when it is the name of another file or directory in a data directory. Names of
-    /// parts occur in paths.
+    /// Panics if the name is empty, contains anything but lowercase letters, digits and dashes, or
+    /// is reserved for other files in a data directory. Component names are used in paths.
     pub fn offer(&mut self, name: &str, part: Arc<P>) {
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         assert!(
@@ -52,34 +52,34 @@ impl<P: ?Sized> Choices<P> {
         self.available.push((name.to_owned(), part));
     }
 
-    /// Removes a part, if it is available.
+    /// Removes the component with this name, if there is one.
     pub fn withdraw(&mut self, name: &str) {
         self.available.retain(|(available, _)| available != name);
     }
 
-    /// The names of the parts. The first one is the default.
+    /// Returns the component names. The first one is the default.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.available.iter().map(|(name, _)| name.as_str())
     }
 
-    /// The name of the first part that fits.
+    /// Returns the name of the first component that satisfies `predicate`.
     pub fn first_that(&self, predicate: impl Fn(&P) -> bool) -> Option<&str> {
         let found = self.available.iter().find(|(_, part)| predicate(part));
         found.map(|(name, _)| name.as_str())
     }
 
-    /// The part with this name.
+    /// Returns the component with this name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Arc<P>> {
         let found = self.available.iter().find(|(available, _)| available == name);
         found.map(|(_, part)| Arc::clone(part))
     }
 
-    /// The part with this name, or the first part if `requested` is `None`.
+    /// Returns the requested component and its name, or the default if `requested` is `None`.
     ///
     /// # Errors
     ///
-    /// When there is no such part.
+    /// Fails if there is no such component.
     pub fn choose(&self, requested: Option<&str>) -> Result<(String, Arc<P>), Unavailable> {
         let found = match requested {
             None => self.available.first().cloned(),
@@ -88,7 +88,7 @@ impl<P: ?Sized> Choices<P> {
         found.ok_or_else(|| Unavailable(self.unavailable_message(requested)))
     }
 
-    /// Explains why a part is not available, and which feature would compile it in.
+    /// Explains why a component is not available, and which feature would compile it in.
     fn unavailable_message(&self, asked: Option<&str>) -> String {
         let PartKind { flag, noun, features } = self.kind;
         let Some(asked) = asked else {

@@ -1,4 +1,4 @@
-//! The engines that can store the keyspace.
+//! The [`EnginePart`] trait, which opens a storage engine, and the built-in engines.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,22 +20,22 @@ const KIND: PartKind = PartKind {
     ],
 };
 
-/// An engine that `--backend` can choose.
+/// A factory for a storage engine that `--backend` can choose.
 pub trait EnginePart: Send + Sync {
-    /// Opens the engine in this directory, or creates it there. The directory contains nothing
-    /// else.
+    /// Opens the engine in this directory, or creates it there. The engine has the directory to
+    /// itself.
     ///
     /// # Errors
     ///
-    /// When the engine's data cannot be read or is damaged, or when another process uses it.
+    /// Fails if the data is unreadable or damaged, or if another process is using it.
     fn open(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault>;
 
-    /// Like [`open`](Self::open), for a member with a memory budget. The engine's cache, and all
-    /// its memtables together, should stay within these sizes.
+    /// Like [`open`](Self::open), for a member with a memory budget. The engine's cache, and the
+    /// total size of its memtables, should stay within these limits.
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// Same as [`open`](Self::open).
     fn open_within(
         &self,
         directory: &Path,
@@ -50,23 +50,23 @@ pub trait EnginePart: Send + Sync {
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// Same as [`open`](Self::open).
     fn open_for_tools(&self, directory: &Path) -> Result<Arc<dyn Backend>, Fault> {
         self.open(directory)
     }
 
-    /// Whether the directory contains an engine, empty or not.
+    /// Returns whether the directory contains an engine, even an empty one.
     fn is_there(&self, directory: &Path) -> bool {
         directory.exists()
     }
 
-    /// Whether the engine's data survives the end of the process.
+    /// Returns whether the engine's data survives a restart of the process.
     fn is_durable(&self) -> bool {
         #[expect(deprecated, reason = "an implementation may override only the older method")]
         self.keeps()
     }
 
-    /// The released name of [`is_durable`](Self::is_durable), which calls this method by default.
+    /// The older name of [`is_durable`](Self::is_durable), which calls this method by default.
     #[deprecated(since = "0.1.5", note = "use `is_durable`")]
     fn keeps(&self) -> bool {
         true
@@ -103,13 +103,15 @@ pub(super) fn compiled_in() -> Choices<dyn EnginePart> {
 mod on_disk {
     use super::{Arc, Backend, EnginePart, Fault, Path};
 
-    /// The most bytes of an engine's cache, and of all its memtables.
+    /// The maximum size of an engine's cache, and the maximum total size of its memtables, in
+    /// bytes.
     type MemoryLimits = (usize, usize);
     type OpenEngineResult = Result<Arc<dyn Backend>, Fault>;
 
-    /// An engine with these limits uses its usual options.
+    /// The limits at which an engine runs with its default options.
     const DEFAULT_LIMITS: MemoryLimits = (64 << 20, usize::MAX);
 
+    /// A built-in engine that stores its data on disk.
     pub(super) struct DiskEnginePart {
         tool_limits: MemoryLimits,
         open: fn(&Path, MemoryLimits) -> OpenEngineResult,
@@ -163,7 +165,8 @@ mod on_disk {
         tool_limits: DEFAULT_LIMITS,
         open: |directory, (cache_bytes, memtables_bytes)| {
             let mut options = backend_redb::Options::DEFAULT;
-            // This engine keeps unwritten pages in its cache.
+            // redb has no memtables and keeps dirty pages in its cache, so the cache may use both
+            // budgets.
             options.cache_bytes = options
                 .cache_bytes
                 .min(cache_bytes.saturating_add(memtables_bytes))
@@ -204,8 +207,8 @@ mod memory {
 
     use super::{Arc, Backend, EnginePart, Fault, Path};
 
-    /// An engine without files. Its data is lost when the process exits, so a member never finds
-    /// one when it starts.
+    /// An in-memory engine. Its data is lost when the process exits, so a member always starts
+    /// without one.
     pub(super) struct MemoryEnginePart;
 
     impl EnginePart for MemoryEnginePart {

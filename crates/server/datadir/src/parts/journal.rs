@@ -1,4 +1,7 @@
-//! The journals to choose from, by the scheme of a URL.
+//! Chooses a journal implementation by the scheme of the `--journal` URL.
+//!
+//! A journal is a shared log in an external database, such as PostgreSQL, that members use instead
+//! of Raft.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -15,17 +18,17 @@ const KIND: PartKind = PartKind {
     features: &[("postgres", "journal-postgres"), ("postgresql", "journal-postgres")],
 };
 
-/// A kind of journal that the scheme of `--journal` can choose.
+/// A journal implementation that the URL scheme of `--journal` can choose.
 pub trait JournalPart: Send + Sync {
-    /// Checks the settings, without a connection.
+    /// Validates the settings without connecting, and returns a connector for them.
     ///
     /// # Errors
     ///
-    /// When the settings are invalid. The text must contain no password.
+    /// Fails if the settings are invalid. The message must not contain a password.
     fn connector(&self, location: &JournalLocation) -> Result<JournalConnector, String>;
 }
 
-/// Where the journal of a cluster is. `Debug` leaves out the URL.
+/// The location of a cluster's journal. The `Debug` output omits the URL.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JournalLocation {
@@ -37,19 +40,19 @@ pub struct JournalLocation {
     pub password_file: Option<PathBuf>,
 }
 
-/// Opens connections to the journal of one cluster. It is displayed without a password.
+/// Opens connections to one cluster's journal. Its `Display` output contains no password.
 #[derive(Clone)]
 pub struct JournalConnector {
     display_name: String,
     open: Arc<dyn Fn() -> Box<dyn Journal> + Send + Sync>,
 }
 
-/// The available kinds of journals.
+/// The available journal implementations, by URL scheme.
 #[derive(Clone, Debug)]
 pub struct Journals(Choices<dyn JournalPart>);
 
 impl JournalLocation {
-    /// The location that these flags name. An empty `password_file` means none.
+    /// Creates a location from flag values. An empty `password_file` means that there is none.
     #[must_use]
     pub fn new(url: &str, cluster: &str, password_file: &str) -> Self {
         let password_file = (!password_file.is_empty()).then(|| password_file.into());
@@ -58,8 +61,8 @@ impl JournalLocation {
 }
 
 impl JournalConnector {
-    /// `display_name` names the journal in the log, so it must contain no password. `open` must not block:
-    /// a journal connects at its first call.
+    /// Creates a connector. `display_name` appears in log messages, so it must not contain a
+    /// password. `open` must not block: a journal connects lazily, on its first call.
     #[must_use]
     pub fn new(
         display_name: String,
@@ -68,7 +71,7 @@ impl JournalConnector {
         Self { display_name, open: Arc::new(open) }
     }
 
-    /// Opens a journal. Its calls block, so asynchronous code must neither call nor drop it.
+    /// Opens a journal. Its methods block, so async code must neither call them nor drop it.
     #[must_use]
     pub fn open(&self) -> Box<dyn Journal> {
         (self.open)()
@@ -76,7 +79,7 @@ impl JournalConnector {
 }
 
 impl Journals {
-    /// The journals that this crate's features have compiled in.
+    /// Returns the journals that this crate's Cargo features have compiled in.
     #[must_use]
     pub fn compiled_in() -> Self {
         Self(Choices::of(
@@ -90,22 +93,23 @@ impl Journals {
         ))
     }
 
-    /// Adds the part for URLs with this scheme. It replaces another part for the same scheme.
+    /// Registers an implementation for a URL scheme, and replaces any other for that scheme.
     ///
     /// # Panics
     ///
-    /// As [`Choices::offer`].
+    /// Same as [`Choices::offer`].
     pub fn offer(&mut self, scheme: &str, part: Arc<dyn JournalPart>) {
         self.0.offer(scheme, part);
     }
 
-    /// Chooses the part for a location, and lets it check the settings.
+    /// Chooses the implementation for the location's URL scheme, and lets it validate the settings.
     ///
     /// # Errors
     ///
-    /// When no part is available for the URL, or when the settings are invalid.
+    /// Fails if no implementation is available for the URL, or if the settings are invalid.
     pub fn connector(&self, location: &JournalLocation) -> Result<JournalConnector, Unavailable> {
-        // Errors repeat the scheme. Other text before `://` could be a password.
+        // Error messages quote the scheme, so validate it first: arbitrary text before `://` could
+        // be a password.
         let is_scheme = |text: &&str| text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         let scheme = location.url.split_once("://").map(|(scheme, _)| scheme).filter(is_scheme);
         let Some(scheme) = scheme else {
@@ -121,8 +125,8 @@ impl Journals {
     }
 }
 
-/// A random ID for a cluster, a member or a checkpoint of a journal. It is neither 0 nor the
-/// largest number, because both stand for no member.
+/// Returns a random ID for a journal's cluster, member or checkpoint. It is never 0 or `u64::MAX`,
+/// because both mean "no member".
 #[must_use]
 pub fn random_id() -> u64 {
     hosting::entropy().clamp(1, u64::MAX - 1)

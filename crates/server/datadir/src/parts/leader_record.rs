@@ -1,6 +1,9 @@
-//! The log of a journal's member. Its entries are in memory, because the journal has them. Only the
-//! witness is on the disk: the newest reign that the member has seen. It shows after a restart
-//! whether the journal still has the member's history.
+//! The local log of a member that uses a journal, which is a shared log in an external database.
+//!
+//! The journal stores the entries, so this log keeps them only in memory. It persists just a
+//! *leader record*, in `member/witness/reign`: the latest term and leader that the member has seen.
+//! After a restart, the member uses the record to verify that the journal still contains its
+//! history. The file has this format:
 //!
 //! ```text
 //! magic   cluster: u64   member: u64   term: u64   leader: u64   checksum: u32
@@ -25,14 +28,14 @@ use crate::target::{create_dirs, create_file, lock_dir};
 
 const MAGIC: &[u8] = b"etcdd witness 1\n";
 
-/// The witness's file, and its name while it is written.
+/// The name of the record's file, and its temporary name while it is being written.
 const FILE: &str = "reign";
 const TEMPORARY_FILE: &str = "reign.tmp";
 
-/// The log of a journal's member, for tools. It has no entries.
+/// Opens the log of a stopped journal member, for offline tools. The opened log has no entries.
 pub(super) struct JournalMemberLogPart;
 
-/// The locked directory of a witness.
+/// The leader record's file, in a directory that stays locked while this value exists.
 pub(crate) struct LeaderRecordFile {
     directory: PathBuf,
     stored: Option<LeaderRecord>,
@@ -41,13 +44,13 @@ pub(crate) struct LeaderRecordFile {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct LeaderRecord {
-    /// The cluster, and the member's ID at its last start.
+    /// The cluster ID, and the member ID of the last start.
     identity: Identity,
     term: Term,
     leader: Option<NodeId>,
 }
 
-/// A log in memory that stores each new term and vote as the witness.
+/// An in-memory log that persists each new term and vote as the leader record.
 struct JournalMemberLog {
     entries: Box<dyn RaftLog>,
     identity: Identity,
@@ -55,7 +58,7 @@ struct JournalMemberLog {
 }
 
 impl LeaderRecordFile {
-    /// Creates the directory if it is missing, locks it, and reads the witness.
+    /// Creates the directory if it is missing, locks it, and reads the record.
     pub(crate) fn lock(directory: &Path) -> Result<Self, Error> {
         create_dirs(directory)?;
         let (dir_lock, path) = (lock_dir(directory)?, directory.join(FILE));
@@ -75,23 +78,23 @@ impl LeaderRecordFile {
         Ok(Self { directory: directory.to_owned(), stored, _lock: dir_lock })
     }
 
-    /// The cluster of the last start.
+    /// Returns the cluster ID of the last start.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.stored.map(|record| record.identity.cluster)
     }
 
-    /// The member's ID at its last start.
+    /// Returns the member ID of the last start.
     pub(crate) fn member(&self) -> Option<NodeId> {
         self.stored.map(|record| record.identity.node)
     }
 
-    /// Whether the member has seen a leader.
+    /// Returns whether the member has ever seen a leader.
     pub(crate) fn has_seen_leader(&self) -> bool {
         self.stored.is_some_and(|record| record.leader.is_some())
     }
 
-    /// Stores the identity, and returns an empty log that continues after the marker. The caller
-    /// has checked that a stored reign belongs to this cluster.
+    /// Persists the identity, and returns an empty log that continues after `marker`. The caller
+    /// must have checked that any stored term and leader belong to this cluster.
     pub(crate) fn into_log(mut self, identity: Identity, marker: &Marker) -> Result<Opened, Fault> {
         let (term, vote) = self.stored.map_or((Term(0), None), |known| (known.term, known.leader));
         self.store(LeaderRecord { identity, term, leader: vote })?;
@@ -110,7 +113,7 @@ impl LeaderRecordFile {
         })
     }
 
-    /// Replaces the witness atomically and durably, if it has changed.
+    /// Atomically and durably replaces the record, if it has changed.
     fn store(&mut self, record: LeaderRecord) -> Result<(), Fault> {
         if self.stored == Some(record) {
             return Ok(());
@@ -120,7 +123,7 @@ impl LeaderRecordFile {
             file.write_all(&record.encode())?;
             file.sync_all()?;
             fs::rename(&next, &path)?;
-            // The directory itself may be new.
+            // Sync the parent too, because the directory itself may be new.
             self.directory.ancestors().take(2).try_for_each(home::fsync_dir)
         });
         written.map_err(|error| io_fault("writing", &path, &error))?;
@@ -158,7 +161,8 @@ impl RaftLog for JournalMemberLog {
             self.file.store(LeaderRecord { identity: self.identity, term, leader: vote })?;
         }
         self.entries.append(entries, hard_state)?;
-        // The log in memory would keep a list of all changes until the next sync.
+        // The in-memory log buffers every change until the next sync, so sync now to free that
+        // memory.
         self.entries.sync()
     }
 

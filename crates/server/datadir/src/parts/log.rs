@@ -1,4 +1,4 @@
-//! The raft logs to choose from.
+//! The [`LogPart`] trait, which creates and opens a Raft log, and the built-in logs.
 
 use std::path::Path;
 
@@ -19,35 +19,36 @@ const KIND: PartKind = PartKind {
     ],
 };
 
-/// A raft log that `--raft-log` can choose.
+/// A factory for a Raft log that `--raft-log` can choose.
 pub trait LogPart: Send + Sync {
-    /// Whether there is a log. If so, the member has been started before.
+    /// Returns whether a log exists, which means that the member has been started before.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     fn is_there(&self, site: &LogSite<'_>) -> Result<bool, Fault>;
 
     /// Creates an empty log and opens it.
     ///
     /// # Errors
     ///
-    /// When the directory already contains data, or when the disk fails.
+    /// Fails if the directory already contains data, or on an I/O error.
     fn create(&self, site: &LogSite<'_>, identity: Identity) -> Result<Opened, Fault>;
 
     /// Opens an existing log.
     ///
     /// # Errors
     ///
-    /// When the log cannot be read or is damaged, or when another process uses it.
+    /// Fails if the log is unreadable or damaged, or if another process is using it.
     fn open(&self, site: &LogSite<'_>) -> Result<Opened, Fault>;
 
-    /// Like [`open`](Self::open), for the log of this engine. A log of several files can use it to
-    /// tell its own from those that a copy has left.
+    /// Like [`open`](Self::open), but with the progress of the engine that the log belongs to. If a
+    /// backup was copied over the directory, a log with several files can use this to distinguish
+    /// its own files from leftovers.
     ///
     /// # Errors
     ///
-    /// Those of [`open`](Self::open).
+    /// Same as [`open`](Self::open).
     #[doc(hidden)]
     fn open_for_engine(
         &self,
@@ -57,37 +58,36 @@ pub trait LogPart: Send + Sync {
         self.open(site)
     }
 
-    /// Reads a log that [`open`](Self::open) finds damaged: the consecutive entries from index
-    /// `first` on, as far as they are valid. By default, there are none.
+    /// Reads what is left of a log that [`open`](Self::open) reports as damaged: the consecutive
+    /// valid entries from index `first` on. The default implementation returns none.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Fails on an I/O error.
     fn salvage(&self, _site: &LogSite<'_>, _first: Index) -> Result<Vec<Entry>, Fault> {
         Ok(Vec::new())
     }
 
-    /// Whether the log survives the end of the process.
+    /// Returns whether the log survives a restart of the process.
     fn is_durable(&self) -> bool {
         #[expect(deprecated, reason = "an implementation may override only the older method")]
         self.keeps()
     }
 
-    /// The released name of [`is_durable`](Self::is_durable), which calls this method by default.
+    /// The older name of [`is_durable`](Self::is_durable), which calls this method by default.
     #[deprecated(since = "0.1.5", note = "use `is_durable`")]
     fn keeps(&self) -> bool {
         true
     }
 }
 
-/// The location of a raft log, and whether to sync it.
+/// The location of a Raft log, and whether to sync it.
 #[derive(Clone, Copy, Debug)]
 pub struct LogSite<'a> {
-    /// The log's directory. It need not exist before the log is created. It contains nothing else,
-    /// except the file `reserve` if the log has a disk of its own.
+    /// The log's directory, which need not exist before the log is created. The log has it to
+    /// itself, except for the ballast file `reserve` if the log is on a separate disk.
     pub directory: &'a Path,
-    /// Whether to leave out syncs (`--unsafe-no-fsync`). A crash of the machine can then destroy
-    /// the whole log.
+    /// Whether to skip fsync (`--unsafe-no-fsync`). A machine crash can then destroy the whole log.
     pub skips_syncs: bool,
 }
 
@@ -213,8 +213,8 @@ mod sled {
 
     use super::{Fault, Identity, LogPart, LogSite, Opened};
 
-    /// This log syncs in any case. Otherwise `sled` flushes at times of its own choice, and blocks
-    /// writes meanwhile.
+    /// The `sled` log. It ignores `--unsafe-no-fsync`, because `sled` would otherwise flush at
+    /// unpredictable times, and block writes while it does.
     struct SledPart;
 
     pub(super) fn part() -> Arc<dyn LogPart> {
@@ -252,8 +252,8 @@ mod memory {
 
     use super::{Fault, Identity, LogPart, LogSite, Opened};
 
-    /// A raft log without files. Its data is lost when the process exits, so a member never finds
-    /// one when it starts.
+    /// An in-memory Raft log. Its data is lost when the process exits, so a member always starts
+    /// without one.
     struct MemoryLogPart;
 
     pub(super) fn part() -> Arc<dyn LogPart> {

@@ -1,4 +1,4 @@
-//! Conversions of a log with requests of the v2 API.
+//! Tests for converting an etcd log that contains v2 API requests.
 
 use std::fs;
 
@@ -22,7 +22,7 @@ fn request(method: &str, path: &'static str, value: &'static str) -> V2Request {
     V2Request { method, path, value, ..V2Request::default() }
 }
 
-/// Writes a directory of etcd whose log has all entries, and whose database is lost.
+/// Writes an etcd data directory with an untrimmed log and no database.
 fn write_etcd_dir(root: &Path, requests: &[V2Request]) {
     let member = Member {
         id: 1,
@@ -57,7 +57,7 @@ fn write_etcd_dir(root: &Path, requests: &[V2Request]) {
     opened.log.sync().unwrap();
 }
 
-/// Checks the nodes that the requests of the next test leave.
+/// Checks the v2 nodes that the next test's requests create. Returns the state's command level.
 fn check_nodes(root: &Path) -> state::Level {
     let stopped = StoppedMember::find(&Parts::compiled_in(), root, None).unwrap();
     let backend = stopped.chosen.engine.open_for_tools(&stopped.engine).unwrap();
@@ -85,7 +85,7 @@ fn v2_data_survives_conversion_and_restore_but_blocks_a_conversion_to_etcd() {
         request("PUT", "/1/a", "1"),
         publish,
         V2Request { expiry_ns: EXPIRY_NS, ..request("POST", "/1/q", "job") },
-        // etcd 3.5 refuses the first of these, and the comparison of the second fails.
+        // etcd 3.5 rejects the first of these requests, and the second one fails its comparison.
         V2Request { prev_exist: Some(true), ..request("PUT", "/1/q", "") },
         V2Request { prev_index: 9, ..request("DELETE", "/1/a", "") },
         V2Request { prev_index: 4, ..request("PUT", "/1/a", "2") },
