@@ -1,7 +1,8 @@
-//! The backups that a cluster saves and restores by itself.
+//! Saves scheduled backups, and bootstraps a cluster from a backup.
 //!
-//! The functions of the crate `backup` block on files, and a target can hang. So they run on
-//! threads of their own, and no request and no stop waits for them.
+//! The functions of the `backup` crate do blocking file I/O, and a backup target (a directory or a
+//! bucket) can hang. They therefore run on dedicated threads, so that they block neither requests
+//! nor shutdown.
 
 mod current;
 mod error;

@@ -1,4 +1,8 @@
-//! The services of `etcdd.autopilot.v1`. The member's API has checked the permission.
+//! Implements the autopilot's gRPC services (`etcdd.autopilot.v1`): status, drains, join tokens,
+//! certificates, CA rotation and shared settings.
+//!
+//! The API layer has already checked the caller's permissions. Most calls read or update the
+//! registry, which is the autopilot's replicated state.
 
 use std::collections::BTreeSet;
 
@@ -233,7 +237,8 @@ impl Autopilot for Pilot {
             peer_urls: self.running_urls(),
             ledger: ledger.encode_to_vec().into(),
             problems: self.runtime.backup_problems.lock().clone(),
-            // A drain alone leaves nothing that a backup would miss.
+            // Report version 0 if the registry only records drains, because a backup does not need
+            // those.
             registry_version: registry
                 .for_snapshot()
                 .map_or(0, |registry_snapshot| registry_snapshot.version),
@@ -246,7 +251,8 @@ impl Autopilot for Pilot {
     }
 }
 
-/// What an encrypted backup gets, and the recipients that must not get it.
+/// Returns the CAs and their keys as JSON, to be included in an encrypted backup, and the
+/// recipients whose keys have leaked and who must not receive them.
 fn export_cas(
     pilot: &Pilot,
     request: pb::BackupFactsRequest,
@@ -255,7 +261,8 @@ fn export_cas(
         warn!("saving a backup without the authorities, whose keys this voter lacks");
         return Ok(Default::default());
     }
-    // The keys and the recipients are read together, because a rotation may be starting.
+    // Read the keys and the leaked recipients from the same keyring, because a CA rotation may be
+    // starting.
     let keyring = pilot.keyring()?.without_pending_keys();
     let leaked = Vec::from_iter(keyring.state.leaked_recipients.clone());
     if !leaked.is_empty() && !request.checks_recipients {

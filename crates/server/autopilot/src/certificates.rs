@@ -1,4 +1,8 @@
-//! Keeps the files of a machine current.
+//! Renews this machine's certificates, and keeps the other files in its machine directory up to
+//! date.
+//!
+//! A machine is a host that has run `etcdd init` or `etcdd join`. Voters hold the CA keys and sign
+//! their own certificates. Other machines request theirs from a voter.
 
 use std::future::pending;
 use std::time::{Duration, SystemTime};
@@ -16,27 +20,30 @@ use crate::listener_rules::record_own_key;
 use crate::pilot::{Pilot, profile, recorded_ca_state};
 use crate::{machines, settings};
 
-/// What to do if no running machine has the keys of the authorities.
+/// The error message for a machine that cannot get the CA keys from any running machine.
 pub const KEYS_MISSING: &str = "this machine lacks the keys of the authorities; if no voter has \
      them, copy ca.key and peer-ca.key from a former voter, or restore an encrypted backup";
 
-/// The longest pause between two looks at the files. A clock can jump, so no timer is set for the
-/// time of the renewal.
+/// The longest time between two checks of the certificates. They are polled instead of setting a
+/// timer for the renewal, because the wall clock can jump.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A member without a leader asks this often whether its credential is revoked. Its peers would
-/// refuse its connections then, and could not tell it.
+/// How often a member without a leader checks whether its credential is revoked. If it is, its
+/// peers reject its connections, and so cannot notify it.
 const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Renews the machine's certificates, and gives it the keys of the authorities while it is a voter.
-/// There is no pilot while the member starts. Returns only if the credential is revoked.
+/// Keeps the machine's certificates renewed, and ensures that it has the CA keys exactly while it
+/// is a voter.
+///
+/// `pilot` is `None` while the member is starting. Returns only if the machine's credential is
+/// revoked.
 pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError {
     let Some(directory) = config.cluster.autopilot.machine_dir.clone().map(MachineDir) else {
         return pending().await;
     };
     let mut changes = pilot.map(|pilot| pilot.handle.watch_cluster());
     let (mut next_poll, mut last_error) = (Instant::now() + CHECK_INTERVAL, None);
-    // Flags only change at a start.
+    // Flags cannot change while the member runs, so they are recorded only once.
     let mut has_recorded_flags = false;
     loop {
         let with_leader = pilot.filter(|pilot| pilot.has_leader());
@@ -49,14 +56,17 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
             false => directory.can_sign(),
         });
         let refresh = async {
-            // A failure in one of these steps must not hold up the others.
+            // Errors of `stored` and `renewed` are returned last, so that they do not block the
+            // other steps.
             let stored =
                 with_leader.map_or(Ok(()), |pilot| persist_cluster_info(pilot, &directory));
             let registry = pilot.map(|pilot| pilot.cluster().0).unwrap_or_default();
             let listed = registry.certificates.iter().filter(|it| it.is_revoked);
             let mut revoked = Vec::from_iter(listed.map(|it| it.serial.clone()));
             if must_poll {
-                // The peers refuse a revoked certificate, and may need this vote for a quorum.
+                // Without a leader, the local registry may miss a revocation. Peers reject a
+                // revoked certificate, but may need this member's vote for a quorum, so get their
+                // lists.
                 let peers = directory.peers().unwrap_or_default();
                 let infos = lineage::fetch_cluster_info(&directory, &peers).await;
                 revoked.extend(infos.into_iter().flat_map(|(_, it)| it.revoked_serials));
@@ -103,7 +113,8 @@ pub async fn maintain(config: &Config, pilot: Option<&Pilot>) -> EnrolmentError 
     }
 }
 
-/// Gives up the keys of the authorities, on the machine of a member that was removed for good.
+/// Deletes the CA keys from a machine whose member was permanently removed, if a voter confirms
+/// that it has them too.
 pub async fn release_ca_keys(config: &Config) {
     let directory = config.cluster.autopilot.machine_dir.clone().map(MachineDir);
     if let Some(directory) = directory.filter(MachineDir::can_sign)
@@ -114,11 +125,12 @@ pub async fn release_ca_keys(config: &Config) {
     }
 }
 
-/// The certificates that a machine needs, by what it has last learned from its cluster.
+/// Returns the profile that the machine's certificates must match, based on the cluster settings
+/// that it has cached.
 ///
 /// # Errors
 ///
-/// When its files are damaged.
+/// Returns an error if the machine's files are damaged.
 pub fn required_profile(
     directory: &MachineDir,
     config: &Config,
@@ -131,14 +143,14 @@ pub fn required_profile(
     Ok(CertificateProfile { has_unique_serials, ..profile(&config, &directory.credential()?)? })
 }
 
-/// Regenerates the machine's files, and renews its certificates if they are due or damaged.
+/// Regenerates the machine's derived files, and renews its certificates if they are due or damaged.
 ///
 /// # Errors
 ///
-/// When a file cannot be read, or the certificates are not renewed.
+/// Returns an error if a file cannot be read, or the renewal fails.
 pub async fn renew_if_due(directory: &MachineDir, config: &Config) -> Result<(), EnrolmentError> {
     directory.check_readable()?;
-    // Without any copy of the CAs, the renewal fetches them from a voter.
+    // If no copy of the CA certificates is left, the renewal below fetches them from a voter.
     if directory.ca_state().is_ok() {
         for name in directory.regenerate()? {
             info!("path" = %directory.file(name).display(), "regenerated a file");
@@ -150,7 +162,8 @@ pub async fn renew_if_due(directory: &MachineDir, config: &Config) -> Result<(),
     }
 }
 
-/// A voter signs for itself, so a cluster also starts after all its certificates have expired.
+/// Renews the certificates. A voter signs its own, so a cluster can start even after all its
+/// certificates have expired.
 async fn renew(
     directory: &MachineDir,
     config: &Config,
@@ -170,14 +183,16 @@ async fn renew(
     Ok(())
 }
 
-/// Whether an operator has revoked the serial number of one of this machine's certificates.
+/// Returns whether an operator has revoked one of this machine's certificates by serial number.
 fn has_revoked_certificate(directory: &MachineDir, revoked: &[String]) -> bool {
     let serials = MachineDir::CERTIFICATES.map(|name| Some(directory.certificate(name)?.serial()));
-    // Until then, a renewal has the same serial number.
+    // Without unique serial numbers, a renewal would get the same revoked number.
     directory.cache().has_unique_serials && serials.iter().flatten().any(|it| revoked.contains(it))
 }
 
-/// This machine does not ask itself, so it gives up the keys only if another one has them.
+/// Requests new certificates from another machine. The response also determines whether this
+/// machine keeps the CA keys. It never sends the request to itself, so it gives up the keys only if
+/// another machine has them.
 async fn request_from_voters(
     directory: &MachineDir,
     config: &Config,
@@ -194,10 +209,11 @@ async fn request_from_voters(
     enrolment::request_certificates(directory, &config.data_dir, &peers, options).await.map(drop)
 }
 
-/// Stores what the machine needs while its member does not run.
+/// Writes the cluster information that the machine needs while its member is not running.
 fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), EnrolmentError> {
     record_own_key(pilot, directory);
-    // Otherwise `init` would bootstrap again after a lost disk.
+    // Mark the setup as finished. Otherwise `etcdd init` would bootstrap again after the loss of
+    // the data disk.
     directory.set(MachineDir::UNFINISHED, None)?;
     pilot.ca_state()?;
     directory.set_cache(&cluster_cache(pilot))?;
@@ -210,7 +226,8 @@ fn persist_cluster_info(pilot: &Pilot, directory: &MachineDir) -> Result<(), Enr
     Ok(Lineage::of(pilot).write(&pilot.config.data_dir)?)
 }
 
-/// Brings the registry up to date after a restore, or after an expired CA was replaced here.
+/// Copies this machine's CA state to the replicated registry if that is outdated, as after a
+/// restore, or after an expired CA was replaced on this machine.
 async fn record_ca_state(pilot: &Pilot) -> Result<(), Status> {
     let (local_state, is_leader) = (pilot.ca_state()?, pilot.handle.leading().ready);
     let is_outdated = |registry: &Registry| match recorded_ca_state(registry) {

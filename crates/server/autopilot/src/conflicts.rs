@@ -1,4 +1,8 @@
-//! Shows the member's timeline to its peers, and conflicting timelines to operators.
+//! Reports the member's timeline to its peers, and conflicting timelines to operators.
+//!
+//! A timeline is one history of a cluster. A restore or a forced start creates a new one, which
+//! conflicts with members that still run the old one. The member's timeline monitor detects such
+//! conflicts, and stores them here.
 
 use axum::body::Body;
 use lifecycle::fencing::{ForkHistory, TimelineReport};
@@ -13,25 +17,25 @@ use upkeep::peer_rpc::PeerRequest;
 use crate::peer_http::read_request;
 use crate::pilot::{Pilot, TimelineState};
 
-/// The endpoint of the peer port that returns a [`TimelineReport`] as JSON. A PUT announces the
-/// report of another member.
+/// The peer-port endpoint for timelines. A GET returns this member's [`TimelineReport`] as JSON,
+/// and a PUT announces the report of another member.
 pub const PATH: &str = "/timeline";
 
-/// The announcements that wait for the monitor. Their senders repeat any that are dropped.
+/// The limit on announcements queued for the timeline monitor. Senders retry any that are dropped.
 const ANNOUNCEMENTS_MAX: usize = 16;
 
 impl Pilot {
-    /// Replaces the conflicts, each with its peer URL.
+    /// Replaces the list of conflicting timelines, each with the peer URL at which it was found.
     pub fn set_conflicts(&self, conflicts: Vec<(String, TimelineReport)>) {
         *self.runtime.timelines.conflicts.lock() = conflicts;
     }
 
-    /// Replaces what the member's reports say about forks.
+    /// Replaces the information about forks that this member includes in its reports.
     pub fn set_forks(&self, forks: ForkHistory) {
         *self.runtime.timelines.forks.lock() = forks;
     }
 
-    /// Adds the metrics of the timeline and its conflicts to a page.
+    /// Adds the timeline and the number of conflicts to the metrics in `page`.
     pub fn write_conflict_metrics(&self, page: &mut Page) {
         let timeline = self.handle.peek(|state| state.timeline().to_string());
         page.add("etcdd_timeline_info", &[("timeline", &*timeline)], true);
@@ -42,7 +46,7 @@ impl Pilot {
         );
     }
 
-    /// What this member says about its history.
+    /// Returns a report of this member's timeline, revision and peer URLs.
     #[must_use]
     pub fn timeline_report(&self) -> TimelineReport {
         let state = self.handle.published();
@@ -62,7 +66,7 @@ impl Pilot {
         }
     }
 
-    /// Waits for the report of a member on another timeline. Dropping the future loses none.
+    /// Waits until a member on another timeline announces its report. This method is cancel safe.
     pub async fn next_announcement(&self) -> TimelineReport {
         let TimelineState { announcements, announced, .. } = &self.runtime.timelines;
         loop {
@@ -73,7 +77,7 @@ impl Pilot {
         }
     }
 
-    /// Whether a member responds to a peer RPC within an election timeout.
+    /// Returns whether `member` responds to a peer RPC within an election timeout.
     pub async fn is_responsive(&self, member: NodeId) -> bool {
         let response = self.handle.query_member(member, PeerRequest::Version(()));
         matches!(timeout(self.config.election_timeout, response).await, Ok(Some(_)))
@@ -89,7 +93,7 @@ impl Pilot {
         Ok(())
     }
 
-    /// This member's timeline, and the conflicting ones.
+    /// Returns the status of this member's timeline, and of each conflicting one.
     pub(crate) fn timeline_statuses(&self) -> (TimelineStatus, Vec<TimelineStatus>) {
         let status = |(url, report): &(String, TimelineReport)| {
             proto::message!(TimelineStatus {

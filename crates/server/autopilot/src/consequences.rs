@@ -1,6 +1,8 @@
-//! What a change of the shared settings would destroy or expose.
+//! Previews a change to the cluster's shared settings (`etcdctl config set`), and warns about data
+//! that it would delete or expose.
 //!
-//! Members can have different flags, so each one's values before and after the change are compared.
+//! Members can run with different flags, so the values before and after the change are compared for
+//! each member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,12 +19,13 @@ use crate::settings::SettingsProposal;
 const KEEP_FOR: &str = "backup-keep-for";
 const TARGET: &str = "backup-target";
 
-/// The live settings of one member.
+/// The effective settings of one member, before and after a change.
 struct SettingsChange<'a> {
     before: &'a Variables,
     after: &'a Variables,
 }
 
+/// Returns the consequences of `proposal`, naming the affected members unless all are affected.
 pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<ConfigConsequence> {
     let (mut members, mut targets) = (BTreeMap::<_, Vec<String>>::new(), BTreeSet::new());
     let mut consequences = Vec::new();
@@ -36,7 +39,8 @@ pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<C
         let assumed = || report.settings.clone().into_iter().chain(proposal.next.clone()).collect();
         let mut after: Variables = report.proposed.clone().unwrap_or_else(assumed);
         let mut before = report.settings.clone();
-        // A member shows no recipients while its backups are stopped.
+        // A member without a backup target reports no encryption recipients, so take them from the
+        // shared settings or from its flags.
         for (values, shared) in [(&mut before, &proposal.current), (&mut after, &proposal.next)] {
             if values.get(TARGET).is_none_or(String::is_empty) {
                 let list = shared.get(RECIPIENTS_FLAG).or(report.flags.get(RECIPIENTS_FLAG));
@@ -64,7 +68,7 @@ pub(crate) async fn preview(pilot: &Pilot, proposal: &SettingsProposal) -> Vec<C
 }
 
 impl SettingsChange<'_> {
-    /// Each text, and whether it is severe.
+    /// Returns a description of each consequence, and whether it is severe.
     fn consequences(&self) -> Vec<(String, bool)> {
         let others = [
             self.shorter_history(),
@@ -82,7 +86,7 @@ impl SettingsChange<'_> {
         [self.before, self.after].map(|values| values.get(name).map_or("", String::as_str))
     }
 
-    /// The items that a list loses.
+    /// Returns the items that the change removes from the comma-separated setting `name`.
     fn removed_items(&self, name: &str) -> Option<String> {
         let [before, after] =
             self.values(name).map(|it| BTreeSet::from_iter(it.split_terminator(',')));
@@ -164,7 +168,8 @@ impl SettingsChange<'_> {
             .then(|| "new backups are not encrypted, and lack the CAs".to_owned())
     }
 
-    /// The target and the retention, if they may delete backups that are kept at present.
+    /// Returns the new backup target and retention period, if the change may cause existing backups
+    /// to be pruned.
     fn pruned_target(&self) -> Option<(String, Duration)> {
         let [before, after] = self.values(TARGET);
         let keep_for = go::parse_duration(self.values(KEEP_FOR)[1]).ok()?;
@@ -191,7 +196,7 @@ async fn deleted_backups(pilot: &Pilot, target: &str, keep_for: Duration) -> Opt
     ))
 }
 
-/// Such a member refuses any target.
+/// Without the `backups` feature, the member rejects any backup target, so nothing is deleted.
 #[cfg(not(feature = "backups"))]
 async fn deleted_backups(_: &Pilot, _: &str, _: Duration) -> Option<String> {
     None

@@ -1,5 +1,8 @@
-//! Prepares a member for its stop. The registry lists it, so its API sends clients away, and its
-//! upkeep hands the leadership over. Two drains cannot both count on each other's member.
+//! Drains a member, so that it can be stopped without disrupting clients.
+//!
+//! The drain is recorded in the registry, the autopilot's replicated state. The drained member then
+//! turns clients away, and hands over leadership. The quorum check is part of the registry update,
+//! so two concurrent drains cannot each count on the other's member.
 
 use host::Incident;
 use state::{Members, Refusal};
@@ -11,10 +14,10 @@ use upkeep::peer_rpc::{PeerRequest, PeerResponse, ProbeReport};
 
 use crate::pilot::Pilot;
 
-/// How often the members are asked before a drain is refused. A single late probe is usual.
+/// How many times the members are probed before a drain is rejected. A single late probe is normal.
 const PROBE_ROUNDS: usize = 3;
 
-/// Ends the drain of a member that has just started.
+/// Undoes the drain of this member after it has restarted. Retries until that succeeds.
 pub fn undo_own_drain(pilot: Pilot) -> impl Future<Output = ()> {
     let own = pilot.handle.identity().node;
     let is_drained = pilot.cluster().0.drained.contains(&own.0);
@@ -48,7 +51,7 @@ pub(crate) async fn drain(pilot: &Pilot, id: NodeId) -> Result<(), Status> {
     if timeout(pilot.config.request_timeout(), moved).await.is_err() {
         return Err(Status::aborted(format!("member {id} is drained, but still leads; try again")));
     }
-    // The member notices its drain at its next probe, and then ends the streams of its clients.
+    // The member notices the drain at its next probe, and then closes its clients' streams.
     sleep(pilot.config.election_timeout).await;
     Ok(())
 }
@@ -71,7 +74,8 @@ struct QuorumAtRisk {
     serving: usize,
 }
 
-/// The inner error says that the other voters would be no quorum.
+/// Records member `id` as drained. Returns the inner error if the remaining voters would not form a
+/// quorum.
 async fn mark_drained(pilot: &Pilot, id: NodeId) -> Result<Result<(), QuorumAtRisk>, Status> {
     let mut responses = pilot.query_all(PeerRequest::Probe(())).await;
     responses.retain(|_, response| *response != PeerResponse::Probe(ProbeReport::Late.into()));

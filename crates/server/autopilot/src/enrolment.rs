@@ -1,11 +1,13 @@
-//! How a machine gets certificates. It has none yet, or only expired ones, so it connects to the
-//! peer port as a guest. Guests reach only the pages of this module.
+//! The enrolment protocol, by which a machine (a host that runs a member) gets its certificates.
 //!
-//! 1. The machine fetches the certificate of the peers' authority, and compares its key with the
-//!    token. It sends nothing on this connection, whose server is not verified.
-//! 2. It connects again, and verifies the server by that authority. It sends its credential and new
-//!    public keys, and at the first time the token's secret. After a CA rotation, it also needs
-//!    a [`KeyProof`] or a new token.
+//! The machine has no certificate yet, or only expired ones, so it connects to the peer port
+//! without one. Such connections can reach only the endpoints of this module.
+//!
+//! 1. The machine fetches the peer CA's certificate, and checks its key against the fingerprint in
+//!    the join token. It sends nothing on this connection, because the server is not verified.
+//! 2. It reconnects, and verifies the server against that CA. It sends its credential and new
+//!    public keys, and on first contact the token's secret. After a CA rotation, it also needs a
+//!    [`KeyProof`] or a new token.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -39,64 +41,64 @@ use crate::{machines, reachability, settings};
 const ADDRESS_PATH: &str = "/address";
 const CERTIFICATES_PATH: &str = "/certificates";
 
-/// Why a machine gets no certificates.
+/// The reason why a machine did not get certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum EnrolmentError {
-    /// Another attempt would fail in the same way. The cluster has stored nothing.
+    /// The request was rejected, and a retry would be too. The cluster has stored nothing.
     #[error("{0}")]
     Refused(String),
-    /// The credential has ended.
+    /// The machine's credential is revoked.
     #[error("this machine was removed from its cluster, and its credential is revoked")]
     Revoked,
-    /// No voter with a quorum has answered.
+    /// No voter that has a quorum responded.
     #[error("{0}")]
     Unavailable(String),
 }
 
-/// What a machine asks for, besides certificates for its name and address.
+/// The options of a certificate request.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct EnrolmentOptions {
-    /// The secret of a token, for a machine that the cluster may not know.
+    /// The secret of a join token. It is needed if the cluster does not know the machine yet.
     pub token_secret: Option<String>,
-    /// The SANs of its server certificate.
+    /// The SANs for the machine's server certificate.
     pub sans: BTreeSet<String>,
-    /// Whether a stopped machine with the same name is removed.
+    /// Whether to remove a stopped machine that has the same name.
     pub replaces: bool,
 }
 
-/// What a machine learns about its cluster.
+/// The cluster information that a machine receives with its certificates.
 #[derive(Deserialize, Serialize)]
 pub struct EnrolledCluster {
     /// The peer URLs of all machines.
     pub peers: Vec<String>,
     /// The flags that machines inherit.
     pub flags: Variables,
-    /// The wanted number of voters; 0 from release 0.1.3.
+    /// The target number of voters. Release 0.1.3 does not send it, which reads as 0.
     #[serde(default)]
     pub voters: u32,
     used_target: Option<String>,
     cache: Option<ClusterCache>,
 }
 
-/// The requests of a machine that changes its address.
+/// The two steps by which a machine changes its address.
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveStep {
-    /// Asks whether the move can work, before the member is stopped.
+    /// Checks that the move is possible, before the member is stopped.
     Check,
-    /// Makes it.
+    /// Changes the address.
     Commit,
 }
 
 #[derive(Deserialize, Serialize)]
 struct MachineIdentity {
     credential: MachineCredential,
-    /// The cluster whose data the machine has.
+    /// The ID of the cluster whose data the machine has, if any.
     cluster: Option<String>,
     #[serde(default)]
     timeline: Timeline,
-    /// Releases up to 0.1.4 do not send these.
+    /// Proofs that the machine has followed the last CA rotation. Releases up to 0.1.4 send none.
     #[serde(default)]
     proofs: Vec<KeyProof>,
 }
@@ -129,12 +131,15 @@ impl From<pki::Error> for EnrolmentError {
     }
 }
 
-/// The first step. Returns a member that claims to have or have had one of these peer CAs, if
-/// possible one with a quorum. Only a [pinned](PublicClusterInfo::is_pinned_by) CA may be trusted.
+/// Performs step 1 of the protocol. Returns a peer that claims to have or have had a peer CA with
+/// one of these `fingerprints`, preferring one with a quorum.
+///
+/// The claim is not verified, so the caller may trust the CA only if it is
+/// [pinned](PublicClusterInfo::is_pinned_by).
 ///
 /// # Errors
 ///
-/// When no server has this authority.
+/// Returns an error if no peer reports such a CA.
 pub async fn find_cluster(
     peers: &[Url],
     fingerprints: &[String],
@@ -177,12 +182,12 @@ pub async fn find_cluster(
         .ok_or_else(|| error(failures.join("; ")))
 }
 
-/// The second step. The directory must have the credential and the peers' authority. Stores the
-/// certificates.
+/// Performs step 2 of the protocol: requests certificates, and stores them in `directory`. The
+/// directory must already contain the credential and the peer CA's certificate.
 ///
 /// # Errors
 ///
-/// When none of the peers issues certificates.
+/// Returns an error if none of the peers issues certificates.
 pub async fn request_certificates(
     directory: &MachineDir,
     data_dir: &Path,
@@ -205,11 +210,12 @@ pub async fn request_certificates(
     Ok(facts)
 }
 
-/// Tells the cluster of the new address in this credential.
+/// Sends one step of a move to the cluster. `moved` is the machine's credential with its new
+/// address.
 ///
 /// # Errors
 ///
-/// When none of the peers accepts it.
+/// Returns an error if none of the peers accepts the request.
 pub async fn request_move(
     directory: &MachineDir,
     data_dir: &Path,
@@ -221,7 +227,7 @@ pub async fn request_move(
     send_to_any(directory, peers, ADDRESS_PATH, body).await
 }
 
-/// The pages for guests.
+/// Returns the endpoints for peer connections that have no certificate.
 pub fn routes(pilot: &Pilot) -> Router {
     let describe = async |State(pilot): State<Pilot>| json_response(cluster_info(&pilot).await);
     let issue = async |State(pilot): State<Pilot>, body: Body| {
@@ -240,13 +246,14 @@ pub fn routes(pilot: &Pilot) -> Router {
     router.with_state(pilot.clone())
 }
 
-/// The page for the guests of a member that does not run yet.
+/// Returns the replacement for [`routes`] while the member is starting. It fails every request as
+/// unavailable.
 pub fn startup_routes() -> Router {
     Router::new()
         .fallback(async || json_response(Err::<(), _>(Status::unavailable("it does not run yet"))))
 }
 
-/// What a machine keeps of the registry.
+/// Returns the cluster state that a machine caches for the time before its member runs.
 pub(crate) fn cluster_cache(pilot: &Pilot) -> ClusterCache {
     ClusterCache {
         settings: pilot.cluster().0.settings.clone(),
@@ -267,13 +274,16 @@ impl MachineIdentity {
         Ok(Self { credential, cluster, timeline, proofs })
     }
 
-    /// Checks that this member can decide about the machine.
+    /// Checks that this member may decide on the machine's request: it has the CA keys and a
+    /// quorum, and belongs to the machine's cluster. Also rejects a machine that a CA rotation has
+    /// excluded.
     async fn check_can_serve(&self, pilot: &Pilot) -> Result<(), Status> {
         let state = pilot.complete_keyring()?.state;
         if !pilot.has_quorum().await {
             return Err(Status::unavailable("this member reaches no quorum"));
         }
-        // Otherwise a restored or forced cluster would take the keys from the former voters.
+        // Otherwise a restored or forced cluster would make the old cluster's voters delete their
+        // CA keys.
         if self.cluster.as_ref().is_some_and(|id| *id != Lineage::of(pilot).cluster)
             || self.timeline.compare(&pilot.timeline_report().timeline).differs()
         {
@@ -287,7 +297,8 @@ impl MachineIdentity {
         Ok(())
     }
 
-    /// Whether the machine needs no token because of a rotation.
+    /// Returns whether the machine has proved that it followed the last CA rotation, or needs no
+    /// such proof.
     fn has_followed_rotation(&self, pilot: &Pilot) -> Result<bool, Status> {
         let state = pilot.ca_state()?;
         Ok(!state.has_rotated()
@@ -295,7 +306,8 @@ impl MachineIdentity {
             || self.proofs.iter().any(|proof| proof.is_valid(&self.credential, &state)))
     }
 
-    /// After a rotation, the credential alone could come from a stolen machine or an old disk.
+    /// Requires a key proof or a new token after a CA rotation, because the credential alone could
+    /// come from a stolen machine or an old disk.
     fn check_rotation(
         &self,
         pilot: &Pilot,
@@ -314,7 +326,7 @@ impl MachineIdentity {
     }
 }
 
-/// Tries the peers in turn, until one decides.
+/// Sends the request to one peer after another, until one accepts or definitively rejects it.
 async fn send_to_any<T: DeserializeOwned>(
     directory: &MachineDir,
     peers: &[Url],
@@ -328,7 +340,8 @@ async fn send_to_any<T: DeserializeOwned>(
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(status)) => match status.code() {
                 Code::PermissionDenied => {
-                    // Only a machine with the keys gives this answer, so these are not the last.
+                    // Only a machine that has the CA keys sends this status, so this is not the
+                    // last copy of them.
                     directory.delete_keys()?;
                     return Err(EnrolmentError::Revoked);
                 }
@@ -385,7 +398,7 @@ async fn relocate(
         .map_err(Status::invalid_argument)?;
     match step {
         MoveStep::Check => Ok(()),
-        // The request may come from a copy of the machine.
+        // The member is still running, so the request may come from a clone of the machine.
         MoveStep::Commit if is_running => {
             Err(Status::already_exists("this machine's member still runs; stop it first"))
         }
@@ -393,6 +406,8 @@ async fn relocate(
     }
 }
 
+/// Handles a certificate request: checks and registers the machine, and signs its keys. Only a
+/// voter also receives the CA keys.
 async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResponse, Status> {
     let CertificateRequest { applicant, options, keys } = read_request(body).await?;
     let (credential, token_secret) = (&applicant.credential, options.token_secret.as_deref());
@@ -401,7 +416,8 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
     if options.replaces {
         machines::remove_replaced(pilot, credential, token_secret).await?;
     }
-    // Without current certificates, a machine that has moved by force cannot report its address.
+    // A machine that was moved by force cannot report its new address without current certificates,
+    // so record the move here.
     let (registry, members) = pilot.cluster();
     let known = machines::find(credential, &registry, &members)?;
     if known.is_some_and(|it| it.peer_url != credential.peer_url)
@@ -419,7 +435,8 @@ async fn issue_certificates(pilot: &Pilot, body: Body) -> Result<CertificateResp
         machines::register(registry, credential);
         let hash = pki::hash(&credential.secret);
         let member_id = registry.machines.iter().find(|it| it.hash == hash).map(|it| it.member);
-        // `member update` changes the URL, and a restore changes the ID.
+        // Match by ID or by URL, because `member update` changes the URL, and a restore changes the
+        // ID.
         let mut voters = members.current.values().filter(|member| !member.is_learner);
         let is_voter = voters
             .any(|it| Some(it.id) == member_id || it.peer_urls.contains(&credential.peer_url));

@@ -1,4 +1,5 @@
-//! Merges the events of all members into one list.
+//! Collects the cluster events that each member has recorded, such as elections and repairs, and
+//! merges them into one list without duplicates.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,12 @@ use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
 use crate::pilot::Pilot;
 
-/// Reports with the same text within this time are of one event. It allows for clocks that differ,
-/// and for members that lag.
+/// Reports with the same text within this window describe the same event. The window allows for
+/// clock skew and for lagging members.
 const DEDUP_WINDOW_MS: u64 = 60_000;
 
-/// The newest event comes first. Members have their last names.
+/// Returns the events of all responding members, newest first. Member IDs in the texts are followed
+/// by the member's last known name.
 pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
     let mut reports = Vec::new();
     for (id, response) in pilot.query_all(PeerRequest::Events(())).await {
@@ -19,7 +21,8 @@ pub(crate) async fn list(pilot: &Pilot) -> Vec<ClusterEvent> {
         reports.extend(list.events.into_iter().map(|event| ((id, event.is_firsthand), event)));
     }
     reports.sort_by_key(|(_, event)| event.time_ms);
-    // If one witness reports the same text twice, it has happened twice.
+    // Merge only the reports of different reporters. If one reports the same text twice, the event
+    // has happened twice.
     let mut merged: Vec<(Vec<_>, ClusterEvent)> = Vec::new();
     for (reporter, event) in reports {
         let recent = merged.iter_mut().rev();

@@ -1,4 +1,4 @@
-//! The metrics about certificates that expire.
+//! Metrics for the expiry of CA, member and user certificates.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,15 +9,16 @@ use tls::ParsedCertificate;
 
 use crate::pilot::{Pilot, unix_time_after};
 
-/// For how long an expired user certificate is reported. After that, it counts as unused.
+/// How long an expired user certificate is still reported. After that, it counts as unused.
 const EXPIRED_REPORT_S: i64 = 24 * 3_600;
 
 impl Pilot {
-    /// Adds the next expiry and the number of expiring certificates, for each kind that there is.
+    /// Adds the earliest expiry time and the number of certificates that expire soon to `page`, for
+    /// each kind of certificate in use.
     pub fn write_expiry_metrics(&self, page: &mut Page) {
         let (tls_configs, now) =
             ([&self.config.client_tls, &self.config.peer_tls], unix_time_after(Duration::ZERO));
-        // The listeners log a file that cannot be read.
+        // Skip an unreadable file. The TLS listeners already log that error.
         let read = |file: &Path| ParsedCertificate::from_file(file).unwrap_or_default();
         let own = tls_configs
             .iter()

@@ -1,4 +1,8 @@
-//! Shuts out what has leaked, before a CA rotation creates keys that it could get too.
+//! Locks out lost machines and leaked backup keys before a CA rotation, so that they do not get the
+//! new CA keys too.
+//!
+//! Encrypted backups contain the CA keys. A recipient is the `age` public key to which a backup is
+//! encrypted.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +15,13 @@ use crate::member_reports::{self, MemberReports};
 use crate::pilot::Pilot;
 use crate::{machines, settings};
 
-/// The checked leaks of a request.
+/// The validated leaks that a request to start a CA rotation reports.
 pub(crate) struct ReportedLeaks {
-    /// The lost machines, also if they are removed already.
+    /// The lost machines, including those that are already removed.
     pub(crate) machines: Vec<Machine>,
     /// The recipients whose private keys have leaked.
     pub(crate) recipients: BTreeSet<String>,
-    /// The recipients of the scheduled backups, if they change.
+    /// The new recipients for scheduled backups, or `None` if they do not change.
     replacement: Option<BTreeSet<String>>,
 }
 
@@ -33,7 +37,7 @@ impl ReportedLeaks {
         if leaked.is_empty() && new.is_empty() {
             return Ok(Self { machines, recipients: leaked, replacement: None });
         }
-        // The value is not shown, because it may be a private key.
+        // The error omits the value, because it may be a private key.
         if leaked.iter().chain(&new).any(|it| !it.starts_with("age1")) {
             return reject("name each backup key by its public key, which begins with age1");
         }
@@ -58,7 +62,8 @@ impl ReportedLeaks {
         }
     }
 
-    /// Removes the machines, and replaces the recipients. Returns a sentence for each step.
+    /// Removes the lost machines, and replaces the leaked recipients. Returns a note about each
+    /// step, for the operator.
     pub(crate) async fn lock_out(&self, pilot: &Pilot) -> Result<Vec<String>, Status> {
         let mut notes = Vec::new();
         for machine in self.machines.iter().filter(|it| !it.is_revoked) {
@@ -95,15 +100,15 @@ impl ReportedLeaks {
     }
 }
 
-/// The recipients to which any of these members encrypts its scheduled backups.
+/// Returns the recipients to which any of the reporting members encrypts its scheduled backups.
 pub(crate) fn recipients(reports: &MemberReports) -> BTreeSet<String> {
     let lists =
         reports.iter().flat_map(|(_, it)| it).filter_map(|it| it.settings.get(RECIPIENTS_FLAG));
     lists.flat_map(|list| list.split_terminator(',')).map(str::to_owned).collect()
 }
 
-/// The machines with these names or IDs. Those that are down come first, because a cluster refuses
-/// to remove a running voter while it needs that one.
+/// Looks up machines by name or ID. Those that are down come first, because the cluster refuses to
+/// remove a running voter that it needs for a quorum.
 fn lost_machines(pilot: &Pilot, names: &[String]) -> Result<Vec<Machine>, Status> {
     let (registry, mut lost) = (pilot.cluster().0, Vec::new());
     let is_running = |it: &Machine| !it.is_revoked && pilot.is_connected(it.member);

@@ -1,46 +1,55 @@
-//! What a member does with sockets, files and clocks for a cluster that looks after itself.
+//! The autopilot, which lets a cluster manage itself: it joins machines, issues certificates, and
+//! schedules backups.
 //!
+//! A *machine* is a host that has run `etcdd init` or `etcdd join`. The *registry* is the
+//! autopilot's replicated state: tokens, machines, certificates and shared settings. A *timeline*
+//! is one history of a cluster, which starts with a bootstrap, a restore or a forced start.
+//!
+//! This crate does the autopilot's I/O. Deterministic crates make the decisions:
 //! `lifecycle::discovery` decides how a member starts, `upkeep` chooses the voters and the leader,
-//! and `recovery` decides about timelines and backups.
+//! and `recovery` has the rules for timelines and backups.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`presence`] | asks and shows what machines hold, and adds them as learners |
-//! | [`enrolment`] | gives certificates to machines with a token or a credential |
-//! | [`certificates`], [`listener_rules`] | renew a machine's files, and apply revocations |
+//! | [`presence`] | discovers which machines have data, and adds empty ones as learners |
+//! | [`enrolment`] | issues certificates to machines that have a token or a credential |
+//! | [`certificates`], [`listener_rules`] | renew a machine's certificates, and apply revocations |
 //! | [`machines`] | decides which machines belong to the cluster, and at which addresses |
-//! | [`reachability`] | lets peers try the new address of a machine that moves |
-//! | `rotation`, `leaks` | rotate the CAs, and first shut out what has leaked |
-//! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiries |
-//! | [`settings`], `consequences` | store the shared settings, and say what a change would cost |
-//! | `member_reports` | asks all members for their settings and certificates |
-//! | [`lineage`] | keeps a cluster apart from one that was restored from it |
-//! | [`conflicts`] | shows the member's timeline, and the others that it has found |
-//! | `backups` | saves backups while the member leads, and restores one |
-//! | `calls`, `drain`, `events` | the services of `etcdd.autopilot.v1` |
+//! | [`reachability`] | lets peers probe a machine's new address before it moves |
+//! | `rotation`, `leaks` | rotate the CAs, after locking out lost machines and leaked keys |
+//! | `users`, `revocation`, `expiry` | issue and revoke user certificates, and report expiry times |
+//! | [`settings`], `consequences` | store the shared settings, and preview a change to them |
+//! | `member_reports` | queries all members for their settings and certificates |
+//! | [`lineage`] | tells a cluster from one that was restored from its backups |
+//! | [`conflicts`] | reports the member's timeline, and those that conflict with it |
+//! | `backups` | saves scheduled backups, and bootstraps a cluster from one |
+//! | `calls`, `drain`, `events` | implement the gRPC services of `etcdd.autopilot.v1` |
 //!
-//! # The path of a machine that joins
+//! # How a machine joins
 //!
-//! 1. `etcdd join` verifies a voter by its token, and gets certificates (`enrolment.rs`). Without a
-//!    certificate, a peer connection reaches only those endpoints.
-//! 2. The member asks all known machines what data they have. `lifecycle::discovery` decides
-//!    whether it bootstraps, joins or waits.
+//! 1. `etcdd join` verifies a voter against the CA fingerprint in its token, and gets certificates
+//!    (`enrolment.rs`). A peer connection without a certificate reaches only the enrolment
+//!    endpoints.
+//! 2. The member queries all known machines for the data that they have. `lifecycle::discovery`
+//!    decides whether it bootstraps, joins or waits.
 //! 3. The leader's reconciler in `upkeep` moves toward the target number of voters, one step at a
 //!    time.
 //! 4. The registry in `state` stores that target, the hashes of tokens and credentials, and
-//!    revocations. Each change is a compare-and-swap on its version.
-//! 5. Each machine follows the registry's shared settings and CA rotation state by itself. `pki`
-//!    decides which CA signs in which phase. Private keys never enter the log.
+//!    revocations. Each change is a compare-and-swap on the registry's version.
+//! 5. Each machine watches the registry, and applies the shared settings and the CA rotation state
+//!    by itself. `pki` decides which CA signs in which phase. Private keys never enter the Raft
+//!    log.
 //!
 //! # Invariants
 //!
-//! - No secret and no key enters the registry, a log line or an error.
+//! - Secrets and private keys never appear in the registry, a log line or an error.
 //! - A machine sends a secret only to a server whose certificate it has verified.
-//! - A refused request changes nothing.
+//! - A rejected request changes nothing.
 //!
 //! # Where to start
 //!
-//! [`Pilot`]. The tests are in `integration/tests/blackbox/autopilot`, because they need members.
+//! Start with [`Pilot`]. The tests are in `integration/tests/blackbox/autopilot`, because they need
+//! running members.
 
 #[cfg(feature = "backups")]
 pub mod backups;

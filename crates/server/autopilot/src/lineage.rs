@@ -1,7 +1,9 @@
-//! Keeps a cluster apart from one that was restored from it. Both have the same authorities and
-//! addresses, so clients would scatter their writes over them.
+//! Detects that a cluster was restored from this member's cluster, so that the two do not run side
+//! by side. Both have the same CAs and addresses, so clients would split their writes between them.
 //!
-//! Timelines do not cover a backup from before the first timeline.
+//! Timelines, which identify each history of a cluster, normally detect this. They do not cover a
+//! restore of a backup that predates the cluster's first timeline, so members also compare the IDs
+//! in their `Lineage`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,29 +21,32 @@ use urls::Url;
 use crate::peer_http::{CLUSTER_INFO_PATH, enrolment_client, enrolment_connector, json};
 use crate::pilot::Pilot;
 
-/// The file in the folder `member`. It can be read while the member runs, and goes with its data.
+/// The file in the `member` directory that stores the [`Lineage`]. It can be read while the member
+/// runs, and is moved or deleted together with the member's data.
 const LINEAGE_FILE: &str = "lineage.json";
 
-/// How long a silent machine delays a start. This allows for one lost packet.
+/// How long an unresponsive machine can delay startup. It allows for one lost packet.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a member tells any guest.
+/// The cluster information that a member serves to any client of its peer port, even one without a
+/// certificate.
 #[derive(Deserialize, Serialize)]
 pub struct PublicClusterInfo {
-    /// The certificate of the peers' authority.
+    /// The peer CA's certificate.
     pub authority: String,
-    /// The fingerprints of all peer CAs that its cluster has or had.
+    /// The fingerprints of all current and former peer CAs of the cluster.
     #[serde(default)]
     pub fingerprints: Vec<String>,
-    /// Whether its cluster works.
+    /// Whether the member can reach a quorum.
     pub has_quorum: bool,
     pub(crate) lineage: Lineage,
-    /// The revoked serial numbers of the machines' own certificates.
+    /// The serial numbers of the revoked machine certificates.
     #[serde(default)]
     pub(crate) revoked_serials: Vec<String>,
 }
 
-/// The IDs of a cluster, of its history, and of the history from which it was restored.
+/// The origin of a cluster: its ID, the random ID of its history, and the ID of the history from
+/// which it was restored.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Lineage {
     pub(crate) cluster: String,
@@ -50,7 +55,8 @@ pub(crate) struct Lineage {
     timeline: Option<TimelineId>,
 }
 
-/// The peer URL and the timeline of a known machine whose cluster was restored from this member's.
+/// Searches the known machines for one whose cluster was restored from this member's. Returns its
+/// peer URL and its timeline ID.
 pub async fn find_restored(
     config: &Config,
     record: &TimelineRecord,
@@ -61,9 +67,10 @@ pub async fn find_restored(
         !other.restored_from.is_empty()
             && [&own.history, &own.cluster].contains(&&other.restored_from)
     };
-    // A member with data starts without this list, and writes it again.
+    // A member that has data can start without the peer list, and writes it again later.
     let mut peers = directory.peers().unwrap_or_default();
-    // The list also has former members, and a drill may run on one of them.
+    // Query only the voters, if they are known. The list also has former members, and a restore
+    // drill may run on one of those.
     peers.retain(|url| record.timeline.is_unknown() || record.voters.contains(&url.to_string()));
     let others = other_clusters(&directory, &own, &peers).await;
     let (url, other) = others.into_iter().find(is_restored_from_own)?;
@@ -85,11 +92,11 @@ pub struct OtherCluster {
     member_dir: PathBuf,
 }
 
-/// Checks that these machines run no other cluster than that of the data directory.
+/// Checks that none of the `peers` runs a different cluster than the one in the data directory.
 ///
 /// # Errors
 ///
-/// When one does.
+/// Returns an error if a peer belongs to a different cluster that has a quorum.
 pub async fn check_same_cluster(
     directory: &MachineDir,
     data_dir: &Path,
@@ -106,29 +113,30 @@ pub async fn check_same_cluster(
     })
 }
 
-/// Whether a machine's member has served with this data directory.
+/// Returns whether a machine's member has ever served from this data directory.
 #[must_use]
 pub fn has_served(data_dir: &Path) -> bool {
     Lineage::read(data_dir).is_some()
 }
 
-/// Whether a setup command ignores `--force-new-cluster` on this data directory.
+/// Returns whether `etcdd init` or `etcdd join` ignores `--force-new-cluster`, because an earlier
+/// run has already applied it to this data directory.
 ///
 /// # Errors
 ///
-/// When the directory cannot be read.
+/// Returns an error if the directory cannot be read.
 pub fn is_force_repeated(data_dir: &Path, previous_had_flag: bool) -> Result<bool, datadir::Error> {
     let record = RecoveryFiles::at(data_dir).force_record()?;
     Ok(lifecycle::force::is_command_repeated(previous_had_flag, &record))
 }
 
-/// The timeline of the data in this directory.
+/// Returns the timeline that is recorded in a data directory.
 pub(crate) fn recorded_timeline(data_dir: &Path) -> Result<Timeline, datadir::Error> {
     Ok(RecoveryFiles::at(data_dir).timeline()?.timeline)
 }
 
 impl PublicClusterInfo {
-    /// Whether the certificate in this greeting has this fingerprint.
+    /// Returns whether the peer CA's certificate has this fingerprint.
     #[must_use]
     pub fn is_pinned_by(&self, fingerprint: &str) -> bool {
         pki::CertificateAuthority::fingerprint(&self.authority).is_ok_and(|it| it == fingerprint)
@@ -146,7 +154,7 @@ impl Lineage {
         }
     }
 
-    /// `None` if no member has served with this directory.
+    /// Reads the lineage from a data directory. Returns `None` if no member has served from it.
     pub(crate) fn read(data_dir: &Path) -> Option<Self> {
         serde_json::from_str(&pki::read(&data_dir.join("member").join(LINEAGE_FILE)).ok()?).ok()
     }
@@ -156,7 +164,7 @@ impl Lineage {
     }
 }
 
-/// The machines at which another cluster has a quorum.
+/// Returns the URL and the lineage of each peer that belongs to a different cluster with a quorum.
 async fn other_clusters(
     directory: &MachineDir,
     own: &Lineage,
@@ -167,7 +175,8 @@ async fn other_clusters(
     others.map(|(url, info)| (url, info.lineage)).collect()
 }
 
-/// The URL and the greeting of each of these peers that responds, and whose CA this machine trusts.
+/// Queries the peers concurrently. Returns the URL and the response of each one that responds, and
+/// whose CA this machine trusts.
 pub(crate) async fn fetch_cluster_info(
     directory: &MachineDir,
     peers: &[Url],

@@ -1,7 +1,8 @@
-//! Tells the TLS listeners which certificates and CAs are revoked.
+//! Passes revoked certificates and retired CAs to the TLS listeners. They come from the registry,
+//! the autopilot's replicated state.
 //!
-//! After `upgrade finish`, the rules for peers also apply to the connections that this member
-//! opens, because one direction is enough for a peer to get data and to vote.
+//! After `etcdctl upgrade finish`, the rules for peers also apply to outbound connections, because
+//! a connection in either direction lets a peer receive data and vote.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -10,10 +11,12 @@ use tls::RevocationRules;
 
 use crate::pilot::{Pilot, recorded_ca_state};
 
-/// How many of its own peer keys a member remembers. By default, that is enough for decades.
+/// How many of its own peer public keys a member remembers. With the default certificate lifetime,
+/// this lasts for decades.
 const OWN_KEYS_MAX: usize = 256;
 
-/// Passes the revoked certificates to the listeners, at once and after each change.
+/// Applies the revocations immediately, and returns a future that applies them again after each
+/// change to the cluster.
 pub fn watch_revocations(pilot: Pilot) -> impl Future<Output = ()> {
     let mut changes = pilot.handle.watch_cluster();
     apply_revocations(&pilot);
@@ -24,9 +27,9 @@ pub fn watch_revocations(pilot: Pilot) -> impl Future<Output = ()> {
     }
 }
 
-/// Passes the certificates and CAs that are revoked at present to the listeners.
+/// Passes the currently revoked certificates and CAs to the listeners.
 pub fn apply_revocations(pilot: &Pilot) {
-    // Otherwise the rules of an earlier registry could arrive last.
+    // Without the lock, rules built from an older registry could overwrite newer ones.
     let _applying = pilot.runtime.applying_revocations.lock();
     let ((registry, _), mut rules) = (pilot.cluster(), RevocationRules::default());
     pilot.observe_registry(&registry);
@@ -34,7 +37,8 @@ pub fn apply_revocations(pilot: &Pilot) {
     let users = registry.certificates.iter().filter(|it| it.is_revoked);
     rules.serial_prefixes = machines.map(|it| pki::serial_prefix(&it.hash)).collect();
     rules.serials = users.map(|it| it.serial.clone()).collect();
-    // `certificates::maintain` logs it if the files cannot be updated.
+    // If the CA files cannot be updated, use the registry's CA state. `certificates::tick` logs
+    // the error.
     if let Ok(directory) = pilot.machine_dir()
         && let Some(state) = pilot.ca_state().ok().or_else(|| recorded_ca_state(&registry))
     {
@@ -47,7 +51,8 @@ pub fn apply_revocations(pilot: &Pilot) {
         rules.spared_keys = state.spared_keys;
     }
     pilot.listeners.peers.set_rules(rules.clone());
-    // Release 0.1.4 does not replace a revoked certificate, and the quorum may need such a member.
+    // Skip outbound connections until all members are upgraded. Release 0.1.4 does not replace a
+    // revoked certificate, and the quorum may need such a member.
     if pilot.has_key_proofs() {
         pilot.listeners.outbound.set_rules(rules.clone());
     }
@@ -61,12 +66,15 @@ pub fn apply_revocations(pilot: &Pilot) {
     rules.exempt_prefixes =
         registry.machines.iter().map(|it| pki::serial_prefix(&it.hash)).collect();
     pilot.listeners.metrics.set_rules(rules.clone());
-    // Without authentication, a client certificate is the only protection.
+    // Admit clients without a certificate only while authentication is enabled. Otherwise the
+    // certificate is the only protection.
     let has_auth = pilot.handle.peek(|state| state.auth.is_enabled());
     rules.admits_anonymous = pilot.config.cluster.client_cert_optional.then_some(has_auth);
     pilot.listeners.clients.set_rules(rules);
 }
 
+/// Remembers the public key of the member's peer certificate, so that a CA rotation can spare the
+/// connections that use it.
 pub(crate) fn record_own_key(pilot: &Pilot, directory: &MachineDir) {
     let key = directory.certificate(MachineDir::PEER).map(|it| it.public_key());
     let mut keys = pilot.runtime.peer_keys.lock();

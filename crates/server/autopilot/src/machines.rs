@@ -1,4 +1,8 @@
-//! Which machines belong to the cluster, under which names and at which addresses.
+//! Tracks which machines belong to the cluster, with their names and addresses.
+//!
+//! A machine is a host that has run `etcdd init` or `etcdd join`. It is identified by the hash of
+//! its credential, which it keeps when its member is replaced. The list of machines is in the
+//! registry, the autopilot's replicated state.
 
 use std::time::Duration;
 
@@ -13,8 +17,8 @@ use upkeep::peer_rpc::PeerRequest;
 use crate::peer_http::json;
 use crate::pilot::{Pilot, unix_time_after};
 
-/// Lists a machine at its URL, where it succeeds any other one. A restored registry can have an
-/// earlier URL of it.
+/// Records a machine at its peer URL, and revokes any other machine at that URL. A known machine's
+/// URL is updated, because a restored registry can have an outdated one.
 pub fn register(registry: &mut Registry, credential: &MachineCredential) {
     let hash = pki::hash(&credential.secret);
     let (name, peer_url) = (credential.name.clone(), credential.peer_url.clone());
@@ -31,8 +35,9 @@ pub fn register(registry: &mut Registry, credential: &MachineCredential) {
     }
 }
 
-/// Gives a registry CAs that it has not seen. Tokens and machines that a rotation has shut out must
-/// not get the new keys.
+/// Stores a CA state that the registry may not have seen. Drops the tokens if the state differs,
+/// and revokes the machines that a rotation has excluded, so that neither can obtain the new CA
+/// keys.
 pub fn adopt_ca_state(registry: &mut Registry, state: &CaState) {
     let text = if state.version > 0 { json(state) } else { String::new() };
     if registry.ca_state != text {
@@ -41,13 +46,15 @@ pub fn adopt_ca_state(registry: &mut Registry, state: &CaState) {
     registry.machines.iter_mut().for_each(|it| it.is_revoked |= state.excludes(&it.hash));
 }
 
-/// The removal of a member by an operator ends its credential at once.
+/// Returns whether the machine's credential is valid. It becomes invalid as soon as an operator
+/// removes the machine's member, but not if the autopilot replaces the member.
 pub(crate) fn is_valid(machine: &Machine, registry: &Registry, members: &Members) -> bool {
     let is_removed = members.removed.contains(&NodeId(machine.member));
     !machine.is_revoked && (!is_removed || registry.replaced.contains(&machine.member))
 }
 
-/// The serial numbers of machines' own certificates that an operator has revoked one by one.
+/// Returns the serial numbers of the machine certificates that an operator has revoked
+/// individually.
 pub(crate) fn revoked_serials(pilot: &Pilot) -> Vec<String> {
     let registry = pilot.cluster().0;
     let revoked = registry.certificates.iter().filter(|it| it.is_revoked).map(|it| &it.serial);
@@ -55,7 +62,8 @@ pub(crate) fn revoked_serials(pilot: &Pilot) -> Vec<String> {
     revoked.filter(|serial| prefixes().any(|it| serial.starts_with(&it))).cloned().collect()
 }
 
-/// Checks that a machine may have certificates.
+/// Checks that certificates may be issued to a machine. It must be known at this address, or have a
+/// valid token, an unused URL and an unused name.
 pub(crate) fn check_enrolment(
     pilot: &Pilot,
     credential: &MachineCredential,
@@ -72,7 +80,8 @@ pub(crate) fn check_enrolment(
         }
         None => check_token(token_secret, registry)?,
     }
-    // A machine that has lost all its files returns at the same address, with a token.
+    // Reject the URL only if its member is connected, because a machine that has lost all its files
+    // rejoins at the same address with a token.
     if let Some((id, _)) = members
         .current
         .iter()
@@ -82,7 +91,7 @@ pub(crate) fn check_enrolment(
             "member {id} has the URL {peer_url}; set --address or --port"
         )));
     }
-    // A machine that is joining has no member yet.
+    // A machine that is still joining has member ID 0.
     let is_present =
         |it: &&Machine| it.member == 0 || members.current.contains_key(&NodeId(it.member));
     match with_same_name(name, peer_url, registry, members).find(is_present) {
@@ -95,7 +104,7 @@ pub(crate) fn check_enrolment(
     }
 }
 
-/// The valid machines with this name at other addresses.
+/// Returns the valid machines that have this name, but a different peer URL.
 pub(crate) fn with_same_name<'a>(
     name: &str,
     peer_url: &str,
@@ -106,7 +115,8 @@ pub(crate) fn with_same_name<'a>(
     valid.filter(move |it| it.name == name && it.peer_url != peer_url)
 }
 
-/// Removes the machines that have the name of a new one, unless they run.
+/// Removes the machines that have the same name as a new one, for `etcdd join --replace`. Fails if
+/// one of them is still running.
 pub(crate) async fn remove_replaced(
     pilot: &Pilot,
     credential: &MachineCredential,
@@ -131,7 +141,7 @@ pub(crate) async fn remove_replaced(
     Ok(())
 }
 
-/// Removes the member of a machine if it has one, and revokes the machine.
+/// Removes the machine's member if it has one, and revokes the machine.
 pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Status> {
     let id = NodeId(machine.member);
     if pilot.cluster().1.current.contains_key(&id) {
@@ -140,7 +150,8 @@ pub(crate) async fn remove(pilot: &Pilot, machine: &Machine) -> Result<(), Statu
     update(pilot, &machine.hash, |machine| machine.is_revoked = true).await
 }
 
-/// Checks that a machine can move to the address in its credential. Returns whether it runs.
+/// Checks that a machine can move to the address in its credential. Returns whether its member is
+/// running.
 pub(crate) async fn check_move(
     pilot: &Pilot,
     credential: &MachineCredential,
@@ -161,7 +172,7 @@ pub(crate) async fn check_move(
     Ok(responsive.contains_key(&id))
 }
 
-/// Gives a machine and its member the address in the credential.
+/// Changes the peer URL of a machine and of its member to the one in the credential.
 pub(crate) async fn set_address(
     pilot: &Pilot,
     credential: &MachineCredential,
@@ -181,7 +192,8 @@ pub(crate) async fn set_address(
     Ok(())
 }
 
-/// Ties the machine to this member, whose removal then revokes it. A restore changes all IDs.
+/// Links the machine to this member's ID, so that removing the member revokes the machine. The link
+/// must be renewed after a restore, which changes all member IDs. Also completes a pending move.
 pub(crate) async fn link_to_member(
     pilot: &Pilot,
     credential: &MachineCredential,
@@ -208,6 +220,7 @@ async fn update(pilot: &Pilot, hash: &str, change: impl Fn(&mut Machine)) -> Res
     updated.await
 }
 
+/// Looks up the machine that has this credential. Fails if the credential is revoked.
 pub(crate) fn find<'a>(
     credential: &MachineCredential,
     registry: &'a Registry,

@@ -1,4 +1,7 @@
-//! Asks all members for their settings and certificates, over the peer port.
+//! Queries all members for their settings and certificates, over the peer port.
+//!
+//! CA rotation, revocation and changes to the shared settings use these reports to check that every
+//! member is ready, or has applied a change.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,46 +24,47 @@ use crate::pilot::{Pilot, profile, unix_time_after};
 
 pub(crate) const PATH: &str = "/autopilot/report";
 
-/// The most client certificates in a report, so that it fits into a response.
+/// The limit on client certificates in a report, which keeps it within the response size limit.
 const CLIENTS_MAX: usize = 4_000;
 
-/// How long a comparison of clocks waits for a member. A frozen one must not hold up a backup.
+/// How long a clock comparison waits for a member. A frozen member must not delay a backup.
 const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a member reports about itself.
+/// A member's report about its own settings, certificates and connections.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct MemberReport {
-    /// Its effective live settings.
+    /// The effective values of the settings that can change at runtime.
     pub(crate) settings: Variables,
-    /// Its own flags, as far as machines inherit them.
+    /// Those of the member's flags that joining machines inherit.
     pub(crate) flags: Variables,
-    /// Why it cannot use the proposed settings.
+    /// The reason why the member cannot use the proposed settings, if any.
     pub(crate) objection: Option<String>,
-    /// Its live settings with the proposed ones. Releases up to 0.1.4 do not report them.
+    /// The effective settings if the proposal were applied. Releases up to 0.1.4 do not report
+    /// them.
     pub(crate) proposed: Option<Variables>,
-    /// Whether it may lack changes, because it reaches no quorum.
+    /// Whether the report may be stale, because the member cannot reach a quorum.
     pub(crate) is_behind: bool,
     pub(crate) ca_version: u64,
     pub(crate) has_all_keys: bool,
-    /// Whether its certificates are from the CAs that remain after a rotation.
+    /// Whether the member's certificates were issued by the CAs that remain after a rotation.
     pub(crate) uses_newest_cas: bool,
     pub(crate) clients: Vec<CertificateSummary>,
-    /// The users with a connection from before its present server certificate.
+    /// The users with a connection that is older than the member's current server certificate.
     pub(crate) earlier_clients: BTreeSet<String>,
-    /// Its own certificates, with the file names as users.
+    /// The member's own certificates. Their `user` field holds the file name.
     pub(crate) own_certificates: Vec<CertificateSummary>,
-    /// The public keys with which it has connected to peers.
+    /// The public keys with which the member has connected to its peers.
     pub(crate) own_keys: BTreeSet<String>,
-    /// The public keys of the peers that are connected to it.
+    /// The public keys of the connected peers.
     pub(crate) peer_keys: BTreeSet<String>,
-    /// Its Unix time. Releases up to 0.1.4 do not report it.
+    /// The member's Unix time. Releases up to 0.1.4 do not report it.
     now_seconds: Option<i64>,
 }
 
 impl MemberReport {
-    /// Whether its clock differs from this one so much that one member could refuse the other's
-    /// new certificates.
+    /// Returns whether the member's clock differs so much from the local one that either member
+    /// could reject the other's new certificates.
     pub(crate) fn has_clock_skew(&self) -> bool {
         let difference =
             |time: i64| Duration::from_secs(time.abs_diff(unix_time_after(Duration::ZERO)));
@@ -68,37 +72,39 @@ impl MemberReport {
     }
 }
 
-/// The client certificate of an open connection.
+/// A certificate that a client connection or the member itself uses.
 #[derive(Deserialize, Serialize)]
 pub(crate) struct CertificateSummary {
     pub(crate) serial: String,
     pub(crate) user: String,
     pub(crate) expires: i64,
-    /// Whether it is the `root.pem` of a machine.
+    /// Whether the certificate belongs to a machine, as its `root.pem` does.
     pub(crate) is_machine: bool,
-    /// Whether it is from the CA that a rotation replaces.
+    /// Whether the certificate was issued by the CA that the ongoing rotation replaces.
     pub(crate) is_old: bool,
 }
 
-/// Each member with its report, or with the reason why there is none.
+/// Each member with its report, or with the reason why it sent none.
 pub(crate) type MemberReports = Vec<(Member, Result<MemberReport, UnusableResponse>)>;
 
 #[derive(Deserialize, Serialize)]
 struct ReportRequest {
-    /// Another member may have taken over the address.
+    /// The ID of the intended member, because another one may have taken over its address.
     member: u64,
     proposed: Option<Variables>,
 }
 
-/// Asks the members in the order of their names. Each checks the `proposed` shared settings.
+/// Collects the reports of all members, sorted by name. Each member also validates the `proposed`
+/// shared settings.
 pub(crate) async fn collect(pilot: &Pilot, proposed: Option<&Variables>) -> MemberReports {
-    // The check of a bucket can take a while.
+    // Allow more time for a proposal, because checking a new backup bucket can be slow.
     let time_limit = 3 * pilot.config.election_timeout
         + proposed.map(|_| pilot.config.request_timeout()).unwrap_or_default();
     collect_within(pilot, proposed, time_limit).await
 }
 
-/// How many seconds this member's clock is ahead of at least half of the members that respond.
+/// Returns by how many seconds this member's clock is ahead of at least half of the responding
+/// members.
 pub(crate) async fn clock_ahead_s(pilot: &Pilot) -> i64 {
     let sent_s = unix_time_after(Duration::ZERO);
     let reports = collect_within(pilot, None, CLOCK_CHECK_TIMEOUT).await;
@@ -146,7 +152,7 @@ async fn collect_within(
     join_all(members.into_iter().map(query)).await
 }
 
-/// Whether the reports of a majority of the voters meet a condition.
+/// Returns whether the reports of a majority of the voters satisfy `predicate`.
 pub(crate) fn has_majority(
     reports: &MemberReports,
     predicate: impl Fn(&Member, &MemberReport) -> bool,
@@ -157,7 +163,7 @@ pub(crate) fn has_majority(
     2 * matching.count() > voters().count()
 }
 
-/// The name of a member, or its ID if it has not started yet.
+/// Returns the member's name, or its ID if it has not started yet.
 pub(crate) fn label(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
@@ -165,7 +171,7 @@ pub(crate) fn label(member: &Member) -> String {
 pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<MemberReport, Status> {
     let mut report = report(pilot, read_request(body).await?).await?;
     if pilot.config.peer_tls.trusted.is_none() {
-        // Anyone may have asked.
+        // Without a peer CA, the caller is not authenticated, so omit the backup settings.
         report.settings.retain(|name, _| !name.starts_with("backup-"));
     }
     Ok(report)
@@ -175,7 +181,8 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
     if report_request.member != pilot.handle.identity().node.0 {
         return Err(Status::not_found("another member has its address"));
     }
-    // This catches up if possible. Without a quorum, the report still shows what the member uses.
+    // The quorum check also catches up with the leader. Without a quorum, the report still shows
+    // what the member currently uses.
     let is_behind = !pilot.has_quorum().await;
     listener_rules::apply_revocations(pilot);
     let effective =
@@ -215,7 +222,7 @@ async fn report(pilot: &Pilot, report_request: ReportRequest) -> Result<MemberRe
             [&listeners.clients, &listeners.metrics].map(|it| it.connected_before(written));
         let user = |it: Option<ParsedCertificate>| match it {
             None => Some(String::new()),
-            // `etcdctl` reads a machine's files at each call.
+            // Skip machine certificates, because `etcdctl` rereads a machine's files on each call.
             Some(it) => Some(summarize(&it, it.names().common_name))
                 .filter(|it| !it.is_machine)
                 .map(|it| it.user),
@@ -256,7 +263,8 @@ enum UnusableSettings {
     BackupTarget(#[from] crate::backups::BackupTaskError),
 }
 
-/// Checks only what would change, so that one broken setting does not keep another from a fix.
+/// Checks that this member can apply the `proposed` settings. Only changed values are checked, so
+/// that one broken setting does not block the fix of another.
 async fn check_settings(
     pilot: &Pilot,
     current: &Config,

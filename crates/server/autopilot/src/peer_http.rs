@@ -1,4 +1,5 @@
-//! Requests and answers in JSON on the peer port. A refusal is a status of gRPC.
+//! The autopilot's HTTP client and server helpers for the peer port. Requests and responses are
+//! JSON, and an error is encoded as a gRPC status code and a message.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -15,39 +16,43 @@ use tokio::time::timeout;
 use tonic::Status;
 use urls::Url;
 
-/// The application protocol that a guest offers. It is HTTP/1.1.
+/// The ALPN protocol of an enrolment connection, with which a machine that has no valid certificate
+/// requests one. It carries HTTP/1.1.
 pub const ENROLMENT_ALPN: &[u8] = b"etcdd-join";
 
 pub(crate) const CLUSTER_INFO_PATH: &str = "/authority";
 
-/// How long a guest's connection may take. This allows for one lost packet.
+/// The connect timeout for an enrolment connection. It allows for one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the answer to a guest may take. It covers a proposal during an election.
+/// The timeout for an enrolment request. It allows for a proposal during an election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest answer. It has room for thousands of members.
+/// The size limit for a response, which is enough for thousands of members.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// The longest request. Strangers can send them, and they contain only public keys, SANs and a
-/// timeline.
+/// The size limit for a request. It is small because unauthenticated clients can send requests,
+/// which contain only public keys, SANs and a timeline.
 const REQUEST_BYTES_MAX: usize = 10 << 10;
 
-/// How long the body of a request may take. It fits into a few packets.
+/// The timeout for reading a request body, which fits into a few packets.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The peer port of a machine.
+/// An HTTP client for the peer port of one machine.
 pub(crate) struct PeerHttpClient<'a> {
     pub(crate) connector: &'a Connector,
     pub(crate) url: &'a Url,
-    /// One of the addresses of the URL's host.
+    /// The IP address to connect to, instead of resolving the URL's host.
     pub(crate) address: Option<IpAddr>,
     pub(crate) time_limit: Duration,
 }
 
 impl PeerHttpClient<'_> {
-    /// Sends a request. The outer error means silence. A request that changes something uses PUT,
-    /// which no foreign page in a browser can send.
+    /// Sends a GET request, or a PUT if there is a `body`. The outer error means that no response
+    /// arrived, and the inner error is the peer's.
+    ///
+    /// Requests that change state use PUT, which a web page in a browser cannot send across
+    /// origins.
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -83,7 +88,7 @@ pub(crate) fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("messages are plain data")
 }
 
-/// Reads the body of a request.
+/// Reads a request body, and parses it as JSON.
 pub(crate) async fn read_request<T: DeserializeOwned>(body: Body) -> Result<T, Status> {
     let bytes = timeout(BODY_TIMEOUT, to_bytes(body, REQUEST_BYTES_MAX)).await;
     let parsed = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes.ok()?).ok());
@@ -95,7 +100,8 @@ pub(crate) fn json_response(result: Result<impl Serialize, Status>) -> (StatusCo
     (if result.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT }, json(&result))
 }
 
-/// Without an authority, the connector accepts any server.
+/// Returns a connector for enrolment connections, which trusts the CAs in the `trusted` file.
+/// Without a file, it accepts any server.
 pub(crate) fn enrolment_connector(trusted: Option<&Path>) -> Connector {
     let (trusts_any_server, trusted) = (trusted.is_none(), trusted.map(Path::to_owned));
     let settings = tls::Settings { trusted, trusts_any_server, ..tls::Settings::default() };

@@ -1,4 +1,8 @@
-//! What the pages and calls of a running member share.
+//! [`Pilot`], the handle through which the autopilot's RPCs, peer endpoints and background tasks
+//! use a running member.
+//!
+//! The autopilot joins machines, issues certificates and schedules backups. Its replicated state is
+//! the [`Registry`], which this module reads and updates.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -27,14 +31,15 @@ use tracing::info;
 use units::NodeId;
 use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 
-/// The most voters that can be wanted. Each further one slows all writes, and adds no safety that
-/// matters.
+/// The highest allowed target for the number of voters. More voters would slow all writes, without
+/// a meaningful gain in fault tolerance.
 pub const VOTERS_MAX: u32 = 9;
 
-/// Operators may fill the registry up to here. The rest remains for revocations and new members.
+/// The size up to which operators may fill the registry. The remainder is reserved for revocations
+/// and new members.
 const REGISTRY_SOFT_BYTES_MAX: usize = Registry::BYTES_MAX * 3 / 4;
 
-/// A running member, as the autopilot sees it. Cheap to clone.
+/// The autopilot's handle to a running member. Cheap to clone.
 #[derive(Clone)]
 pub struct Pilot {
     pub(crate) handle: Handle,
@@ -43,20 +48,20 @@ pub struct Pilot {
     pub(crate) listeners: TlsListeners,
 }
 
-/// The revocations and the connections of a member's TLS listeners.
+/// The revocation rules and open connections of each of a member's TLS listeners.
 #[derive(Clone, Default)]
 pub struct TlsListeners {
-    /// Of the client URLs.
+    /// For the client URLs.
     pub clients: Revocations,
-    /// Of the metrics URLs.
+    /// For the metrics URLs.
     pub metrics: Revocations,
-    /// Of the peer URLs.
+    /// For the peer URLs.
     pub peers: Revocations,
-    /// Of the connections that the member opens to its peers.
+    /// For the connections that the member opens to its peers.
     pub outbound: Revocations,
 }
 
-/// What the pilot knows only until the member stops.
+/// The autopilot's in-memory state, which is lost when the member stops.
 pub(crate) struct RuntimeState {
     pub(crate) id: String,
     pub(crate) started: Instant,
@@ -65,14 +70,15 @@ pub(crate) struct RuntimeState {
     pub(crate) peer_keys: Mutex<BTreeSet<String>>,
     /// The hash of the machine's credential.
     pub(crate) machine_hash: Option<String>,
-    /// What the backup schedule needs an operator for.
+    /// The backup problems that need an operator.
     pub(crate) backup_problems: Mutex<Vec<BackupProblem>>,
-    /// Held while the listeners get new rules.
+    /// Serializes updates of the listeners' revocation rules.
     pub(crate) applying_revocations: Mutex<()>,
     registry_timer: Mutex<VersionTimer>,
 }
 
-/// What the member's timeline monitor shares with its endpoints.
+/// The state shared between the HTTP endpoints and the monitor that watches for conflicting
+/// timelines (histories of this cluster).
 #[derive(Default)]
 pub(crate) struct TimelineState {
     pub(crate) conflicts: Mutex<Vec<(String, TimelineReport)>>,
@@ -81,18 +87,19 @@ pub(crate) struct TimelineState {
     pub(crate) announced: Notify,
 }
 
-/// What an encrypted backup has besides the state.
+/// The CA keys, revocations and settings that an encrypted backup contains in addition to the
+/// database.
 #[derive(Deserialize, Serialize)]
 pub struct BackupSecrets {
-    /// The CAs that sign for machines. A backup of release 0.1.3 has only these.
+    /// The CAs that sign machine certificates. This is the only field in a backup of release 0.1.3.
     pub(crate) authorities: SigningCas,
     pub(crate) keyring: Option<Keyring>,
     /// The flags that machines inherit, and the shared settings.
     pub configuration: Option<(Variables, Variables)>,
-    /// The hashes of the revoked machines.
+    /// The credential hashes of the revoked machines.
     #[serde(default)]
     pub revoked_machines: BTreeSet<String>,
-    /// The user and the expiry of each revoked serial number.
+    /// The user and the expiry time of each revoked certificate, by serial number.
     #[serde(default)]
     pub(crate) revoked_certificates: BTreeMap<String, (String, i64)>,
     #[serde(default)]
@@ -102,9 +109,11 @@ pub struct BackupSecrets {
 }
 
 impl BackupSecrets {
-    /// Adds the revocations to the registry of an earlier backup, which may lack their records.
+    /// Adds these revocations to the registry of an older backup, which may have no records of
+    /// them.
     pub fn apply_revocations(&self, registry: &mut Registry) {
-        // A later cluster may have revoked a user without having the records of this backup.
+        // A later cluster may have revoked a user without having the certificate records in this
+        // registry, so compare the times.
         for certificate in registry.certificates.iter_mut().filter(|it| !it.is_anonymous) {
             let (later, recorded) = (
                 self.revoked_users.get(&certificate.user),
@@ -131,7 +140,7 @@ impl BackupSecrets {
         }
     }
 
-    /// The CAs with their keys.
+    /// Returns the CAs with their keys.
     #[must_use]
     pub fn keyring(&self) -> Keyring {
         self.keyring.clone().unwrap_or_else(|| self.authorities.clone().into())
@@ -139,7 +148,7 @@ impl BackupSecrets {
 }
 
 impl Pilot {
-    /// The pilot of this member.
+    /// Creates the pilot for the member behind `handle`.
     #[must_use]
     pub fn new(handle: &Handle, config: &Config) -> Self {
         let (timelines, peer_keys, registry_timer, listeners, backup_problems) = Default::default();
@@ -159,17 +168,18 @@ impl Pilot {
         Self { handle: handle.clone(), config: Arc::new(config.clone()), runtime, listeners }
     }
 
-    /// The same pilot, which applies revocations to these listeners.
+    /// Sets the listeners to which the pilot applies revocations.
     #[must_use]
     pub fn with_listeners(self, listeners: TlsListeners) -> Self {
         Self { listeners, ..self }
     }
 
-    /// Records that a force with [more steps](config::ClusterConfig::force_has_more_steps) is done.
+    /// Records that `etcdd join` has finished the [extra
+    /// steps](config::ClusterConfig::force_has_more_steps) of a forced start.
     ///
     /// # Errors
     ///
-    /// When the file system reports an error.
+    /// Returns an error if the record cannot be read or written.
     pub fn finish_force(&self) -> Result<(), datadir::Error> {
         let files = RecoveryFiles::at(&self.config.data_dir);
         let finish = |stored| {
@@ -178,7 +188,7 @@ impl Pilot {
         files.force_record().and_then(finish)
     }
 
-    /// For how long this member has known this version of the registry.
+    /// Returns the time since this member first saw this version of the registry.
     pub(crate) fn observe_registry(&self, registry: &Registry) -> Duration {
         self.runtime.registry_timer.lock().observe(registry.version, self.runtime.started.elapsed())
     }
@@ -187,15 +197,15 @@ impl Pilot {
         self.handle.peek(|state| (Arc::clone(state.registry()), Arc::clone(&state.members)))
     }
 
-    /// The peer URLs of the members, and of the machines that may return.
+    /// Returns the peer URLs of the members, and of the machines that may rejoin.
     pub(crate) fn peer_urls(&self) -> Vec<String> {
         let members = self.cluster().1;
         let urls = members.current.values().flat_map(|member| member.peer_urls.clone());
         BTreeSet::from_iter(urls.chain(self.machine_urls())).into_iter().collect()
     }
 
-    /// The sorted peer URLs at which the cluster runs. A cloned member is still registered with the
-    /// URLs of the original, so its own come from its flags.
+    /// Returns the sorted peer URLs at which the cluster runs. This member's URLs come from its
+    /// flags, because a cloned member is still registered with the URLs of the original.
     pub(crate) fn running_urls(&self) -> Vec<String> {
         let (members, own_id) = (self.cluster().1, self.handle.identity().node.0);
         let others = members.current.values().filter(|member| member.id != own_id);
@@ -205,7 +215,7 @@ impl Pilot {
         urls
     }
 
-    /// The peer URLs of the machines that are not revoked.
+    /// Returns the peer URLs of the machines that are not revoked.
     #[must_use]
     pub fn machine_urls(&self) -> Vec<String> {
         let registry = self.cluster().0;
@@ -217,25 +227,28 @@ impl Pilot {
         self.handle.peek(|state| state.conf_state.voters.contains(&own_id))
     }
 
-    /// Whether this member leads, or reaches its leader. A learner never forgets a lost leader.
+    /// Returns whether this member is the leader, or is connected to it. Knowing a leader is not
+    /// enough, because a learner never forgets one that it has lost.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         self.handle.leading().leadership.leader.is_some_and(|id| self.is_connected(id.0))
     }
 
-    /// Whether this is the member with this ID, or has a connection to it.
+    /// Returns whether `member` is this member, or a connected peer.
     pub(crate) fn is_connected(&self, member: u64) -> bool {
         member == self.handle.identity().node.0 || self.handle.connected(NodeId(member)).is_some()
     }
 
-    /// Whether a quorum confirms at once that this member's state is current.
+    /// Returns whether a quorum confirms, within an election timeout, that this member's state is
+    /// current.
     pub async fn has_quorum(&self) -> bool {
         let time_limit = self.config.election_timeout;
         self.handle.leading().leadership.leader.is_some()
             && matches!(timeout(time_limit, self.handle.linearize()).await, Ok(Ok(())))
     }
 
-    /// The answers of the members that give one within an election timeout.
+    /// Sends `request` to all members, and returns the responses that arrive within an election
+    /// timeout.
     pub(crate) async fn query_all(&self, request: PeerRequest) -> BTreeMap<NodeId, PeerResponse> {
         let query = |id: NodeId| async move {
             let response =
@@ -246,11 +259,12 @@ impl Pilot {
         join_all(members.into_iter().map(query)).await.into_iter().flatten().collect()
     }
 
-    /// Changes the registry, and drops what has expired.
+    /// Applies `change` to the registry and commits the result. Also drops expired tokens and
+    /// certificates.
     ///
     /// # Errors
     ///
-    /// That of `change`, or why the cluster does not store the result.
+    /// Returns the error of `change`, or an error if the result cannot be committed.
     pub async fn update_registry<T>(
         &self,
         mut change: impl FnMut(&mut Registry, &Members) -> Result<T, Status>,
@@ -260,7 +274,8 @@ impl Pilot {
             drop_expired(&mut pruned, self.observe_registry(registry));
             let mut changed = pruned.clone();
             let outcome = change(&mut changed, members);
-            // The countdowns alone are not worth a write, which would cause a full backup.
+            // Write only if `change` modified something. Updating just the expiry countdowns is not
+            // worth the full backup that each registry write causes.
             if changed != pruned {
                 drop_expired(&mut changed, Duration::ZERO);
                 *registry = changed;
@@ -285,7 +300,8 @@ impl Pilot {
         path.map(MachineDir).ok_or_else(|| Status::failed_precondition(reason))
     }
 
-    /// Whether the registry lists this machine. Otherwise its data is from a foreign snapshot.
+    /// Returns whether the registry lists this machine. If not, its data comes from another
+    /// cluster's snapshot.
     pub(crate) fn is_registered(&self) -> bool {
         self.cluster()
             .0
@@ -294,7 +310,7 @@ impl Pilot {
             .any(|it| Some(&it.hash) == self.runtime.machine_hash.as_ref())
     }
 
-    /// The member's configuration, overridden by the shared settings.
+    /// Returns the member's configuration, overridden by the shared settings.
     pub(crate) fn effective_config(&self) -> Result<Config, config::SharedSettingError> {
         self.config_with(self.cluster().0.settings.clone())
     }
@@ -303,17 +319,18 @@ impl Pilot {
         &self,
         mut settings: Variables,
     ) -> Result<Config, config::SharedSettingError> {
-        // A restore drill must not write to the original's target.
+        // A restore drill must not write to the original cluster's backup target.
         settings.retain(|name, _| !name.starts_with("backup-") || self.is_registered());
         self.config.with_live_settings(&settings)
     }
 
-    /// Whether all members know shared settings and CA rotation.
+    /// Returns whether all members support shared settings and CA rotation.
     pub(crate) fn is_upgraded(&self) -> bool {
         self.handle.peek(|state| state.level >= Level::SHARED_SETTINGS)
     }
 
-    /// Whether all members send and check a [`pki::KeyProof`], and remember leaked backup keys.
+    /// Returns whether all members send and check a [`pki::KeyProof`], and remember leaked backup
+    /// keys.
     pub(crate) fn has_key_proofs(&self) -> bool {
         self.handle.peek(|state| state.level >= Level::KEY_PROOFS)
     }
@@ -329,7 +346,7 @@ impl Pilot {
         self.is_upgraded().then_some(()).ok_or_else(|| Status::failed_precondition(reason))
     }
 
-    /// The cluster's CAs. This brings the machine's files up to date with the registry.
+    /// Returns the cluster's CAs, after bringing the machine's files up to date with the registry.
     pub(crate) fn ca_state(&self) -> Result<CaState, Status> {
         let directory = self.machine_dir()?;
         if let Some(state) = recorded_ca_state(&self.cluster().0)
@@ -351,7 +368,7 @@ impl Pilot {
         directory.keyring().map_err(Status::internal)
     }
 
-    /// The keyring, if it also has the keys of a rotation that has begun.
+    /// Returns the keyring. Fails unless it also has the new keys of an ongoing CA rotation.
     pub(crate) fn complete_keyring(&self) -> Result<Keyring, Status> {
         let reason = "this voter lacks the key of a CA; see `etcdctl ca status`";
         Some(self.keyring()?)
@@ -360,11 +377,11 @@ impl Pilot {
     }
 }
 
-/// The certificates that a machine with this configuration needs.
+/// Returns the certificate profile for a machine with this configuration.
 ///
 /// # Errors
 ///
-/// When the credential is malformed.
+/// Returns an error if the credential's peer URL is malformed.
 pub fn profile(
     config: &Config,
     machine: &MachineCredential,
@@ -374,12 +391,13 @@ pub fn profile(
     Ok(CertificateProfile { life, sans, has_unique_serials: false })
 }
 
-/// The state of the CAs, from the first rotation on.
+/// Returns the CA state in the registry, which is `None` before the first rotation.
 pub(crate) fn recorded_ca_state(registry: &Registry) -> Option<CaState> {
     serde_json::from_str(&registry.ca_state).ok()
 }
 
-/// Advances the countdowns of tokens and certificates, or starts them.
+/// Advances the expiry countdowns of tokens and certificates by `waited`, and drops the expired
+/// records. Starts the countdowns of new records.
 fn drop_expired(registry: &mut Registry, waited: Duration) {
     let now = unix_time_after(Duration::ZERO);
     let is_retained = |left_s: &mut Option<u64>, expires: i64| {
@@ -389,7 +407,7 @@ fn drop_expired(registry: &mut Registry, waited: Duration) {
     registry.certificates.retain_mut(|it| is_retained(&mut it.keep_seconds, it.expires));
 }
 
-/// A time in seconds since 1970.
+/// Returns the Unix time in seconds at `delay` from now.
 pub(crate) fn unix_time_after(delay: Duration) -> i64 {
     let time = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_add(delay);
     time.as_secs().try_into().unwrap_or(i64::MAX)

@@ -1,4 +1,9 @@
-//! Asks and shows what machines hold, and adds a machine as a learner.
+//! Peer discovery for the autopilot: finds out which machines have data or run a cluster, and adds
+//! an empty machine as a learner.
+//!
+//! Each machine serves its [`MachinePresence`] on the peer port. A starting member collects those of all
+//! known machines, and `lifecycle::discovery` then decides whether it bootstraps, joins or waits. A
+//! *contact* is a peer URL, optionally followed by one of its host's IP addresses.
 
 use std::collections::BTreeSet;
 use std::future::ready;
@@ -34,27 +39,29 @@ use crate::{conflicts, member_reports};
 const PATH: &str = "/autopilot";
 const MEMBERS_PATH: &str = "/autopilot/members";
 
-/// Joins a URL and one of its addresses in the name of a contact.
+/// Separates the URL from the IP address in a contact.
 const CONTACT_SEPARATOR: &str = " at ";
 
-/// A member without a leader asks once in this many election timeouts. An election takes fewer.
+/// A number of election timeouts that is longer than an election takes. A member without a leader
+/// queries its peers at this interval.
 const LEADERLESS_TIMEOUTS: u32 = 3;
 
-/// The answer of a machine.
+/// A machine's response to a discovery request.
 #[derive(Deserialize, Serialize)]
 struct PresenceResponse {
-    /// The hash of `--initial-cluster-token`. An address can pass to a machine of another cluster.
+    /// The hash of `--initial-cluster-token`. It detects an address that was reassigned to a
+    /// machine of another cluster.
     cluster_name: String,
     presence: MachinePresence,
 }
 
-/// The presence of this machine if it has no data.
+/// Returns the presence that this machine reports if it has no data.
 #[must_use]
 pub fn empty_presence(config: &Config) -> MachinePresence {
     MachinePresence::Empty { member: own_member(config), founders: bootstrap_urls(config) }
 }
 
-/// The page of a member that does not run yet.
+/// Returns the discovery endpoint of a member that is still starting.
 pub fn startup_routes(config: &Config, presence: watch::Receiver<MachinePresence>) -> Router {
     let cluster_name = cluster_name(config);
     let presence_route = move || {
@@ -66,7 +73,7 @@ pub fn startup_routes(config: &Config, presence: watch::Receiver<MachinePresence
     Router::new().route(PATH, get(presence_route))
 }
 
-/// The pages of a running member, for its peers.
+/// Returns the autopilot endpoints that a running member serves to its peers.
 pub fn routes(pilot: &Pilot) -> Router {
     let presence_route =
         async |State(pilot): State<Pilot>| json_response(Ok(running_presence(&pilot).await));
@@ -107,11 +114,11 @@ pub struct NotAdded {
     why: String,
 }
 
-/// Asks all known machines at the same time.
+/// Queries all known machines concurrently for their presence.
 ///
 /// # Errors
 ///
-/// When the machine's list of peers cannot be read.
+/// Returns an error if the machine's peer list or its timeline cannot be read.
 pub async fn discover(
     config: &Config,
     connector: &Connector,
@@ -145,8 +152,8 @@ pub async fn discover(
     })
 }
 
-/// Returns when the cluster has removed this member while it was cut off. Only former peers would
-/// tell it that, and all of them may be gone.
+/// Completes once discovery shows that the cluster removed this member while it was partitioned.
+/// Normally a former peer would notify it, but all of them may be gone.
 pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
     let excludes = |round: DiscoveryRound| {
         DiscoveryRound { timeline: pilot.timeline_report().timeline, ..round }
@@ -157,14 +164,14 @@ pub async fn wait_until_removed(pilot: &Pilot, connector: &Connector) {
     }
 }
 
-/// Checks that no known machine has a quorum. A forced cluster would remove its members.
+/// Checks that no known machine has a quorum, before a forced start removes the other members.
 ///
 /// # Errors
 ///
-/// When one has, or as [`discover`].
+/// Returns an error if a machine has a quorum, or if [`discover`] fails.
 pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result<(), ForceHazard> {
     for _ in 0..LEADERLESS_TIMEOUTS {
-        // The stop of this member may have caused an election.
+        // Wait first, because stopping this member may have triggered an election.
         sleep(config.election_timeout).await;
         let round = discover(config, connector).await;
         for (url, response) in
@@ -178,11 +185,11 @@ pub async fn check_quorum_lost(config: &Config, connector: &Connector) -> Result
     Ok(())
 }
 
-/// Asks a contact from a [`discover`] to add this member as a learner.
+/// Requests that a contact found by [`discover`] add this member as a learner.
 ///
 /// # Errors
 ///
-/// What the member waits for, if it is not added.
+/// If the member was not added, returns a description of what it is waiting for.
 pub async fn request_join(
     config: &Config,
     connector: &Connector,
@@ -198,7 +205,8 @@ pub async fn request_join(
     Err(NotAdded { contact: contact.to_owned(), why })
 }
 
-/// A contact for each address of the URL's host. Without any, the attempt reports the error.
+/// Returns a contact for each IP address of the URL's host. If the lookup fails, returns the plain
+/// URL, so that the connection attempt reports the error.
 async fn resolve_contacts(url: &Url, time_limit: Duration) -> Vec<String> {
     match timeout(time_limit, lookup_host((url.host(), url.port()))).await {
         Ok(Ok(addresses)) if url.host().parse::<IpAddr>().is_err() => {

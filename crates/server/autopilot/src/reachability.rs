@@ -1,7 +1,7 @@
-//! Lets the peers try the new address of a machine, before it moves there.
+//! Checks that the peers can reach a machine's new address, before `etcdd move` moves it there.
 //!
-//! The machine listens on its ports, and greets each connection with a text that follows from its
-//! credential. So another machine or program at that address does not count.
+//! The machine listens on its ports, and sends each connection a banner that is derived from its
+//! credential. This keeps another machine or process at that address from passing the check.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -23,40 +23,42 @@ use crate::pilot::Pilot;
 
 pub(crate) const PATH: &str = "/reachability";
 
-/// How long a connection may take. This allows for two lost packets.
+/// The timeout for probing one port. It allows for two lost packets.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Why a peer does not reach each port of a machine; `None` if it does.
+/// One peer's probe results. Each field holds the error for a port, or `None` if the port is
+/// reachable.
 #[derive(Deserialize, Serialize)]
 pub struct PortProbeResults {
-    /// The new port for peers.
+    /// The result for the new peer port.
     pub peer_port: Option<String>,
-    /// The new port for clients.
+    /// The result for the new client port.
     pub client_port: Option<String>,
-    /// The former port for clients. A firewall may admit only applications to both.
+    /// The result for the old client port, for comparison: a firewall may admit only applications,
+    /// and no peers, to both client ports.
     pub former_client_port: Option<String>,
 }
 
-/// Why a peer has not tried the ports.
+/// The reason why a peer did not probe the ports.
 #[derive(Debug, thiserror::Error)]
 pub enum ReachabilityError {
-    /// The peer lacks the request.
+    /// The peer does not serve this endpoint.
     #[error("it is starting, or runs an older release")]
     Unsupported,
     /// The peer knows that the machine was removed.
     #[error("this machine was removed from its cluster")]
     Revoked,
-    /// The peer is down, or the request has failed.
+    /// The peer is down, or the request failed.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Asks the peers to connect to the address in the credential, and serves them on the listeners.
-/// Returns the result of each peer, or why it has none.
+/// Has each peer probe the address in `moved`, while serving the banner on `listeners`. Returns the
+/// results in the order of `peers`.
 ///
 /// # Errors
 ///
-/// When a listener cannot be used.
+/// Returns an error if a listener cannot be used.
 pub async fn request_probes(
     directory: &MachineDir,
     peers: &[Url],
@@ -70,7 +72,8 @@ pub async fn request_probes(
             (tokio::net::TcpListener::from_std(listener)?, banner(moved));
         serving.spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
-                // The peer reports a failure, and other connections do not matter.
+                // Ignore write errors. A probing peer reports the failure itself, and other
+                // connections do not matter.
                 drop(stream.write_all(expected_banner.as_bytes()).await);
             }
         });
@@ -90,7 +93,7 @@ pub async fn request_probes(
     Ok(results)
 }
 
-/// Tries the ports of a known machine. This needs no quorum, so it also serves a forced move.
+/// Probes the ports of a known machine. This needs no quorum, so it also works for a forced move.
 pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<PortProbeResults, Status> {
     let (moved, (registry, members)) =
         (read_request::<MachineCredential>(body).await?, pilot.cluster());
@@ -108,6 +111,7 @@ pub(crate) async fn handle_request(pilot: &Pilot, body: Body) -> Result<PortProb
     Ok(PortProbeResults { peer_port, client_port, former_client_port })
 }
 
+/// Connects to a port, and returns an error message unless it sends the `expected` banner.
 async fn probe_port(host: &str, port: u16, expected: &str) -> Option<String> {
     let mut received = vec![0; expected.len()];
     let reading = async { TcpStream::connect((host, port)).await?.read_exact(&mut received).await };

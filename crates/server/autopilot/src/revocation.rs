@@ -1,4 +1,9 @@
-//! Revokes certificates by their user or serial number, and reports what that has ended.
+//! Revokes certificates by user or by serial number, and reports what was revoked and which access
+//! remains.
+//!
+//! Issued certificates are listed in the registry, the autopilot's replicated state. A certificate
+//! can be *unlisted*, for example if it was issued after the backup that the cluster was restored
+//! from.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -12,20 +17,22 @@ use tracing::info;
 use crate::member_reports::{self, MemberReports, label};
 use crate::pilot::{Pilot, unix_time_after};
 
-/// The lengths of random serial numbers, by RFC 5280. A shorter text is taken for a user's name.
+/// The lengths of a random serial number in hex digits; RFC 5280 sets the upper limit. A shorter
+/// argument is taken as a user name.
 const SERIAL_DIGITS: RangeInclusive<usize> = 14..=40;
 
-/// How many certificates a warning names. `cert list` shows the others.
+/// How many serial numbers a warning lists. `etcdctl cert list` shows the others.
 const WARNING_SERIALS_MAX: usize = 5;
 
 const BEFORE_UPGRADE: &str = "until `etcdctl upgrade finish`, only the certificates in `etcdctl \
     cert list` and those with an open connection can be revoked";
 
-/// What an operator has named. A short text can be either.
+/// The operator's argument, interpreted both as a user name and as a serial number, because a short
+/// one can be either.
 struct RevocationSelector<'a> {
     user: &'a str,
     serial: String,
-    /// Whether it cannot be meant as a user.
+    /// Whether the argument can only be a serial number.
     is_serial: bool,
 }
 
@@ -54,7 +61,8 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
         {
             return Err(Status::invalid_argument("this is only a part of a listed serial number"));
         }
-        // It may be from after a restored backup. A record without a user stands for it.
+        // The certificate may have been issued after the backup that this cluster was restored
+        // from. Add a placeholder record without a user.
         let (serial, expires) = (selector.serial.clone(), unix_time_after(pki::LIFE_MAX));
         let unknown = message!(Certificate { serial: serial, expires: expires });
         unlisted.extend(can_revoke_unlisted.then_some(unknown));
@@ -75,7 +83,8 @@ pub(crate) async fn revoke(pilot: &Pilot, name: &str) -> Result<RevocationReport
             "members still connect to a revoked peer.pem, and a 0.1.4 machine keeps its file";
         warnings.push(format!("until `etcdctl upgrade finish`, {reason}"));
     }
-    // A member applies all revocations before it reports.
+    // A member applies all revocations before it reports, so an up-to-date report confirms this
+    // one.
     for (member, report) in collect_reports(pilot).await {
         if !report.is_ok_and(|it| !it.is_behind) {
             let member = label(&member);
@@ -120,14 +129,16 @@ impl<'a> RevocationSelector<'a> {
         registry.certificates.iter().all(|it| it.serial != self.serial)
     }
 
-    /// The matching certificates that the members know. A connection outlives its certificate, and
-    /// also the record of it. A machine's own ones match only by their serial numbers.
+    /// Returns the matching certificates that the members report as in use. A connection can
+    /// outlive both its certificate and the registry's record of it. Machine certificates match
+    /// only by serial number.
     fn find_in_use(&self, reports: &MemberReports) -> Vec<Certificate> {
         let mut found = Vec::new();
         for (member, report) in
             reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
         {
-            // A machine's first certificates share their serial number.
+            // Several files can match, because a machine's first certificates share one serial
+            // number.
             let files = Vec::from_iter(
                 report.own_certificates.iter().filter(|it| it.serial == self.serial),
             );
@@ -149,7 +160,8 @@ impl<'a> RevocationSelector<'a> {
         found
     }
 
-    /// Returns the known certificates that match, as they were before.
+    /// Adds the `unlisted` certificates to the registry, and revokes all that match. Returns their
+    /// previous records, without placeholders.
     fn revoke_in(&self, registry: &mut Registry, unlisted: &[Certificate]) -> Vec<Certificate> {
         for certificate in unlisted {
             if registry.certificates.iter().all(|it| it.serial != certificate.serial) {
@@ -195,7 +207,7 @@ async fn collect_reports(pilot: &Pilot) -> MemberReports {
     }
 }
 
-/// The other certificates with which the same users still log in.
+/// Returns warnings about other certificates with which the affected users can still log in.
 fn remaining_access_warnings(
     registry: &Registry,
     selector: &RevocationSelector<'_>,

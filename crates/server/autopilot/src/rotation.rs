@@ -1,7 +1,9 @@
-//! The steps of a CA rotation. [`CaState`] describes its phases.
+//! Runs the steps of a CA rotation: start, reissue, finish and abort. [`CaState`] describes the
+//! phases.
 //!
-//! A step is one change of the registry, which each machine then follows by itself. So no
-//! interruption leaves a step half done. Private keys only travel with a voter's certificates.
+//! Each step is a single change to the registry (the autopilot's replicated state), which every
+//! machine then applies by itself. An interruption therefore never leaves a step half done. The
+//! CAs' private keys are sent only along with a voter's certificates.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +24,7 @@ use crate::peer_http::json;
 use crate::pilot::{Pilot, profile, recorded_ca_state, unix_time_after};
 use crate::users::{check_space_to_rotate, serials_in_use, signing_ca_id};
 
-/// The pause between two probes. A member needs a few syncs to follow a step.
+/// The delay between two polls of the members. A member needs a few fsyncs to apply a step.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn status(pilot: &Pilot) -> Result<CaStatusResponse, Status> {
@@ -67,7 +69,7 @@ pub(crate) async fn rotate(
             return reject("the members still use the old CAs; run `etcdctl ca reissue` first");
         }
         (Step::Abort, RotationPhase::Reissuing) => {
-            // The tokens name the new peer CA.
+            // Drop the join tokens, because they pin the new peer CA.
             let change = |registry: &mut Registry| {
                 registry.tokens.clear();
                 Ok(())
@@ -114,7 +116,8 @@ enum UnusableCa {
     Settings(#[from] config::SharedSettingError),
 }
 
-/// Returns what it has done about the leaks.
+/// Starts a rotation. Returns notes for the operator about the machines and backup keys that were
+/// locked out.
 async fn start(
     pilot: &Pilot,
     current: &Keyring,
@@ -135,7 +138,7 @@ async fn start(
         let started = state.trusting(next.state.current.clone());
         started.reissuing().concluded(BTreeSet::new()).check_not_retired()?;
         let (config, credential_template) = (pilot.effective_config()?, directory.credential()?);
-        // Name constraints must allow the addresses of all machines.
+        // The new CA's name constraints must allow the addresses of all machines.
         let is_staying = |it: &&Machine| !it.is_revoked && !leaks.machines.contains(it);
         for machine in pilot.cluster().0.machines.iter().filter(is_staying) {
             let credential = pki::MachineCredential {
@@ -148,7 +151,8 @@ async fn start(
     };
     let next = prepare().map_err(|why| Status::invalid_argument(why.to_string()))?;
     let mut started = state.trusting(next.state.current.clone());
-    // Release 0.1.4 drops this list when it stores a step, so the members would disagree.
+    // Record leaked recipients only if all members support that. Release 0.1.4 drops the list when
+    // it stores a step, so the members would disagree.
     if pilot.has_key_proofs() {
         started.leaked_recipients.extend(leaks.recipients.clone());
     }
@@ -156,14 +160,15 @@ async fn start(
     let notes = leaks.lock_out(pilot).await?;
     directory.add_keys(&next).map_err(Status::internal)?;
     let change = |registry: &mut Registry| {
-        // A lost machine may have a token.
+        // A lost machine may hold a join token.
         registry.tokens.retain(|_| leaks.machines.is_empty());
         Ok(())
     };
     commit_step(pilot, state, &started, change).await.map(|()| notes)
 }
 
-/// Waits for the members to follow the present step, and fails if too few voters have.
+/// Waits for the members to apply the current step. Fails unless a majority of the voters has
+/// applied it.
 async fn await_quorum(pilot: &Pilot, state: &CaState) -> Result<MemberReports, Status> {
     let reports = await_members(pilot, state).await;
     let is_ready =
@@ -172,6 +177,8 @@ async fn await_quorum(pilot: &Pilot, state: &CaState) -> Result<MemberReports, S
     member_reports::has_majority(&reports, is_ready).then_some(reports).ok_or(Status::aborted(why))
 }
 
+/// Takes the reissue or the finish step. Fails if members or users still depend on the old CAs,
+/// unless the request forces it.
 async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Result<(), Status> {
     let reports = await_quorum(pilot, state).await?;
     let blocking =
@@ -189,7 +196,8 @@ async fn advance(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> R
         (state.phase == RotationPhase::Reissuing, signing_ca_id(state)?);
     let next = if is_final_step { final_state(state, &reports) } else { state.reissuing() };
     let change = |registry: &mut Registry| {
-        // Tokens name the old peer CA, or the holder of an old key may have created them.
+        // Drop the join tokens. They pin the old peer CA, or the holder of an old key may have
+        // created them.
         registry.tokens.clear();
         expire_user_certificates(registry, |ca| is_final_step && ca != new_ca_id);
         Ok(())
@@ -202,7 +210,7 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
         let why = "this retires your new CA for good, with all its certificates; add --force";
         return Err(Status::aborted(why));
     }
-    // After an undone reissue, a member may still have certificates from the new CAs.
+    // If the reissue step was undone, a member may still have certificates from the new CAs.
     let reports = await_members(pilot, state).await;
     let not_reverted = Vec::from_iter(
         reports.iter().filter(|it| it.1.as_ref().is_ok_and(|it| it.uses_newest_cas)),
@@ -233,6 +241,8 @@ async fn abort(pilot: &Pilot, state: &CaState, request: &CaRotateRequest) -> Res
     commit_step(pilot, state, &next, change).await
 }
 
+/// Stores the `next` CA state and applies `change` in one registry update. Fails if another step
+/// was committed since `current` was read.
 async fn commit_step(
     pilot: &Pilot,
     current: &CaState,
@@ -254,9 +264,10 @@ async fn commit_step(
     committed.await.inspect(|()| info!("phase" = ?next.phase, "took a step of the CA rotation"))
 }
 
-/// Ends the user certificates of a retired CA. Unlike revoked ones, they can be renewed.
+/// Marks the user certificates of a retired CA as expired. Unlike revoked ones, they can still be
+/// renewed.
 fn expire_user_certificates(registry: &mut Registry, is_retired: impl Fn(&str) -> bool) {
-    // The replaced ones would take the room of later renewals.
+    // Drop the records of replaced certificates, whose space later renewals need.
     let in_use = serials_in_use(registry);
     registry.certificates.retain(|it| {
         it.is_revoked || it.is_unconfirmed || !is_retired(&it.ca) || in_use.contains(&it.serial)
@@ -268,7 +279,8 @@ fn expire_user_certificates(registry: &mut Registry, is_retired: impl Fn(&str) -
     }
 }
 
-/// Gives the members that respond some time to follow the present step.
+/// Polls the members until all that respond have applied the current step, or the request timeout
+/// expires.
 async fn await_members(pilot: &Pilot, state: &CaState) -> MemberReports {
     let deadline = Instant::now() + pilot.config.request_timeout();
     loop {
@@ -283,7 +295,7 @@ async fn await_members(pilot: &Pilot, state: &CaState) -> MemberReports {
     }
 }
 
-/// What a member still has to do in the present phase.
+/// Describes what a member still has to do in the current phase, or returns `None` if it is ready.
 fn pending_work(state: &CaState, member: &Member, report: &MemberReport) -> Option<&'static str> {
     if report.ca_version < state.version {
         Some("has not stored the last step")
@@ -298,8 +310,9 @@ fn pending_work(state: &CaState, member: &Member, report: &MemberReport) -> Opti
     }
 }
 
-/// The state after a rotation, which spares the open peer connections. A member that has not
-/// followed loses its connections, or it would look healthy and get data until a peer restarts.
+/// Returns the CA state that concludes a rotation. The open peer connections of ready members are
+/// spared. A member that is not ready loses its connections, or it would look healthy and keep
+/// receiving data until a peer restarts.
 fn final_state(state: &CaState, reports: &MemberReports) -> CaState {
     let responses = reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)));
     let ready = responses.filter(|(member, report)| pending_work(state, member, report).is_none());
@@ -360,13 +373,14 @@ fn status_response(
     }))
 }
 
-/// The open connections that use an old certificate, or that have only seen one.
+/// Returns the open client connections that use a certificate from the old CA, or that have only
+/// verified the old server certificate.
 fn dependent_connections(state: &CaState, reports: &MemberReports) -> Vec<CaDependent> {
     let (is_final_step, mut dependents) = (state.phase == RotationPhase::Reissuing, Vec::new());
     for (member, report) in
         reports.iter().filter_map(|(it, report)| Some((it, report.as_ref().ok()?)))
     {
-        // A machine's `root.pem` only changes when the machine reissues.
+        // A machine's `root.pem` changes only in the reissue step, so it cannot block that step.
         let old = report.clients.iter().filter(|it| it.is_old && (is_final_step || !it.is_machine));
         let old = old.map(|it| (&it.user, format!("uses old certificate {}", it.serial), true));
         // A client checks the server's certificate only when it connects.

@@ -1,7 +1,8 @@
-//! The settings that live in the registry.
+//! The cluster-wide settings, which are stored in the registry (the autopilot's replicated state).
 //!
-//! `settings` has the values from `etcdctl config set`, which override each member's flags.
-//! `flags` follows the flags that the members run with, for the machines that join or restore.
+//! The registry has two maps. `settings` holds the values from `etcdctl config set`, which override
+//! each member's flags. `flags` tracks the flags that the members run with, so that machines
+//! inherit them when they join or restore.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,24 +20,25 @@ use crate::member_reports::{self, MemberReports, label};
 use crate::peer_http::json;
 use crate::pilot::Pilot;
 
-/// A retention has no meaning without its mode, so both are stored together.
+/// The two auto-compaction settings. They are stored together, because a retention is meaningless
+/// without its mode.
 const COMPACTION: [&str; 2] = ["auto-compaction-mode", "auto-compaction-retention"];
 
-/// The limit for all values. They must fit into a request between members.
+/// The size limit for all settings together. They must fit into a request between members.
 const BYTES_MAX: usize = 5_000;
 
-/// A change of the shared settings that no member objects to.
+/// A change to the shared settings that no responding member has rejected.
 pub(crate) struct SettingsProposal {
     pub(crate) current: Variables,
     pub(crate) next: Variables,
     pub(crate) reports: MemberReports,
 }
 
-/// Stores the shared settings. `base` is the configuration of any member.
+/// Stores the shared settings in the registry. `base` can be the configuration of any member.
 ///
 /// # Errors
 ///
-/// When a name or a value is invalid.
+/// Returns an error if a name or a value is invalid.
 pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Result<(), Status> {
     let config = base
         .with_live_settings(&settings)
@@ -54,10 +56,11 @@ pub fn store(registry: &mut Registry, base: &Config, settings: Variables) -> Res
     Ok(())
 }
 
-/// Adds the effective live settings to the metrics.
+/// Adds the effective values of the settings that can change at runtime to the metrics in `page`.
 pub fn write_metrics(pilot: &Pilot, page: &mut Page) {
     for (name, mut value) in pilot.effective_config().iter().flat_map(Config::live_settings) {
-        // Metrics need no login, and a digest is enough to compare members.
+        // Hash sensitive values, because metrics need no authentication. A digest is enough to
+        // compare members.
         if !value.is_empty() && [RECIPIENTS_FLAG, "backup-target"].contains(&&*name) {
             value = format!("sha256:{:.8}", pki::hash(value));
         }
@@ -68,7 +71,7 @@ pub fn write_metrics(pilot: &Pilot, page: &mut Page) {
     }
 }
 
-/// A sentence for each line of `etcdd.conf` that looks like a flag, but has no effect.
+/// Returns a warning for each line of `etcdd.conf` that looks like a flag, but has no effect.
 #[must_use]
 pub fn ignored_lines(directory: &MachineDir) -> Vec<String> {
     let path = directory.file(MachineDir::CONFIGURATION);
@@ -99,12 +102,12 @@ pub(crate) async fn get(pilot: &Pilot) -> ConfigResponse {
     })
 }
 
-/// Checks a change with all members that respond.
+/// Validates a change with all members that respond, without applying it.
 pub(crate) async fn propose(
     pilot: &Pilot,
     request: &ConfigSetRequest,
 ) -> Result<SettingsProposal, Status> {
-    // Any cluster can drop the settings that came with a snapshot.
+    // Unsetting is always allowed, so that any cluster can drop settings that came with a snapshot.
     if pilot.machine_dir().is_err() && !request.set.is_empty() {
         let reason = "only a cluster from `etcdd init` stores settings; change each member's flags";
         return Err(Status::failed_precondition(reason));
@@ -165,7 +168,8 @@ pub(crate) async fn record_flags(pilot: &Pilot) -> Result<(), Status> {
     recorded.await
 }
 
-/// A recorded value stays while any member runs with it, so an experiment does not spread.
+/// Returns the flags to record. A recorded value is replaced by this member's only once no member
+/// runs with it, so that an experiment on one member does not spread.
 fn merge_flags(recorded: &Variables, own: &Variables, in_use: &[Variables]) -> Variables {
     let names = BTreeSet::from_iter(recorded.keys().chain(own.keys()));
     let value_of = |name: &String| {
@@ -192,7 +196,7 @@ enum SettingsEditError {
     TooLarge,
 }
 
-/// The settings after a request, in canonical form.
+/// Returns the settings that result from applying `request` to `current`, in canonical form.
 fn apply_request(
     base: &Config,
     current: &Variables,

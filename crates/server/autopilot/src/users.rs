@@ -1,4 +1,7 @@
-//! Issues and renews the certificates of users.
+//! Issues and renews user certificates.
+//!
+//! Each certificate gets a record in the registry, the autopilot's replicated state, so that it can
+//! be listed and revoked. The registry's size is limited.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +20,8 @@ use crate::pilot::{Pilot, check_registry_size, parse_lifetime, unix_time_after};
 /// The longest common name that X.509 allows.
 const USER_BYTES_MAX: usize = 64;
 
-/// Renewals may fill the registry up to here during a rotation. The rest remains for revocations.
+/// The size up to which renewals may fill the registry during a CA rotation. The remainder is
+/// reserved for revocations.
 const ROTATING_BYTES_MAX: usize = Registry::BYTES_MAX * 15 / 16;
 
 pub(crate) async fn issue(
@@ -87,7 +91,8 @@ pub(crate) async fn issue(
     Ok(response)
 }
 
-/// Until this call, a CA rotation and the expiry warnings assume that the former file is in use.
+/// Records that the client has written a renewed certificate to its file. Until then, CA rotation
+/// and the expiry warnings assume that the previous certificate is still in use.
 async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Status> {
     let confirmed = pilot.update_registry(|registry, _| {
         let record = registry.certificates.iter_mut().find(|it| it.serial == serial);
@@ -99,7 +104,7 @@ async fn confirm(pilot: &Pilot, serial: &str) -> Result<CertIssueResponse, Statu
     confirmed.await
 }
 
-/// When the CAs of the listed certificates expire, for those that would last longer themselves.
+/// Returns the CA's expiry time for each certificate that would outlive its CA, by serial number.
 pub(crate) fn ca_expiries(registry: &Registry, state: &CaState) -> BTreeMap<String, i64> {
     let [current, newest] = [&state.current, state.newest()].map(chain_expiry);
     let new_ca_id = signing_ca_id(state).ok();
@@ -110,7 +115,8 @@ pub(crate) fn ca_expiries(registry: &Registry, state: &CaState) -> BTreeMap<Stri
     registry.certificates.iter().filter_map(expiry).collect()
 }
 
-/// Fails unless each certificate in use can be renewed during the rotation that has this state.
+/// Fails unless the registry has space to renew every certificate in use, during the rotation that
+/// `state` describes.
 pub(crate) fn check_space_to_rotate(registry: &Registry, state: &CaState) -> Result<(), Status> {
     let (ca, in_use) = (signing_ca_id(state)?, serials_in_use(registry));
     let mut renewed = registry.clone();
@@ -130,14 +136,15 @@ pub(crate) fn check_space_to_rotate(registry: &Registry, state: &CaState) -> Res
     })
 }
 
-/// Checks the size after a certificate was added. A rotation renews all of them at once, so it
-/// may use a part of the reserve, and drops the records that it has replaced.
+/// Checks the registry's size after a certificate was added. A CA rotation renews all certificates
+/// at once, so it may use some of the reserve, and drops the records of replaced certificates.
 fn enforce_size_limit(registry: &mut Registry, new_ca_id: &str) -> Result<(), Status> {
     if new_ca_id.is_empty() || check_registry_size(registry).is_ok() {
         return check_registry_size(registry);
     }
     let in_use = serials_in_use(registry);
-    // Without its record, a certificate is still revoked with its user, if it names one.
+    // A certificate that names its user needs no record, because revoking the user still revokes
+    // it.
     let is_needed = |it: &Certificate| {
         it.is_revoked || it.is_unconfirmed || it.is_anonymous || in_use.contains(&it.serial)
     };
@@ -158,12 +165,13 @@ pub(crate) fn serials_in_use(registry: &Registry) -> BTreeSet<String> {
     registry.certificates_in_use().map(|it| it.serial.clone()).collect()
 }
 
-/// When the client CA or one of its issuers expires.
+/// Returns the earliest expiry time of the client CA and its issuers.
 fn chain_expiry([chain, _]: &pki::CaPair) -> i64 {
     bundle::parse(chain).iter().map(|ca| unix_seconds(ca.validity()[1])).min().unwrap_or(i64::MAX)
 }
 
-/// The value of [`Certificate::ca`] for the certificates that are issued at present.
+/// Returns the value of [`Certificate::ca`] for newly issued certificates. It is empty outside a
+/// rotation.
 pub(crate) fn signing_ca_id(state: &CaState) -> Result<String, Status> {
     let Some([next, _]) = &state.next else { return Ok(String::new()) };
     let fingerprint =
@@ -171,8 +179,9 @@ pub(crate) fn signing_ca_id(state: &CaState) -> Result<String, Status> {
     Ok(format!("{fingerprint:.16}"))
 }
 
-/// The record of a certificate, unless it is revoked: a timer must not bring that back. One that
-/// still works is listed again if a restore has lost its record.
+/// Returns the record of the certificate to renew. Fails if it is revoked, because an automatic
+/// renewal must not restore access. If a restore has lost the record of a valid certificate, the
+/// record is recreated.
 fn renewable_record(
     registry: &mut Registry,
     state: &CaState,
@@ -226,7 +235,7 @@ mod tests {
     fn a_rotation_starts_only_if_each_certificate_can_be_renewed() {
         let [old, new] = [(); 2].map(|()| Keyring::from(SigningCas::generate(None).unwrap()).state);
         let (started, mut registry) = (old.trusting(new.current), Registry::default());
-        // These have no name, so a record is needed to revoke each one.
+        // Anonymous certificates have no common name, so each needs its record to be revocable.
         let certificate = |number: usize| {
             let (serial, user) = (pki::new_user_serial(), format!("{number:064}"));
             message!(Certificate { serial: serial, user: user, is_anonymous: true })

@@ -1,4 +1,4 @@
-//! Keeps the schedule in line with the shared settings.
+//! Runs the backup schedule, and restarts it whenever the cluster's shared backup settings change.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use super::scratch::remove_scratch;
 use super::target::{open, overview, run_on_thread};
 use crate::pilot::Pilot;
 
-/// The schedule of a member, if it has a target at present. Clones share it.
+/// The member's backup schedule, if a backup target is currently configured. Clones share the
+/// schedule.
 #[derive(Clone)]
 pub struct CurrentSchedule {
     schedule: Arc<Mutex<Option<BackupScheduler>>>,
@@ -31,7 +32,7 @@ pub struct CurrentSchedule {
 }
 
 impl CurrentSchedule {
-    /// A schedule that does not run yet.
+    /// Creates the schedule, without starting it.
     #[must_use]
     pub fn new(pilot: &Pilot) -> Self {
         let schedule =
@@ -39,20 +40,21 @@ impl CurrentSchedule {
         Self { schedule: Arc::new(Mutex::new(schedule)), cleanup: Arc::default() }
     }
 
-    /// Removes the files of an interrupted backup, once. A member may need their space to catch up.
+    /// Removes the temporary files of an interrupted backup. Only the first call has an effect. A
+    /// member may need the disk space to catch up with the leader.
     #[doc(hidden)]
     pub async fn clean_up(self, pilot: Pilot) {
         self.cleanup.get_or_init(|| remove_scratch(&pilot)).await;
     }
 
-    /// Adds the metrics to a page.
+    /// Adds the backup metrics to `page`.
     pub fn write_metrics(&self, page: &mut Page) {
         self.schedule.lock().iter().for_each(|schedule| schedule.write_metrics(page));
     }
 
-    /// Runs until it is dropped. The services must act as `root`.
+    /// Runs the schedule until the future is dropped. `services` must act as the `root` user.
     pub async fn run(self, pilot: Pilot, services: Services) {
-        // If the directory hangs, the schedule reports that.
+        // The directory may hang. Continue anyway, because the schedule then reports the problem.
         _ = timeout(pilot.config.request_timeout(), self.clone().clean_up(pilot.clone())).await;
         let mut changes = pilot.handle.watch_cluster();
         loop {
@@ -80,7 +82,7 @@ impl CurrentSchedule {
     }
 }
 
-/// Checks that this member could save its next backup with these settings.
+/// Checks that this member could save its next backup with the settings in `config`.
 pub(crate) async fn check_new_target(
     pilot: &Pilot,
     config: BackupConfig,
@@ -109,7 +111,7 @@ pub(crate) async fn check_new_target(
     timeout(time_limit, check).await.map_err(|_| BackupTaskError::TargetTimeout)?
 }
 
-/// The backups in a target that a retention period does not keep.
+/// Returns the backups in `target` that a retention period of `period` would delete.
 pub(crate) async fn older_than(
     pilot: &Pilot,
     target: &str,
@@ -125,6 +127,7 @@ pub(crate) async fn older_than(
         .map_err(|_| BackupTaskError::ListTimeout)?
 }
 
+/// Returns the backup settings in effect, or `None` if this member does not save backups.
 fn effective_backup_config(pilot: &Pilot) -> Option<BackupConfig> {
     let config = pilot.effective_config().unwrap_or_else(|error| {
         warn!("error" = %error, "ignoring the shared backup settings");

@@ -1,4 +1,5 @@
-//! Notices that the disk of a directory is not mounted. Its mount point looks empty then.
+//! Detects that the disk of a backup directory is not mounted. The bare mount point would otherwise
+//! be mistaken for an empty backup target.
 
 use std::path::{self, Path, PathBuf};
 use std::{env, fs};
@@ -12,8 +13,8 @@ use crate::pilot::Pilot;
 
 const MOUNT_TABLE: &str = "/proc/self/mounts";
 
-/// Fails if `/etc/fstab` has a disk for this directory that is not mounted. As with `mount`, the
-/// variable `LIBMOUNT_FSTAB` names another table.
+/// Fails if `directory` is on a file system that `/etc/fstab` lists, but that is not mounted. As
+/// with `mount`, the `LIBMOUNT_FSTAB` environment variable selects another table.
 pub(super) fn check_mounted(directory: &Path) -> Result<(), BackupTaskError> {
     let table = env::var("LIBMOUNT_FSTAB").unwrap_or_else(|_| "/etc/fstab".into());
     let (Some(configured), Some(mounted)) = (mount_points(&table), mount_points(MOUNT_TABLE))
@@ -24,10 +25,10 @@ pub(super) fn check_mounted(directory: &Path) -> Result<(), BackupTaskError> {
     let contains_directory =
         |point: &Path| paths.iter().flatten().any(|name| name.starts_with(point));
     let is_missing = |point: &&PathBuf| {
-        // Below `chroot`, the kernel lists no root.
+        // Skip `/`, because the kernel does not list it inside a `chroot`.
         point.parent().is_some()
             && contains_directory(point)
-            // The directory is on another disk if that is mounted further down.
+            // If a disk is mounted further down the path, the directory is on that disk.
             && !mounted.iter().any(|deeper| deeper.starts_with(point) && contains_directory(deeper))
             && !point.canonicalize().is_ok_and(|point| mounted.contains(&point))
     };
@@ -39,7 +40,7 @@ pub(super) fn check_mounted(directory: &Path) -> Result<(), BackupTaskError> {
     }
 }
 
-/// Notes the mount point of a directory that has backups, because a systemd unit or a container can
+/// Records the mount point of a directory that contains backups. A systemd unit or a container can
 /// mount a disk that `/etc/fstab` does not list.
 pub(super) fn record_mount_point(pilot: &Pilot, target: &str) -> Result<(), pki::Error> {
     let Ok(directory) = Path::new(target).canonicalize() else { return Ok(()) };
@@ -50,8 +51,8 @@ pub(super) fn record_mount_point(pilot: &Pilot, target: &str) -> Result<(), pki:
     record_dir(pilot).set(MachineDir::USED_TARGET, record.as_deref())
 }
 
-/// Fails if a new target had its backups on a disk that is not mounted. `argument` names the
-/// target in the advice.
+/// Fails if the mount point that was recorded for the target is not mounted. Call this when the
+/// target looks unused. `argument` names the target in the command that the error suggests.
 pub(super) fn check_recorded_mount(
     pilot: &Pilot,
     config: &BackupConfig,
@@ -71,12 +72,13 @@ pub(super) fn check_recorded_mount(
     ))
 }
 
-/// Where the member notes its target. The directory of a machine outlives the data.
+/// Returns the directory in which the mount point is recorded. The machine directory is preferred,
+/// because it survives the loss of the data directory.
 fn record_dir(pilot: &Pilot) -> MachineDir {
     pilot.machine_dir().unwrap_or_else(|_| MachineDir(pilot.config.data_dir.join("member")))
 }
 
-/// The second column of a table of file systems.
+/// Returns the mount points in a file in `fstab` format, or `None` if it cannot be read.
 fn mount_points(table: &str) -> Option<Vec<PathBuf>> {
     let text = String::from_utf8_lossy(&fs::read(table).ok()?).into_owned();
     let rows = text.lines().filter(|line| !line.trim_start().starts_with('#'));

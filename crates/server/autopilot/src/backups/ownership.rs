@@ -1,4 +1,5 @@
-//! Which member saves the backups, and which backups are its cluster's.
+//! Decides which member saves the scheduled backups, and which backups in the target belong to this
+//! cluster.
 
 use backup::{Manifest, StoreOverview};
 use recovery::TimelineRelation;
@@ -11,8 +12,11 @@ use upkeep::peer_rpc::{PeerRequest, PeerResponse};
 use super::BackupTaskError;
 use crate::pilot::Pilot;
 
-/// The leader saves the backups. If it has no target or cannot use it, the first member that can
-/// does. Voters come first, because they have the CA keys. A member that has failed keeps trying.
+/// Returns whether this member should save the next backup.
+///
+/// Normally the leader does. If the leader has no backup target or cannot use it, the first member
+/// that can takes over. Voters are preferred, because they have the CA keys. A member whose last
+/// attempt failed keeps retrying.
 pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
     let (leading, own_id) = (pilot.handle.leading(), pilot.handle.identity().node);
     let Some(leader) = leading.leadership.leader.filter(|leader| *leader != own_id) else {
@@ -35,7 +39,8 @@ pub(super) async fn is_backup_writer(pilot: &Pilot) -> bool {
     candidates.min_by_key(|(_, member)| member.is_learner).is_some_and(|(id, _)| *id == own_id)
 }
 
-/// The newest backup that this cluster has saved, unless another writer has continued it.
+/// Returns the newest backup that this cluster has saved, unless another cluster has extended its
+/// chain.
 pub(super) fn newest_own_backup<'a>(
     pilot: &Pilot,
     overview: &'a StoreOverview,
@@ -53,7 +58,7 @@ pub(super) fn newest_own_backup<'a>(
     Ok(overview.tips().iter().rfind(is_own))
 }
 
-/// The cluster's timeline and addresses.
+/// Returns the cluster's timeline and peer URLs, which identify it as the writer of a backup.
 pub(super) fn provenance(pilot: &Pilot) -> Provenance {
     let (timeline, peer_urls) = (pilot.timeline_report().timeline, pilot.running_urls());
     Provenance { timeline, peer_urls, ..Provenance::default() }
@@ -63,8 +68,11 @@ pub(super) fn has_cluster_id(pilot: &Pilot, backup: &Manifest) -> bool {
     backup.cluster_id() == format!("{:x}", pilot.handle.identity().cluster.0)
 }
 
-/// Commits a new identity for a backup. Without one, the backup belongs to its timeline, which is
-/// better than no backup.
+/// Commits a random ID for the next backup through Raft, by which the cluster later recognizes the
+/// backup as its own.
+///
+/// Returns `None` if that is not possible. The backup is then attributed only by its timeline,
+/// which is better than saving no backup.
 pub(super) async fn commit_identity(pilot: Pilot) -> Option<u64> {
     if pilot.handle.peek(|state| state.level < Level::BACKUPS) {
         return None;

@@ -1,4 +1,5 @@
-//! Reports what stops backups or their retention: in the log, in metrics and in `doctor`.
+//! Reports problems that block backups or their pruning, in the log, in metrics and in `etcdctl
+//! doctor`.
 
 use std::path::Path;
 
@@ -10,11 +11,12 @@ use tracing::warn;
 
 use crate::pilot::Pilot;
 
-/// The reasons that the content of a target shows.
+/// The problems that are detected by inspecting the backups in the target.
 pub(super) const TARGET_REASONS: [BackupProblemKind; 2] =
     [BackupProblemKind::SecondWriter, BackupProblemKind::Hold];
 
-/// Replaces the problems that have these reasons. Logs a problem if it is new.
+/// Clears the problems that have one of these `reasons`, and records `problem` instead. Logs it if
+/// it is new.
 pub(super) fn set(pilot: &Pilot, reasons: &[BackupProblemKind], problem: Option<BackupProblem>) {
     let mut problems = pilot.runtime.backup_problems.lock();
     let is_known = |new: &BackupProblem| problems.iter().any(|it| it.reason == new.reason);
@@ -50,7 +52,7 @@ pub(super) fn write_metrics(pilot: &Pilot, page: &mut Page) {
     }
 }
 
-/// An `etcdctl` command for a shell.
+/// Formats an `etcdctl` command line, with the arguments quoted for a shell.
 pub(super) fn etcdctl_command(arguments: &[String]) -> String {
     let words = arguments.iter().map(|word| datadir::shell_word(Path::new(word)));
     format!("etcdctl {}", Vec::from_iter(words).join(" "))

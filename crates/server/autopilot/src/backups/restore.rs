@@ -1,4 +1,7 @@
 //! Bootstraps a cluster from a backup.
+//!
+//! The restore bumps the revision above any that clients may have seen, so that their caches and
+//! watches notice the lost writes.
 
 use std::fs;
 use std::path::Path;
@@ -19,45 +22,49 @@ use tracing::{info, warn};
 use super::BackupTaskError;
 use super::target::{newest, open, open_to_restore, recreate_directory, run_on_thread};
 
-/// How often a restore says what it is doing. A short one says nothing.
+/// How often a restore reports its progress. A shorter restore reports none.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A restored cluster starts at the number of microseconds since this time, 2026-01-01. No cluster
-/// writes that fast, so a later restore starts higher, even without a trace of the earlier one.
+/// The start of 2026. A restored cluster's revision is the number of microseconds since then. No
+/// cluster writes once per microsecond, so a later restore starts at a higher revision, even if it
+/// knows nothing about the earlier one.
 const BUMP_EPOCH: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
-/// The microseconds of a second.
+/// One revision per microsecond.
 const BUMP_PER_SECOND: u64 = 1_000_000;
 
-/// If a backup is beyond that number, as with a wrong clock, the revision rises by this, as
-/// Kubernetes recommends, and by [`BUMP_PER_SECOND`] for each second of the backup's age.
+/// The revision bump that Kubernetes recommends. It applies if a backup's revision is already above
+/// the clock-based one, as with a wrong clock. [`BUMP_PER_SECOND`] is added for each second of the
+/// backup's age.
 const BUMP_MIN: u64 = 1_000_000_000;
 
-/// The TTL in seconds of a lease that the backups lack. It is that of `etcdctl backup restore`.
+/// The TTL in seconds for a lease that is missing from the backups. `etcdctl backup restore` uses
+/// the same default.
 const LEASE_TTL_S: i64 = 60;
 
-/// Checks the flags for backups and restores, without any access to a target.
+/// Validates the backup and restore flags, without accessing a target.
 ///
 /// # Errors
 ///
-/// When one is malformed.
+/// Returns an error if a flag is malformed.
 pub fn check_flags(config: &AutopilotConfig) -> Result<(), BackupTaskError> {
     for backups in
         config.backups.iter().flat_map(|it| [it.clone(), source_config(it, &config.restore)])
     {
         open(&backups)?;
     }
-    // A leftover time of day must not keep a member from starting before that time.
+    // Check only the syntax of the time. If a time of day is left over from an earlier restore, it
+    // must not keep the member from starting earlier in the day.
     let now = Zoned::now();
     let parse = |text: &str| PastTime::parse(text, &now).map(|_| now.timestamp());
     parse_restore_point(&config.restore, parse).map(drop)
 }
 
-/// The state that the flags select.
+/// Returns the restore point that the flags select.
 ///
 /// # Errors
 ///
-/// When they are malformed, or contradict each other.
+/// Returns an error if the flags are malformed, or contradict each other.
 pub fn restore_point(config: &RestoreConfig) -> Result<RestorePoint, BackupTaskError> {
     parse_restore_point(config, |text| PastTime::parse_past(text, &Zoned::now()))
 }
@@ -82,44 +89,46 @@ fn parse_restore_point(
     }
 }
 
-/// Whether empty members must not bootstrap an empty cluster: there are backups, or the flags name
-/// some.
+/// Returns whether members without data must restore a backup instead of bootstrapping an empty
+/// cluster. They must if the target has backups, or if the flags select a backup.
 ///
 /// # Errors
 ///
-/// As [`has_backup`].
+/// Fails for the same reasons as [`has_backup`].
 pub async fn must_restore(
     target: &BackupConfig,
     config: &RestoreConfig,
 ) -> Result<bool, BackupTaskError> {
     let selects_backup =
         config.source.is_some() || !matches!(restore_point(config)?, RestorePoint::Newest);
-    // A target that is only read may be lost along with the cluster.
+    // Do not access a read-only target, which may have been lost along with the cluster.
     if selects_backup && !target.saves {
         return Ok(true);
     }
     Ok(has_backup(target).await? || selects_backup)
 }
 
-/// Whether the target has a backup.
+/// Returns whether the target contains a backup.
 ///
 /// # Errors
 ///
-/// When it cannot be listed, or its disk is not mounted.
+/// Returns an error if the target cannot be listed, or its disk is not mounted.
 pub async fn has_backup(config: &BackupConfig) -> Result<bool, BackupTaskError> {
     let config = config.clone();
     run_on_thread(async move || {
-        // The second call fails if there are only damaged manifests.
+        // The second call fails if all manifests are damaged, so such a target never counts as
+        // empty.
         Ok(newest(&config).await?.is_some() || backup::newest(&open(&config)?).await?.is_some())
     })
     .await
 }
 
-/// Writes the folder `member` of a cluster with these founders, at once or not at all.
+/// Restores a backup for a new cluster with these bootstrap members. The `member` directory appears
+/// atomically.
 ///
 /// # Errors
 ///
-/// When the backup cannot be read, or the disk fails.
+/// Returns an error if the backup cannot be read, or the disk fails.
 pub async fn restore(
     config: &Config,
     stores: &ChosenStores,
@@ -130,7 +139,8 @@ pub async fn restore(
         stores.clone(),
     );
     let (root, scratch) = (config.data_dir.clone(), config.data_dir.join("restoring"));
-    // Each member publishes its own name later, and names need not differ.
+    // The real names need not be unique, so use placeholders. Each member publishes its own name
+    // when it starts.
     let placeholder_name = |it: &Member| pki::hash(it.peer_urls.concat());
     let initial_cluster = bootstrap_members.iter().flat_map(|it| {
         it.peer_urls.iter().map(move |url| format!("{:.8}={url}", placeholder_name(it)))
@@ -179,8 +189,8 @@ pub async fn restore(
     }
 }
 
-/// What is added to a revision that was saved at this time. Clients may have seen the `newest`
-/// revision of any backup, too.
+/// Returns the amount to add to `revision`, which was backed up at the time `saved`. The result
+/// also exceeds `newest`, the highest revision in any backup, because clients may have seen it.
 fn bump(now: Timestamp, saved: Timestamp, revision: i64, newest: i64) -> u64 {
     let since = |time| now.duration_since(time).as_secs().max(0).unsigned_abs() * BUMP_PER_SECOND;
     let (revision, highest) = (revision.unsigned_abs(), newest.max(revision).unsigned_abs());
@@ -190,7 +200,8 @@ fn bump(now: Timestamp, saved: Timestamp, revision: i64, newest: i64) -> u64 {
     }
 }
 
-/// Writes the file `snapshot`. Also returns the highest revision of the source and the target.
+/// Merges the selected backup chain into the `snapshot` file in `scratch`. Also returns the highest
+/// revision in the restore source and the backup target.
 async fn write_snapshot(
     target: &BackupConfig,
     config: &RestoreConfig,
@@ -200,20 +211,23 @@ async fn write_snapshot(
     let (source_config, point) = (source_config(target, config), restore_point(config)?);
     let store = open_to_restore(&source_config)?.with_scratch(scratch.to_owned());
     let source_newest = newest(&source_config).await?;
-    // A target that is only read must not prevent a restore from another source.
+    // An unreadable target must not prevent a restore from another source, if the cluster will not
+    // save to it.
     let target_newest =
         newest(target).await.or_else(|why| if target.saves { Err(why) } else { Ok(None) })?;
     if let Some(target_newest) = target_newest.as_ref().filter(|_| target.saves) {
         let selected = backup::select(&store, point).await;
         let selected = selected.map_err(BackupTaskError::NoSuchPoint)?;
-        // A relative time selects another point each time, so any earlier restore may have used it.
+        // A relative time selects a different point on each run, so any earlier restore may have
+        // used this flag.
         let may_be_left_over = config.time.as_deref().is_some_and(PastTime::is_relative)
             && target_newest
                 .timeline()
                 .ancestors
                 .iter()
                 .any(|fork| fork.cause != ForkCause::Forced);
-        // Flags that are left over from one disaster must not discard later writes in the next one.
+        // Flags left over from one disaster recovery must not discard newer writes during the next
+        // one.
         if source_newest.as_ref().map(|it| it.time) != Some(target_newest.time)
             || was_restored_before(&selected, target_newest)
             || may_be_left_over
@@ -254,7 +268,8 @@ async fn write_snapshot(
     ))
 }
 
-/// Whether the newest backup's cluster may have been restored from this point.
+/// Returns whether the cluster that saved the `newest` backup may itself have been restored from
+/// `selection`.
 #[must_use]
 pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bool {
     let (selected, revision) = (&selection.backup, selection.revision);
@@ -265,6 +280,7 @@ pub fn was_restored_before(selection: &BackupSelection, newest: &Manifest) -> bo
     }
 }
 
+/// Returns the settings for reading from the restore source, which defaults to the backup target.
 fn source_config(target: &BackupConfig, config: &RestoreConfig) -> BackupConfig {
     let mut source_config = target.clone();
     source_config.saves &= config.source.is_none();

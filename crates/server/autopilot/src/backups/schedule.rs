@@ -1,8 +1,14 @@
-//! Saves a backup whenever this member is in charge and the cluster's newest one is too old.
+//! The backup schedule, which saves a backup whenever one is due and this member is the cluster's
+//! backup writer (normally the leader).
 //!
-//! The target itself says when the next backup is due, so a new leader continues the rhythm. If two
-//! members save at the same time, the target accepts only one of both backups. A manual backup
-//! postpones nothing, because it may come from a copy of the cluster.
+//! Each round inspects the backup target, saves a backup if one is due, prunes expired backups, and
+//! reads some back to detect damage ("scrubbing"). A chain is a full backup with the incremental
+//! ones that follow it.
+//!
+//! The due time is derived from the backups in the target, so a new leader continues the same
+//! schedule. If two members save concurrently, the target accepts only one of the two backups. A
+//! manual backup does not postpone the next scheduled one, because it may come from a copy of the
+//! cluster.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,13 +36,14 @@ use super::target_state::TargetState;
 use super::{mounts, problems, scratch};
 use crate::pilot::Pilot;
 
-/// The longest chain, as with `etcdctl backup save`. Retention deletes only whole chains.
+/// The longest time between full backups, as with `etcdctl backup save`. Retention deletes only
+/// whole chains.
 const FULL_BACKUP_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
-/// The longest pause after a failure, and while the target needs an operator.
+/// The longest delay between rounds after a failure, and while a problem needs an operator.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// The backups of a member, and their metrics. Clones share them.
+/// The backup schedule of a member, with its metrics. Clones share their state.
 #[derive(Clone)]
 pub(super) struct BackupScheduler {
     pilot: Pilot,
@@ -48,14 +55,15 @@ pub(super) struct BackupScheduler {
 
 #[derive(Clone, Copy)]
 struct ScheduleStats {
-    /// The time of this cluster's newest scheduled backup, or else that of the member's start.
+    /// The time of this cluster's newest scheduled backup, or of the schedule's creation if none is
+    /// known.
     saved_at: Timestamp,
     has_backup: bool,
     failures: u64,
 }
 
 impl BackupScheduler {
-    /// A schedule that has not looked into its target yet.
+    /// Creates a schedule, without accessing the target.
     pub(super) fn new(pilot: &Pilot, config: BackupConfig) -> Self {
         let stats = ScheduleStats { saved_at: Timestamp::now(), has_backup: false, failures: 0 };
         Self {
@@ -67,7 +75,7 @@ impl BackupScheduler {
         }
     }
 
-    /// Adds the metrics to a page.
+    /// Adds the backup metrics to `page`.
     pub(super) fn write_metrics(&self, page: &mut Page) {
         let ScheduleStats { saved_at, has_backup, failures } = *self.stats.lock();
         page.add("etcdd_backup_age_seconds", &[], age(saved_at).as_secs_f64());
@@ -79,7 +87,7 @@ impl BackupScheduler {
         page.add("etcdd_backup_interval_seconds", &[], self.config.interval.as_secs_f64());
     }
 
-    /// Runs until it is dropped. The services must act as `root`.
+    /// Runs rounds until the future is dropped. `services` must act as the `root` user.
     pub(super) async fn run(self, services: Services) {
         let handle = &self.pilot.handle;
         let (mut leading, retry) =
@@ -110,8 +118,10 @@ impl BackupScheduler {
         }
     }
 
-    /// Waits for a round. A thread that hangs cannot be ended, so no second round is started. A
-    /// probe tells a long backup from a target that hangs, so that another member can step in.
+    /// Waits for a round to finish. A hung thread cannot be killed, so no second round is started.
+    ///
+    /// While the round is overdue, this probes the target to tell a slow backup from a hung target.
+    /// In the latter case, another member can take over.
     async fn supervise<T>(&self, round: impl Future<Output = T>) -> T {
         let (handle, probe_timeout) = (&self.pilot.handle, self.pilot.config.request_timeout());
         let (mut round, mut probe) = (pin!(round), None);
@@ -129,7 +139,8 @@ impl BackupScheduler {
             let running = probe.get_or_insert_with(|| {
                 Box::pin(run_on_thread(async move || {
                     newest(&config).await?;
-                    // Requests to a bucket have timeouts, and its credentials may not delete.
+                    // Only a directory gets a write test. Bucket requests have timeouts, and the
+                    // credentials may not allow deletes.
                     if is_directory(&config) {
                         open(&config)?.check_writable(&pki::new_secret()).await?;
                     }
@@ -143,7 +154,8 @@ impl BackupScheduler {
         }
     }
 
-    /// Returns the time until the next backup; `None` if it is overdue.
+    /// Saves a backup if one is due and this member is the backup writer. Returns the time until
+    /// the next backup, or `None` if it is overdue.
     async fn run_round(&self, services: Services) -> Result<Option<Duration>, BackupTaskError> {
         let (overview, own) = self.inspect_target().await?;
         let newest = overview.newest();
@@ -162,7 +174,8 @@ impl BackupScheduler {
         outcome
     }
 
-    /// Saves, prunes and scrubs. Returns the time until the next backup, as a round does.
+    /// Saves a backup, prunes and scrubs. Returns the time until the next backup, or `None` if it
+    /// is overdue.
     async fn save_and_maintain(
         &self,
         services: Services,
@@ -175,17 +188,17 @@ impl BackupScheduler {
         let saved = match scratch::check_space(&self.pilot, &self.config, &scratch) {
             Ok(()) => self.save(&store, &Client::over(services), waited, was_damaged).await,
             Err(error) if is_directory(&self.config) => Err(error),
-            // Pruning a bucket needs local space, too.
+            // Skip pruning, because pruning a bucket needs local disk space too.
             Err(error) => return Err(error),
         };
         let (overview, latest) = self.inspect_target().await?;
         let has_newer_backup = latest.as_ref().map(|it| it.number) > own.map(|it| it.number);
         let saved = match (saved, latest) {
             (Ok(saved), _) => saved,
-            // Another member was faster, or a manual backup.
+            // Another member or a manual backup won the race.
             (Err(_), Some(latest)) if has_newer_backup => return Ok(self.due_in(&latest)),
             (Err(error), latest) => {
-                // Expired chains may be what fills the target.
+                // Prune despite the failure, because expired chains may have filled the target.
                 if let Some(latest) = latest {
                     self.prune(&store, &latest).await;
                 }
@@ -198,18 +211,21 @@ impl BackupScheduler {
         }
         self.prune(&store, &saved).await;
         let is_damaged = self.scrub(&store, &saved).await;
-        // A target that damages each new file must not cause a flood of full backups.
+        // Replace a damaged chain at once, but not twice in a row. Otherwise a target that damages
+        // every new file would cause a flood of full backups.
         Ok(self.due_in(&saved).filter(|_| !is_damaged || was_damaged))
     }
 
-    /// Looks into the target, and updates the metrics. Also returns the cluster's newest backup.
+    /// Lists the target, and updates the metrics and the reported problems. Returns the overview of
+    /// the target, and this cluster's newest backup.
     async fn inspect_target(&self) -> Result<(StoreOverview, Option<Manifest>), BackupTaskError> {
         let (pilot, config) = (&self.pilot, &self.config);
         let overview = overview(config).await?;
         if !overview.newest().is_some_and(Manifest::is_target_confirmed) {
             mounts::check_recorded_mount(pilot, config, as_argument(config))?;
         }
-        // A member that lags has not applied the identity of the newest backup.
+        // Catch up first. A lagging member has not applied the ID of the newest backup, and would
+        // not recognize that backup as its cluster's.
         pilot.has_quorum().await;
         let own = newest_own_backup(pilot, &overview)?.cloned();
         let problem = overview.problem(&as_argument(config), &config.recipients);
@@ -233,17 +249,18 @@ impl BackupScheduler {
         Ok((overview, Some(own)))
     }
 
-    /// The time since the clock of the newest backup has last advanced.
+    /// Returns the monotonic time since this member first saw the backup clock of `newest`.
     fn time_since_backup(&self, newest: &Manifest) -> Duration {
         self.target.lock().timer.observe(newest.clock().elapsed_ms, self.started.elapsed())
     }
 
-    /// The time until the backup after this one.
+    /// Returns the time until the backup after `backup` is due, or `None` if it is overdue.
     fn due_in(&self, backup: &Manifest) -> Option<Duration> {
         self.config.interval.checked_sub(age(backup.scheduled_time()?))
     }
 
-    /// The time for which an overdue backup still waits, because it would have to be a full one.
+    /// Returns how long to delay an overdue backup that has to be a full one, so that full backups
+    /// do not run back to back.
     fn full_backup_delay(&self, newest: &Manifest) -> Option<Duration> {
         let compacted = self.pilot.handle.peek(|it| it.snapshot.compacted()).0;
         let pause = self.target.lock().full_backup_delay(
@@ -319,7 +336,7 @@ impl BackupScheduler {
         problems::set(&self.pilot, &[reason], problem);
     }
 
-    /// Returns whether the chain of the saved backup is damaged.
+    /// Reads back some backups in the chain of `saved`, and returns whether one is damaged.
     async fn scrub(&self, store: &BackupStore, saved: &Manifest) -> bool {
         let mut budget = self.target.lock().scrub;
         budget.set_interval(self.config.interval);
@@ -343,7 +360,8 @@ impl BackupScheduler {
     }
 }
 
-/// A time in the future counts by its distance, so that one wrong clock does not end all backups.
+/// Returns the age of `time`. A time in the future counts as equally far in the past, so that a
+/// single wrong timestamp does not stop all backups.
 fn age(time: Timestamp) -> Duration {
     Timestamp::now().duration_since(time).unsigned_abs()
 }

@@ -1,4 +1,5 @@
-//! The local directories in which a member prepares a backup.
+//! Manages the local scratch directories in which a member stages a backup before it moves to the
+//! backup target.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use super::BackupTaskError;
 use super::target::run_on_thread;
 use crate::pilot::Pilot;
 
-/// Chooses and cleans a directory for temporary files.
+/// Cleans the scratch directories, and returns the one to use. The spill directory is chosen only
+/// if the default one lacks space.
 pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, BackupTaskError> {
     let (default_dir, spill_dir) = scratch_directories(pilot);
     for directory in [&default_dir].into_iter().chain(&spill_dir) {
@@ -23,7 +25,8 @@ pub(super) fn prepare(pilot: &Pilot, config: &BackupConfig) -> Result<PathBuf, B
     Ok(if check_space(pilot, config, &default_dir).is_ok() { default_dir } else { spill_dir })
 }
 
-/// A backup must not take the space that the member needs for its clients.
+/// Fails unless the disk of `scratch` can hold a backup in addition to the free space that the
+/// member needs to keep serving clients.
 pub(super) fn check_space(
     pilot: &Pilot,
     config: &BackupConfig,
@@ -32,10 +35,11 @@ pub(super) fn check_space(
     let disk = rustix::fs::statvfs(scratch).map_err(std::io::Error::from)?;
     let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize);
     let device = |path: &Path| Some(path.metadata().ok()?.dev());
-    // The second copy is the ciphertext for a bucket, or the backup itself.
+    // The disk may also have to hold a second copy: the ciphertext for a bucket, or the backup
+    // itself if the target is on the same disk.
     let is_on_other_disk =
         device(config.target.as_ref()).is_some_and(|it| Some(it) != device(scratch));
-    // A snapshot is not compressed, and up to a tenth of its pages is padding.
+    // Add a fifth, because a snapshot is not compressed, and up to a tenth of its pages is padding.
     let snapshot_bytes = pilot.handle.peek(|state| state.size()) / 5 * 6;
     let copies = if is_on_other_disk || backup::can_drain(scratch) { 1 } else { 2 };
     let demand = SpaceDemand::idle(pilot.handle.engine_stats().disk_bytes);
@@ -47,8 +51,8 @@ pub(super) fn check_space(
     (free >= needed).then_some(()).ok_or_else(describe)
 }
 
-/// Removes what an interrupted backup has left. It can be as large as the store, and is not
-/// encrypted.
+/// Removes the temporary files of an interrupted backup. They can be as large as the database, and
+/// are not encrypted.
 pub(super) async fn remove_scratch(pilot: &Pilot) {
     let (default_dir, spill_dir) = scratch_directories(pilot);
     let removed = run_on_thread(async move || {
@@ -59,7 +63,7 @@ pub(super) async fn remove_scratch(pilot: &Pilot) {
     }
 }
 
-/// The usual directory for temporary files, and the one in `--backup-spill-dir`.
+/// Returns the default scratch directory, and the one in `--backup-spill-dir` if that flag is set.
 fn scratch_directories(pilot: &Pilot) -> (PathBuf, Option<PathBuf>) {
     let name = format!("etcdd-backup-{}", pilot.handle.identity().node);
     let spill_dir = pilot.config.cluster.autopilot.backup_spill_dir.as_ref();

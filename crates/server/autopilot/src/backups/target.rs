@@ -1,4 +1,5 @@
-//! The target of backups, and the threads that use it.
+//! Opens and lists the backup target (a directory or a bucket), and runs blocking work on it in
+//! dedicated threads.
 
 use std::path::{self, Path};
 use std::thread;
@@ -11,11 +12,11 @@ use tokio::sync::oneshot;
 use super::BackupTaskError;
 use super::mounts;
 
-/// The target, without private keys.
+/// Opens the target for saving and listing, which need no private keys.
 ///
 /// # Errors
 ///
-/// When the target or a recipient is malformed.
+/// Returns an error if the target or an encryption recipient is malformed.
 pub fn open(config: &BackupConfig) -> Result<BackupStore, BackupTaskError> {
     let store = match config.target.split_once("://") {
         Some((scheme, location)) => {
@@ -29,33 +30,35 @@ pub fn open(config: &BackupConfig) -> Result<BackupStore, BackupTaskError> {
     Ok(store.with_recipients(Recipients::parse(&config.recipients)?))
 }
 
-/// The target, with the keys in the identity file.
+/// Opens the target with the private keys from `--backup-identity-file`, to decrypt backups.
 ///
 /// # Errors
 ///
-/// As [`open`], and when that file cannot be read.
+/// Fails like [`open`], or if the identity file cannot be read.
 pub fn open_to_restore(config: &BackupConfig) -> Result<BackupStore, BackupTaskError> {
     let identities = config.identity_file.as_deref().map(Identities::read).transpose()?;
     Ok(open(config)?.with_identities(identities.unwrap_or_default()))
 }
 
-/// Whether the source of a restore is a snapshot file instead of a target.
+/// Returns whether a restore source is a snapshot file instead of a backup target.
 #[must_use]
 pub fn is_snapshot(source: &str) -> bool {
     Path::new(source).is_file()
 }
 
-/// The newest readable backup. Fails for a directory that is missing, or whose disk is.
+/// Returns the newest readable backup. Fails if the target is a directory that is missing, or whose
+/// disk is not mounted.
 pub(super) async fn newest(config: &BackupConfig) -> Result<Option<Manifest>, BackupTaskError> {
     require_mounted(config, backup::newest_readable(&open(config)?).await)
 }
 
-/// The writers of the target. Fails as [`newest`] does.
+/// Returns an overview of the clusters that have saved to the target. Fails like [`newest`].
 pub(super) async fn overview(config: &BackupConfig) -> Result<StoreOverview, BackupTaskError> {
     require_mounted(config, backup::overview(&open(config)?).await)
 }
 
-/// The access comes first, because it can cause the mount.
+/// Returns the result of `access`, unless the target's disk is not mounted. The access must come
+/// first, because it can trigger an automount.
 fn require_mounted<T>(
     config: &BackupConfig,
     access: Result<T, backup::Error>,
@@ -70,13 +73,15 @@ pub(super) fn is_directory(config: &BackupConfig) -> bool {
     !config.target.contains("://")
 }
 
-/// The target as a command names it, which may run in another directory than the member.
+/// Returns the target as a command-line argument. A path is made absolute, because the command may
+/// run in a different working directory than the member.
 pub(super) fn as_argument(config: &BackupConfig) -> String {
     let absolute = path::absolute(&config.target).ok().filter(|_| is_directory(config));
     absolute.map_or_else(|| config.target.clone(), |path| path.display().to_string())
 }
 
-/// Runs work on a new thread. If this future is dropped, the work is dropped when it next waits.
+/// Runs `work` on a new thread with its own runtime. Dropping the returned future cancels the work
+/// at its next await point.
 pub(super) async fn run_on_thread<T: Send + 'static>(
     work: impl AsyncFnOnce() -> Result<T, BackupTaskError> + Send + 'static,
 ) -> Result<T, BackupTaskError> {
@@ -98,7 +103,7 @@ pub(super) async fn run_on_thread<T: Send + 'static>(
     result.await.map_err(|_| BackupTaskError::ThreadFailed)?
 }
 
-/// Replaces a directory with an empty one. A member that was killed leaves files in it.
+/// Replaces `directory` with an empty one, to remove the files that a killed member has left.
 pub(super) fn recreate_directory(directory: &Path) -> Result<(), BackupTaskError> {
     if directory.exists() {
         let removed = std::fs::remove_dir_all(directory);

@@ -1,4 +1,7 @@
-//! What a member remembers about its target between two rounds. Times are its uptime.
+//! The state that the backup schedule keeps about its backup target between rounds: failures,
+//! damage and backoff timers.
+//!
+//! All times are monotonic, and measured from the start of the schedule.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,10 +9,11 @@ use std::time::Duration;
 use recovery::retention::VersionTimer;
 use recovery::scrub::ScrubBudget;
 
-/// The longest pause after pruning has failed. Each attempt can download the newest chain.
+/// The longest backoff after a pruning failure. Each attempt can download the newest chain.
 const PRUNE_BACKOFF_MAX: Duration = Duration::from_hours(24);
 
-/// For so long, a broken chain is reported. An alert at night is still there in the morning.
+/// How long a broken chain is reported, so that an alert raised at night is still visible in the
+/// morning.
 const BROKEN_ALERT_DURATION: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Copy, Default)]
@@ -17,12 +21,12 @@ pub(super) struct TargetState {
     /// Measures the time since the newest backup appeared.
     pub(super) timer: VersionTimer,
     pub(super) scrub: ScrubBudget,
-    /// The first backup of the chain in which the scrub has found damage.
+    /// The number of the first backup in the chain that a scrub found to be damaged.
     pub(super) damaged_chain: Option<u64>,
     pub(super) broken_at: Option<Duration>,
-    /// Whether this member's last attempt to save has failed.
+    /// Whether this member's last attempt to save a backup failed.
     pub(super) has_failed: bool,
-    /// Whether another backup has taken the number of that attempt.
+    /// Whether that attempt lost a race, because another backup took its number.
     pub(super) was_overtaken: bool,
     paused_until: Duration,
     prune_at: Duration,
@@ -34,14 +38,14 @@ impl TargetState {
         self.broken_at.is_some_and(|broken_at| now < broken_at + BROKEN_ALERT_DURATION)
     }
 
-    /// Starts a pause that is as long as the backup took, up to the interval. Full backups of a
-    /// large store would otherwise run back to back.
+    /// Records a backup that ran during `saving`. Starts a pause as long as the backup took, up to
+    /// `interval`, because full backups of a large database would otherwise run back to back.
     pub(super) fn record_save(&mut self, saving: Range<Duration>, interval: Duration) {
         self.paused_until = saving.end + saving.end.saturating_sub(saving.start).min(interval);
     }
 
-    /// The remaining pause. It only delays a backup that must be a full one because the history
-    /// after the `saved_revision` revision is compacted.
+    /// Returns the remaining pause. It applies only if the next backup must be a full one, because
+    /// the history after `saved_revision` has been compacted.
     pub(super) fn full_backup_delay(
         &self,
         now: Duration,
@@ -55,7 +59,7 @@ impl TargetState {
         now >= self.prune_at
     }
 
-    /// Doubles the pause before the next attempt, and returns it.
+    /// Doubles the backoff before the next pruning attempt, and returns it.
     pub(super) fn prune_failed(&mut self, now: Duration, interval: Duration) -> Duration {
         self.prune_backoff =
             self.prune_backoff.max(interval).saturating_mul(2).min(PRUNE_BACKOFF_MAX);
