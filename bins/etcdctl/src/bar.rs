@@ -3,11 +3,11 @@
 use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
-/// A line of this length does not wrap on a terminal of the usual width.
+/// The width of the bar, which avoids wrapping on an 80-column terminal.
 const COLUMNS: usize = 79;
 
-/// A line on standard error. Its last state is printed when this value is dropped, and only a
-/// terminal gets the earlier ones.
+/// A progress bar on standard error. The final state is printed on drop. Intermediate states are
+/// drawn only on a terminal.
 pub(crate) struct ProgressBar {
     done: u64,
     total: u64,

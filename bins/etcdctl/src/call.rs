@@ -1,4 +1,4 @@
-//! The call of a command: its arguments, the client and the printer.
+//! The context that every command function receives: its arguments, its client and its printer.
 
 use std::cell::OnceCell;
 use std::env;
@@ -14,19 +14,20 @@ use crate::global::GlobalSettings;
 use crate::print::{Printable, Printer};
 use crate::{password, profile};
 
-/// The call of a command.
+/// One invocation of a command.
 ///
-/// The global flags and variables are read, and the client is created, when the command first needs
-/// them. So mistakes in the command's own arguments are reported first, as by etcd's `etcdctl`.
+/// The global flags and environment variables are parsed, and the client is created, on first use.
+/// As in etcd's `etcdctl`, errors in the command's own arguments are therefore reported first.
 pub(crate) struct CommandCall {
     pub(crate) flags: ParsedArgs,
     context: OnceCell<ClientContext>,
 }
 
+/// The state that a `CommandCall` initializes on first use.
 struct ClientContext {
     settings: GlobalSettings,
     runtime: Runtime,
-    /// `None` if a file replaces the cluster.
+    /// The cluster client. `None` if the command reads offline data, such as a snapshot file.
     cluster: Option<Client>,
 }
 
@@ -37,12 +38,12 @@ impl From<ParsedArgs> for CommandCall {
 }
 
 impl CommandCall {
-    /// The arguments that are not flags.
+    /// Returns the positional arguments.
     pub(crate) fn arguments(&self) -> &[Vec<u8>] {
         &self.flags.arguments
     }
 
-    /// The arguments of a command that takes `N` of them. Any other number fails with `message`.
+    /// Returns exactly `N` positional arguments, or fails with `message`.
     pub(crate) fn exact_arguments<const N: usize>(
         &self,
         message: &str,
@@ -50,7 +51,7 @@ impl CommandCall {
         self.arguments().try_into().map_err(|_| CliFailure::bad_arguments(message))
     }
 
-    /// The client that the global flags configure. It has logged in. Each call opens a file anew.
+    /// Returns a logged-in client for the global flags. An offline source is reopened on each call.
     pub(crate) fn client(&self) -> Result<Client, CliFailure> {
         let context = self.context()?;
         match &context.cluster {
@@ -59,7 +60,7 @@ impl CommandCall {
         }
     }
 
-    /// A client of another cluster or of a file. It has logged in.
+    /// Returns a logged-in client for the cluster or offline source in `settings`.
     pub(crate) fn client_with(&self, settings: &GlobalSettings) -> Result<Client, CliFailure> {
         let runtime = &self.context()?.runtime;
         match &settings.offline {
@@ -68,22 +69,22 @@ impl CommandCall {
         }
     }
 
-    /// The settings that all commands share.
+    /// Returns the global settings.
     pub(crate) fn settings(&self) -> Result<&GlobalSettings, CliFailure> {
         Ok(&self.context()?.settings)
     }
 
-    /// A client that connects to this endpoint only. It has logged in.
+    /// Returns a logged-in client that connects only to `endpoint`.
     pub(crate) fn client_at(&self, endpoint: &str) -> Result<Client, CliFailure> {
         self.log_in(self.lazy_client_at(endpoint)?)
     }
 
-    /// The client of all endpoints. It connects and logs in when it is first used.
+    /// Returns a client for all endpoints, which connects and logs in on first use.
     pub(crate) fn lazy_client(&self) -> Result<Client, CliFailure> {
         Ok(self.context()?.cluster.clone().expect("commands for clusters accept no file"))
     }
 
-    /// A client that connects to this endpoint only, when it is first used.
+    /// Returns a client for `endpoint` alone, which connects on first use.
     pub(crate) fn lazy_client_at(&self, endpoint: &str) -> Result<Client, CliFailure> {
         let context = self.context()?;
         // A client's connections run on the runtime that is current when the client is created.
@@ -92,7 +93,7 @@ impl CommandCall {
         cluster.at(endpoint).map_err(client_failure)
     }
 
-    /// The runtime of all clients.
+    /// Returns the Tokio runtime that all clients share.
     pub(crate) fn runtime(&self) -> Result<&Runtime, CliFailure> {
         Ok(&self.context()?.runtime)
     }
@@ -102,7 +103,7 @@ impl CommandCall {
         Ok(self.context()?.runtime.block_on(future))
     }
 
-    /// Waits for the answer to a request.
+    /// Runs a request to completion, and converts its error into a [`CliFailure`].
     pub(crate) fn request<T>(
         &self,
         future: impl Future<Output = Result<T, Error>>,
@@ -110,7 +111,7 @@ impl CommandCall {
         self.wait(future)?.map_err(request_failure)
     }
 
-    /// Waits for the outcome of a request, for a command that has its own words for errors.
+    /// Like [`Self::request`], but returns the client's error so that the command can format it.
     pub(crate) fn try_request<T>(
         &self,
         future: impl Future<Output = Result<T, Error>>,
@@ -118,19 +119,19 @@ impl CommandCall {
         Ok(self.wait(future)?.inspect_err(log_timeout_cause))
     }
 
-    /// The printer for answers.
+    /// Returns the printer for the selected output format.
     pub(crate) fn printer(&self) -> Result<Printer, CliFailure> {
         let settings = self.settings()?;
         Ok(Printer { format: settings.format, hex: settings.hex })
     }
 
-    /// Prints an answer.
+    /// Prints `response` in the selected format.
     pub(crate) fn show(&self, response: Printable<'_>) -> Result<(), CliFailure> {
         self.printer()?.show(response)
     }
 
-    /// Logs a client in. If this fails, the program exits as if the client could not connect, like
-    /// etcd's `etcdctl`.
+    /// Logs `client` in. As in etcd's `etcdctl`, a failed login has the exit code of a failed
+    /// connection.
     fn log_in(&self, client: Client) -> Result<Client, CliFailure> {
         let timeout = self.settings()?.dial_timeout;
         let result = self.wait(client.with_timeout(Some(timeout)).log_in())?;
@@ -144,7 +145,7 @@ impl CommandCall {
 
     fn context(&self) -> Result<&ClientContext, CliFailure> {
         if self.context.get().is_none() {
-            // `OnceCell::get_or_init` cannot return an error, so the session is opened before it.
+            // `OnceCell::get_or_init` cannot return an error, so create the context first.
             let context = ClientContext::open(&self.flags)?;
             return Ok(self.context.get_or_init(|| context));
         }
@@ -174,7 +175,7 @@ impl ClientContext {
     }
 }
 
-/// The environment variables, as text.
+/// Returns the environment variables, converted lossily to UTF-8.
 pub(crate) fn env_vars() -> impl Iterator<Item = (String, String)> {
     env::vars_os().map(|(name, value)| {
         (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
@@ -200,7 +201,7 @@ pub(crate) fn new_client(
     Client::new(options).map_err(client_failure)
 }
 
-/// The failure if the client cannot be created.
+/// Converts an error from creating a client.
 fn client_failure(error: Error) -> CliFailure {
     match error {
         Error::Tls(error) => CliFailure::bad_arguments(error.to_string()),
@@ -208,21 +209,21 @@ fn client_failure(error: Error) -> CliFailure {
     }
 }
 
-/// The failure of a request.
+/// Converts the error of a failed request.
 pub(crate) fn request_failure(error: Error) -> CliFailure {
     CliFailure { log_lines: timeout_cause(&error), ..CliFailure::from(error) }
 }
 
-/// Logs the last error of a request that has timed out.
+/// If `error` is a timeout, logs the error of the last attempt.
 pub(crate) fn log_timeout_cause(error: &Error) {
     if let Some(line) = timeout_cause(error) {
         eprintln!("{line}");
     }
 }
 
-/// The last error of a request that has timed out, because the message of a timeout hides causes
-/// such as a rejected certificate. The log line is that of etcd's client, without the time and the
-/// source line.
+/// If `error` is a timeout, formats the error of the last attempt as a log line. The timeout
+/// message alone would hide causes such as a rejected certificate. The line matches that of etcd's
+/// client, without the timestamp and source location.
 pub(crate) fn timeout_cause(error: &Error) -> Option<String> {
     let Error::Deadline { last: Some(last) } = error else { return None };
     Some(format!(

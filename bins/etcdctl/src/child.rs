@@ -1,4 +1,4 @@
-//! Runs the commands that the user gives to `lock` and `watch`.
+//! Runs the child processes of `lock` and `watch`, which can execute a user-supplied command.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -9,7 +9,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use go::{os_error_message, quote};
 use tokio::task::spawn_blocking;
 
-/// The names of the signals from 1 on, as Go's library prints them.
+/// The signal names that Go's standard library prints, starting at signal 1.
 const SIGNAL_NAMES: [&str; 15] = [
     "hangup",
     "interrupt",
@@ -28,20 +28,21 @@ const SIGNAL_NAMES: [&str; 15] = [
     "terminated",
 ];
 
-/// The exit code if a signal ended the command, as in etcd's `etcdctl`.
+/// The exit code for a child that was killed by a signal, as in etcd's `etcdctl`.
 const SIGNALED_EXIT_CODE: i32 = 255;
 
-/// How a command failed.
+/// A child process that failed or could not be started.
 pub(crate) struct ChildFailure {
-    /// The exit code for this program: that of the command if it has one.
+    /// The code that `etcdctl` should exit with: the child's own exit code, if it has one.
     pub(crate) code: i32,
-    /// The reason, in the words of Go's library.
+    /// The error message, worded as in Go's standard library.
     pub(crate) reason: String,
-    /// Whether the command ran at all.
+    /// Whether the child was spawned.
     pub(crate) has_started: bool,
 }
 
-/// Runs a command with additional variables and waits until it exits. Its standard input is empty.
+/// Runs `command` with additional environment variables and an empty standard input, and waits for
+/// it to exit.
 pub(crate) async fn run<const N: usize>(
     command: &[Vec<u8>],
     variables: [(&str, impl AsRef<OsStr>); N],

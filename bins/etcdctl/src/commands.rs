@@ -1,4 +1,4 @@
-//! The functions of the commands, one module per group.
+//! The command implementations, with one module per command group.
 
 pub(crate) mod about;
 pub(crate) mod auth;
@@ -39,18 +39,19 @@ use std::path::Path;
 
 use crate::failure::CliFailure;
 
-/// An argument as the name of a file.
+/// Converts an argument to a file path.
 fn path(argument: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(argument))
 }
 
-/// The name of a user or a role. With replaced characters, it could be that of another one.
+/// Converts an argument to a user or role name. Invalid UTF-8 is rejected, because a lossy
+/// conversion could produce the name of a different user or role.
 fn exact_name(argument: &[u8]) -> Result<&str, CliFailure> {
     str::from_utf8(argument)
         .map_err(|_| CliFailure::bad_arguments(format!("{} is not UTF-8", go::quote(argument))))
 }
 
-/// An argument as text, for arguments that are names or numbers. Keys and values are bytes.
+/// Converts a name or number argument to text, lossily. Keys and values stay as bytes.
 fn text(argument: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(argument)
 }

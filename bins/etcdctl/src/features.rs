@@ -1,10 +1,11 @@
-//! The groups of commands that a build can leave out.
+//! The command groups that Cargo features can leave out of a build.
 //!
-//! A build has every group, unless the Cargo feature `minimal` is on. Then it has only the groups
-//! whose features are on. The choice is a constant, so all code is checked in every build, and the
-//! code of a group that is left out is not linked.
+//! A build has every group unless the `minimal` feature is enabled, in which case it has only the
+//! groups whose own features are enabled. The code tests constants rather than `#[cfg]`, so every
+//! build type-checks all commands, but disabled groups are not linked.
 //!
-//! Only `minimal` removes commands, because a build with `--no-default-features` must keep all.
+//! Removing commands takes the explicit `minimal` feature, because a build with
+//! `--no-default-features` must keep all of them.
 
 use crate::failure::CliFailure;
 
@@ -43,7 +44,7 @@ pub(crate) const MIRROR: CommandFeature = CommandFeature {
 pub(crate) const V2: CommandFeature =
     CommandFeature { name: "v2", is_enabled: cfg!(any(feature = "v2", not(feature = "minimal"))) };
 
-/// A Cargo feature, and whether this build has its group.
+/// A Cargo feature, and whether this build includes its commands.
 #[derive(Clone, Copy)]
 pub(crate) struct CommandFeature {
     name: &'static str,
@@ -51,7 +52,7 @@ pub(crate) struct CommandFeature {
 }
 
 impl CommandFeature {
-    /// The failure of a command that needs this feature.
+    /// Returns the error for a command that needs this feature, in a build without it.
     pub(crate) fn missing(self) -> CliFailure {
         let name = self.name;
         CliFailure::bad_feature(format!(

@@ -1,4 +1,5 @@
-//! The settings that all commands share: the endpoints, the connection and the output format.
+//! The global flags and their `ETCDCTL_*` environment variables: endpoints, TLS, credentials,
+//! timeouts and the output format.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::print::OutputFormat;
 #[cfg(test)]
 mod tests;
 
-/// The flags, sorted by name.
+/// The global flags, sorted by name.
 pub(crate) static FLAGS: [Flag; 21] = [
     Flag::new(
         "auth-jwt-token",
@@ -81,25 +82,28 @@ pub(crate) static FLAGS: [Flag; 21] = [
     .default("simple"),
 ];
 
-/// Variables with the prefix `ETCDCTL_` that replace no flag. The command `watch` reads them.
+/// The `ETCDCTL_*` environment variables that have no matching flag. The `watch` command reads
+/// them.
 const NON_FLAG_ENV_VARS: [&str; 2] = ["ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END"];
 
-/// The largest message that Go's gRPC library accepts.
+/// The default for `--max-recv-bytes`: the largest message that Go's gRPC library accepts.
 const RECEIVE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// The server's default limit for a request is 1.5 MiB; the rest is for the encoding around it.
+/// The default for `--max-request-bytes`: the server's default limit of 1.5 MiB, plus encoding
+/// overhead.
 const SEND_BYTES_MAX: usize = 2 << 20;
 
-/// The settings of all commands, parsed and validated.
+/// The parsed and validated global settings.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct GlobalSettings {
-    /// The file that replaces the cluster. With it, there are no endpoints, TLS or credentials.
+    /// A snapshot or directory to read instead of a cluster. If set, there are no endpoints, TLS
+    /// settings or credentials.
     pub(crate) offline: Option<OfflineSource>,
     pub(crate) endpoints: Vec<String>,
     pub(crate) tls: Option<tls::Settings>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) command_timeout: Duration,
-    /// Whether a flag or a variable has set `command_timeout`.
+    /// Whether `command_timeout` was set explicitly, by a flag or an environment variable.
     pub(crate) is_command_timeout_set: bool,
     pub(crate) dial_timeout: Duration,
     pub(crate) keep_alive_interval: Duration,
@@ -108,12 +112,13 @@ pub(crate) struct GlobalSettings {
     pub(crate) send_bytes_max: usize,
     pub(crate) format: OutputFormat,
     pub(crate) hex: bool,
-    /// Lines for standard error: warnings about variables, and the settings if `--debug` is set.
+    /// Lines to print to standard error: warnings, and the settings if `--debug` is set.
     pub(crate) diagnostics: Vec<String>,
 }
 
 impl GlobalSettings {
-    /// The flags with which another command reaches the same source. They contain no password.
+    /// Returns the flags that a suggested command needs to reach the same cluster or offline
+    /// source. They never include a password.
     pub(crate) fn connection_flags(&self) -> Vec<String> {
         let mut files = Vec::new();
         let mut flags = Vec::new();
@@ -146,14 +151,15 @@ impl GlobalSettings {
         flags
     }
 
-    /// Reads flags and variables. A variable applies if its flag is not set. Calls `prompt_password` if a
+    /// Builds the settings from flags and environment variables. Calls `prompt_password` if a
     /// password is needed.
     pub(crate) fn read(
         flags: &ParsedArgs,
         env_vars: impl IntoIterator<Item = (String, String)>,
         prompt_password: impl FnOnce() -> Result<String, CliFailure>,
     ) -> Result<Self, CliFailure> {
-        // `migrate check` examines a cluster. Its `--data-dir` only names a disk.
+        // `migrate check` connects to a cluster. Its `--data-dir` only selects the disk to check
+        // for free space.
         let is_migrate_check = flags.command == ["migrate", "check"];
         let offline = if is_migrate_check { None } else { OfflineSource::from_flags(flags, "")? };
         let mut flags = flags.clone();
@@ -201,26 +207,25 @@ impl GlobalSettings {
         })
     }
 
-    /// The file or the endpoints, for messages.
+    /// Returns the offline path or the endpoints, for use in messages.
     pub(crate) fn source_name(&self) -> String {
         self.offline.as_ref().map_or_else(|| self.endpoints.join(","), OfflineSource::name)
     }
 }
 
-/// The endpoints without surrounding spaces. Empty ones, such as after a trailing comma, are left
-/// out.
+/// Returns the endpoints, trimmed. Empty entries, such as after a trailing comma, are skipped.
 fn parse_endpoints(flags: &ParsedArgs) -> Vec<String> {
     let endpoints = flags.strings("endpoints").iter().map(|endpoint| endpoint.trim());
     endpoints.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect()
 }
 
-/// The name of the variable that sets a flag.
+/// Returns the name of the environment variable for `flag`.
 fn env_var_name(flag: &Flag) -> String {
     format!("ETCDCTL_{}", flag.name.to_ascii_uppercase().replace('-', "_"))
 }
 
-/// Sets flags from variables and returns warnings. It is an error if a flag and its variable are
-/// both set, even if the variable is empty, because their precedence would not be obvious.
+/// Sets flags from environment variables, and returns warnings. Fails if both a flag and its
+/// variable are set, even if the variable is empty, because the precedence would not be obvious.
 fn apply_env_vars(
     flags: &mut ParsedArgs,
     env_vars: impl IntoIterator<Item = (String, String)>,
@@ -232,7 +237,8 @@ fn apply_env_vars(
             continue;
         }
         let Some(flag) = FLAGS.iter().find(|flag| env_var_name(flag) == name) else {
-            // The commands of the v2 API take `name:password` from this variable.
+            // The v2 commands accept `name:password` in `ETCDCTL_USERNAME`, so keep the password
+            // out of the log.
             let user = value.split_once(':').filter(|_| name == "ETCDCTL_USERNAME");
             let variable = format!("{name}={}", user.map_or(&*value, |(user, _)| user));
             diagnostics.push(env_log_line("warn", "unrecognized environment variable", &variable));
@@ -254,7 +260,8 @@ fn apply_env_vars(
     Ok(diagnostics)
 }
 
-/// A log line about a variable, as etcd's `etcdctl` prints it, without its time and source line.
+/// Formats a log line about an environment variable as etcd's `etcdctl` does, without the timestamp
+/// and source location.
 fn env_log_line(level: &str, message: &str, variable: &str) -> String {
     let (message, variable) = (quote(message.as_bytes()), quote(variable.as_bytes()));
     format!("{{\"level\":\"{level}\",\"msg\":{message},\"environment-variable\":{variable}}}")
@@ -272,7 +279,8 @@ fn reject_empty_tls_paths(flags: &ParsedArgs) -> Result<(), CliFailure> {
     Ok(())
 }
 
-/// The endpoints in the SRV records of `--discovery-srv`; `None` without that flag.
+/// Looks up the endpoints in the SRV records of `--discovery-srv`. Returns `None` without that
+/// flag.
 fn discover_endpoints(
     flags: &ParsedArgs,
     diagnostics: &mut Vec<String>,
@@ -285,11 +293,12 @@ fn discover_endpoints(
     let endpoints =
         lookup_srv(&Domain { name, suffix }, flags.bool("insecure-discovery"), diagnostics);
     let endpoints = endpoints.map_err(|message| CliFailure::new(ExitKind::Error, message))?;
-    // As in etcd, `--endpoints` applies if no record is left.
+    // As in etcd, fall back to `--endpoints` if there is no usable record.
     Ok((!endpoints.is_empty()).then_some(endpoints))
 }
 
-/// The client URLs in a domain's SRV records. Each one that is left out gets a remark.
+/// Returns the client URLs in a domain's SRV records. Adds a line to `diagnostics` for each
+/// insecure URL that is ignored.
 pub(crate) fn lookup_srv(
     domain: &Domain,
     accepts_insecure: bool,
@@ -299,7 +308,7 @@ pub(crate) fn lookup_srv(
         [Err(secure), Err(plain)] => {
             return Err(format!("dns lookup errors: {secure} and {plain}"));
         }
-        // Most domains have only one kind of record.
+        // Most domains have only one kind of record, so one failed lookup is not an error.
         found => found.map(Result::unwrap_or_default),
     };
     if accepts_insecure {
@@ -312,7 +321,7 @@ pub(crate) fn lookup_srv(
     Ok(endpoints)
 }
 
-/// The value of a flag for `--debug`, without passwords and tokens.
+/// Returns a flag's value for `--debug`, with passwords and tokens hidden.
 fn redacted_value(flag: &Flag, flags: &ParsedArgs) -> String {
     let value = flags.value(flag.name).to_string();
     match (flag.name, value.split_once(':')) {
@@ -322,7 +331,7 @@ fn redacted_value(flag: &Flag, flags: &ParsedArgs) -> String {
     }
 }
 
-/// The credentials, if there is a token or a user. A token is used instead of a user.
+/// Returns the credentials from the flags, if any. A token takes precedence over a user.
 fn parse_credentials(
     flags: &ParsedArgs,
     prompt_password: impl FnOnce() -> Result<String, CliFailure>,
@@ -335,8 +344,8 @@ fn parse_credentials(
     user_credentials(user, password, prompt_password)
 }
 
-/// The credentials of a user, which may be `name:password`. Like etcd's `etcdctl`, this function
-/// asks for a password if there is none, and does not log in with an empty one.
+/// Returns the credentials for `user`, which may be `name:password`. Like etcd's `etcdctl`, it
+/// prompts if the password is missing, and skips the login if the password is empty.
 pub(crate) fn user_credentials(
     user: String,
     password: String,
@@ -354,8 +363,7 @@ pub(crate) fn user_credentials(
     Ok(is_complete.then_some(Credentials::User { name, password }))
 }
 
-/// The TLS settings, if any flag asks for TLS. An endpoint with the scheme `https` uses TLS in any
-/// case.
+/// Returns the TLS settings, if any flag requires TLS. An `https` endpoint uses TLS regardless.
 fn parse_tls(flags: &ParsedArgs) -> Result<Option<tls::Settings>, CliFailure> {
     let own = tls::Pair::of(flags.string("cert"), flags.string("key"));
     let own = own.map_err(|error| CliFailure::bad_arguments(error.to_string()))?;

@@ -1,21 +1,22 @@
 //! `etcdctl`: etcd's command line client.
 //!
 //! ```text
-//!   arguments ─► command: finds it ─► flags: reads them ─► commands/*: send requests ─► client
-//!   variables ─► global ────────────────────────────────────▲                             │
-//!                                    print/*: an Answer, in one of six formats ◄──────────┘
+//!   arguments ─► command (lookup) ─► flags (parsing) ─► commands/* (requests) ─► client
+//!   environment ─► global ───────────────────────────────────▲                     │
+//!                                 print/* (a Printable, in six formats) ◄──────────┘
 //! ```
 //!
-//! The program reads arguments, `ETCDCTL_*` variables and standard input. It prints answers to
-//! standard output and errors to standard error. Its output and its exit codes are those of
-//! `etcdctl` of etcd 3.7. The crates `tools` and `backup` do the work of the larger commands.
+//! The binary reads its arguments, the `ETCDCTL_*` environment variables and standard input. It
+//! prints responses to standard output and errors to standard error. Its output and exit codes
+//! match those of etcd 3.7's `etcdctl`. The `tools` and `backup` crates implement the larger
+//! commands.
 //!
-//! With `ETCDCTL_API=2`, the module `v2` runs the commands of etcd 3.4's v2 API instead,
-//! unless `leftover` finds that the members lack that API.
+//! With `ETCDCTL_API=2`, the `v2` module runs the commands of etcd 3.4's v2 API instead, unless the
+//! members turn out not to serve that API (see `v2_fallback`).
 //!
 //! # Invariants
 //!
-//! - The output of a command depends only on the answer and the format: printers are functions.
+//! - Printers are pure functions: a command's output depends only on the response and the format.
 //! - Every command and every flag of etcd's `etcdctl` exists, with the same default.
 //!
 //! # Where to start

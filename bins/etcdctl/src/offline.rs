@@ -1,11 +1,12 @@
-//! `--snapshot` and `--data-dir`: a file or a directory in place of a cluster.
+//! The `--snapshot` and `--data-dir` flags, which make a command read a snapshot, a backup
+//! directory or a stopped member's data instead of a cluster.
 //!
-//! Only the commands that can read a file have these flags. All others reject them with the rest of
-//! their arguments, so they never use a cluster instead. The flags have no variables, because a
-//! script may use those names for itself.
+//! Only the commands that support offline data have these flags. The others reject them as unknown,
+//! so they never run against a cluster by mistake. The flags have no environment variables, because
+//! existing scripts may use those names for their own purposes.
 //!
-//! As global flags, they would let `etcdctl snapshot restore --data-dir` in an old script print
-//! help and succeed.
+//! If the flags were global, `etcdctl snapshot restore --data-dir` in an old script would print the
+//! help and exit successfully.
 
 use std::path::{Path, PathBuf};
 
@@ -28,16 +29,16 @@ pub(crate) static FLAGS: [Flag; 4] = [
 pub(crate) const IDENTITY: Flag =
     Flag::new("identity-file", FlagType::String, "file with the age key of encrypted backups");
 
-/// The flags that name a source of keys. Those of files come first.
+/// The flags that select a data source. The two offline ones come first.
 const SOURCE_FLAGS: [&str; 4] = ["snapshot", "data-dir", "endpoints", "discovery-srv"];
 
-/// The commands that had these flags in etcd 3.5, for what `etcdutl` does with a directory.
+/// The commands that accepted `--data-dir` in etcd 3.5, for operations that belong to `etcdutl`.
 const MOVED_TO_ETCDUTL: [&str; 2] = ["defrag", "snapshot"];
 
-/// The TTL that an export shows for a lease that its backup does not know.
+/// The TTL that an export shows for a lease whose TTL is not in the backup.
 const UNKNOWN_LEASE_TTL_S: i64 = 60;
 
-/// Keys that are read without a server.
+/// A source of keys that is read from disk, without a server.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum OfflineSource {
     Directory { path: PathBuf, wal_dir: Option<PathBuf> },
@@ -45,8 +46,9 @@ pub(crate) enum OfflineSource {
 }
 
 impl OfflineSource {
-    /// The source that the flags name, if it is not a cluster. The name of each flag begins with
-    /// `flag_prefix`. Variables must not be applied yet, because a file overrides `ETCDCTL_ENDPOINTS`.
+    /// Returns the offline source that the flags select, if any. Each flag name starts with
+    /// `flag_prefix`, such as `to-`. Call this before applying environment variables, because an
+    /// offline source overrides `ETCDCTL_ENDPOINTS`.
     pub(crate) fn from_flags(
         flags: &ParsedArgs,
         flag_prefix: &str,
@@ -93,13 +95,13 @@ impl OfflineSource {
         }))
     }
 
-    /// The path, for messages.
+    /// Returns the path, for use in messages.
     pub(crate) fn name(&self) -> String {
         let (Self::Directory { path, .. } | Self::Snapshot { path, .. }) = self;
         path.display().to_string()
     }
 
-    /// The backups, if the source is a backup directory.
+    /// Returns the backup store, if the source is a backup directory.
     pub(crate) fn backups(&self) -> Result<Option<BackupStore>, CliFailure> {
         match self {
             Self::Snapshot { path, identity_file } if path.is_dir() && BACKUP.is_enabled => {
@@ -113,7 +115,8 @@ impl OfflineSource {
         }
     }
 
-    /// Opens the source. Among backups, it takes the newest unless that has compacted `revision`.
+    /// Opens the source. For a backup directory, opens the newest backup, unless `revision` is
+    /// compacted in that one.
     pub(crate) fn open(&self, runtime: &Runtime, revision: i64) -> Result<Client, CliFailure> {
         if let Some(store) = self.backups()? {
             let newest = runtime.block_on(backup::select(&store, RestorePoint::Newest))?.backup;
@@ -150,7 +153,8 @@ pub(crate) fn open_backup(
     })
 }
 
-/// The client has no timeout, because there is no server that could be stuck.
+/// Calls `open` after preparing the process to read a temporary copy of the data. The client has no
+/// timeout, because there is no server that could hang.
 fn open_with(
     runtime: &Runtime,
     open: impl FnOnce() -> Result<Client, CliFailure>,
@@ -159,19 +163,20 @@ fn open_with(
         return Err(FILES.missing());
     }
     signals::on_fatal_signal(files::remove_copies_and_exit)?;
-    // All files of a directory are open while it is copied.
+    // Copying a data directory keeps all of its files open at once.
     files::raise_descriptors_max();
     let _on_runtime = runtime.enter();
     Ok(open()?.with_timeout(None))
 }
 
+/// Whether the data in the snapshot `file` has this hash.
 pub(crate) fn has_hash(file: &Path, hash: u32) -> Result<bool, Box<dyn std::error::Error>> {
     Ok(files::has_hash(file, hash)?)
 }
 
-/// Adds the reason to the failure of a command that has rejected one of these flags.
+/// If a command rejected an offline flag as unknown, adds a note on which commands support it.
 pub(crate) fn explain_unknown_flag(mut failure: CliFailure) -> CliFailure {
-    // A usage begins with `Usage:`, the program and the command.
+    // The usage text starts with `Usage: etcdctl <command>`.
     let command = failure.usage.as_deref().and_then(|usage| usage.split_whitespace().nth(2));
     if command.is_some_and(|command| !MOVED_TO_ETCDUTL.contains(&command))
         && let Some(message) = &mut failure.message

@@ -4,17 +4,17 @@ use std::io::{self, IsTerminal, Write, stdin, stdout};
 
 use crate::failure::{CliFailure, ExitKind};
 
-/// Asks for the password of an existing user.
+/// Prompts for the password of an existing user.
 pub(crate) fn prompt_existing() -> Result<String, CliFailure> {
     read("Password: ").map_err(|error| CliFailure::new(ExitKind::Error, error.to_string()))
 }
 
-/// Asks for the password of the user at the destination of a mirror.
+/// Prompts for the password at the destination cluster of `make-mirror`.
 pub(crate) fn prompt_destination() -> Result<String, CliFailure> {
     Ok(read("Destination Password: ")?)
 }
 
-/// Asks twice for the new password of a user.
+/// Prompts twice for a user's new password.
 pub(crate) fn prompt_new(user: &str) -> Result<String, CliFailure> {
     let read = |prompt: String| {
         read(&prompt)
@@ -30,16 +30,15 @@ pub(crate) fn prompt_new(user: &str) -> Result<String, CliFailure> {
     Ok(password)
 }
 
-/// The next line of standard input, without spaces and line ends around it.
+/// Reads one line from standard input, and trims surrounding whitespace.
 pub(crate) fn read_line() -> io::Result<String> {
     let mut line = String::new();
-    // This uses the same buffer as all other readers of standard input, so they continue with the
-    // next line.
+    // All readers of standard input share one buffer, so a later reader continues at the next line.
     stdin().read_line(&mut line)?;
     Ok(line.trim().to_owned())
 }
 
-/// Reads a password. A terminal does not show it. Scripts can also pass it through a pipe.
+/// Reads a password from the terminal without echoing it, or from a pipe.
 fn read(prompt: &str) -> io::Result<String> {
     if stdin().is_terminal() {
         return Ok(rpassword::prompt_password(prompt)?.trim().to_owned());

@@ -1,7 +1,8 @@
-//! Prints answers in one of six formats.
+//! Prints responses in one of six output formats.
 //!
-//! Each format is a function from an [`Printable`] to a [`Rendered`]. It returns `None` if it does not
-//! support this kind of answer. The exception is `yaml`, which only has the answer of `get`.
+//! Each format is a function from a [`Printable`] to [`Rendered`] output, which returns `None` if
+//! the format does not support that response. The exception is `yaml`, which only formats the
+//! response of `get`.
 
 mod fields;
 mod json;
@@ -27,45 +28,45 @@ use proto::etcdserverpb::{
 
 use crate::failure::{CliFailure, write_stdout};
 
-/// An answer to print.
+/// A response, with any context that is needed to print it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Printable<'a> {
     Alarms(&'a AlarmResponse),
     AuthStatus(&'a AuthStatusResponse),
-    /// A response that consists of its header, such as that to a change of a user or a role. With
-    /// the line that the format `simple` prints.
+    /// A response that has only a header, such as after changing a user or a role, and the line
+    /// that the `simple` format prints for it.
     Changed(Option<ResponseHeader>, &'a [u8]),
     Delete(&'a DeleteRangeResponse),
-    /// With the name of the command.
+    /// The response and the subcommand's name.
     Downgrade(&'a DowngradeResponse, &'a str),
     Get(&'a RangeResponse, RangeOutput),
     Grant(&'a LeaseGrantResponse),
-    /// By endpoint.
+    /// Each endpoint with its hash.
     Hashes(&'a [(String, HashKvResponse)]),
     EndpointHealth(&'a [EndpointHealth]),
     KeepAlive(&'a LeaseKeepAliveResponse),
     Leases(&'a LeaseLeasesResponse),
-    /// With the name of the new member.
+    /// The response and the new member's name.
     MemberAdd(&'a MemberAddResponse, &'a str),
-    /// With the id of the promoted member.
+    /// The response and the promoted member's ID.
     MemberPromote(&'a MemberPromoteResponse, u64),
-    /// With the id of the removed member.
+    /// The response and the removed member's ID.
     MemberRemove(&'a MemberRemoveResponse, u64),
-    /// With the id of the updated member.
+    /// The response and the updated member's ID.
     MemberUpdate(&'a MemberUpdateResponse, u64),
     Members(&'a MemberListResponse),
-    /// With the ids of the old and the new leader.
+    /// The response, the old leader's ID and the new leader's ID.
     MoveLeader(&'a MoveLeaderResponse, u64, u64),
     Put(&'a PutResponse),
     Revoke(&'a LeaseRevokeResponse, i64),
-    /// With the name of the role.
+    /// The response and the role's name.
     Role(&'a AuthRoleGetResponse, &'a str),
     Roles(&'a AuthRoleListResponse),
-    /// By endpoint.
+    /// Each endpoint with its status.
     Statuses(&'a [(String, StatusResponse)]),
     TimeToLive(&'a LeaseTimeToLiveResponse, AttachedKeys),
     Txn(&'a TxnResponse),
-    /// With the name of the user.
+    /// The response and the user's name.
     User(&'a AuthUserGetResponse, &'a str),
     Users(&'a AuthUserListResponse),
     Watch(&'a WatchResponse),
@@ -85,7 +86,7 @@ pub(crate) enum AttachedKeys {
     NotRequested,
 }
 
-/// The result of the health check of an endpoint.
+/// The result of an endpoint's health check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct EndpointHealth {
     pub(crate) endpoint: String,
@@ -129,7 +130,7 @@ impl OutputFormat {
     }
 }
 
-/// The printed form of an answer.
+/// Formatted output that is ready to be written.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Rendered {
     /// The text for standard output.
@@ -144,16 +145,16 @@ impl Rendered {
     }
 }
 
-/// Prints answers in a chosen format.
+/// Prints responses in the selected format.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Printer {
     pub(crate) format: OutputFormat,
-    /// Whether bytes and ids are printed as hexadecimal digits, if the format supports it.
+    /// Whether to print bytes and IDs in hexadecimal, where the format supports it.
     pub(crate) hex: bool,
 }
 
 impl Printer {
-    /// Prints an answer.
+    /// Formats and prints a response.
     pub(crate) fn show(self, printable: Printable<'_>) -> Result<(), CliFailure> {
         let rendered = self.render(printable)?;
         write_stdout(&rendered.out)?;
@@ -183,12 +184,12 @@ impl Printer {
     }
 }
 
-/// The name of an alarm's type.
+/// Returns the name of an alarm type.
 pub(crate) fn alarm_name(alarm: i32) -> &'static str {
     AlarmType::try_from(alarm).map_or("UNKNOWN", |alarm| alarm.as_str_name())
 }
 
-/// The keys of a permission: a single key, or an interval, which may have no end.
+/// Formats the keys of a permission: a single key, a range, or an open-ended range.
 pub(crate) fn format_range(key: &[u8], end: &[u8]) -> Vec<u8> {
     match end {
         b"" => key.to_vec(),

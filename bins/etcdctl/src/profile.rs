@@ -1,4 +1,7 @@
-//! The endpoint and the certificates of a machine on which `etcdd init` or `etcdd join` has run.
+//! Default connection settings for a machine that has run `etcdd init` or `etcdd join`.
+//!
+//! Those commands save an endpoint and client certificates in the machine's directory, so that
+//! `etcdctl` works there without flags.
 
 use std::path::Path;
 
@@ -8,13 +11,16 @@ use urls::Url;
 use crate::failure::CliFailure;
 use crate::flags::ParsedArgs;
 
-/// With one of these flags, the operator may mean another cluster or another user.
+/// The flags that disable the machine's defaults, because the operator may want another cluster or
+/// user.
 const OVERRIDING_FLAGS: [&str; 6] =
     ["auth-jwt-token", "cacert", "cert", "discovery-srv", "key", "user"];
 
 const ENDPOINTS_ENV: &str = "ETCDCTL_ENDPOINTS";
 
-/// Adds the machine's variables, unless a flag or a variable says how to connect.
+/// Adds the machine's saved `ETCDCTL_*` variables to `env_vars`, unless the operator has specified
+/// other credentials or an endpoint outside the machine's cluster. Also reads the password from
+/// `ETCDD_PASSWORD_FILE`, if that is set.
 pub(crate) fn add_machine_defaults(
     flags: &ParsedArgs,
     mut env_vars: Vec<(String, String)>,
@@ -56,7 +62,8 @@ pub(crate) fn add_machine_defaults(
     Ok(env_vars)
 }
 
-/// Whether an endpoint is a member of the machine's cluster, or a load balancer in its SANs.
+/// Whether `endpoint` is a member of the machine's cluster, or a load balancer that is listed in
+/// its SANs. Returns `None` if a URL or the machine's files cannot be parsed.
 fn is_member(directory: &MachineDir, endpoint: &str) -> Option<bool> {
     let address = endpoint.strip_prefix("https://").unwrap_or(endpoint);
     let url: Url = format!("https://{}", address.trim_end_matches('/')).parse().ok()?;
@@ -66,6 +73,7 @@ fn is_member(directory: &MachineDir, endpoint: &str) -> Option<bool> {
     } else {
         url.host()
     };
+    // A member's client port is its peer port minus one.
     let matches_peer = |peer: &Url| {
         [host, url.host()].contains(&peer.host()) && peer.port().checked_sub(1) == Some(url.port())
     };

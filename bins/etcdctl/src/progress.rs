@@ -11,7 +11,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_millis(200);
 /// Moves the cursor to the start of its line, and erases the line.
 const ERASE_LINE: &str = "\r\x1b[K";
 
-/// A line on standard error that is erased when this value is dropped.
+/// A progress line on standard error, which is erased on drop.
 pub(crate) struct DownloadProgress {
     is_terminal: bool,
     last_update: Option<Instant>,

@@ -1,4 +1,4 @@
-//! Lets commands clean up when the process is asked to end.
+//! Signal handling, so that commands can clean up before the process exits.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -9,15 +9,15 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{CliFailure, ExitKind};
 
-/// Runs a future, and drops it if a signal arrives.
+/// Runs `work`, and cancels it if SIGINT or SIGTERM arrives.
 pub(crate) async fn until_signal<T>(
     work: impl Future<Output = Result<T, CliFailure>>,
 ) -> Result<T, CliFailure> {
     ShutdownSignals::new()?.run_until_signal(work).await.ok_or_else(canceled)?
 }
 
-/// Calls `exit` on a thread of its own when SIGHUP, SIGINT, SIGQUIT or SIGTERM arrives, with the
-/// code that a shell reports for the signal. This also works while the command blocks.
+/// Spawns a thread that calls `exit` on SIGHUP, SIGINT, SIGQUIT or SIGTERM, so that it works even
+/// while the command blocks. The exit code is 128 plus the signal number, as a shell reports it.
 pub(crate) fn on_fatal_signal(exit: fn(i32) -> !) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut streams = Vec::new();
@@ -43,7 +43,7 @@ pub(crate) fn on_fatal_signal(exit: fn(i32) -> !) -> io::Result<()> {
     thread_handle.map(drop)
 }
 
-/// Whether the process ignores a signal, as it does after `nohup`. Only Linux reports this.
+/// Whether the process ignores this signal, for example under `nohup`. Only Linux reports this.
 fn is_ignored(kind: SignalKind) -> bool {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -51,12 +51,12 @@ fn is_ignored(kind: SignalKind) -> bool {
     mask.is_some_and(|mask| mask & (1 << (kind.as_raw_value() - 1)) != 0)
 }
 
-/// The failure of a command that a signal has interrupted.
+/// Returns the error for a command that was interrupted by a signal.
 pub(crate) fn canceled() -> CliFailure {
     CliFailure::new(ExitKind::Error, "context canceled")
 }
 
-/// The signals that end a command: SIGINT and SIGTERM.
+/// Listens for the signals that stop a command: SIGINT and SIGTERM.
 pub(crate) struct ShutdownSignals([Signal; 2]);
 
 impl ShutdownSignals {
@@ -64,7 +64,7 @@ impl ShutdownSignals {
         Ok(Self([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]))
     }
 
-    /// The output of the future, or `None` if a signal arrives first.
+    /// Returns the output of `future`, or `None` if a signal arrives first.
     pub(crate) async fn run_until_signal<F: Future>(&mut self, future: F) -> Option<F::Output> {
         let [interrupt, terminate] = &mut self.0;
         tokio::select! {

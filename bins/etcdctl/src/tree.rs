@@ -16,7 +16,7 @@ use crate::offline;
 type Command = crate::command::CliCommand<CommandCall>;
 type Run = crate::command::CommandFn<CommandCall>;
 
-/// The root of the table: the program itself.
+/// The root of the command tree: `etcdctl` itself.
 pub(crate) static ROOT: Command = Command::group(
     "etcdctl",
     "The command-line client for etcdd and etcd.\n\n\
@@ -650,8 +650,9 @@ static CHECK: [Command; 2] = [
     .flags(&check::PERF_FLAGS),
 ];
 
-// A command that is left out stays in the table, so that help and abbreviations are the same in all
-// builds. These functions replace its function with one that names the feature.
+// A command that is not compiled in stays in the table, so that help and abbreviations are the same
+// in all builds. These functions replace its implementation with a stub that names the missing
+// feature.
 
 const fn if_backup(run: Run) -> Run {
     if features::BACKUP.is_enabled {

@@ -1,11 +1,11 @@
-//! `etcdctl` with `ETCDCTL_API=2`: the commands of etcd 3.4 for the v2 API.
+//! etcd 3.4's commands for the v2 API, which `etcdctl` runs with `ETCDCTL_API=2`.
 //!
 //! ```text
 //!   arguments ─► table: finds the command ─► flags ─► keys, members, users ─► call ─► v2client
 //! ```
 //!
-//! This mode has its own parser, help and exit codes, because etcd wrote it with another library
-//! than its commands for the v3 API.
+//! This mode has its own parser, help and exit codes, because etcd's v2 commands use a different
+//! CLI library from its v3 commands.
 
 mod call;
 mod failure;
@@ -27,7 +27,7 @@ use self::failure::{V2Exit, V2Failure, print};
 use self::flags::{FlagPlacement, V2Args};
 use self::table::{ROOT, V2Action, V2Command};
 
-/// Runs a command line. The arguments do not include the program's name.
+/// Runs a command line. `arguments` excludes the binary's name.
 pub(crate) fn run(arguments: &[Vec<u8>]) -> ExitCode {
     match dispatch(arguments) {
         Ok(()) => ExitCode::SUCCESS,
@@ -35,8 +35,8 @@ pub(crate) fn run(arguments: &[Vec<u8>]) -> ExitCode {
     }
 }
 
-/// Whether the members that a command would call serve the v2 API; `None` if the arguments are no
-/// valid command.
+/// Probes whether the command's endpoints serve the v2 API. Returns `None` if the arguments are not
+/// a valid v2 command.
 pub(crate) fn probe_support(arguments: &[Vec<u8>], timeout: Duration) -> Option<V2Support> {
     let global = V2Args::new(ROOT.flags, layout(&ROOT), arguments).ok()?;
     let (mut command, mut flags) = (&ROOT, global.clone());
@@ -45,7 +45,7 @@ pub(crate) fn probe_support(arguments: &[Vec<u8>], timeout: Duration) -> Option<
         command = commands.iter().find(|command| command.name.as_bytes() == name)?;
         flags = V2Args::new(command.flags, layout(command), rest).ok()?;
     }
-    // The command itself reports mistakes in its settings.
+    // Ignore invalid settings here, because the command itself reports them.
     let support = V2CommandCall::new(global, flags).and_then(|call| call.probe_support(timeout));
     Some(support.unwrap_or(V2Support::Unknown))
 }
@@ -85,7 +85,7 @@ fn dispatch(arguments: &[Vec<u8>]) -> Result<(), V2Failure> {
     }
 }
 
-/// Reads the flags of a command. If they are wrong, this function prints its help.
+/// Parses a command's flags. If they are invalid, prints the command's help and fails.
 fn parse(command: &V2Command, path: &str, arguments: &[Vec<u8>]) -> Result<V2Args, V2Failure> {
     let punctuation = if matches!(command.action, V2Action::Run(_)) { ':' } else { '.' };
     match V2Args::new(command.flags, layout(command), arguments) {

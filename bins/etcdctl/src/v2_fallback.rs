@@ -1,7 +1,8 @@
-//! Recognizes an `ETCDCTL_API=2` that is left over from an old installation.
+//! Decides whether to fall back to the v3 API although `ETCDCTL_API=2` is set.
 //!
-//! The `etcdctl` of etcd 3.7 only warns about this variable, so scripts for the v3 API run with it.
-//! Scripts for the v2 API need it, and `get` or `member list` can be either. The members decide.
+//! The variable is often left over from an old installation. etcd 3.7's `etcdctl` only warns about
+//! it, so v3 scripts may run with it set, while v2 scripts depend on it. Commands such as `get` and
+//! `member list` exist in both APIs, so this module probes whether the members serve the v2 API.
 
 use std::time::Duration;
 
@@ -15,15 +16,15 @@ use crate::flags::ParsedArgs;
 use crate::global::GlobalSettings;
 use crate::{command, tree, v2};
 
-/// The default timeout of a command in both APIs.
+/// The probe timeout, which equals the default command timeout in both APIs.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The commands of the v3 API that call no member, so that they must not wait for one.
+/// The v3 commands that contact no member, and so must not wait for a probe.
 const LOCAL_COMMANDS: [&str; 3] = ["completion", "options", "version"];
 
-/// Whether the arguments are a command of the v3 API, and must run as one.
+/// Whether the arguments are a valid v3 command that should run as v3.
 pub(crate) fn should_run_as_v3(arguments: &[Vec<u8>]) -> bool {
-    // The help is that of the command that would run.
+    // For a help request, decide as for the command itself.
     let arguments = match arguments {
         [first, rest @ ..] if first == b"help" => rest,
         [rest @ .., last] if last == b"--help" || last == b"-h" => rest,
@@ -33,7 +34,8 @@ pub(crate) fn should_run_as_v3(arguments: &[Vec<u8>]) -> bool {
     if LOCAL_COMMANDS.iter().any(|name| flags.command == [*name]) {
         return true;
     }
-    // Each API has its own variables for endpoints and certificates, so both can be tried.
+    // Each API has its own environment variables for endpoints and certificates, so both sets of
+    // endpoints may have to be probed.
     let at_v2_endpoints = if V2.is_enabled { v2::probe_support(arguments, TIMEOUT) } else { None };
     match at_v2_endpoints {
         Some(V2Support::Served | V2Support::TimedOut) => false,
@@ -43,8 +45,8 @@ pub(crate) fn should_run_as_v3(arguments: &[Vec<u8>]) -> bool {
     }
 }
 
-/// What the members say that a command of the v3 API would call. The command itself reports
-/// mistakes in its settings.
+/// Probes whether the endpoints of the v3 command serve the v2 API. Invalid settings yield
+/// `Unknown`, because the command itself reports them later.
 fn probe_v3_endpoints(flags: &ParsedArgs) -> V2Support {
     let settings = GlobalSettings::read(flags, env_vars(), || Ok(String::new()));
     let runtime = Builder::new_current_thread().enable_all().build();
@@ -52,7 +54,8 @@ fn probe_v3_endpoints(flags: &ParsedArgs) -> V2Support {
     let settings = GlobalSettings { credentials: None, ..settings };
     let http_probe = v2_support(&settings.endpoints, settings.tls.as_ref(), TIMEOUT);
     let mut support = runtime.block_on(http_probe);
-    // With `--listen-client-http-urls`, a member's other URLs serve only gRPC.
+    // With `--listen-client-http-urls`, a member's other client URLs serve only gRPC, so the HTTP
+    // probe fails. A gRPC response then shows that there is no v2 API at this endpoint.
     if support == V2Support::Unknown
         && let Ok(client) = new_client(&settings, &runtime)
         && let Ok(_) | Err(Error::Refused { .. }) =
@@ -60,7 +63,7 @@ fn probe_v3_endpoints(flags: &ParsedArgs) -> V2Support {
     {
         support = V2Support::Absent;
     }
-    // The program does not wait for name lookups.
+    // Do not wait for pending DNS lookups.
     runtime.shutdown_background();
     support
 }

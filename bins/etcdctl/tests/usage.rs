@@ -1,4 +1,5 @@
-//! Commands that need no server. `integration/tests/etcdctl` compares the others with etcd's.
+//! Tests of the commands that need no server. `integration/tests/etcdctl` compares the other
+//! commands with etcd's.
 
 use std::process::Command;
 
@@ -10,7 +11,7 @@ fn stdout_of(arguments: &[&str]) -> String {
     succeed(Command::new(ETCDCTL).args(arguments))
 }
 
-/// Runs a `get` that must fail with this exit code. Returns its standard error.
+/// Runs a `get` that must exit with `code`, and returns its standard error.
 fn failed_get(endpoints: &str, code: i32) -> String {
     let arguments = ["get", "k", endpoints, "--command-timeout=200ms"];
     let output = output(Command::new(ETCDCTL).args(arguments), "", WAIT_MAX);
@@ -35,7 +36,8 @@ fn help_is_printed() {
 
 #[test]
 fn an_unreachable_endpoint_is_reported_with_the_cause() {
-    // On a slow machine, the command can time out before its first attempt has failed.
+    // Retry, because on a slow machine the command can time out before its first attempt has
+    // failed.
     let failed = |endpoints, expected| {
         eventually(WAIT_MAX, expected, || {
             let err = failed_get(endpoints, 1);

@@ -1,4 +1,4 @@
-//! The commands about the program itself: `completion`, `options` and `version`.
+//! The commands about `etcdctl` itself: `completion`, `options` and `version`.
 
 use cmdline::complete;
 use proto::ETCD_VERSION;

@@ -1,4 +1,4 @@
-//! `auth`: turns authentication on and off, and shows whether it is on.
+//! The `auth` commands, which enable and disable authentication and show its status.
 
 use client::{Client, Error, Reason};
 
@@ -25,8 +25,7 @@ pub(crate) fn status(call: &CommandCall) -> Result<(), CliFailure> {
     call.show(Printable::AuthStatus(&response))
 }
 
-/// Turns authentication on. If the user `root` does not have the role `root`, creates the role and
-/// gives it to the user first.
+/// Enables authentication. If the `root` user lacks the `root` role, creates and grants it first.
 async fn enable_with_root_role(client: &Client) -> Result<(), Error> {
     loop {
         match client.auth_enable().await {

@@ -1,4 +1,8 @@
-//! The commands of `autopilot`, and `member drain`. etcd's `etcdctl` does not have them.
+//! The `autopilot` commands and `member drain`, which etcd's `etcdctl` does not have.
+//!
+//! The autopilot manages cluster membership automatically, and the registry is its replicated
+//! state. This module also has the RPC and output helpers that `ca`, `cert`, `config` and `token`
+//! share.
 
 use std::time::{Duration, Instant};
 
@@ -60,10 +64,11 @@ pub(crate) const DRAIN: Command = Command::new(
 .examples(&["etcdctl member drain m3"])
 .flags(&[Flag::new("undo", FlagType::Bool, "end the drain without a restart")]);
 
-/// The pause between two looks at the members. The leader takes a step about once a second.
+/// The interval between polls of the cluster status. The leader takes about one step per second.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Makes a call of the service. It may wait for other members, so it gets more time by default.
+/// Calls an autopilot RPC, after checking that the output format is supported. The RPC may wait for
+/// other members, so the default timeout is four times the usual one.
 pub(super) fn call_rpc<T>(
     call: &CommandCall,
     rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
@@ -87,7 +92,7 @@ pub(super) fn call_rpc<T>(
     })
 }
 
-/// Like [`call_rpc`], but `None` if the endpoint lacks the call.
+/// Like [`call_rpc`], but returns `None` if the endpoint does not implement the RPC.
 pub(super) fn call_if_supported<T>(
     call: &CommandCall,
     rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
@@ -98,7 +103,7 @@ pub(super) fn call_if_supported<T>(
     })
 }
 
-/// Like [`call_rpc`], in any output format, and with the error as it is.
+/// Like [`call_rpc`], but accepts any output format and returns the client's error unchanged.
 pub(super) fn try_call_rpc<T>(
     call: &CommandCall,
     rpc: impl AsyncFnOnce(Client) -> Result<T, Error>,
@@ -108,7 +113,7 @@ pub(super) fn try_call_rpc<T>(
     call.wait(rpc(call.client()?.with_timeout(Some(timeout))))
 }
 
-/// The registry and the members.
+/// Fetches the registry and the status of each member.
 pub(super) fn fetch_cluster(
     call: &CommandCall,
 ) -> Result<(Registry, Vec<MemberStatus>), CliFailure> {
@@ -116,13 +121,14 @@ pub(super) fn fetch_cluster(
     Ok((status.registry.unwrap_or_default(), status.members))
 }
 
+/// Prints `json` with `--write-out=json`, and `simple` otherwise.
 pub(super) fn show(call: &CommandCall, simple: &str, json: &Value) -> Result<(), CliFailure> {
     let is_json = call.settings()?.format == OutputFormat::Json;
     let text = if is_json { json.to_string() } else { simple.trim_end().to_owned() };
     write_stdout((text + "\n").as_bytes())
 }
 
-/// Rows as a table, and as JSON objects whose keys are the headings in lower case.
+/// Formats `rows` both as a table and as JSON objects, whose keys are the lowercased headings.
 pub(super) fn tabulate<const N: usize>(
     headings: [&str; N],
     rows: &[[String; N]],
@@ -182,6 +188,7 @@ fn status(call: &CommandCall) -> Result<(), CliFailure> {
     )
 }
 
+/// Describes what the autopilot or the operator has to do next.
 fn next_step(registry: &Registry, members: &[MemberStatus]) -> &'static str {
     let has = |predicate: fn(&MemberStatus) -> bool| members.iter().any(predicate);
     let has_replica = has(|member| !member.is_voter && member.answers);
@@ -233,7 +240,7 @@ pub(super) fn set(call: &CommandCall) -> Result<(), CliFailure> {
     call_rpc(call, async |client| client.autopilot_configure(request).await)?;
     let (started, timeout) = (Instant::now(), flags.duration("wait"));
     while !timeout.is_zero() {
-        // The member that answers may be one that leaves.
+        // Errors are retried too, because the endpoint may be a member that is being removed.
         let failure = match fetch_cluster(call) {
             Ok((registry, members))
                 if has_surplus_members(&registry, &members)
@@ -304,6 +311,7 @@ fn has_pending_promotion(registry: &Registry, members: &[MemberStatus]) -> bool 
     voters(members) < registry.voters as usize && members.iter().any(is_candidate)
 }
 
+/// Whether there are too many voters, or a member that `--members` does not allow.
 fn has_surplus_members(registry: &Registry, members: &[MemberStatus]) -> bool {
     voters(members) > registry.voters as usize
         || members.iter().any(|member| !member.name.is_empty() && !registry.wants(&member.name))

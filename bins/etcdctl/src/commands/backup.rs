@@ -1,4 +1,8 @@
-//! The commands of `backup`. etcd's `etcdctl` does not have them.
+//! The `backup` commands, which etcd's `etcdctl` does not have.
+//!
+//! Backups are stored in a *target*: a directory or an S3 bucket. If a new backup may not continue
+//! the history of the earlier ones, it places a *hold* on them. Retention does not delete held
+//! backups until `--new-cluster` releases them.
 
 use std::time::Duration;
 
@@ -201,7 +205,8 @@ pub(crate) fn verify(call: &CommandCall) -> Result<(), CliFailure> {
     show(call, format!("Verified backup {number}: {state}"), json.to_string())
 }
 
-/// What blocks the retention of a target. Its command has the flags that reach the target.
+/// Returns the problem that blocks retention in `target`, if any. The suggested command includes
+/// the S3 flags of this invocation, so that it reaches the same target.
 pub(super) fn retention_problem(
     call: &CommandCall,
     target: &str,
@@ -212,6 +217,7 @@ pub(super) fn retention_problem(
     Some(problem)
 }
 
+/// Returns the S3 flags that were set on the command line, as `--name=value`.
 pub(super) fn explicit_s3_flags(call: &CommandCall) -> impl Iterator<Item = String> {
     S3_FLAGS.iter().filter(|flag| call.flags.is_set(flag.name)).map(|flag| match flag.name {
         name @ "s3-virtual-host" => format!("--{name}={}", call.flags.bool(name)),
@@ -236,7 +242,8 @@ fn warn_about_holds(call: &CommandCall, overview: &StoreOverview) -> Result<(), 
     Ok(())
 }
 
-/// `corruption_reporters` has a backup for each list of corruptions.
+/// Prints one line of `backup list`. A manifest lists the members that were found corrupt, and
+/// `corruption_reporters` has one manifest for each distinct list.
 fn show_listed(
     call: &CommandCall,
     backup: &Manifest,
@@ -251,6 +258,7 @@ fn show_listed(
     ] {
         if applies {
             simple += &format!(", {label}");
+            // Insert the field before the closing brace.
             json.insert_str(json.len() - 1, &format!(",\"{field}\":true"));
         }
     }
@@ -272,6 +280,7 @@ fn apply_retention(
     show(call, format!("Deleted backups: {deleted}"), json!({"deleted": deleted}).to_string())
 }
 
+/// Checks the output format, and runs `work` until it completes or a signal arrives.
 fn run<T>(
     call: &CommandCall,
     work: impl Future<Output = Result<T, backup::Error>>,
@@ -294,6 +303,7 @@ fn describe(backup: &Manifest) -> String {
     format!("backup {number}: {time:.3}, revisions {oldest_revision} to {revision}, {size}, {kind}")
 }
 
+/// Adds the private keys that decrypt backups (age identities), if a key file was specified.
 pub(super) fn with_identities(
     call: &CommandCall,
     store: BackupStore,
@@ -305,7 +315,7 @@ pub(super) fn with_identities(
     })
 }
 
-/// The store of a command that has no other argument.
+/// Opens the store for a command whose only argument is `<target>`.
 fn store_from_argument(call: &CommandCall, command: &str) -> Result<BackupStore, CliFailure> {
     let [target] =
         call.exact_arguments(&format!("backup {command} expects one argument <target>"))?;
@@ -323,7 +333,8 @@ pub(super) fn store(call: &CommandCall, target: &[u8]) -> Result<BackupStore, Cl
     }
 }
 
-/// Credentials have no flags, because other users can read the arguments of a process.
+/// Reads the S3 options from the environment and the flags. There are no flags for credentials,
+/// because other users can read a process's arguments.
 fn bucket_options(call: &CommandCall) -> BucketOptions {
     let mut options = BucketOptions::from_env();
     options.set("AWS_CA_BUNDLE", call.flags.string("s3-cacert"));
@@ -368,7 +379,7 @@ fn restore_point(call: &CommandCall) -> Result<RestorePoint, CliFailure> {
     }
 }
 
-/// The value of a flag, if it is set.
+/// Returns the value of an integer flag if it is set. Fails unless the value is positive.
 fn positive_flag(call: &CommandCall, flag: &str) -> Result<Option<i64>, CliFailure> {
     match call.flags.is_set(flag).then(|| call.flags.int(flag)) {
         Some(..=0) => Err(CliFailure::bad_arguments(format!("--{flag} must be positive"))),

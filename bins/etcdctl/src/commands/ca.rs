@@ -1,4 +1,8 @@
-//! The commands of `ca`. etcd's `etcdctl` does not have them.
+//! The `ca` commands, which rotate the cluster's client CA and peer CA. etcd's `etcdctl` does not
+//! have them.
+//!
+//! A rotation has three steps: `start` makes the members trust new CAs, `reissue` replaces the
+//! members' certificates, and `finish` drops the old CAs.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -132,6 +136,7 @@ fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
         [Some(certificate), Some(key)] => {
             request.certificate_pem = pki::read(Path::new(certificate))?;
             request.key_pem = pki::read(Path::new(key))?;
+            // Validate the certificate and its key before sending them.
             pki::CertificateAuthority::import(&request.certificate_pem, &request.key_pem)?;
         }
         _ => {
@@ -147,7 +152,8 @@ fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
         _ => {}
     }
     let rotate = async |client: &Client| {
-        // An older release would ignore these fields. A replica passes the call on to a voter.
+        // An older release would ignore the fields that list leaks, so check for support first. The
+        // check is repeated when a read replica's rejection makes the request go to a voter.
         match request.has_compromised_keys()
             && !client.ca_status(Default::default()).await?.handles_leaks
         {
@@ -169,7 +175,7 @@ fn rotate(call: &CommandCall, step: Step) -> Result<(), CliFailure> {
     }
 }
 
-/// Takes what has leaked from the flags, or asks for it.
+/// Adds the lost machines and leaked backup keys to `request`, from the flags or by prompting.
 fn collect_leaks(
     call: &CommandCall,
     status: &CaStatusResponse,
@@ -228,7 +234,9 @@ fn prompt_for_leaks(
     Ok(())
 }
 
-/// The last step cannot be undone, and would lock such a client out at its next connection.
+/// Warns about clients that have not connected since `ca reissue`, and asks for confirmation in a
+/// terminal. `ca finish` cannot be undone, and a client that does not trust the new CA is locked
+/// out when it reconnects.
 fn confirm_unverified_clients(
     call: &CommandCall,
     status: &CaStatusResponse,

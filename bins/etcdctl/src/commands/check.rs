@@ -1,4 +1,5 @@
-//! The commands `check perf` and `check datascale`: they write keys, measure, and delete the keys.
+//! The `check perf` and `check datascale` commands, which write test keys, measure the cluster, and
+//! delete the keys again.
 
 use go::quote;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -79,7 +80,8 @@ fn load_size(call: &CommandCall) -> Result<LoadSize, CliFailure> {
     LoadSize::from_name(name).ok_or_else(unknown)
 }
 
-/// Refuses a prefix with keys. `quote_mark` surrounds the command that the message suggests.
+/// Prepares a check, and fails if `--prefix` already contains keys. `quote_mark` surrounds the
+/// command that the error message suggests.
 fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure> {
     let (client, prefix) = (call.client()?, call.flags.string("prefix"));
     let timeout = call.settings()?.command_timeout;
@@ -93,8 +95,8 @@ fn prepare(call: &CommandCall, quote_mark: &str) -> Result<LoadTest, CliFailure>
     })
 }
 
-/// Runs a load and shows its progress. After a signal, this function still waits for the puts in
-/// flight. It fails at a second signal.
+/// Runs `load` with a progress bar. After the first signal, it still waits for in-flight puts. A
+/// second signal makes it fail immediately.
 async fn run(check: &LoadTest, load: Load) -> Result<LoadResults, CliFailure> {
     // Large loads need more than the usual soft limit of 1,024 open files.
     let limit = getrlimit(Resource::Nofile);
@@ -143,7 +145,7 @@ async fn defragment(call: &CommandCall, check: &LoadTest) -> Result<(), CliFailu
     Ok(())
 }
 
-/// The resident memory of the first endpoint.
+/// Returns the resident memory of the member at the first endpoint.
 fn resident_bytes(call: &CommandCall, stage: &str) -> Result<f64, CliFailure> {
     let GlobalSettings { endpoints, tls, command_timeout, .. } = call.settings()?;
     let bytes = checks::resident_bytes(&endpoints[0], tls.as_ref(), *command_timeout);
@@ -156,7 +158,7 @@ fn print(lines: &str) -> Result<(), CliFailure> {
     write_stdout(format!("{lines}\n").as_bytes())
 }
 
-/// Prints the report of a failed check. etcd prints it to standard output, too.
+/// Prints the report of a failed check to standard output, as etcd does.
 fn fail(report: &str) -> CliFailure {
     print(report).err().unwrap_or(CliFailure::silent(ExitKind::Error))
 }

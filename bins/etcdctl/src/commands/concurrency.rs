@@ -1,4 +1,5 @@
-//! `elect` and `lock`: occupy a place in an election or a lock until a signal arrives.
+//! The `elect` and `lock` commands, which hold the leadership of an election, or a lock, until a
+//! signal arrives.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -21,7 +22,7 @@ pub(crate) static LOCK_FLAGS: [Flag; 1] =
     [Flag::new("ttl", FlagType::Int, "seconds until the lock is free if this process crashes")
         .default("10")];
 
-/// The TTL of a session for which the user gives none, in seconds.
+/// The session TTL in seconds, unless the user specifies one.
 const DEFAULT_TTL_S: i64 = 60;
 
 pub(crate) fn elect(call: &CommandCall) -> Result<(), CliFailure> {
@@ -55,7 +56,7 @@ pub(crate) fn lock(call: &CommandCall) -> Result<(), CliFailure> {
         Ok(()) => Ok(()),
         Err(ChildFailure { code, reason: why, .. }) => {
             eprintln!("Error: {why}");
-            // This is the command's exit code. `Failure` has only etcd's own ones.
+            // Exit with the child's code. `Failure` can only represent etcd's own exit codes.
             exit(code)
         }
     }
@@ -80,7 +81,7 @@ async fn observe(client: &Client, name: &[u8], printer: Printer) -> Result<(), C
     Ok(())
 }
 
-/// Leads an election until a signal arrives.
+/// Campaigns in an election, and stays the leader until a signal arrives.
 async fn campaign(
     client: &Client,
     name: &[u8],
@@ -131,8 +132,8 @@ async fn hold_lock(
     outcome
 }
 
-/// Runs a command while this process holds a lock. A signal stops the waiting for the lock. Later,
-/// it does not end this process, which has to release the lock when the command has exited.
+/// Runs a command while holding a lock. A signal cancels the wait for the lock. Once the command
+/// runs, signals are ignored, because this process must release the lock after the command exits.
 async fn run_with_lock(
     client: &Client,
     name: &[u8],
@@ -150,9 +151,9 @@ async fn run_with_lock(
         ];
         let outcome = child::run(command, variables).await;
         match lock.release().await {
-            // The exit code belongs to the command, so this is only a warning.
+            // The exit code must be the child's, so a lost lock is only a warning.
             Err(error @ Error::NotOwner { .. }) => eprintln!("Warning: {error}"),
-            // The failure of the command is reported first.
+            // If the child failed too, its failure takes precedence.
             Err(error) if outcome.is_ok() => return Err(error.into()),
             Ok(()) | Err(_) => {}
         }
@@ -163,8 +164,8 @@ async fn run_with_lock(
     outcome
 }
 
-/// Ends a session, so that its lease and its keys do not remain until the lease expires. If this
-/// fails, they do.
+/// Closes a session, which removes its lease and keys immediately. Errors are ignored, because the
+/// lease expires anyway.
 async fn close_session(session: Session) {
     drop(session.close().await);
 }

@@ -1,4 +1,5 @@
-//! The commands of `config`. etcd's `etcdctl` does not have them.
+//! The `config` commands, which read and change the settings that all members share. etcd's
+//! `etcdctl` does not have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -83,7 +84,8 @@ fn apply_change(call: &CommandCall, request: ConfigSetRequest) -> Result<(), Cli
     Ok(())
 }
 
-/// Says what a change destroys or exposes, and fails unless the operator accepts that.
+/// Warns about the data that a change would delete or expose, and asks for confirmation. Without a
+/// terminal, only severe consequences require `--yes`.
 fn confirm(call: &CommandCall, request: &ConfigSetRequest) -> Result<(), CliFailure> {
     let preview =
         call_if_supported(call, async |client| client.config_preview(request.clone()).await)?;
@@ -108,7 +110,8 @@ fn confirm(call: &CommandCall, request: &ConfigSetRequest) -> Result<(), CliFail
     is_accepted.then_some(()).ok_or_else(|| CliFailure::new(ExitKind::Error, why))
 }
 
-/// Release 0.1.4 has no preview, so any change that may be severe counts as that.
+/// Estimates the consequence of a change for release 0.1.4, which has no preview RPC. Any change
+/// that might disable backup encryption or shorten retention counts as severe.
 fn guess_consequence(request: &ConfigSetRequest, current: &ConfigResponse) -> ConfigConsequence {
     let may_lose = |name: &str, is_less: fn(&str, &str) -> bool| {
         let values = current.members.iter().filter_map(|member| member.settings.get(name));
@@ -129,7 +132,7 @@ fn text_arguments(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
     call.arguments().iter().map(|word| exact_name(word).map(str::to_owned)).collect()
 }
 
-/// Prints a row for each value of these settings, or of all.
+/// Prints one row per distinct value of each setting in `names`, or of all settings if it is empty.
 fn print(
     call: &CommandCall,
     response: &ConfigResponse,

@@ -1,4 +1,5 @@
-//! `console`: the pages of the console on a loopback address, for a cluster or a file.
+//! The `console` command, which serves the web console on a loopback address, for a cluster or for
+//! offline data such as a snapshot file.
 
 use std::net::SocketAddr;
 
@@ -37,7 +38,8 @@ pub(crate) fn console(call: &CommandCall) -> Result<(), CliFailure> {
         write_stdout(format!("{}\n", local.url()).as_bytes())?;
         let serving = local.serve(source.with_etcdctl_flags(settings.connection_flags()));
         if settings.offline.is_some() {
-            // The signal ends the process on another thread, which first removes the copy.
+            // For offline data, another thread handles signals: it removes the temporary copy of
+            // the data, and exits the process.
             serving.await;
         } else {
             signals.run_until_signal(serving).await;
@@ -46,7 +48,7 @@ pub(crate) fn console(call: &CommandCall) -> Result<(), CliFailure> {
     })?
 }
 
-/// The user that the members see, if the flags tell its name.
+/// Returns the user that the members will authenticate, if the credentials reveal the name.
 fn user(settings: &GlobalSettings) -> Result<Option<String>, CliFailure> {
     let pair = settings.tls.as_ref().and_then(|tls| tls.own.as_ref());
     Ok(match (&settings.credentials, pair) {
@@ -60,7 +62,8 @@ fn user(settings: &GlobalSettings) -> Result<Option<String>, CliFailure> {
     })
 }
 
-/// The name in a signed token. It only selects the roles to ask for; the members check the token.
+/// Extracts the user name from a JWT without verifying it. The name only selects which roles to
+/// query; the members verify the token.
 fn user_of_jwt(token: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;

@@ -1,4 +1,5 @@
-//! The commands of `token` and `cert`. etcd's `etcdctl` does not have them.
+//! The `token` and `cert` commands, which manage join tokens and client certificates. etcd's
+//! `etcdctl` does not have them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -113,10 +114,12 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     let paths = paths(call, user);
     let (request, key) = build_request(call, user, &paths)?;
     let issued = call_rpc(call, async |client| {
+        // Check that the roles exist before issuing anything.
         for role in flags.strings("role").iter().filter(|role| *role != "root") {
             client.role(role).await?;
         }
-        // An older release would ignore these wishes, and it lacks this call.
+        // An older release would silently ignore these two fields. It also lacks `ca_status`, so
+        // that RPC serves as a version check.
         if request.is_renewal || request.is_anonymous {
             client.ca_status(Default::default()).await?;
         }
@@ -125,6 +128,7 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     let (record, is_new) =
         (issued.certificate.clone().unwrap_or_default(), !issued.certificate_pem.is_empty());
     let written = write_files(&paths, &issued, Some(&key).filter(|_| !request.is_renewal));
+    // Do not leave a valid certificate behind if its files could not be written.
     if written.is_err() && is_new {
         let request = message!(RevokeRequest { name: record.serial.clone() });
         call_rpc(call, async |client| client.cert_revoke(request).await)?;
@@ -134,7 +138,8 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
         let request = message!(pb::CertIssueRequest { confirms: record.serial.clone() });
         call_rpc(call, async |client| client.cert_issue(request).await)?;
     }
-    // A timer must not grant again what an operator has taken away.
+    // Renewals typically run from a timer, and must not restore permissions that an operator
+    // revoked.
     if request.is_renewal && (flags.is_set("prefix") || flags.is_set("role")) {
         eprintln!("Warning: --renew ignores --prefix and --role; see `etcdctl user grant-role`");
     }
@@ -162,7 +167,8 @@ fn issue(call: &CommandCall) -> Result<(), CliFailure> {
     show(call, &simple, &json)
 }
 
-/// The request and its key. A renewal keeps the key, so that no reader finds half a pair.
+/// Builds the request, and returns it with the private key. A renewal reuses the existing key, so
+/// that a client that reads the files never sees a certificate and a key that do not match.
 fn build_request(
     call: &CommandCall,
     user: &str,
@@ -188,7 +194,7 @@ fn build_request(
     let chain = ParsedCertificate::from_file(certificate);
     request.former_pem = bundle::encode(chain.iter().flatten());
     let old_cert = chain.map(|mut chain| chain.swap_remove(0));
-    // Different users can have the same file name.
+    // Different user names can map to the same file name.
     let owner = old_cert.as_ref().map(|it| it.names().common_name).unwrap_or_default();
     if !["", user].contains(&&*owner) && !flags.bool("kubeadm") {
         let why = format!("{} belongs to the user {owner:?}", certificate.display());
@@ -217,11 +223,11 @@ fn build_request(
     Ok((request, key))
 }
 
-/// The files for the authority, the key and the certificate.
+/// Returns the paths of the CA bundle, the private key and the certificate.
 fn paths(call: &CommandCall, user: &str) -> [PathBuf; 3] {
     let (ca_file, stem) = match call.flags.bool("kubeadm") {
         true => ("etcd/ca.crt", "apiserver-etcd-client".to_owned()),
-        // A prefix keeps a user named `ca` from replacing the files of an authority.
+        // The `client-` prefix keeps a user named `ca` from overwriting the CA's files.
         false => {
             ("ca.crt", format!("client-{}", user.replace(|it: char| !it.is_alphanumeric(), "-")))
         }
@@ -230,8 +236,8 @@ fn paths(call: &CommandCall, user: &str) -> [PathBuf; 3] {
     [ca_file.to_owned(), format!("{stem}.key"), format!("{stem}.crt")].map(|it| directory.join(it))
 }
 
-/// Replaces the files of an earlier certificate, but not those of another cluster. Returns whether
-/// a file has changed.
+/// Writes the CA bundle, the key and the certificate, and returns whether any file changed.
+/// Existing files are replaced, unless they belong to another cluster.
 fn write_files(
     [ca_file, key_file, certificate]: &[PathBuf; 3],
     issued: &pb::CertIssueResponse,
@@ -248,7 +254,8 @@ fn write_files(
     let (known_cas, foreign_cas): (Vec<_>, Vec<_>) = bundle::parse(&existing)
         .into_iter()
         .partition(|ca| known.iter().any(|it| it.public_key() == ca.public_key()));
-    // Two clusters can have the same root.
+    // Two clusters can share a root CA, so a matching issuer does not prove that the files belong
+    // to this cluster.
     let is_issuer = |ca: &ParsedCertificate| {
         known.iter().any(|it| it.public_key() != ca.public_key() && it.is_signed_by(ca))
     };
@@ -264,7 +271,8 @@ fn write_files(
         &issued.authority_pem,
         "",
     );
-    // In a machine's directory, this file decides who can log in, and the member maintains it.
+    // In a machine's own directory (from `etcdd init` or `join`), the CA bundle controls who can
+    // log in. The member maintains that file, so leave it alone.
     let is_machine_dir =
         ca_file.with_file_name(pki::MachineDir::CONFIGURATION).exists() && !existing.is_empty();
     let files = [
@@ -278,7 +286,8 @@ fn write_files(
     Ok(files.iter().any(|(_, text)| text.is_some()))
 }
 
-/// A replica cannot sign, so the voters are tried next.
+/// Calls `rpc`, and retries at the voters if the endpoint is a read replica, which cannot sign
+/// certificates.
 pub(super) async fn retry_at_voter<T>(
     client: &Client,
     rpc: impl AsyncFn(&Client) -> Result<T, Error>,
@@ -293,7 +302,8 @@ pub(super) async fn retry_at_voter<T>(
     }
 }
 
-/// Adds the user and its permissions. Returns all its roles.
+/// Creates the user if necessary, and grants the roles and prefixes from the flags. Returns all of
+/// the user's roles.
 async fn grant_roles(
     call: &CommandCall,
     client: &Client,
@@ -319,8 +329,8 @@ async fn grant_roles(
     Ok(client.user(user).await?.roles)
 }
 
-/// A role that allows exactly this prefix, and that is this user's own. An existing role is never
-/// changed, because an operator may have edited it, or granted it to others.
+/// Finds or creates a role for this user that grants read and write access to exactly `prefix`. An
+/// existing role is never modified, because an operator may have edited it or granted it to others.
 async fn ensure_prefix_role(client: &Client, user: &str, prefix: &str) -> Result<String, Error> {
     let (granted, end) = (client.user(user).await?.roles, client::prefix_end(prefix.as_bytes()));
     let mut role = format!("prefix:{prefix}");
@@ -332,7 +342,8 @@ async fn ensure_prefix_role(client: &Client, user: &str, prefix: &str) -> Result
                 break;
             }
             Err(error) if error.reason() != Reason::RoleAlreadyExists => return Err(error),
-            // The first name belongs to the first user of the prefix.
+            // The plain name `prefix:<prefix>` belongs to the first user who was granted the
+            // prefix.
             Err(_) if attempt == 1 && !granted.contains(&role) => {}
             Err(_) => match &client.role(&role).await?.perm[..] {
                 [it] if it.perm_type() == Access::Readwrite

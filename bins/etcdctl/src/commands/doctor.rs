@@ -1,4 +1,5 @@
-//! The command `doctor`. etcd's `etcdctl` does not have it.
+//! The `doctor` command, which diagnoses a cluster and suggests fixes. etcd's `etcdctl` does not
+//! have it.
 
 use client::{Error, Reason};
 use tools::doctor::{
@@ -22,7 +23,7 @@ pub(crate) static FLAGS: [Flag; 4] = [
     Flag::new("threshold", FlagType::Strings, "thresholds to change, such as backup-age=2h"),
 ];
 
-/// The function of the command, or its replacement in a build that leaves it out.
+/// The command's entry point, or a stub that fails if the feature is not compiled in.
 pub(crate) const RUN: Run =
     if DOCTOR.is_enabled { run } else { |_: &CommandCall| Err(DOCTOR.missing()) };
 
@@ -37,7 +38,8 @@ fn run(call: &CommandCall) -> Result<(), CliFailure> {
         options.backups = Some(inspect_backups(call)?);
     }
     options.etcdctl_flags = settings.connection_flags();
-    // The client has not logged in, because a login fails without a quorum, and that is a finding.
+    // Do not log in yet: a login fails without a quorum, and `doctor` must report that as a
+    // finding.
     let mut access = ClusterAccess::new(call.lazy_client()?, settings.tls.clone());
     if settings.is_command_timeout_set {
         access = access.with_timeout(settings.command_timeout);
@@ -51,7 +53,7 @@ fn run(call: &CommandCall) -> Result<(), CliFailure> {
     if report.needs_action() {
         return Err(CliFailure::silent(ExitKind::Error));
     }
-    // Without the status of any member, the absence of findings means nothing.
+    // An empty report means nothing unless at least one member returned its status.
     let mut members = report.survey.iter().flat_map(|survey| &survey.members);
     match members.any(|member| member.status.is_some()) {
         true => Ok(()),
@@ -146,7 +148,7 @@ fn as_text(report: &DoctorReport) -> String {
     let verdict = if report.needs_action() { "action needed" } else { "no action needed" };
     let plural = if warning == 1 { "" } else { "s" };
     lines.push(format!("{verdict}: {critical} critical, {warning} warning{plural}, {info} info"));
-    // Names and errors come from the members, and must not control the terminal.
+    // Names and errors come from the members, so replace control characters before printing them.
     let lines: Vec<String> =
         lines.iter().map(|line| line.replace(char::is_control, "\u{fffd}")).collect();
     lines.join("\n")

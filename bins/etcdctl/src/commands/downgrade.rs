@@ -1,4 +1,4 @@
-//! The commands of `downgrade`.
+//! The `downgrade` commands, which validate, enable or cancel a cluster version downgrade.
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 

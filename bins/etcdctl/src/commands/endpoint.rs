@@ -1,4 +1,4 @@
-//! `endpoint`: asks each member separately for its status, its health or its hash.
+//! The `endpoint` commands, which query each member separately for its status, health or hash.
 
 use std::time::Instant;
 
@@ -54,7 +54,8 @@ pub(crate) fn status(call: &CommandCall) -> Result<(), CliFailure> {
         }
     }
     call.show(Printable::Statuses(&statuses))?;
-    // Scripts read the other formats, often together with standard error.
+    // By default, show releases only with tables. Scripts parse the other formats, often with
+    // standard error merged in.
     if call.flags.bool("release") || call.settings()?.format == OutputFormat::Table {
         let endpoints: Vec<&str> = statuses.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
         show_releases(call, &endpoints)?;
@@ -62,8 +63,8 @@ pub(crate) fn status(call: &CommandCall) -> Result<(), CliFailure> {
     if failed { Err(CliFailure::silent(ExitKind::Error)) } else { Ok(()) }
 }
 
-/// Prints a line for each member that names its release. With `--release`, each other member has a
-/// line with the reason.
+/// Prints the etcdd release of each member that reports one. With `--release`, also explains why
+/// the other members do not.
 fn show_releases(call: &CommandCall, endpoints: &[&str]) -> Result<(), CliFailure> {
     let settings = call.settings()?;
     let fetch_release =
@@ -102,17 +103,17 @@ pub(crate) fn hashkv(call: &CommandCall) -> Result<(), CliFailure> {
     failure.map_or(Ok(()), Err)
 }
 
-/// Asks all endpoints at the same time, so that an unreachable endpoint does not delay the others.
+/// Checks all endpoints concurrently, so that an unreachable one does not delay the others.
 pub(crate) fn health(call: &CommandCall) -> Result<(), CliFailure> {
     let checks = FuturesUnordered::new();
     for endpoint in endpoints(call)? {
-        // An endpoint at which the client cannot log in is unhealthy.
+        // Log in as part of the check, so that a failed login marks only this endpoint unhealthy.
         let client = call.lazy_client_at(&endpoint)?;
         checks.push(async move {
             let mut started = Instant::now();
             let error = match client.log_in().await.inspect_err(log_timeout_cause) {
                 Ok(()) => {
-                    // The time shows how fast the member answers, and not how fast it logs in.
+                    // Exclude the login from the reported latency.
                     started = Instant::now();
                     check_health(&client).await.err()
                 }
@@ -129,8 +130,8 @@ pub(crate) fn health(call: &CommandCall) -> Result<(), CliFailure> {
     Ok(())
 }
 
-/// A member is healthy if it serves a linearizable read and no alarm is active. A read that is
-/// rejected for lack of permission counts as answered.
+/// Checks that a member serves a linearizable read, and that no alarm is active. A read that fails
+/// with "permission denied" counts as served.
 async fn check_health(client: &Client) -> Result<(), String> {
     match client.get(Get::new(HEALTH_KEY)).await.inspect_err(log_timeout_cause) {
         Err(error) if error.reason() != Reason::PermissionDenied => return Err(error.to_string()),
@@ -145,7 +146,7 @@ async fn check_health(client: &Client) -> Result<(), String> {
     Err(format!("Active Alarm(s): {}", words.collect::<String>()))
 }
 
-/// The endpoints of `--endpoints`, or with `--cluster` the client URLs of all members.
+/// Returns `--endpoints`, or the client URLs of all members if `--cluster` is set.
 pub(crate) fn endpoints(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
     if !call.flags.bool("cluster") {
         return Ok(call.settings()?.endpoints.clone());

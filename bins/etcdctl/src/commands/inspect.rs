@@ -1,4 +1,5 @@
-//! The commands that inspect and copy keys. etcd's `etcdctl` does not have them.
+//! The commands that inspect and copy keys, and their shared helpers. etcd's `etcdctl` does not
+//! have these commands.
 
 pub(crate) mod diff;
 pub(crate) mod export;
@@ -27,7 +28,7 @@ const SEPARATOR: Flag =
 /// The largest `--depth`.
 const DEPTH_MAX: i64 = tools::inspect::DEPTH_MAX as i64;
 
-/// In a build without these commands, replaces one with an error that names the feature.
+/// Returns `run`, or a stub that reports the missing feature if these commands are not compiled in.
 pub(crate) const fn if_inspect(run: CommandFn<CommandCall>) -> CommandFn<CommandCall> {
     if features::INSPECT.is_enabled {
         run
@@ -36,7 +37,7 @@ pub(crate) const fn if_inspect(run: CommandFn<CommandCall>) -> CommandFn<Command
     }
 }
 
-/// The argument of a command; empty if there is none.
+/// Returns the optional `[prefix]` argument, or an empty prefix.
 fn prefix(call: &CommandCall, command: &str) -> Result<Bytes, CliFailure> {
     match call.arguments() {
         [] => Ok(Bytes::new()),
@@ -54,7 +55,7 @@ fn separator(call: &CommandCall) -> Result<u8, CliFailure> {
     }
 }
 
-/// The value of a flag that must be within a range.
+/// Returns the value of an integer flag, or fails if it is outside `range`.
 fn int_flag<T: TryFrom<i64>>(
     call: &CommandCall,
     flag: &str,
@@ -69,12 +70,13 @@ fn int_flag<T: TryFrom<i64>>(
     })
 }
 
-/// The value of a flag for which 0 means no limit.
+/// Returns the value of a limit flag, where 0 means unlimited.
 fn limit(call: &CommandCall, flag: &str) -> Result<usize, CliFailure> {
     int_flag(call, flag, 0..=i64::MAX).map(|limit| if limit == 0 { usize::MAX } else { limit })
 }
 
-/// The keys of the cluster or the file at a time, or else at a revision; 0 means the current one.
+/// Opens a view of the cluster or offline source at `time`, or else at `revision`. Revision 0 means
+/// the current one.
 fn open_view(
     call: &CommandCall,
     prefix: &Bytes,
@@ -85,7 +87,7 @@ fn open_view(
     read(call, RevisionView::open(client, call.settings()?.source_name(), prefix, revision))
 }
 
-/// Waits for the result of reading keys.
+/// Runs a read to completion, and converts its error into a [`CliFailure`].
 fn read<T>(
     call: &CommandCall,
     work: impl Future<Output = Result<T, KeyReadError>>,
@@ -101,12 +103,13 @@ fn read_failure(error: KeyReadError) -> CliFailure {
     CliFailure { log_lines: logged, ..CliFailure::from(error) }
 }
 
-/// Begins the message of a failure with what has failed.
+/// Prefixes the message of `failure` with `context`.
 fn with_context(context: &str, failure: CliFailure) -> CliFailure {
     CliFailure { message: failure.message.map(|why| format!("{context}: {why}")), ..failure }
 }
 
-/// Says how Kubernetes objects are written, and warns about those that may become unreadable.
+/// Tells the user that each Kubernetes object is written in its own revision, and warns about
+/// encrypted objects that may become unreadable.
 fn warn_about_objects(
     call: &CommandCall,
     client: &client::Client,

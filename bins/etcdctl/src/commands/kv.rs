@@ -1,4 +1,4 @@
-//! `compaction`, `get`, `put` and `del`. The last three are also the operations of a transaction.
+//! The `compaction`, `get`, `put` and `del` commands. `txn` reuses the parsers of the last three.
 
 use std::io::Read;
 use std::thread;
@@ -20,7 +20,7 @@ pub(crate) static COMPACTION_FLAGS: [Flag; 1] = [Flag::new(
     "wait until the old revisions are deleted from storage",
 )];
 
-/// The operation in a transaction has all but the last one.
+/// The flags of `get`. Inside a transaction, `get` accepts all but the last one, `--time`.
 pub(crate) static GET_FLAGS: [Flag; 16] = [
     Flag::new(
         "consistency",
@@ -139,7 +139,7 @@ pub(crate) fn compaction(call: &CommandCall) -> Result<(), CliFailure> {
     write_stdout(format!("compacted revision {revision}\n").as_bytes())
 }
 
-/// The read that the flags and arguments of `get` describe.
+/// Builds a range request from the flags and arguments of `get`.
 pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
     let Some(key) = flags.arguments.first() else {
         return Err(CliFailure::bad_arguments(
@@ -162,7 +162,7 @@ pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
         }
     }
     get = match parse_sort(flags)? {
-        // Members refuse to stream a range that names an order.
+        // Members reject a streamed range request that specifies a sort order.
         (by, None) if flags.bool("stream") => get.sorted_by(by),
         (by, order) => get.sorted(by, order.unwrap_or(Order::Ascending)),
     };
@@ -186,7 +186,7 @@ pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
     let (create_min, create_max) = bounds("Create")?;
     Ok(get
         .limit(flags.int("limit"))
-        // Like etcd's `etcdctl`, this ignores negative revisions.
+        // Negative revisions are ignored, as in etcd's `etcdctl`.
         .revision(flags.int("rev").max(0))
         .mod_revision_min(mod_min.max(0))
         .mod_revision_max(mod_max.max(0))
@@ -194,8 +194,8 @@ pub(crate) fn parse_get(flags: &ParsedArgs) -> Result<Get, CliFailure> {
         .create_revision_max(create_max.max(0)))
 }
 
-/// The write that the flags and arguments of `put` describe. `input` is the value if the arguments
-/// contain none.
+/// Builds a put request from the flags and arguments of `put`. `input` is the value if the
+/// arguments contain none.
 pub(crate) fn parse_put(flags: &ParsedArgs, input: &[u8]) -> Result<Put, CliFailure> {
     let missing_argument = || {
         CliFailure::bad_arguments(
@@ -232,8 +232,8 @@ pub(crate) fn parse_put(flags: &ParsedArgs, input: &[u8]) -> Result<Put, CliFail
     Ok(put)
 }
 
-/// The deletion that the flags and arguments of `del` describe. Prints a warning and waits for
-/// [`CANCEL_DELAY`] if they name a range and `--range` is not set.
+/// Builds a delete request from the flags and arguments of `del`. If there is a range end but no
+/// `--range` flag, prints a warning and sleeps for [`CANCEL_DELAY`].
 pub(crate) fn parse_delete(flags: &ParsedArgs) -> Result<Delete, CliFailure> {
     let ([key] | [key, _]) = &flags.arguments[..] else {
         return Err(CliFailure::bad_arguments(
@@ -280,7 +280,7 @@ fn conflicting_flags(a: &str, b: &str) -> CliFailure {
     CliFailure::bad_arguments(message)
 }
 
-/// The field by which the results are sorted, and the order if `--order` names one.
+/// Returns the field to sort by, and the sort order if `--order` is set.
 fn parse_sort(flags: &ParsedArgs) -> Result<(SortBy, Option<Order>), CliFailure> {
     let (by, order) = (flags.string("sort-by"), flags.string("order"));
     let sort_order = match &*order.to_ascii_uppercase() {

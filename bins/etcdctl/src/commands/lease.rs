@@ -1,4 +1,4 @@
-//! `lease`: grants, revokes, renews and lists leases.
+//! The `lease` commands, which grant, revoke, renew and list leases.
 
 use client::{Lost, Reason};
 use go::{NumberBase, hex16, parse_int};
@@ -77,7 +77,7 @@ pub(crate) fn keep_alive(call: &CommandCall) -> Result<(), CliFailure> {
     }
 }
 
-/// Reports the end of the lease in the format simple. The other formats print nothing.
+/// Reports that the lease expired or was revoked. Only the `simple` format prints this.
 fn report_expired(call: &CommandCall, id: i64) -> Result<(), CliFailure> {
     if call.settings()?.format == OutputFormat::Simple {
         write_stdout(format!("lease {} expired or revoked.\n", hex16(id)).as_bytes())?;

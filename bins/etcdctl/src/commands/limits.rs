@@ -1,4 +1,5 @@
-//! The commands of `quota` and `limit`. etcd's `etcdctl` does not have them.
+//! The `quota` and `limit` commands, which manage prefix quotas and per-user limits. etcd's
+//! `etcdctl` does not have them.
 
 use bytes::Bytes;
 use go::{format_size, parse_size, quote};
@@ -164,7 +165,7 @@ fn user<'a>(call: &'a CommandCall, command: &str) -> Result<&'a str, CliFailure>
     })
 }
 
-/// The value of a flag with a size, if the flag is given.
+/// Parses a size flag such as `10MiB`. Returns `None` if the flag is not set.
 fn size_flag(call: &CommandCall, flag: &str) -> Result<Option<u64>, CliFailure> {
     let text = call.flags.string(flag);
     let invalid = || {
@@ -176,7 +177,7 @@ fn size_flag(call: &CommandCall, flag: &str) -> Result<Option<u64>, CliFailure> 
     call.flags.is_set(flag).then(|| parse_size(text).ok_or_else(invalid)).transpose()
 }
 
-/// The value of a flag with a number, if the flag is given.
+/// Reads an integer flag that must be at least `min`. Returns `None` if the flag is not set.
 fn count_flag(call: &CommandCall, flag: &str, min: u64) -> Result<Option<u64>, CliFailure> {
     let value = u64::try_from(call.flags.int(flag)).ok().filter(|value| *value >= min);
     let invalid = || {
@@ -230,7 +231,7 @@ fn show_deleted(
     column: &'static str,
     name: &[u8],
 ) -> Result<(), CliFailure> {
-    // The encoding of an empty list has no bytes.
+    // The protobuf output would be an empty list, which encodes to zero bytes.
     if call.printer()?.format == OutputFormat::Protobuf {
         return Ok(());
     }

@@ -16,8 +16,8 @@ pub(crate) fn alarm_list(call: &CommandCall) -> Result<(), CliFailure> {
     call.show(Printable::Alarms(&response))
 }
 
-/// Disarms every alarm with a request of its own, and prints the alarms as one answer. It has no
-/// header, because it combines several responses.
+/// Disarms each alarm with a separate request, and prints them as one response. That response has
+/// no header, because it merges several.
 pub(crate) fn alarm_disarm(call: &CommandCall) -> Result<(), CliFailure> {
     let [] = call.exact_arguments("alarm disarm command accepts no arguments")?;
     let client = call.client()?;
@@ -28,8 +28,8 @@ pub(crate) fn alarm_disarm(call: &CommandCall) -> Result<(), CliFailure> {
     call.show(Printable::Alarms(&disarmed))
 }
 
-/// Defragments one member after the other, because a member may not answer meanwhile and the
-/// cluster needs a majority.
+/// Defragments the members one at a time. A member may be unresponsive while it defragments, and
+/// the cluster needs a quorum.
 pub(crate) fn defrag(call: &CommandCall) -> Result<(), CliFailure> {
     let mut failed = false;
     for endpoint in endpoint::endpoints(call)? {
@@ -51,8 +51,8 @@ pub(crate) fn defrag(call: &CommandCall) -> Result<(), CliFailure> {
     if failed { Err(CliFailure::silent(ExitKind::Error)) } else { Ok(()) }
 }
 
-/// Sends the request to the leader, because no other member accepts it. The leader must be one of
-/// the endpoints.
+/// Transfers the leadership. Only the leader accepts this request, so it must be one of the
+/// endpoints.
 pub(crate) fn move_leader(call: &CommandCall) -> Result<(), CliFailure> {
     let [target] = call.exact_arguments("move-leader command needs 1 argument")?;
     let target = parse_uint(&text(target), NumberBase::Sixteen)

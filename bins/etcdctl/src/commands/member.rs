@@ -1,4 +1,4 @@
-//! `member`: lists, adds, promotes, updates, repairs and removes members.
+//! The `member` commands, which list, add, promote, update, repair and remove members.
 
 use client::{Code, Consistency, Error, Role};
 use go::{NumberBase, parse_uint, quote};
@@ -71,7 +71,8 @@ pub(crate) fn remove(call: &CommandCall) -> Result<(), CliFailure> {
 pub(crate) fn repair(call: &CommandCall) -> Result<(), CliFailure> {
     let id = member_id(call)?;
     let mut client = call.client()?;
-    // The default timeout is too short for a large database. It only limits the wait for a member.
+    // The default timeout is too short to repair a large database. Use it only to check that a
+    // member is reachable, and run the repair without a timeout.
     if !call.settings()?.is_command_timeout_set {
         call.request(client.members(Consistency::Serializable))?;
         client = client.with_timeout(None);
@@ -103,7 +104,7 @@ fn member_id(call: &CommandCall) -> Result<u64, CliFailure> {
     })
 }
 
-/// The peer URLs of the flag. An invalid one is rejected before any request is sent.
+/// Parses `--peer-urls`, so that an invalid URL is rejected before any request is sent.
 fn peer_urls(call: &CommandCall) -> Result<Vec<String>, CliFailure> {
     let urls = match call.flags.string("peer-urls") {
         "" => return Err(CliFailure::bad_arguments("member peer urls not provided")),

@@ -1,4 +1,8 @@
-//! The commands of `migrate`. etcd's `etcdctl` does not have them.
+//! The `migrate` commands, which guide a live migration from etcd to etcdd. etcd's `etcdctl` does
+//! not have them.
+//!
+//! In their output, an *open* cluster is a mixed cluster that etcd members can join, and a *closed*
+//! cluster accepts only etcdd.
 
 use cmdline::table;
 use home::{SpaceDemand, SpaceLimits};
@@ -102,7 +106,8 @@ fn check(call: &CommandCall) -> Result<(), CliFailure> {
     if problems == 0 { Ok(()) } else { Err(CliFailure::silent(ExitKind::Error)) }
 }
 
-/// Loads a snapshot with the code of a member. Returns why that fails.
+/// Downloads a snapshot, and loads it with the same code that a member uses. Returns the error
+/// message if it cannot be loaded.
 fn try_load_snapshot(call: &CommandCall) -> Result<Option<String>, CliFailure> {
     let client = call.client()?;
     let loaded = files::check_beside_etcd(|path| {
@@ -178,12 +183,14 @@ fn run<T>(
     })
 }
 
-/// The free bytes on the disk of a directory, and their limits for a member.
+/// Returns the free bytes on the disk that holds `directory`, and the free-space limits that a
+/// member would apply there.
 fn disk_space(directory: &str) -> Result<(u64, SpaceLimits), CliFailure> {
     let disk = rustix::fs::statvfs(directory)
         .map_err(|error| CliFailure::bad_arguments(format!("--data-dir {directory:?}: {error}")))?;
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    // The converted data is no larger than etcd's file. Without that, any size is possible.
+    // The converted data is no larger than etcd's database file. If that file is missing, assume
+    // the largest size.
     let database = std::path::Path::new(directory).join("member/snap/db").metadata();
     let demand = SpaceDemand::idle(database.map_or(u64::MAX, |file| file.len()));
     Ok((bytes(disk.f_bavail), SpaceLimits::new(bytes(disk.f_blocks), demand)))
@@ -243,7 +250,7 @@ fn print_line(text: &str) -> Result<(), CliFailure> {
     write_stdout(format!("{text}\n").as_bytes())
 }
 
-/// Replaces the function of a command that this build leaves out.
+/// Returns `run`, or a stub that reports the missing feature if `migrate` is not compiled in.
 const fn if_migrate(run: Run) -> Run {
     if MIGRATE.is_enabled { run } else { |_: &CommandCall| Err(MIGRATE.missing()) }
 }

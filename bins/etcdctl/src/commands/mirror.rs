@@ -1,4 +1,5 @@
-//! The command `make-mirror`: copies keys to another cluster, and then all their changes.
+//! The `make-mirror` command, which copies keys to another cluster and then replicates their
+//! changes.
 
 use std::num::NonZero;
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub(crate) static FLAGS: [Flag; 11] = [
     Flag::new("rev", FlagType::Int, "if above 1, copy only the changes from this revision on"),
 ];
 
-/// The time between two lines of output, as in etcd.
+/// The interval between progress lines, as in etcd.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) fn make_mirror(call: &CommandCall) -> Result<(), CliFailure> {
@@ -81,7 +82,8 @@ fn operations_max(flags: &ParsedArgs) -> Result<Option<NonZero<usize>>, CliFailu
     Ok(usize::try_from(limit).ok().and_then(NonZero::new))
 }
 
-/// A client of the destination. It gets neither the certificates nor the user of the source.
+/// Returns a client for the destination cluster. It inherits neither the TLS files nor the
+/// credentials of the source.
 fn destination(call: &CommandCall, endpoint: &str) -> Result<Client, CliFailure> {
     let [cert, key, cacert, user, password] =
         ["dest-cert", "dest-key", "dest-cacert", "dest-user", "dest-password"]

@@ -1,4 +1,5 @@
-//! Prints rows in the chosen format. No format passes control characters to the terminal.
+//! Prints the rows of commands such as `du`, `diff` and `top` in the selected output format. Every
+//! format escapes control characters, so that data cannot control the terminal.
 
 use std::mem;
 
@@ -9,7 +10,8 @@ use crate::call::CommandCall;
 use crate::failure::{CliFailure, write_stdout};
 use crate::print::{OutputFormat, Printer};
 
-/// Rows in a table. Its widths depend on all rows, so longer output consists of several tables.
+/// The maximum number of rows per table. Rows are buffered to compute the column widths, so longer
+/// output is split into several tables.
 const TABLE_ROWS_MAX: usize = 2_000;
 
 /// Prints rows with `N` named columns.
@@ -28,7 +30,7 @@ impl<const N: usize> RowPrinter<N> {
         Ok(Self { printer, columns, buffered_rows: Vec::new() })
     }
 
-    /// A key as the formats `simple` and `table` show it.
+    /// Formats a key for the `simple` and `table` formats.
     pub(super) fn format_key(&self, key: &[u8]) -> String {
         match self.printer.hex {
             true => go::escape_all(key),
@@ -36,8 +38,8 @@ impl<const N: usize> RowPrinter<N> {
         }
     }
 
-    /// The lines of a value in the format `simple`: the fields of a binary Kubernetes object, or
-    /// one line with its bytes.
+    /// Formats a value for the `simple` format: a binary Kubernetes object as lines of YAML, and
+    /// anything else as one escaped line.
     pub(super) fn format_value(&self, value: &[u8]) -> Vec<String> {
         let is_readable = self.printer.format == OutputFormat::Simple && !self.printer.hex;
         match is_readable.then_some(value).and_then(objects::to_yaml) {
@@ -46,7 +48,7 @@ impl<const N: usize> RowPrinter<N> {
         }
     }
 
-    /// Prints a line that only the format `simple` has.
+    /// Prints a line in the `simple` format, and nothing in the others.
     pub(super) fn heading(&self, line: &str) -> Result<(), CliFailure> {
         match self.printer.format {
             OutputFormat::Simple => write_stdout(format!("{line}\n").as_bytes()),
@@ -54,7 +56,8 @@ impl<const N: usize> RowPrinter<N> {
         }
     }
 
-    /// Prints a row. `simple` is its line in the format `simple`, and must be escaped.
+    /// Prints a row, or buffers it in the `table` format. `simple` is the row's line in the
+    /// `simple` format, and must already be escaped.
     pub(super) fn row(&mut self, simple: &str, cells: [Cell<'_>; N]) -> Result<(), CliFailure> {
         let named = self.columns.into_iter().zip(cells);
         let text = match self.printer.format {
@@ -76,7 +79,7 @@ impl<const N: usize> RowPrinter<N> {
         write_stdout((text + "\n").as_bytes())
     }
 
-    /// Prints the rows that wait for the end of their table.
+    /// Prints the buffered rows as a table.
     pub(super) fn finish(&mut self) -> Result<(), CliFailure> {
         if self.buffered_rows.is_empty() {
             return Ok(());

@@ -1,6 +1,8 @@
-//! Says which certificates a command has ended, and which access remains.
+//! Implements `cert revoke`, and reports which certificates a command has revoked and which access
+//! remains.
 //!
-//! `user delete` and `member remove` are etcd's commands, so their reports go to standard error.
+//! `user delete` and `member remove` also revoke certificates. Their standard output must match
+//! etcd's, so their reports go to standard error.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -15,15 +17,16 @@ use crate::call::CommandCall;
 use crate::commands::exact_name;
 use crate::failure::{CliFailure, ExitKind};
 
-/// The level from which deleting a user revokes its certificates.
+/// The command level (the cluster's enabled feature set) from which deleting a user revokes its
+/// certificates.
 const USER_REVOCATION_LEVEL: u32 = 12;
 
-/// How long the leader may take to revoke the machine of a removed member, and the pause between
-/// two checks.
+/// How long to wait for the leader to revoke the credential of a removed member's machine.
 const REVOCATION_WAIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A cluster from `etcdd init`, before a command that may revoke the caller's own certificate.
+/// The machines and certificates of a cluster that was created with `etcdd init`. They are read
+/// before a command runs, because the command may revoke the caller's own certificate.
 pub(super) struct PriorAccess {
     registry: Registry,
     members: Vec<MemberStatus>,
@@ -43,6 +46,7 @@ pub(super) fn revoke_certificate(call: &CommandCall) -> Result<(), CliFailure> {
     let report = call_if_supported(call, async |client| {
         client.revoke_with_report(request.clone()).await.inspect_err(explain)
     })?;
+    // An older release cannot list the revoked certificates, so fall back to the plain RPC.
     let Some(report) = report else {
         let count = call_rpc(call, async |client| client.cert_revoke(request).await)?.count;
         eprintln!(
@@ -63,14 +67,14 @@ pub(super) fn revoke_certificate(call: &CommandCall) -> Result<(), CliFailure> {
     };
     let objects = Vec::from_iter(certificates.iter().map(object));
     let json = json!({ "revoked": count, "certificates": objects });
-    // Scripts compare the released output, so the list goes to standard error.
+    // Scripts depend on the exact standard output, so the list goes to standard error.
     let text = format_revoked(certificates);
     let (summary, list) = text.split_once('\n').expect("there is a certificate");
     show(call, summary, &json).inspect(|()| eprintln!("{list}"))
 }
 
-/// Runs `command`, and then prints the report that `describe` makes of its result. Only clusters
-/// from `etcdd init` have one.
+/// Runs `command`, and prints the report that `describe` builds from its result. There is a report
+/// only if the cluster was created with `etcdd init`.
 pub(super) fn with_report<T>(
     call: &CommandCall,
     command: impl FnOnce() -> Result<T, CliFailure>,
@@ -99,7 +103,7 @@ impl PriorAccess {
         Ok(Some(Self { registry, members: status.members, level }))
     }
 
-    /// What to say once this user is deleted.
+    /// Returns the report to print after `user` has been deleted.
     pub(super) fn user_report(&self, user: &str) -> String {
         if self.level < USER_REVOCATION_LEVEL {
             return "Warning: until `etcdctl upgrade finish`, this revokes no certificate, and a \
@@ -119,7 +123,8 @@ impl PriorAccess {
         text + &self.unreachable_warnings(0)
     }
 
-    /// What to say about the removal of this member, which the member `responder` has confirmed.
+    /// Returns the report to print after member `id` has been removed. `responder` is the member
+    /// that served the request.
     pub(super) fn removal_report(
         &self,
         call: &CommandCall,
@@ -128,7 +133,8 @@ impl PriorAccess {
     ) -> Result<String, CliFailure> {
         let is_match =
             |it: &&Machine| it.member == id || it.hash.starts_with(&format!("{id:016x}"));
-        // A machine that was installed again has taken over the member of its predecessor.
+        // A reinstalled machine takes over its predecessor's member, so several machines can match.
+        // Prefer one that is not revoked.
         let machines = self.registry.machines.iter().filter(is_match);
         let Some(machine) = machines.min_by_key(|it| it.is_revoked) else {
             return Ok(
@@ -171,7 +177,8 @@ impl PriorAccess {
     }
 }
 
-/// Also false if the caller has lost its own access meanwhile.
+/// Polls until `machine` is revoked. Returns `false` on a timeout, or if a request fails, for
+/// example because the caller has lost its own access.
 fn wait_for_revocation(call: &CommandCall, machine: &Machine) -> Result<bool, CliFailure> {
     let (client, deadline) = (call.client()?, Instant::now() + REVOCATION_WAIT);
     while let Ok(status) = call.wait(client.autopilot_status(Default::default()))?
@@ -186,7 +193,8 @@ fn wait_for_revocation(call: &CommandCall, machine: &Machine) -> Result<bool, Cl
     Ok(false)
 }
 
-/// A count, and a line for each certificate as it was before the revocation.
+/// Formats a count, followed by one line per certificate. `certificates` holds their state before
+/// the revocation.
 fn format_revoked(certificates: &[Certificate]) -> String {
     let line = |it: &Certificate| {
         let note = if it.is_revoked { ", revoked before" } else { "" };

@@ -1,4 +1,4 @@
-//! `role`: adds, changes, lists and deletes roles.
+//! The `role` commands, which add, change, list and delete roles.
 
 use client::{Access, Keys, prefix_end};
 
@@ -74,21 +74,21 @@ pub(crate) fn revoke_permission(call: &CommandCall) -> Result<(), CliFailure> {
     call.show(Printable::Changed(response.header, &line))
 }
 
-/// The only argument of a command, which names a role.
+/// Returns the role name, which must be the command's only argument.
 fn name(call: &CommandCall, command: &str) -> Result<String, CliFailure> {
     let [name] = call
         .exact_arguments(&format!("role {command} command requires role name as its argument"))?;
     Ok(exact_name(name)?.to_owned())
 }
 
-/// The first key and the end of a permission's interval. A permission for one key has no end.
+/// Returns the key and range end of a permission. The range end is empty for a single key.
 fn permission_range(
     flags: &ParsedArgs,
     key: &[u8],
     end: Option<&Vec<u8>>,
 ) -> Result<(Vec<u8>, Vec<u8>), CliFailure> {
     let (prefix, from_key) = (flags.bool("prefix"), flags.bool("from-key"));
-    // As in etcd's `etcdctl`, the end does not count if the key is empty.
+    // As in etcd's `etcdctl`, the range end is ignored if the key is empty.
     if let Some(end) = end.filter(|_| !key.is_empty()) {
         return match (prefix, from_key) {
             (true, _) => {

@@ -1,4 +1,4 @@
-//! The command `snapshot save`.
+//! The `snapshot save` command, which downloads a member's database to a file.
 
 use std::path::Path;
 use std::time::Instant;
@@ -27,7 +27,7 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     let client = call.client().map_err(interrupted)?;
     let download = async {
         let download = download(&client, endpoint, path(name));
-        // The default timeout is too short for a large database.
+        // The default timeout is too short for a large database, so apply only an explicit one.
         if !settings.is_command_timeout_set {
             return download.await;
         }
@@ -42,14 +42,14 @@ pub(crate) fn save(call: &CommandCall) -> Result<(), CliFailure> {
     write_stdout(format!("Server version {}\n", version.escape_debug()).as_bytes())
 }
 
-/// Returns the storage version of the member.
+/// Downloads a snapshot to `target`, and returns the member's storage version.
 async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<String, CliFailure> {
     let file = PendingFile::for_target(target)?;
     let name = target.to_string_lossy();
     log(&[("msg", "created temporary db file"), ("path", &format!("{name}.part"))]);
     let started = Instant::now();
-    // The request for a snapshot has no timeout, so another one detects an unreachable member.
-    // Any answer proves the connection, even a refusal.
+    // The snapshot request has no timeout, so send a status request first to detect an unreachable
+    // member. Any response proves that the connection works, even an error.
     if let Err(Error::Deadline { last: Some(cause) }) = client.status().await {
         return Err((*cause).into());
     }
@@ -72,7 +72,7 @@ async fn download(client: &Client, endpoint: &str, target: &Path) -> Result<Stri
     Ok(download.version)
 }
 
-/// Prints a log line of etcd's `etcdctl`, without its source line.
+/// Prints a log line in the format of etcd's `etcdctl`, without the source location.
 fn log(fields: &[(&str, &str)]) {
     let fields = fields.iter().map(|(name, text)| format!(",\"{name}\":{}", Value::from(*text)));
     let now = go::log_time(jiff::Timestamp::now(), 6);

@@ -1,9 +1,11 @@
-//! The commands of `kubernetes`, which the hooks of the Helm chart run.
+//! The `kubernetes` commands, which the Helm chart's hooks run to protect the quorum during an
+//! upgrade.
 //!
-//! With the policy `Parallel`, a rolling update restarts a pod while one with a lower ordinal is
-//! down. These commands enforce one rule: **a ready pod restarts only while all are ready.**
-//! `pause` holds back the update before the template changes. `resume` gives the new template to
-//! the broken pods first, and then to one ready pod at a time. Neither keeps any state of its own.
+//! With `podManagementPolicy: Parallel`, a rolling update restarts a pod even while one with a
+//! lower ordinal is down. These commands enforce one rule: **a ready pod restarts only while all
+//! pods are ready.** The first hook, `pause`, suspends updates before the pod template changes. The
+//! second hook, `resume`, rolls the new template out to the broken pods first, and then to one
+//! ready pod at a time. Neither command keeps any state outside the StatefulSet.
 
 mod api;
 
@@ -60,49 +62,53 @@ const MEMBERS: Flag = Flag::new("members", FlagType::Strings, "names of the pods
 const VOTERS: Flag = Flag::new("voters", FlagType::Int, "target number of voters");
 const WAIT: Flag = Flag::new("wait", FlagType::Duration, "how long to wait for the members");
 
-/// What to do if the first hook cannot set the target members.
+/// The advice to print if the first hook cannot set the target members.
 const SKIP_HOOKS_HINT: &str = "If the members refuse this hook or need this change to start, keep their \
     number, and skip the hooks once: with --no-hooks, or in Argo CD with hook.enabled=false.";
 
-/// The annotation that tells a pause from an operator's own update strategy. Its value is
-/// `--run`, because the hook of an interrupted upgrade may still run during a later one.
+/// The annotation that distinguishes a hook's pause from an operator's own update strategy. Its
+/// value is the `--run` ID, because the hook of an interrupted upgrade may still be running during
+/// a later upgrade.
 const PAUSED_ANNOTATION: &str = "etcdd/paused";
 
-/// The environment variable with the bootstrap members that the chart's values ask for.
+/// The environment variable that lists the bootstrap members according to the chart's values.
 const BOOTSTRAP_MEMBERS_ENV: &str = "ETCDD_FOUNDERS";
 
-/// The pause between two looks at the pods. Their readiness is probed about as often.
+/// The interval between polls of the pods. Their readiness probes run about as often.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The update strategy that a hook sets.
+/// The StatefulSet update strategy that a hook sets.
 #[derive(Clone, Copy)]
 enum UpdateStrategy {
-    /// Only deleted pods get the new template. Helm's `--wait` does not wait for broken pods then.
+    /// Only deleted pods get the new template. With this strategy, Helm's `--wait` does not wait
+    /// for broken pods.
     OnDelete,
-    /// Only pods with at least this ordinal get it.
+    /// Only pods with at least this ordinal get the new template.
     Partition(usize),
-    /// Kubernetes's default.
+    /// The Kubernetes default: a rolling update of all pods.
     Unpaused,
 }
 
-/// What matters about a pod. A missing one has the defaults.
+/// The state of a pod. A missing pod has a name, and default values otherwise.
 #[derive(Clone, Debug, Default)]
 struct PodState {
     name: String,
     address: String,
     is_ready: bool,
-    /// Whether its member runs, and so may vote although it is not ready.
+    /// Whether the etcdd container is running. If so, the member may vote even if the pod is not
+    /// ready.
     is_running: bool,
     is_outdated: bool,
     uid: Value,
 }
 
+/// The pre-upgrade hook: sets the target members, and suspends rolling updates.
 fn pause(call: &CommandCall) -> Result<(), CliFailure> {
     let api = KubernetesApi::in_pod(call)?;
     let Some(set) = api.statefulset(Method::GET, None)? else {
         return check_orphaned_pods(call, &api);
     };
-    // Helm checks this earlier, but `helm template` cannot.
+    // The bootstrap members must not change. Helm checks this earlier, but `helm template` cannot.
     if let Some(bootstrap) = set["metadata"]["annotations"]["etcdd/founders"].as_str()
         && env::var(BOOTSTRAP_MEMBERS_ENV).is_ok_and(|it| it != bootstrap)
     {
@@ -113,7 +119,8 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
         )));
     }
     let size = format!("{} of {}", call.flags.int("voters"), call.flags.strings("members").len());
-    // An upgrade that repairs a cluster must not wait for a quorum.
+    // Setting the target members needs a quorum. Skip that if the size is unchanged and no pod is
+    // ready, so that an upgrade can repair a broken cluster.
     if set["metadata"]["annotations"]["etcdd/size"] != size
         || pods(call, &api, &set)?.iter().any(|pod| pod.is_ready)
     {
@@ -123,7 +130,8 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
         );
         autopilot::set(call).inspect_err(|_| eprintln!("{hint}"))?;
     }
-    // `kubectl apply` starts both hooks after the change, so the second one may have ended already.
+    // `kubectl apply` starts both hooks after the change. The second hook may already have
+    // finished, so a pause could last forever.
     if set["metadata"]["annotations"][PAUSED_ANNOTATION].is_null()
         && can_read_jobs()
         && were_hooks_created_together(call, &api)?
@@ -137,7 +145,8 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
     let pods = pods(call, &api, &set)?;
     let strategy = match pods.iter().position(|pod| !pod.is_ready) {
         None => UpdateStrategy::Partition(pods.len()),
-        // Kubernetes then repairs the first pod of a failed update, even if Helm gives up early.
+        // An earlier update failed at its first pod, the one with the highest ordinal. Keep the
+        // partition, so that Kubernetes repairs that pod even if Helm gives up early.
         Some(last) if last + 1 == pods.len() && partition(&set) == Some(last) => {
             UpdateStrategy::Partition(last)
         }
@@ -146,9 +155,11 @@ fn pause(call: &CommandCall) -> Result<(), CliFailure> {
     api.statefulset(Method::PATCH, Some(strategy.patch(call))).map(drop)
 }
 
-/// Without a StatefulSet, nothing can be paused, so no pod may restart. Argo CD runs the first hook
-/// before an installation, and operators delete a StatefulSet without its pods to change the volume
-/// template.
+/// Handles `pause` when there is no StatefulSet. Nothing can be paused then, so this fails if an
+/// existing pod would have to restart.
+///
+/// There are two such cases: Argo CD runs the first hook before an installation, and operators
+/// delete a StatefulSet but keep its pods in order to change the volume template.
 fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<(), CliFailure> {
     let template = |object: &Value| object["metadata"]["annotations"]["etcdd/template"].clone();
     let own_job = if can_read_jobs() { job(call, api, "members")? } else { None };
@@ -172,9 +183,14 @@ fn check_orphaned_pods(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<()
     }
 }
 
-/// Why a pod cannot restart: one of these others misses a voter other than `restarting`, an updated one
-/// refuses this hook, or none responds. The probes need no certificate, and the Service may lead to
-/// any pod.
+/// Returns the reason why the pod `restarting` cannot restart safely, if there is one:
+///
+/// - One of the `others` cannot reach some other voter.
+/// - A pod that is already updated fails this hook's request.
+/// - None of the `others` responds.
+///
+/// Each pod is queried directly, because the readiness probes do not test client certificates, and
+/// the Service may route to any pod.
 fn find_restart_blocker(
     call: &CommandCall,
     others: &[&PodState],
@@ -193,7 +209,7 @@ fn find_restart_blocker(
                 let (name, why) = (&pod.name, failure.message.unwrap_or_default());
                 let advice = "if this lasts, check its TLS settings";
                 errors.push(format!("{name} does not serve this hook: {why}; {advice}"));
-                // The update may be what fixes an outdated one.
+                // Tolerate a failure of an outdated pod, because the update may fix it.
                 if !pod.is_outdated {
                     return errors.pop();
                 }
@@ -203,7 +219,8 @@ fn find_restart_blocker(
     (errors.len() == others.len()).then(|| errors.pop()).flatten()
 }
 
-/// Connects to the pod's address, and expects the certificate for the Service.
+/// Fetches the status of all members from one pod. Connects to the pod's IP address, but verifies
+/// its certificate against the Service's host name.
 fn members_at(call: &CommandCall, pod: &PodState) -> Result<Vec<MemberStatus>, CliFailure> {
     let mut settings = call.settings()?.clone();
     let invalid =
@@ -217,8 +234,9 @@ fn members_at(call: &CommandCall, pod: &PodState) -> Result<Vec<MemberStatus>, C
     Ok(call.request(call.client_with(&settings)?.autopilot_status(Default::default()))?.members)
 }
 
-/// Whether the job of the second hook was created together with this one. Helm and Argo CD create
-/// it only afterwards, so one that they have left behind is older.
+/// Whether the second hook's job was created together with the first hook's, as `kubectl apply`
+/// does. Helm and Argo CD create it only after the first hook, so if it exists under them, it is an
+/// older job from a previous upgrade.
 fn were_hooks_created_together(
     call: &CommandCall,
     api: &KubernetesApi<'_>,
@@ -230,7 +248,8 @@ fn were_hooks_created_together(
     Ok(created("members")?.zip(created("resume")?).is_some_and(|(first, second)| first <= second))
 }
 
-/// The chart of release 0.1.4 neither sets this variable nor lets the jobs be read.
+/// Whether the chart lets this hook read jobs. The chart of release 0.1.4 does not, and it also
+/// does not set this environment variable.
 fn can_read_jobs() -> bool {
     env::var_os(BOOTSTRAP_MEMBERS_ENV).is_some()
 }
@@ -243,7 +262,8 @@ fn job(
     api.job(&format!("{}-{suffix}", call.flags.string("statefulset")))
 }
 
-/// The first hook without access to Kubernetes. A pod has variables for each existing Service.
+/// The first hook, for charts without access to the Kubernetes API. It detects an existing cluster
+/// from the environment variables that Kubernetes sets for each Service.
 fn resize(call: &CommandCall) -> Result<(), CliFailure> {
     let service = call.flags.string("service");
     if service.is_empty() || env::var_os("KUBERNETES_SERVICE_HOST").is_none() {
@@ -259,6 +279,7 @@ fn resize(call: &CommandCall) -> Result<(), CliFailure> {
     }
 }
 
+/// The post-upgrade hook: advances the update until it is complete or `--wait` has elapsed.
 fn resume(call: &CommandCall) -> Result<(), CliFailure> {
     let (api, started) = (KubernetesApi::in_pod(call)?, Instant::now());
     while let Some(why) = advance(call, &api)? {
@@ -274,13 +295,15 @@ fn resume(call: &CommandCall) -> Result<(), CliFailure> {
     Ok(())
 }
 
-/// Takes the next step of an update if it is safe. Returns why the update is not complete.
+/// Takes the next step of the update, if that is safe. Returns what the update is waiting for, or
+/// `None` if this hook has nothing left to do.
 fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>, CliFailure> {
     let set = api.statefulset(Method::GET, None)?.unwrap_or_default();
     if set["metadata"]["annotations"][PAUSED_ANNOTATION] != call.flags.string("run") {
         return Ok(None);
     }
-    // This has no effect if the StatefulSet has changed. The next step shows the result.
+    // With `resourceVersion`, the patch has no effect if the StatefulSet has changed meanwhile. The
+    // next step sees the result.
     let set_strategy = |strategy: UpdateStrategy| {
         let mut patch = strategy.patch(call);
         patch["metadata"]["resourceVersion"] = set["metadata"]["resourceVersion"].clone();
@@ -292,16 +315,16 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
     let (pods, partition) = (pods(call, api, &set)?, partition(&set));
     let next = pods.iter().rposition(|pod| pod.is_outdated);
     let mut updated = pods.iter().skip(partition.unwrap_or(usize::MAX));
-    // A missing pod below the partition would return with the former template.
+    // A missing pod below the partition would be recreated from the old template.
     let are_all_present = partition.is_none() || pods.iter().all(|pod| !pod.uid.is_null());
     if next.is_none() && are_all_present && updated.all(|pod| pod.is_ready) {
         if !pods.iter().any(|pod| pod.is_ready) {
             return Ok(Some("no pod is ready".to_owned()));
         }
-        // The updates end with the first pod, which no step has checked yet.
+        // The pod with the lowest ordinal is updated last, so no step has checked it yet.
         let first_ready = pods.iter().find(|pod| pod.is_ready);
         if partition.is_none() {
-            // The first hook may have had no quorum for this.
+            // The first hook may have skipped this for lack of a quorum.
             autopilot::set(call)?;
         } else if let Some(failure) = first_ready.and_then(|pod| members_at(call, pod).err()) {
             return Ok(Some(failure.message.unwrap_or_default()));
@@ -310,7 +333,7 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
         return Ok((!is_done).then(|| "the StatefulSet keeps changing".to_owned()));
     }
     if let Some(next) = next.filter(|_| pods.iter().all(|pod| pod.is_ready)) {
-        // The pods of a dead node count as ready for about a minute.
+        // Readiness is not enough: the pods on a dead node count as ready for about a minute.
         let others = Vec::from_iter(pods.iter().filter(|pod| pod.name != pods[next].name));
         if let Some(why) = find_restart_blocker(call, &others, &pods[next].name) {
             return Ok(Some(why));
@@ -318,7 +341,8 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
         set_strategy(UpdateStrategy::Partition(next))?;
         return Ok(Some(format!("{} is restarting", pods[next].name)));
     }
-    // With the feature gate `MaxUnavailableStatefulSet`, Kubernetes leaves a broken pod as it is.
+    // Delete the broken pods explicitly. With the `MaxUnavailableStatefulSet` feature gate,
+    // Kubernetes does not replace them.
     let is_in_partition =
         |pod: &&PodState| pods.iter().skip(partition.unwrap_or(0)).any(|it| it.name == pod.name);
     for pod in replaceable_pods(&pods, call.flags.int("voters")).into_iter().filter(is_in_partition)
@@ -330,7 +354,7 @@ fn advance(call: &CommandCall, api: &KubernetesApi<'_>) -> Result<Option<String>
     Ok(Some(format!("these pods are not ready: {}", unready.join(", "))))
 }
 
-/// The broken pods that can get the new template without a risk for the quorum.
+/// Returns the unready, outdated pods that can be replaced without endangering the quorum.
 fn replaceable_pods(pods: &[PodState], voters: i64) -> Vec<&PodState> {
     let broken = Vec::from_iter(pods.iter().filter(|pod| !pod.is_ready));
     let can_restart_all =
@@ -341,7 +365,7 @@ fn replaceable_pods(pods: &[PodState], voters: i64) -> Vec<&PodState> {
         .collect()
 }
 
-/// The wanted pods that the StatefulSet has at present.
+/// Returns the state of the pods in `--members`, up to the StatefulSet's current replica count.
 fn pods(
     call: &CommandCall,
     api: &KubernetesApi<'_>,
@@ -366,13 +390,13 @@ fn pods(
     names.zip(0..set["spec"]["replicas"].as_u64().unwrap_or(0)).map(state).collect()
 }
 
-/// The pod with this name, unless it is missing or terminating.
+/// Returns the pod with this name, unless it is missing or terminating.
 fn live_pod(api: &KubernetesApi<'_>, name: &str) -> Result<Option<Value>, CliFailure> {
     let pod = api.pod(Method::GET, name, None)?;
     Ok(pod.filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()))
 }
 
-/// The lowest ordinal that Kubernetes updates by itself, or `None` for `OnDelete`.
+/// Returns the lowest ordinal that Kubernetes updates automatically, or `None` for `OnDelete`.
 fn partition(set: &Value) -> Option<usize> {
     let strategy = &set["spec"]["updateStrategy"];
     let ordinal = strategy["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
@@ -385,7 +409,8 @@ impl UpdateStrategy {
         let (kind, partition, annotation) = match self {
             Self::OnDelete => ("OnDelete", None, run),
             Self::Partition(ordinal) => ("RollingUpdate", Some(ordinal), run),
-            // Without a partition, Kubernetes would recreate a deleted pod from its old template.
+            // Set an explicit partition. Without one, Kubernetes would recreate a deleted pod from
+            // its old template.
             Self::Unpaused => ("RollingUpdate", Some(0), None),
         };
         let rolling = partition.map(|ordinal| json!({ "partition": ordinal }));
@@ -400,7 +425,8 @@ impl UpdateStrategy {
 mod tests {
     use super::*;
 
-    /// A pod is `r`eady, `u`nready but running, `d`own, or down with the `n`ew template.
+    /// Each letter is a pod: `r` is ready, `u` is running but unready, `d` is down, and `n` is down
+    /// and already has the new template.
     #[test]
     fn a_pod_that_the_quorum_may_need_is_not_replaced() {
         for (letters, expected) in

@@ -1,4 +1,7 @@
-//! `--time` and its variants: selects a past revision by its time.
+//! The `--time`, `--from-time` and `--to-time` flags, which select a past revision by wall-clock
+//! time.
+//!
+//! Members and backups record a *time map*: samples of which revision was current at which time.
 
 use backup::{BackupSelection, BackupStore, PastTime, RestorePoint};
 use client::Client;
@@ -27,11 +30,11 @@ pub(crate) const TO_TIME: Flag = Flag::new("to-time", FlagType::String, "like --
 #[derive(Clone, Copy)]
 pub(crate) struct TimeFlag {
     time: PastTime,
-    /// The start of the flag's name: `from-`, `to-` or nothing.
+    /// The prefix of the flag's name: `from-`, `to-` or empty.
     flag_prefix: &'static str,
 }
 
-/// What a map has for a time.
+/// The result of looking up a time in a time map.
 pub(crate) struct TimeLookup {
     pub(crate) revision: Result<i64, AmbiguousTime>,
     second: i64,
@@ -39,8 +42,8 @@ pub(crate) struct TimeLookup {
     flag_prefix: &'static str,
 }
 
-/// Opens a cluster or a file, and returns the revision to read from it: the one at `time`, or else
-/// `revision`.
+/// Opens a cluster or an offline source. Returns its client and the revision to read: the revision
+/// at `time` if that is set, and `revision` otherwise.
 pub(crate) fn open(
     call: &CommandCall,
     settings: &GlobalSettings,
@@ -64,7 +67,8 @@ pub(crate) fn open(
     }
 }
 
-/// The maps of all endpoints that respond, if there are several. They can fill each other's gaps.
+/// Fetches the time map of every reachable endpoint, because one member's map can fill the gaps in
+/// another's. Returns nothing if there is only one endpoint.
 pub(crate) fn fetch_all_time_maps(
     call: &CommandCall,
     client: &Client,
@@ -76,7 +80,7 @@ pub(crate) fn fetch_all_time_maps(
     Ok(call.wait(join_all(requests))?.into_iter().flatten().flatten().collect())
 }
 
-/// A Unix time in the local zone, in a form that the time flags accept.
+/// Formats a Unix time in the local time zone, in a form that the time flags accept.
 pub(crate) fn format(second: i64) -> String {
     Timestamp::from_second(second).map_or_else(
         |_| second.to_string(),
@@ -85,7 +89,7 @@ pub(crate) fn format(second: i64) -> String {
 }
 
 impl TimeFlag {
-    /// Parses the flag `--{side}time`, if it is set.
+    /// Parses the `--{flag_prefix}time` flag, if it is set.
     pub(crate) fn read(
         call: &CommandCall,
         flag_prefix: &'static str,
@@ -104,7 +108,8 @@ impl TimeFlag {
         Ok(Some(Self { time: PastTime::parse(text, &Zoned::now()).map_err(invalid)?, flag_prefix }))
     }
 
-    /// Looks the time up at one member, and at the others if that one has a gap or a wrong clock.
+    /// Looks up the time in one member's map. Also queries the other endpoints if that map has a
+    /// gap or the member's clock is skewed.
     pub(crate) fn resolve_in_cluster(
         self,
         call: &CommandCall,
@@ -131,8 +136,9 @@ impl TimeFlag {
         Ok(lookup)
     }
 
-    /// Selects and prints what a restore would, among the backups up to `last_backup`. `now` is a member's
-    /// time, if one runs.
+    /// Selects the backup and revision that a restore to this time would use, and prints the
+    /// choice. Only backups numbered up to `last_backup` count. `now` is a member's current time,
+    /// if a member is running.
     pub(crate) fn resolve_in_backups(
         self,
         call: &CommandCall,
@@ -145,8 +151,9 @@ impl TimeFlag {
         let chosen = call.wait(backup::select(store, RestorePoint::Time(time, last_backup)))??;
         let (revision, number, time) =
             (chosen.revision, chosen.backup.number, format(time.as_second()));
-        // Refuse to guess where the user can pass --rev instead. That flag cannot reach an earlier
-        // history, so there the last backup before the time is used, with a warning.
+        // Reject an approximate match, because the user can pass `--rev` instead. The exception is
+        // a history from before a restore, which `--rev` cannot select: there, use the last backup
+        // before the time, with a warning.
         if chosen.is_approximate && !chosen.is_of_earlier_history {
             let map = call.wait(backup::times(store, last_backup))??;
             if map.last().is_none() {
@@ -185,7 +192,8 @@ impl TimeFlag {
 }
 
 impl TimeLookup {
-    /// Prints and returns the revision, or fails with the candidates.
+    /// Prints and returns the revision. If the time is ambiguous, fails and lists the nearest
+    /// revisions.
     pub(crate) fn report(self) -> Result<i64, CliFailure> {
         let revision = *self.revision.as_ref().map_err(|ambiguous| self.failure(ambiguous))?;
         eprintln!("Using revision {revision} for {}", format(self.second));

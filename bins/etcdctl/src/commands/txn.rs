@@ -1,7 +1,8 @@
-//! `txn`: reads a transaction from standard input and executes it.
+//! The `txn` command, which reads a transaction from standard input and executes it.
 //!
-//! The input has three sections: the comparisons, the operations if all comparisons hold, and the
-//! operations if one does not. A section has one item per line and ends with a blank line.
+//! The input has three sections: the comparisons, the operations to run if all comparisons succeed,
+//! and the operations to run otherwise. Each section has one item per line, and ends with a blank
+//! line.
 
 mod parser;
 
@@ -49,8 +50,7 @@ fn read(
     Ok(Txn::new().when(compares).then(success).otherwise(failure))
 }
 
-/// Reads the lines of a section up to the blank line that ends it. The end of the input before that
-/// line is an error.
+/// Parses the lines of one section. Fails if the input ends before the terminating blank line.
 fn read_section<T>(
     input: &mut impl BufRead,
     parse: impl Fn(&[u8]) -> Result<T, CliFailure>,

@@ -1,4 +1,8 @@
-//! The commands of `upgrade`. etcd's `etcdctl` does not have them.
+//! The `upgrade` commands, which show and finish a rolling upgrade of etcdd. etcd's `etcdctl` does
+//! not have them.
+//!
+//! Finishing raises the cluster's *command level*, which enables the replicated features of the new
+//! release.
 
 use client::{Client, Code, Error};
 use cmdline::table;
@@ -56,13 +60,14 @@ fn output_format(call: &CommandCall) -> Result<OutputFormat, CliFailure> {
     }
 }
 
-/// The member waits for a frozen peer longer than a command does by default.
+/// Returns the request timeout. The default is four times the usual one, because the member waits
+/// longer than that for an unresponsive peer.
 fn timeout(call: &CommandCall) -> Result<Option<std::time::Duration>, CliFailure> {
     let settings = call.settings()?;
     Ok(Some(settings.command_timeout * if settings.is_command_timeout_set { 1 } else { 4 }))
 }
 
-/// Makes a call. If the member that answers lacks it, each endpoint is tried by itself.
+/// Calls `rpc`. If the responding member does not implement it, tries each endpoint individually.
 fn call_with_fallback<T>(
     call: &CommandCall,
     rpc: impl AsyncFn(Client) -> Result<T, Error>,

@@ -1,4 +1,4 @@
-//! `user`: adds, changes, lists and deletes users.
+//! The `user` commands, which add, change, list and delete users.
 
 use super::revocation::with_report;
 use crate::call::CommandCall;
@@ -90,15 +90,15 @@ pub(crate) fn revoke_role(call: &CommandCall) -> Result<(), CliFailure> {
     call.show(Printable::Changed(response.header, line.as_bytes()))
 }
 
-/// The only argument of a command, which names a user.
+/// Returns the user name, which must be the command's only argument.
 fn name(call: &CommandCall, command: &str) -> Result<String, CliFailure> {
     let [name] = call
         .exact_arguments(&format!("user {command} command requires user name as its argument"))?;
     Ok(exact_name(name)?.to_owned())
 }
 
-/// The name and the password of a new user. There is no password if the user can only log in with a
-/// certificate.
+/// Returns the name and password of a new user. The password is `None` if the user can only log in
+/// with a certificate.
 fn new_user<'a>(
     call: &CommandCall,
     argument: &'a str,

@@ -1,4 +1,4 @@
-//! `watch`: prints changes as they happen, and runs a command for each of them.
+//! The `watch` command, which prints changes as they happen, and can run a command for each one.
 
 mod arguments;
 
@@ -38,8 +38,7 @@ pub(crate) static FLAGS: [Flag; 5] = [
     Flag::new("rev", FlagType::Int, "first revision to print; 0 means only new changes"),
 ];
 
-/// How many lines of standard input may be read before the earlier ones are processed. Any small
-/// number would do.
+/// The capacity of the queue of input lines. Any small number would do.
 const QUEUED_LINES_MAX: usize = 16;
 
 pub(crate) fn watch(call: &CommandCall) -> Result<(), CliFailure> {
@@ -54,8 +53,8 @@ pub(crate) fn watch(call: &CommandCall) -> Result<(), CliFailure> {
     Err(CliFailure::new(ExitKind::Interrupted, "watch is canceled by the server"))
 }
 
-/// Prints the events of a watch and runs the given command for each, until the cluster cancels the
-/// watch. Then prints the reason.
+/// Prints the events of one watch, and runs the user's command for each. Returns when the cluster
+/// cancels the watch, after printing the reason.
 async fn run_watch(client: Client, spec: WatchSpec, printer: Printer) -> Result<(), CliFailure> {
     let mut watcher = match client.watch(spec.watch).await {
         Ok(watcher) => watcher,
@@ -101,8 +100,7 @@ async fn run_for_event(
         EventType::try_from(event.r#type).map_or("UNKNOWN", |event_type| event_type.as_str_name());
     let variables = [
         ("ETCD_WATCH_REVISION", revision.to_string()),
-        // Existing commands expect the quotes, because etcd's `etcdctl` writes these values with
-        // `%q`.
+        // etcd's `etcdctl` formats these values with `%q`, so existing scripts expect the quotes.
         ("ETCD_WATCH_EVENT_TYPE", quote(kind.as_bytes())),
         ("ETCD_WATCH_KEY", quote(&kv.key)),
         ("ETCD_WATCH_VALUE", quote(&kv.value)),
@@ -113,7 +111,8 @@ async fn run_for_event(
     })
 }
 
-/// Reads commands from standard input. All watches that they start run at the same time.
+/// Runs `watch --interactive`, which reads commands from standard input. All watches run
+/// concurrently.
 async fn run_interactive(
     client: &Client,
     env: &WatchEnv,
@@ -144,8 +143,8 @@ async fn run_interactive(
     }
 }
 
-/// The lines of standard input, without line breaks. A thread reads them, because reading standard
-/// input blocks.
+/// Spawns a thread for the blocking reads from standard input, and returns its lines without line
+/// breaks.
 fn read_lines() -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel(QUEUED_LINES_MAX);
     thread::spawn(move || {
@@ -153,7 +152,7 @@ fn read_lines() -> mpsc::Receiver<Vec<u8>> {
         loop {
             let mut line = Vec::new();
             let read = input.read_until(b'\n', &mut line);
-            // Like etcd's `etcdctl`, this ignores a last line without a line break.
+            // As in etcd's `etcdctl`, a final line without a line break is ignored.
             if read.is_err() || line.pop() != Some(b'\n') || sender.blocking_send(line).is_err() {
                 return;
             }

@@ -1,4 +1,5 @@
-//! The format `fields`: one line per field of a message, with the field's name.
+//! The `fields` output format, which prints each field of a response on its own line, with its
+//! name.
 
 use std::fmt::{Display, Write};
 
@@ -122,7 +123,7 @@ impl FieldWriter {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);
         self.id("MemberID", header.member_id);
-        // Responses about membership have no revision.
+        // Membership responses have no revision.
         if header.revision > 0 {
             self.field("Revision", header.revision);
         }

@@ -1,7 +1,7 @@
-//! The format `json`: etcd's messages as Go's `encoding/json` writes them.
+//! The `json` output format, which encodes etcd's messages exactly as Go's `encoding/json` does.
 //!
-//! Integers of all sizes and enums are JSON numbers. Bytes are base64. Fields that are zero or
-//! empty are left out.
+//! Enums and integers of all sizes are JSON numbers, and bytes are base64. Fields that are zero or
+//! empty are omitted.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -30,8 +30,8 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
             with_header(response.header.as_ref()).string("version", &response.version).finish()
         }
         Printable::Get(response, _) => range(response),
-        // Go's types for most answers about leases embed the header, so its fields have no object
-        // of their own.
+        // The Go types of most lease responses embed the header, so its fields appear at the top
+        // level.
         Printable::Grant(response) => header_fields(response.header.as_ref())
             .field("ID", response.id.to_string())
             .field("TTL", response.ttl.to_string())
@@ -82,7 +82,7 @@ pub(super) fn render(printable: Printable<'_>, hex: bool) -> Option<Rendered> {
     Some(Rendered::out(text + "\n"))
 }
 
-/// A JSON object under construction. Its fields have the order of the message's fields.
+/// A builder for a JSON object. Callers add the fields in the order of the protobuf message.
 struct JsonObject(String);
 
 impl JsonObject {
@@ -113,7 +113,7 @@ impl JsonObject {
         self.optional(name, (value != 0).then(|| value.to_string()))
     }
 
-    /// Adds an id if it is not zero: as a number, or as a string of hexadecimal digits.
+    /// Adds an ID if it is not zero, as a number or as a hexadecimal string.
     fn id(self, name: &str, value: u64, hex: bool) -> Self {
         match hex {
             true => self.optional(name, (value != 0).then(|| format!("\"{value:x}\""))),
@@ -152,8 +152,8 @@ fn base64(bytes: &[u8]) -> String {
     format!("\"{}\"", STANDARD.encode(bytes))
 }
 
-/// A JSON string. Go also escapes the special characters of HTML, and the line separators that are
-/// not allowed in JavaScript strings.
+/// Encodes a JSON string. Like Go, this also escapes HTML's special characters, and the line
+/// separators that JavaScript strings do not allow.
 fn string(text: &str) -> String {
     let mut quoted = String::from('"');
     for character in text.chars() {
@@ -187,7 +187,7 @@ fn header_fields_with(header: Option<&ResponseHeader>, hex: bool) -> JsonObject 
         .number("raft_term", header.raft_term)
 }
 
-/// The start of a message: its header, if it has one.
+/// Starts an object with a `header` field, if the response has a header.
 fn with_header(header: Option<&ResponseHeader>) -> JsonObject {
     JsonObject::new().optional("header", header.map(|header| header_fields(Some(header)).finish()))
 }
@@ -243,8 +243,8 @@ fn txn(response: &TxnResponse) -> String {
         .finish()
 }
 
-/// The Go client has its own type for watch responses. It has no JSON names, so the fields have
-/// their Go names and are always present.
+/// Encodes a watch response like the Go client's own type. That type has no JSON tags, so the
+/// fields have their Go names and are always present.
 fn watch(response: &WatchResponse) -> String {
     let event = |event: &Event| {
         JsonObject::new()
@@ -267,7 +267,7 @@ fn watch(response: &WatchResponse) -> String {
         .finish()
 }
 
-/// Also a type of the Go client.
+/// Encodes the response like the Go client's own type, which differs from the protobuf message.
 fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
     let keys = match &response.keys[..] {
         [] => "null".to_owned(),
@@ -281,7 +281,7 @@ fn time_to_live(response: &LeaseTimeToLiveResponse) -> String {
         .finish()
 }
 
-/// Also a type of the Go client.
+/// Encodes the lease list like the Go client's own type, which differs from the protobuf message.
 fn leases(response: &LeaseLeasesResponse) -> String {
     let leases = response.leases.iter();
     let leases = leases.map(|lease| JsonObject::new().field("id", lease.id.to_string()).finish());
@@ -310,7 +310,7 @@ fn membership(
         .finish()
 }
 
-/// A response with a list of users or roles.
+/// Encodes a response that lists users or roles.
 fn names(header: Option<&ResponseHeader>, field: &str, names: &[String]) -> String {
     with_header(header).list(field, names.iter().map(|name| string(name))).finish()
 }

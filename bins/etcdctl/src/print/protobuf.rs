@@ -1,5 +1,5 @@
-//! The format `protobuf`: the encoded message. For answers about leases it is only the header, as
-//! in etcd's `etcdctl`.
+//! The `protobuf` output format, which prints the encoded message. As in etcd's `etcdctl`, lease
+//! responses print only their header.
 
 use prost::Message;
 use proto::etcdserverpb::{AuthUserAddResponse, ResponseHeader, WatchResponse};
@@ -11,7 +11,7 @@ pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
     let bytes = match printable {
         Printable::Alarms(response) => response.encode_to_vec(),
         Printable::AuthStatus(response) => response.encode_to_vec(),
-        // All responses that consist of a header have the same encoding.
+        // All header-only responses have the same encoding, so any of their types will do.
         Printable::Changed(header, _) => AuthUserAddResponse { header }.encode_to_vec(),
         Printable::Delete(response) => response.encode_to_vec(),
         Printable::Downgrade(response, _) => response.encode_to_vec(),
@@ -32,7 +32,7 @@ pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
         Printable::Txn(response) => response.encode_to_vec(),
         Printable::User(response, _) => response.encode_to_vec(),
         Printable::Users(response) => response.encode_to_vec(),
-        // The id of the watch has no meaning outside of its stream.
+        // The watch ID has no meaning outside its stream.
         Printable::Watch(response) => {
             WatchResponse { watch_id: 0, ..response.clone() }.encode_to_vec()
         }

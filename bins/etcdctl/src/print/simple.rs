@@ -1,4 +1,4 @@
-//! The format `simple`: lines for people and for simple scripts.
+//! The `simple` output format, which is the default: plain lines for people and simple scripts.
 
 use client::{Access, prefix_end};
 use go::{format_duration, hex16, quote};
@@ -102,7 +102,7 @@ impl LineWriter {
         self.out.push(b'\n');
     }
 
-    /// Adds a line of bytes: unchanged, or each as `\x` and two hexadecimal digits.
+    /// Adds a line of raw bytes, or of `\xNN` escapes with `--hex`.
     fn bytes(&mut self, bytes: &[u8]) {
         if self.hex {
             self.line(&go::escape_all(bytes));
@@ -158,7 +158,7 @@ impl LineWriter {
     fn time_to_live(&mut self, response: &LeaseTimeToLiveResponse, keys: AttachedKeys) {
         let LeaseTimeToLiveResponse { id, ttl, granted_ttl, keys: attached, .. } = response;
         let id = hex16(*id);
-        // Members do not answer with an error if the lease does not exist, but with these numbers.
+        // For a missing lease, members return these values instead of an error.
         if (*ttl, *granted_ttl) == (-1, 0) {
             return self.line(&format!("lease {id} already expired"));
         }
@@ -187,7 +187,7 @@ impl LineWriter {
 
     fn role(&mut self, name: &str, permissions: &[Permission]) {
         self.line(&format!("Role {name}"));
-        // The role `root` can access all keys, also if the member lists no permissions for it.
+        // The `root` role can access all keys, even if the member lists no permissions for it.
         let all = [Permission {
             perm_type: Access::Readwrite.into(),
             range_end: "\0".into(),
@@ -217,7 +217,7 @@ impl LineWriter {
         self.line(&format!("Member {id:>16x} {action} cluster {cluster:>16x}"));
     }
 
-    /// Adds the result, and the variables with which the new member must be started.
+    /// Adds the result of `member add`, and the environment variables to start the new member with.
     fn member_add(&mut self, response: &MemberAddResponse, name: &str) {
         let Some(added) = &response.member else { return };
         let action = if added.is_learner { "added as learner to" } else { "added to" };

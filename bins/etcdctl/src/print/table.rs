@@ -1,4 +1,4 @@
-//! The format `table`: a table with borders, for people.
+//! The `table` output format, which draws a table with borders.
 
 use cmdline::table::draw;
 use go::{format_duration, format_size};
@@ -6,11 +6,11 @@ use proto::etcdserverpb::{HashKvResponse, Member, StatusResponse};
 
 use crate::print::{EndpointHealth, Printable, Rendered};
 
-/// The columns of the table of members.
+/// The columns of `member list`.
 const MEMBER_COLUMNS: [&str; 6] =
     ["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"];
 
-/// The columns of the table of statuses.
+/// The columns of `endpoint status`.
 const STATUS_COLUMNS: [&str; 16] = [
     "ENDPOINT",
     "ID",
@@ -54,7 +54,7 @@ pub(super) fn render(printable: Printable<'_>) -> Option<Rendered> {
     Some(Rendered::out(text))
 }
 
-/// The cells of a member. The format `simple` prints them too.
+/// Returns the cells for one member. The `simple` format uses them too.
 pub(super) fn member_row(member: &Member) -> [String; 6] {
     [
         format!("{:x}", member.id),
@@ -66,7 +66,7 @@ pub(super) fn member_row(member: &Member) -> [String; 6] {
     ]
 }
 
-/// The cells of an endpoint's status. The format `simple` prints them too.
+/// Returns the cells for one endpoint's status. The `simple` format uses them too.
 pub(super) fn status_row(endpoint: &str, status: &StatusResponse) -> [String; 16] {
     let member = status.header.map_or(0, |header| header.member_id);
     let size = |bytes: i64| format_size(bytes.max(0).unsigned_abs());
@@ -91,8 +91,8 @@ pub(super) fn status_row(endpoint: &str, status: &StatusResponse) -> [String; 16
     ]
 }
 
-/// The unused share of the database. It is 0 if the size is 0; etcd's `etcdctl` divides by zero in
-/// this case.
+/// Returns the unused percentage of the database, or 0 if its size is 0. etcd's `etcdctl` divides
+/// by zero in that case.
 fn percentage_not_in_use(status: &StatusResponse) -> i64 {
     let in_use = status.db_size_in_use.saturating_mul(100);
     in_use.checked_div(status.db_size).map_or(0, |percentage| 100 - percentage)
@@ -102,6 +102,6 @@ fn health_row(health: &EndpointHealth) -> [String; 4] {
     let EndpointHealth { endpoint, took, error } = health;
     let error = error.as_deref().unwrap_or_default();
     let healthy = error.is_empty().to_string();
-    // A message about alarms ends with a space, which the table leaves out.
+    // The message for active alarms ends with a space, which the table omits.
     [endpoint.clone(), healthy, format_duration(*took), error.trim().to_owned()]
 }

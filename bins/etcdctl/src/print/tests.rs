@@ -1,4 +1,5 @@
-//! Tests every format of every answer. The expected texts are the output of etcd's `etcdctl`.
+//! Tests every output format of every response. The expected text is the output of etcd's
+//! `etcdctl`.
 
 mod auth;
 
@@ -22,7 +23,7 @@ use crate::failure::ExitKind;
 
 const HEADER: Option<ResponseHeader> =
     Some(ResponseHeader { cluster_id: 1111, member_id: 2222, revision: 7, raft_term: 2 });
-/// The header of responses about membership.
+/// The header of membership responses, which have no revision.
 const MEMBERSHIP_HEADER: Option<ResponseHeader> =
     Some(ResponseHeader { cluster_id: 1111, member_id: 2222, revision: 0, raft_term: 2 });
 
@@ -61,7 +62,7 @@ fn fields(printable: Printable<'_>) -> String {
     text(OutputFormat::Fields, printable)
 }
 
-/// Checks that the format does not support the answer. Returns the message.
+/// Asserts that `format` does not support the response, and returns the error message.
 #[track_caller]
 fn assert_unsupported(format: OutputFormat, printable: Printable<'_>) -> String {
     let failure = Printer { format, hex: false }.render(printable).unwrap_err();
@@ -69,7 +70,7 @@ fn assert_unsupported(format: OutputFormat, printable: Printable<'_>) -> String 
     failure.message.expect("the failure has a message")
 }
 
-/// The header's lines in format fields.
+/// `HEADER` in the `fields` format.
 const HEADER_FIELDS: &str =
     "\"ClusterID\" : 1111\n\"MemberID\" : 2222\n\"Revision\" : 7\n\"RaftTerm\" : 2\n";
 

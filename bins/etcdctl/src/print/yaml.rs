@@ -1,4 +1,5 @@
-//! The format `yaml`: the answer of `get`, with the fields of Kubernetes' binary objects.
+//! The `yaml` output format for `get`, which also decodes Kubernetes' binary objects into their
+//! fields.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -30,7 +31,7 @@ fn item(record: &KeyValue) -> String {
         text += "  value:\n";
         text.extend(fields.lines().map(|line| format!("    {line}\n")));
     } else if !record.value.is_empty() {
-        // An empty value is left out as in JSON, because `--keys-only` empties every value.
+        // As in JSON, an empty value is omitted, because `--keys-only` makes every value empty.
         text += &format!("  value: {}\n", scalar(&record.value));
     }
     text

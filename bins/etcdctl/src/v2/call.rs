@@ -1,4 +1,4 @@
-//! One call of a command: its flags, and the client that the global flags describe.
+//! The context that every v2 command receives: its flags, and a client built from the global flags.
 
 use std::env;
 use std::io::{self, IsTerminal, stdin};
@@ -16,13 +16,13 @@ use crate::signals::ShutdownSignals;
 
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
-/// The function of a command.
+/// The function that implements a v2 command.
 pub(super) type V2CommandFn = fn(&V2CommandCall) -> Result<(), V2Failure>;
 
-/// What a command needs to run.
+/// One invocation of a v2 command.
 pub(super) struct V2CommandCall {
     global: V2Args,
-    /// The flags and the arguments of the command itself.
+    /// The command's own flags and arguments.
     pub(super) flags: V2Args,
     runtime: Runtime,
 }
@@ -36,24 +36,24 @@ impl V2CommandCall {
 
     pub(super) fn run(self, command: V2CommandFn) -> Result<(), V2Failure> {
         let result = command(&self);
-        // The program does not wait for name lookups, or for the children of `exec-watch`.
+        // Do not wait for pending DNS lookups, or for the child processes of `exec-watch`.
         self.runtime.shutdown_background();
         result
     }
 
-    /// Whether the endpoints serve the v2 API.
+    /// Probes whether the endpoints serve the v2 API.
     pub(super) fn probe_support(self, timeout: Duration) -> Result<V2Support, V2Failure> {
         let support = self.wait(v2_support(&self.endpoints()?, self.tls()?.as_ref(), timeout));
         self.runtime.shutdown_background();
         Ok(support)
     }
 
-    /// Runs a future to its end.
+    /// Runs a future to completion.
     pub(super) fn wait<F: Future>(&self, future: F) -> F::Output {
         self.runtime.block_on(future)
     }
 
-    /// Runs a future to its end, or until a signal arrives. A signal is no failure.
+    /// Runs `work` until it completes or a signal arrives. A signal counts as success.
     pub(super) fn until_signal(
         &self,
         work: impl Future<Output = Result<(), V2Failure>>,
@@ -64,12 +64,12 @@ impl V2CommandCall {
         })
     }
 
-    /// The value of `--output`.
+    /// Returns the output format from `--output`.
     pub(super) fn format(&self) -> String {
         self.global.text("output").unwrap_or_else(|| "simple".to_owned())
     }
 
-    /// The arguments as text, if there are exactly `N`. Otherwise the failure is `message`.
+    /// Returns exactly `N` arguments as text, or fails with `message`.
     pub(super) fn exact_arguments<const N: usize>(
         &self,
         message: &str,
@@ -84,7 +84,8 @@ impl V2CommandCall {
         self.exact_arguments::<0>("No arguments accepted").map(drop)
     }
 
-    /// A client of the URLs that the members advertise, or with `--no-sync` of the endpoints.
+    /// Returns a client for the URLs that the members advertise, or for the configured endpoints
+    /// with `--no-sync`.
     pub(super) fn client(&self) -> Result<Client, V2Failure> {
         let mut client = self.new_client()?;
         if !self.global.is_on("no-sync") {
@@ -94,13 +95,14 @@ impl V2CommandCall {
         Ok(client)
     }
 
-    /// A client of the given endpoints.
+    /// Returns a client for the configured endpoints.
     pub(super) fn client_without_sync(&self) -> Result<Client, V2Failure> {
         let client = self.new_client()?;
         self.debug(&format!("Cluster-Endpoints: {}", client.endpoints().join(", ")));
         Ok(client)
     }
 
+    /// Replaces the client's endpoints with the client URLs that the members advertise.
     fn sync(&self, client: &mut Client) -> Result<(), V2Failure> {
         let configured = client.endpoints().join(",");
         self.debug(&format!("start to sync cluster using endpoints({configured})"));
@@ -117,7 +119,8 @@ impl V2CommandCall {
             Err(error) if is_connection_error(&error) => {
                 return Err(V2Failure::detailed(V2Exit::BadConnection, &error));
             }
-            // The endpoints can still serve the command, for example if a proxy only passes keys.
+            // The configured endpoints may still serve the command, for example through a proxy
+            // that only forwards key requests.
             Err(error) => self.debug(&format!("failed to sync cluster: {error}")),
         }
         self.debug(&format!("got endpoints({}) after sync", client.endpoints().join(",")));
@@ -151,7 +154,7 @@ impl V2CommandCall {
         Ok(list.filter(|endpoint| !endpoint.is_empty()).map(str::to_owned).collect())
     }
 
-    /// The endpoints in the SRV records of `--discovery-srv`.
+    /// Looks up the endpoints in the SRV records of `--discovery-srv`.
     fn discover_endpoints(&self) -> Result<Vec<String>, V2Failure> {
         let Some(name) = self.setting("discovery-srv") else { return Ok(Vec::new()) };
         let suffix = self.setting("discovery-srv-name").unwrap_or_default();
@@ -180,7 +183,8 @@ impl V2CommandCall {
         Ok(needs_tls.then_some(settings))
     }
 
-    /// The text of a global flag, or else of its variable. An empty text counts as absent.
+    /// Returns the value of a global flag, or else of its environment variable. An empty value
+    /// counts as unset.
     fn setting(&self, name: &str) -> Option<String> {
         self.global.text(name).or_else(|| {
             let variable = format!("ETCDCTL_{}", name.to_ascii_uppercase().replace('-', "_"));
@@ -196,7 +200,7 @@ impl V2CommandCall {
     }
 }
 
-/// Splits `name:password`. If there is only a name, this function asks for the password.
+/// Splits `name:password`. Prompts for the password if there is only a name.
 pub(super) fn parse_user(user: &str, prompt: &str) -> Result<(String, String), V2Failure> {
     match user.split_once(':') {
         Some((name, password)) => Ok((name.to_owned(), password.to_owned())),
@@ -204,8 +208,8 @@ pub(super) fn parse_user(user: &str, prompt: &str) -> Result<(String, String), V
     }
 }
 
-/// Reads a password from the terminal or from a pipe. Unlike in the commands for the v3 API, spaces
-/// around it belong to it.
+/// Reads a password from the terminal or a pipe. Unlike the v3 commands, it keeps surrounding
+/// spaces.
 pub(super) fn prompt_password(prompt: &str) -> Result<String, V2Failure> {
     let failure = |error: io::Error| V2Failure::plain(format!("Error reading password: {error}"));
     if stdin().is_terminal() {
@@ -217,7 +221,7 @@ pub(super) fn prompt_password(prompt: &str) -> Result<String, V2Failure> {
     Ok(line.unwrap_or_default())
 }
 
-/// Whether no endpoint accepts a connection in time. A failed TLS handshake does not count.
+/// Whether no endpoint accepted a connection in time. A failed TLS handshake does not count.
 fn is_connection_error(error: &Error) -> bool {
     match error {
         Error::Unavailable(attempts) => attempts.iter().all(|attempt| attempt.is_unreachable),

@@ -1,4 +1,4 @@
-//! Output, failures and exit codes.
+//! Errors, exit codes and standard output for the v2 commands.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -6,22 +6,22 @@ use std::process::ExitCode;
 use cmdline::failure::write_stdout;
 use v2client::Error;
 
-/// The exit codes of etcd's commands for the v2 API.
+/// The exit codes of etcd's v2 commands.
 #[derive(Clone, Copy)]
 pub(super) enum V2Exit {
-    /// Wrong arguments, and every failure of a command about members, users or roles.
+    /// Invalid arguments, or any failure of a member, user or role command.
     Error = 1,
     /// No endpoint accepts a connection.
     BadConnection = 2,
     /// The command does not exist.
     UnknownCommand = 3,
-    /// A request about keys failed.
+    /// A key request failed.
     Server = 4,
     /// At least one member is not healthy.
     NotHealthy = 5,
 }
 
-/// What the program prints to standard error before it exits.
+/// A failed command: its exit code, and the message to print to standard error.
 pub(super) struct V2Failure {
     exit: V2Exit,
     text: Option<String>,
@@ -36,17 +36,18 @@ impl V2Failure {
         Self { exit, text: None }
     }
 
-    /// A message without a label, and the exit code 1.
+    /// Creates a failure with exit code 1 and no `Error:` prefix.
     pub(super) fn plain(text: impl Display) -> Self {
         Self::new(V2Exit::Error, text)
     }
 
-    /// A message after the label `Error:`. etcd prints two spaces between them.
+    /// Creates a failure whose message starts with `Error:` and two spaces, as in etcd.
     pub(super) fn labeled(exit: V2Exit, text: impl Display) -> Self {
         Self::new(exit, format!("Error:  {text}"))
     }
 
-    /// A labeled error of the client. As in etcd, the attempts are listed a second time.
+    /// Like [`Self::labeled`], for a client error. As in etcd, the failed attempts are listed a
+    /// second time.
     pub(super) fn detailed(exit: V2Exit, error: &Error) -> Self {
         let mut text = error.to_string();
         if let Error::Unavailable(attempts) = error {
@@ -66,7 +67,7 @@ impl V2Failure {
     }
 }
 
-/// Writes to standard output. A failure has no message, because the usual reason is a closed pipe.
+/// Writes to standard output. An error has no message, because the usual cause is a closed pipe.
 pub(super) fn print(text: impl AsRef<str>) -> Result<(), V2Failure> {
     write_stdout(text.as_ref().as_bytes()).map_err(|_| V2Failure::silent(V2Exit::Error))
 }

@@ -1,4 +1,5 @@
-//! Reads flags like Go's package `flag`: one dash or two, and no groups of letters.
+//! Parses the flags of the v2 commands like Go's `flag` package: a flag starts with one or two
+//! dashes, and single-letter flags cannot be combined.
 
 use std::time::Duration;
 
@@ -25,13 +26,12 @@ pub(super) enum V2FlagType {
 pub(super) const HELP: V2Flag =
     V2Flag { names: &["help", "h"], kind: V2FlagType::Switch, help: "show help" };
 
-/// Where the flags of a command can stand.
+/// Where a command's flags may appear.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum FlagPlacement {
-    /// Only before the first argument, which is the name of a command.
+    /// Only before the first argument, which names a subcommand.
     FlagsFirst,
-    /// Anywhere before `--`. After the first argument, a word that is not a flag of the command is
-    /// an argument, even if it starts with a dash.
+    /// Anywhere before `--`. After the first argument, an unknown flag is treated as an argument.
     Mixed,
 }
 
@@ -43,17 +43,17 @@ enum V2FlagValue {
     Text(Vec<u8>),
 }
 
-/// The flags and the arguments of a command.
+/// A command's parsed flags and positional arguments.
 #[derive(Clone, Default)]
 pub(super) struct V2Args {
     values: Vec<(&'static str, V2FlagValue)>,
     pub(super) arguments: Vec<Vec<u8>>,
-    /// How many arguments stand before `--`, if the command line has it.
+    /// The number of arguments before `--`, if the command line contains that separator.
     pub(super) separator: Option<usize>,
 }
 
 impl V2Args {
-    /// Reads a command line. An error has Go's words.
+    /// Parses a command line. Error messages match Go's.
     pub(super) fn new(
         flags: &[V2Flag],
         placement: FlagPlacement,
@@ -106,7 +106,7 @@ impl V2Args {
         matches!(self.last(name), Some(V2FlagValue::Switch(true)))
     }
 
-    /// The value of a flag, or 0.
+    /// Returns the value of a number flag, or 0 if it is not set.
     pub(super) fn number(&self, name: &str) -> i64 {
         if let Some(V2FlagValue::Number(number)) = self.last(name) { *number } else { 0 }
     }
@@ -119,7 +119,7 @@ impl V2Args {
         }
     }
 
-    /// The value of a flag. An empty one counts as absent.
+    /// Returns the value of a text flag. An empty value counts as unset.
     pub(super) fn bytes(&self, name: &str) -> Option<&[u8]> {
         match self.last(name) {
             Some(V2FlagValue::Text(text)) if !text.is_empty() => Some(text.as_slice()),
@@ -127,12 +127,12 @@ impl V2Args {
         }
     }
 
-    /// As [`Self::bytes`], as text.
+    /// Like [`Self::bytes`], but converts the value to a string.
     pub(super) fn text(&self, name: &str) -> Option<String> {
         self.bytes(name).map(|text| String::from_utf8_lossy(text).into_owned())
     }
 
-    /// All values of a flag that can be repeated.
+    /// Returns all values of a repeatable flag.
     pub(super) fn texts(&self, name: &str) -> Vec<String> {
         let texts = self.values.iter().filter_map(|(flag, value)| match value {
             V2FlagValue::Text(text) if *flag == name => {
@@ -148,7 +148,8 @@ impl V2Args {
     }
 }
 
-/// The name and the attached value of a word that looks like a flag.
+/// Splits `-name=value` or `--name=value` into the name and the optional value. Returns `None` if
+/// `word` does not look like a flag.
 fn split_flag(word: &[u8]) -> Option<(String, Option<&[u8]>)> {
     let rest = word.strip_prefix(b"--").or_else(|| word.strip_prefix(b"-"));
     let mut parts = rest.filter(|rest| !rest.is_empty())?.splitn(2, |byte| *byte == b'=');

@@ -1,11 +1,11 @@
-//! The help texts, in the layout of etcd 3.4.
+//! Formats the help of the v2 commands in the layout of etcd 3.4.
 
 use proto::ETCD_VERSION;
 
 use super::flags::{HELP, V2Flag, V2FlagType};
 use super::table::{ROOT, V2Action, V2Command};
 
-/// The help of a command. Its path is the program's name and the words that select the command.
+/// Returns a command's help. `path` is the full command name, such as `etcdctl member add`.
 pub(super) fn text(command: &V2Command, path: &str) -> String {
     let mut sections = vec![("NAME", format!("   {path} - {}\n", command.summary))];
     let mut flags: Vec<_> = command.flags.iter().map(row).collect();
@@ -32,7 +32,7 @@ pub(super) fn text(command: &V2Command, path: &str) -> String {
                 rows.push(("help, h".to_owned(), summary.to_owned()));
             }
             sections.push(("COMMANDS", columns(&rows)));
-            // Only `--version` follows it.
+            // List `--help` second to last, just before `--version`.
             flags.insert(flags.len().saturating_sub(1), row(&HELP));
         }
     }

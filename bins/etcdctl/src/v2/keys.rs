@@ -1,4 +1,4 @@
-//! The commands about keys and directories.
+//! The v2 commands for keys and directories.
 
 use std::io::{Read, stdin};
 use std::num::NonZeroU64;
@@ -13,10 +13,11 @@ use super::call::V2CommandCall;
 use super::failure::{V2Exit, V2Failure, print};
 use crate::child;
 
-/// etcd reads at most 10 MiB of a form, so it cannot store a longer value.
+/// The maximum value size. etcd reads at most 10 MiB of an HTTP form, so it cannot store more.
 const VALUE_BYTES_MAX: usize = 10 << 20;
 
-/// How many commands `exec-watch` runs at the same time. Each has a thread that waits for it.
+/// The maximum number of concurrent child processes of `exec-watch`. Each occupies a waiting
+/// thread.
 const CHILDREN_MAX: usize = 256;
 
 pub(super) fn get(call: &V2CommandCall) -> Result<(), V2Failure> {
@@ -103,7 +104,8 @@ pub(super) fn watch(call: &V2CommandCall) -> Result<(), V2Failure> {
     })
 }
 
-/// Takes `KEY -- COMMAND...`, or `COMMAND... KEY` as the first releases of etcd did.
+/// Runs a command for each event. Accepts `KEY -- COMMAND...`, or `COMMAND... KEY` as in early etcd
+/// releases.
 pub(super) fn exec_watch(call: &V2CommandCall) -> Result<(), V2Failure> {
     let words = &call.flags.arguments;
     let key_and_command =
@@ -133,7 +135,7 @@ pub(super) fn exec_watch(call: &V2CommandCall) -> Result<(), V2Failure> {
     })
 }
 
-/// Runs the command of `exec-watch` for an event. It only fails if the command cannot be started.
+/// Runs the command of `exec-watch` for one event. Fails only if the command cannot be started.
 async fn run_child(command: Vec<Vec<u8>>, event: Response) -> Result<(), V2Failure> {
     let variables = [
         ("ETCD_WATCH_ACTION", event.action),
@@ -156,9 +158,10 @@ fn read(call: &V2CommandCall, key: &[u8]) -> Result<Response, V2Failure> {
     call.wait(Keys::new(&client).get(key, &options)).map_err(server_failure)
 }
 
+/// Writes a key. If `exists` is set, it is a precondition on whether the key already exists.
 fn write(call: &V2CommandCall, exists: Option<bool>) -> Result<(), V2Failure> {
     let key = key_to_change(call, 2)?;
-    // The client comes first, because a password precedes the value on standard input.
+    // Create the client first, because a password comes before the value on standard input.
     let client = call.client()?;
     let (keys, value, options) = (Keys::new(&client), read_value(call)?, set_options(call, exists));
     let response = if call.flags.is_on("in-order") {
@@ -189,14 +192,14 @@ fn key_argument(call: &V2CommandCall) -> Result<&[u8], V2Failure> {
     key.ok_or_else(|| V2Failure::labeled(V2Exit::Error, "key required"))
 }
 
-/// The key of a write that takes `used` arguments. Unlike etcd, this function rejects unknown flags
-/// after them, because a misspelled condition would make the write unconditional.
+/// Returns the key of a write command that takes `used` arguments. Unlike etcd, it rejects unknown
+/// flags after them, because a misspelled condition would make the write unconditional.
 fn key_to_change(call: &V2CommandCall, used: usize) -> Result<&[u8], V2Failure> {
     call.flags.reject_unknown_flags(used).map_err(V2Failure::plain)?;
     key_argument(call)
 }
 
-/// The second argument, or else all of standard input.
+/// Returns the second argument, or else all of standard input.
 fn read_value(call: &V2CommandCall) -> Result<Vec<u8>, V2Failure> {
     if let Some(value) = call.flags.arguments.get(1) {
         return Ok(value.clone());
@@ -230,7 +233,7 @@ fn watch_options(call: &V2CommandCall) -> WatchOptions {
 fn parse_condition(call: &V2CommandCall, value_flag: &str, index_flag: &str) -> Condition {
     let mut condition = Condition::default();
     condition.value = call.flags.bytes(value_flag).map(<[u8]>::to_vec);
-    // As in etcd, a negative index becomes one that no key has.
+    // As in etcd, a negative index wraps around to one that no key has.
     condition.index = NonZeroU64::new(call.flags.number(index_flag).cast_unsigned());
     condition
 }
@@ -239,7 +242,7 @@ fn server_failure(error: Error) -> V2Failure {
     V2Failure::detailed(V2Exit::Server, &error)
 }
 
-/// Adds a line for everything below a directory. The JSON parser limits the depth.
+/// Appends a line for every node below `directory`. The JSON parser bounds the recursion depth.
 fn list_recursively(directory: &Node, directory_suffix: &str, listing: &mut String) {
     for node in directory.nodes.iter().flatten() {
         listing.push_str(&node.key);
@@ -248,7 +251,7 @@ fn list_recursively(directory: &Node, directory_suffix: &str, listing: &mut Stri
     }
 }
 
-/// As [`show`], but the format `simple` prints nothing for a directory.
+/// Like [`show`], but prints nothing for a directory in the `simple` format.
 fn show_change(call: &V2CommandCall, response: &Response) -> Result<(), V2Failure> {
     if response.node.dir && call.format() == "simple" { Ok(()) } else { show(call, response) }
 }
@@ -272,13 +275,14 @@ fn show(call: &V2CommandCall, response: &Response) -> Result<(), V2Failure> {
         )),
         "json" => {
             let mut json = serde_json::to_string(response).map_err(V2Failure::plain)?;
-            // Go escapes these characters. JSON has them only in strings.
+            // Go escapes these characters. They can only occur inside JSON strings, so a global
+            // replacement is safe.
             for character in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
                 json = json.replace(character, &format!("\\u{:04x}", u32::from(character)));
             }
             print(json + "\n")
         }
-        // The request has succeeded, so etcd exits with 0.
+        // The request itself succeeded, so exit with 0, as etcd does.
         other => {
             eprintln!("Unsupported output format: {other}");
             Ok(())

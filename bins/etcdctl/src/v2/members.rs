@@ -1,4 +1,4 @@
-//! The commands `member`, `cluster-health` and `backup`.
+//! The v2 commands `member`, `cluster-health` and `backup`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use v2client::{Member, Members};
 use super::call::V2CommandCall;
 use super::failure::{V2Exit, V2Failure, print};
 
-/// The pause between the checks of `cluster-health --forever`, as in etcd.
+/// The interval between the checks of `cluster-health --forever`, as in etcd.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn list(call: &V2CommandCall) -> Result<(), V2Failure> {
@@ -126,7 +126,7 @@ async fn check_all(cluster: Members<'_>, members: &[Member]) -> Result<bool, V2F
     Ok(healthy == members.len())
 }
 
-/// Prints the health of a member, from the first of its URLs that answers.
+/// Prints a member's health, as reported by the first of its client URLs that responds.
 async fn check(cluster: Members<'_>, member: &Member) -> Result<bool, V2Failure> {
     let Member { id, client_urls, .. } = member;
     for url in client_urls {

@@ -1,4 +1,4 @@
-//! All commands and flags. Their names and texts are those of etcd 3.4.
+//! The table of all v2 commands and flags. Their names and help texts match etcd 3.4.
 
 use super::call::V2CommandFn;
 use super::flags::{V2Flag, V2FlagType};
@@ -9,7 +9,7 @@ pub(super) struct V2Command {
     pub(super) name: &'static str,
     pub(super) arguments: &'static str,
     pub(super) summary: &'static str,
-    /// Further lines for the help, with their indentation.
+    /// Additional help text, including its indentation.
     pub(super) description: &'static str,
     pub(super) flags: &'static [V2Flag],
     pub(super) action: V2Action,
@@ -18,7 +18,7 @@ pub(super) struct V2Command {
 #[derive(Clone, Copy)]
 pub(super) enum V2Action {
     Run(V2CommandFn),
-    /// The first argument names one of these commands.
+    /// The first argument selects one of these subcommands.
     Subcommands(&'static [V2Command]),
 }
 

@@ -1,4 +1,4 @@
-//! The commands `user`, `role` and `auth`.
+//! The v2 commands `user`, `role` and `auth`.
 
 use v2client::{Access, Auth, Error, canonical_path};
 
@@ -82,7 +82,8 @@ pub(super) fn add_role(call: &V2CommandCall) -> Result<(), V2Failure> {
     let [name] = call.exact_arguments::<1>(ROLE_REQUIRED)?;
     let client = call.client()?;
     let auth = Auth::new(&client);
-    // This read only chooses the message. A member also rejects the write if the role exists.
+    // This read only improves the error message. The member also rejects the write if the role
+    // exists.
     if call.wait(auth.role(&name)).is_ok() {
         return Err(V2Failure::plain(format!("Role {name} already exists")));
     }
@@ -159,7 +160,7 @@ fn change_paths(call: &V2CommandCall, change: AccessChange) -> Result<(), V2Fail
     let [name] = call.exact_arguments::<1>(ROLE_REQUIRED)?;
     let client = call.client()?;
     let auth = Auth::new(&client);
-    // As in etcd, this read reports a missing role.
+    // As in etcd, read the role first, so that a missing role is reported.
     send_request(call, auth.role(&name))?;
     match change {
         AccessChange::Grant => send_request(call, auth.grant_path(&name, &path, access))?,
@@ -168,7 +169,7 @@ fn change_paths(call: &V2CommandCall, change: AccessChange) -> Result<(), V2Fail
     print(format!("Role {name} updated\n"))
 }
 
-/// Waits for the answer to a request.
+/// Runs a request to completion, and converts its error.
 fn send_request<T>(
     call: &V2CommandCall,
     request: impl Future<Output = Result<T, Error>>,

@@ -1,4 +1,4 @@
-//! `diff`: the keys that differ between two revisions, clusters or files.
+//! The `diff` command, which lists the keys that differ between two revisions, clusters or files.
 
 use go::format_size;
 use tools::inspect::{Cell, Diff, DiffOptions, KeyDiff, RevisionView, describe_object, escape};
@@ -32,7 +32,7 @@ pub(crate) static FLAGS: [Flag; 16] = [
     Flag::new("values", FlagType::Bool, "also print the old and the new value"),
 ];
 
-/// The global flags that have a twin for the other cluster.
+/// The global flags that have a `--to-*` counterpart for the second cluster.
 const CONNECTION_FLAGS: [&str; 6] = ["cacert", "cert", "endpoints", "key", "password", "user"];
 
 const COLUMNS: [&str; 9] = [
@@ -65,7 +65,7 @@ pub(crate) fn diff(call: &CommandCall) -> Result<(), CliFailure> {
         true => with_context("--to-endpoints", failure),
         false => failure,
     })?;
-    // Opening a file copies it, so both sides share one that has both revisions.
+    // Opening an offline source copies it, so share one client if it can serve both revisions.
     let is_shared = *old_side == new_side
         && from_time.is_none()
         && old_side.offline.as_ref().map_or(Ok(None), OfflineSource::backups)?.is_none();
@@ -89,7 +89,8 @@ pub(crate) fn diff(call: &CommandCall) -> Result<(), CliFailure> {
     }
 }
 
-/// The source of the new side. Another cluster never receives the credentials of the first.
+/// Returns the settings for the new side of the diff. A second cluster never receives the
+/// credentials of the first.
 fn new_side(
     call: &CommandCall,
     offline: Option<OfflineSource>,

@@ -1,4 +1,4 @@
-//! `export`: writes the keys of one revision as JSON lines.
+//! The `export` command, which writes the keys at one revision as JSON lines.
 
 use std::io::Write;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub(crate) static FLAGS: [Flag; 3] = [
     times::TIME,
 ];
 
-/// Lines are written when they reach the size of a pipe's buffer.
+/// The amount of output to buffer before a write. It matches the size of a pipe buffer.
 const BUFFER_BYTES: usize = 64 << 10;
 
 pub(crate) fn export(call: &CommandCall) -> Result<(), CliFailure> {

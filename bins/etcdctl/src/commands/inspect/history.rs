@@ -1,4 +1,4 @@
-//! `history`: the past changes of a key or a prefix.
+//! The `history` command, which lists the past changes of a key or a prefix.
 
 use bytes::Bytes;
 use client::Client;
@@ -43,7 +43,8 @@ const COLUMNS: [&str; 9] =
 /// Prints changes with their times.
 struct HistoryPrinter {
     report: RowPrinter<9>,
-    /// The maps of the members. etcd has none.
+    /// Each member's mapping from revisions to wall-clock times. Empty for etcd, which records
+    /// none.
     times: Vec<RevisionTimes>,
     shows_values: bool,
     is_empty: bool,
@@ -89,7 +90,7 @@ fn history(call: &CommandCall) -> Result<(), CliFailure> {
     result
 }
 
-/// The first revision that was written at or after a time.
+/// Returns the first revision that was written at or after `time`.
 fn first_revision_since(
     call: &CommandCall,
     client: &Client,

@@ -1,4 +1,4 @@
-//! `import`: writes the keys in a file of JSON lines.
+//! The `import` command, which reads a file of JSON lines and writes its keys to the cluster.
 
 use std::fs::File;
 use std::io::{BufReader, Read, stdin};
@@ -80,7 +80,8 @@ fn import_failure(error: ImportError) -> CliFailure {
     }
 }
 
-/// The error of a line, with the flag that sets the limit.
+/// Formats the error for one input line. If the line is too large, names the flag that sets the
+/// limit.
 fn describe_line_error(line: &LineError) -> String {
     match line.problem {
         LineProblem::TooLarge(max) => {

@@ -1,4 +1,7 @@
-//! `rollback`: returns prefixes to an earlier revision.
+//! The `rollback` command, which returns the keys under some prefixes to an earlier revision.
+//!
+//! It builds a plan of ordinary writes, shows it, asks for confirmation, and applies it in
+//! transactions. A saved plan file lets the user resume or undo the rollback.
 
 mod output;
 mod planning;
@@ -113,6 +116,7 @@ fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
     confirm(call)?;
     let file = match resume_file {
         Some(path) => Some(path::absolute(path)?),
+        // A single transaction needs no plan file, because `--undo-rev` can undo it.
         None if is_atomic && plan_file.is_none() && !call.flags.is_set("undo") => None,
         None => Some(save_plan(&mut plan, plan_file)?),
     };
@@ -130,13 +134,14 @@ fn rollback(call: &CommandCall) -> Result<(), CliFailure> {
         Ok(())
     })?;
     if applied.is_err() && file.is_none() && call.flags.is_set("time") {
-        // By then, a relative time may select a revision after the mistake.
+        // At a later retry, a relative `--time` could select a revision after the mistake that is
+        // being rolled back.
         eprintln!("To retry, replace --time with --rev {}", plan.target_revision());
     }
     print_summary(call, applied, &tally, file.as_deref())
 }
 
-/// Says how the plan is written.
+/// Tells the user whether the plan is applied atomically, and warns about Kubernetes objects.
 fn explain_atomicity(
     call: &CommandCall,
     client: &Client,
@@ -162,7 +167,7 @@ fn explain_atomicity(
     warn_about_objects(call, client, objects, &keys)
 }
 
-/// Prints the result, and the commands that undo and continue it.
+/// Prints the result, and the commands that undo or resume the rollback.
 fn print_summary(
     call: &CommandCall,
     applied: Result<(), CliFailure>,
@@ -217,7 +222,7 @@ fn plan_file_command(call: &CommandCall, flag: &str, file: &Path) -> Result<Stri
     command_line(call, &[flag.as_bytes(), file.as_os_str().as_bytes()])
 }
 
-/// The command that undoes one revision within the same prefixes.
+/// Returns the command line that undoes `revision` within the same prefixes.
 fn undo_revision_command(call: &CommandCall, revision: i64) -> Result<String, CliFailure> {
     let revision = format!("--undo-rev={revision}");
     let flags =

@@ -1,4 +1,5 @@
-//! `top`: the prefixes and clients with the most traffic, summed over the endpoints.
+//! The `top` command, which shows the prefixes and clients with the most traffic across all
+//! endpoints.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
@@ -99,7 +100,7 @@ fn top_failure(error: TopError) -> CliFailure {
 
 struct TopScreen {
     report: RowPrinter<8>,
-    /// The number of the current report, and the time that it covers.
+    /// The sequence number of the current report.
     number: u64,
     elapsed_ms: u64,
 }

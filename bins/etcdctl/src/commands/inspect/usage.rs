@@ -1,4 +1,4 @@
-//! `du` and `tree`: the keys and bytes below each prefix.
+//! The `du` and `tree` commands, which show the number of keys and bytes under each prefix.
 
 use go::format_size;
 use tools::inspect::{
@@ -61,7 +61,7 @@ fn run(
     Ok(())
 }
 
-/// Prints the entries of a prefix from small to large, and then the prefix.
+/// Prints the children of `entry` in order of increasing size, and then `entry` itself.
 fn print_du(entry: &UsageEntry, report: &mut RowPrinter<7>) -> Result<(), CliFailure> {
     let mut entries: Vec<_> = entry.entries().iter().collect();
     entries.sort_by_key(|entry| (entry.size.known_bytes().unwrap_or(u64::MAX), entry.size.keys));
@@ -70,8 +70,8 @@ fn print_du(entry: &UsageEntry, report: &mut RowPrinter<7>) -> Result<(), CliFai
     report.row(&format!("{:>9} {:>10}  {label}", size_text(size), size.keys), cells(entry))
 }
 
-/// Prints a prefix and then its entries. The first `parent_len` bytes of the name are omitted.
-/// `branch` precedes the first line, and `indent` all others.
+/// Prints `entry` and then its children as a tree, omitting the first `parent_len` bytes of the
+/// name. `branch` precedes the first line, and `indent` precedes the others.
 fn print_tree(
     entry: &UsageEntry,
     report: &mut RowPrinter<7>,

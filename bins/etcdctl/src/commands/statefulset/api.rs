@@ -1,4 +1,4 @@
-//! Requests to the API server of the Kubernetes cluster in which this program runs.
+//! A minimal client for the Kubernetes API server, for use from inside a pod.
 
 use std::env;
 use std::error::Error;
@@ -19,17 +19,19 @@ use crate::failure::{CliFailure, ExitKind};
 /// Where Kubernetes mounts a pod's service account.
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
-/// Kubernetes stores no larger object.
+/// The maximum response size. Kubernetes does not store larger objects.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// How long a request may take. The job is retried after a failure.
+/// The request timeout. Kubernetes retries the hook's job after a failure.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The objects in this pod's namespace. A missing object or a failed precondition is `None`.
+/// Accesses the objects in this pod's namespace. A request returns `None` if the object is missing
+/// or a precondition fails.
 pub(super) struct KubernetesApi<'a> {
     call: &'a CommandCall,
     namespace: String,
-    /// The call's own runtime comes with the TLS files, which do not exist before an installation.
+    /// A separate runtime. Using that of `call` would also load the TLS files, which do not exist
+    /// before the chart is installed.
     runtime: Runtime,
 }
 

@@ -111,15 +111,15 @@ pub(super) fn parse_operation(line: &[u8]) -> Result<Operation, CliFailure> {
     };
     match &name[..] {
         b"get" => Ok(kv::parse_get(&parse(&kv::GET_FLAGS[..kv::GET_FLAGS.len() - 1])?)?.into()),
-        // Standard input contains the transaction, so a value must be an argument here.
+        // Standard input holds the transaction, so `put` cannot read its value from there.
         b"put" => Ok(kv::parse_put(&parse(&kv::PUT_FLAGS)?, &[])?.into()),
         b"del" => Ok(kv::parse_delete(&parse(&kv::DEL_FLAGS)?)?.into()),
         _ => Err(CliFailure::invalid_input(format!("invalid txn request: {line_text}"))),
     }
 }
 
-/// Splits a line into words. Words in double quotes may contain escapes; words in single quotes are
-/// taken literally. A quote that is not closed is skipped.
+/// Splits a line into words. Double-quoted words may contain escapes, and single-quoted words are
+/// literal. An unclosed quote character is skipped.
 pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, CliFailure> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();
@@ -144,7 +144,7 @@ pub(crate) fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, CliFailure> {
     Ok(words)
 }
 
-/// The position after the quote that closes the quote at the start of the text.
+/// Returns the position just after the quote that matches the one at the start of `text`.
 fn find_closing_quote(text: &[u8], quote: u8, escapes: bool) -> Option<usize> {
     let mut position = 1;
     while let Some(byte) = text.get(position) {

@@ -1,4 +1,4 @@
-//! Tests of the parser. The expected results are those of etcd's `etcdctl` for the same lines.
+//! Tests of the transaction parser. The expected results match etcd's `etcdctl` for the same input.
 
 use client::{Compare, Delete, Get, Keys, Operation, Put, Relation, Txn};
 

@@ -1,4 +1,4 @@
-//! Parses the keys to watch from arguments, variables and lines of standard input.
+//! Parses what to watch from the arguments, the environment, or a line of interactive input.
 
 use std::env;
 use std::os::unix::ffi::OsStringExt;
@@ -11,7 +11,7 @@ use crate::commands::txn::split_words;
 use crate::failure::CliFailure;
 use crate::flags::ParsedArgs;
 
-/// The variables that replace the arguments of `watch`.
+/// The environment variables that can replace the key and range end arguments of `watch`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WatchEnv {
     pub(super) key: Vec<u8>,
@@ -25,7 +25,7 @@ impl WatchEnv {
     }
 }
 
-/// The watch to start, and the command to run for each event. An empty command means none.
+/// A watch to start, and the command to run for each event. `command` is empty if there is none.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct WatchSpec {
     pub(super) watch: Watch,
@@ -42,15 +42,15 @@ impl WatchSpec {
 /// A line of standard input in interactive mode.
 #[derive(Debug, PartialEq)]
 pub(super) enum InteractiveLine {
-    /// The line is invalid; this message is printed.
+    /// An invalid line, with the message to print.
     Invalid(String),
     Progress,
     Watch(WatchSpec),
 }
 
 impl InteractiveLine {
-    /// Parses a line. Some mistakes make the program fail instead of printing a message, as in
-    /// etcd's `etcdctl`.
+    /// Parses a line. As in etcd's `etcdctl`, some errors are fatal, and the others yield
+    /// [`Self::Invalid`].
     pub(super) fn parse(line: &[u8], env: &WatchEnv) -> Result<Self, CliFailure> {
         let line_text = String::from_utf8_lossy(line);
         let invalid = |why: &str| Ok(Self::Invalid(format!("Invalid command {line_text} ({why})")));
@@ -80,8 +80,8 @@ impl InteractiveLine {
 
 type WordList = Vec<Vec<u8>>;
 
-/// Separates the arguments (the key, and the end of the range if there is one) from the command
-/// after `--`. The variables replace the arguments.
+/// Splits the arguments at `--` into the key with its optional range end, and the command. If the
+/// environment sets a key, that is used, and the arguments must not contain one.
 fn split_arguments(flags: &ParsedArgs, env: &WatchEnv) -> Result<(WordList, WordList), CliFailure> {
     let WatchEnv { key, range_end } = env;
     if key.is_empty() && !range_end.is_empty() {
@@ -112,7 +112,7 @@ fn split_arguments(flags: &ParsedArgs, env: &WatchEnv) -> Result<(WordList, Word
     Ok((arguments.to_vec(), command.to_vec()))
 }
 
-/// The watch that these flags and arguments describe.
+/// Builds the watch request from the flags and the key arguments.
 fn build_watch(flags: &ParsedArgs, arguments: &[Vec<u8>]) -> Result<Watch, CliFailure> {
     let prefix = flags.bool("prefix");
     let keys = match arguments {

@@ -1,4 +1,5 @@
-//! Tests of the parser. The expected results are those of etcd's `etcdctl` for the same arguments.
+//! Tests of the `watch` argument parser. The expected results match etcd's `etcdctl` for the same
+//! arguments.
 
 use client::{Keys, Watch};
 

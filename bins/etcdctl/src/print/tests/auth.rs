@@ -1,4 +1,4 @@
-//! Answers about users, roles and permissions.
+//! Tests the output formats for responses about users, roles and permissions.
 
 use proto::authpb::Permission;
 use proto::authpb::permission::Type;
@@ -10,7 +10,7 @@ use proto::etcdserverpb::{
 use super::{HEADER, HEADER_FIELDS, assert_unsupported, fields, json, render, simple};
 use crate::print::{OutputFormat, Printable};
 
-/// The start of a message in JSON.
+/// The start of a JSON response, up to the end of its header.
 const JSON_HEADER: &str =
     r#"{"header":{"cluster_id":1111,"member_id":2222,"revision":7,"raft_term":2}"#;
 

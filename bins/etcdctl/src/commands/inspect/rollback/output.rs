@@ -12,8 +12,8 @@ use crate::commands::report::RowPrinter;
 use crate::failure::{CliFailure, ExitKind};
 use crate::print::OutputFormat;
 
-/// The keys that are listed for each action before the question. Each action has its own limit, so
-/// that many restored keys cannot hide a deletion.
+/// The maximum number of keys listed per action before the confirmation prompt. The limit is per
+/// action, so that many restored keys cannot hide a deletion.
 const LISTED_MAX: u64 = 50;
 
 /// The time between progress lines.
@@ -26,14 +26,15 @@ pub(super) struct RollbackPrinter {
     last_progress: Option<Instant>,
 }
 
-/// The keys that a run has handled.
+/// Counts the keys of a rollback by outcome.
 #[derive(Default)]
 pub(super) struct RollbackCounts {
     planned: u64,
     written: u64,
     already_done: u64,
     pub(super) not_rolled_back: u64,
-    /// Leased keys that the user has not asked for. They are left alone, too, but are no failure.
+    /// Leased keys that are skipped because `--include-leased` is not set. Unlike
+    /// `not_rolled_back`, they do not make the command fail.
     leased: u64,
     /// The revision of the last write.
     pub(super) revision: Option<i64>,
@@ -54,7 +55,7 @@ impl RollbackPrinter {
         })
     }
 
-    /// Lists a key that an earlier run has handled, and that lacks its earlier state.
+    /// Lists a key that an interrupted run already processed, but that is not in its target state.
     pub(super) fn print_conflict(
         &mut self,
         step: &PlanStep,
@@ -65,7 +66,7 @@ impl RollbackPrinter {
         self.row("conflict", step, Some("changed since; after an --undo, undo that instead"))
     }
 
-    /// Returns the number of keys that the plan skips.
+    /// Lists the planned action for each key, and the totals. Returns the number of skipped keys.
     pub(super) fn print_plan(
         &mut self,
         plan: &mut RollbackPlan,
@@ -108,6 +109,7 @@ impl RollbackPrinter {
         Ok(counts.remove("skip").unwrap_or(0))
     }
 
+    /// Counts the outcomes of an applied batch, lists the keys that failed, and reports progress.
     pub(super) fn print_batch(
         &mut self,
         batch: RollbackBatch,

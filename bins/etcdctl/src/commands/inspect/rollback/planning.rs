@@ -1,4 +1,5 @@
-//! Turns the arguments of `rollback` into a plan.
+//! Builds the plan for `rollback` from its arguments. A plan lists the writes that return the
+//! selected keys to their state in the source: an earlier revision, a backup or a snapshot.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,11 +19,13 @@ use crate::failure::{CliFailure, ExitKind};
 use crate::features::BACKUP;
 use crate::offline::{self, OfflineSource};
 
-/// The flags that select the keys of a new plan, and their earlier state.
+/// The flags that select the keys of a new plan.
 const KEY_FLAGS: [&str; 5] = ["all", "deleted-only", "exact", "include-leased", "undo-rev"];
+/// The flags that select the earlier state to return to.
 const SOURCE_FLAGS: [&str; 6] =
     ["from-backup", "from-snapshot", "number", "other-history", "rev", "time"];
 
+/// Loads the plan for `--resume` or `--undo`, or builds one by comparing two revisions.
 pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
     if let Some(file) = text_flag(call, "resume")? {
         return load_plan(call, file, "resume", &["undo", "plan-file"]);
@@ -84,6 +87,8 @@ pub(super) fn plan(call: &CommandCall) -> Result<RollbackPlan, CliFailure> {
     let client = cluster_client(call)?;
     let planned = call.wait(async {
         let mut plan = RollbackPlan::between(&earlier, &current, &prefixes, options).await?;
+        // With `--undo-rev`, the plan starts from a past revision, so rebase it onto the current
+        // one.
         if undo_revision == 0 { Ok(plan) } else { plan.rebase(&client, options).await }
     })?;
     planned.map_err(|error| with_context("no key was changed", rollback_failure(error)))
@@ -101,6 +106,7 @@ fn load_plan(
     loaded.map_err(|error| with_context(&format!("{file:?}"), rollback_failure(error)))
 }
 
+/// Fails if `flag` is combined with any of `others`.
 fn reject_combination(call: &CommandCall, flag: &str, others: &[&str]) -> Result<(), CliFailure> {
     match others.iter().find(|other| call.flags.is_set(flag) && call.flags.is_set(other)) {
         Some(other) => {
@@ -123,7 +129,8 @@ fn prefixes(call: &CommandCall) -> Result<Vec<Bytes>, CliFailure> {
     }
 }
 
-/// The source of the old keys, its name, and the revision to read; 0 means its newest.
+/// Opens the source of the earlier state. Returns its client, its display name, and the revision to
+/// read, where 0 means the source's latest.
 fn source(call: &CommandCall, readable_key: &Bytes) -> Result<(Client, String, i64), CliFailure> {
     let time = TimeFlag::read(call, "")?;
     let revision = if call.flags.is_set("rev") { int_flag(call, "rev", 1..=i64::MAX)? } else { 0 };
@@ -172,6 +179,7 @@ fn source(call: &CommandCall, readable_key: &Bytes) -> Result<(Client, String, i
     Ok((client, target.to_owned(), revision))
 }
 
+/// Opens the backup for `revision` or `time`, and checks that it belongs to this cluster's history.
 fn open_backup(
     call: &CommandCall,
     target: &str,
@@ -193,7 +201,8 @@ fn open_backup(
     {
         None => select_revision(call, &store, revision, last_backup)?,
         Some((_, Ok(chosen))) => chosen,
-        // The members can fill a gap, because the check below proves that the revision is theirs.
+        // If the backups cannot map the time to a revision, query the members. This is safe because
+        // the check below proves that the backup shares their history.
         Some((time, Err(failure))) => {
             let can_query = now.is_some() && !call.flags.bool("other-history");
             let live = can_query.then(|| time.resolve_in_cluster(call, &cluster)).transpose()?;
@@ -209,14 +218,16 @@ fn open_backup(
     let timeline: Timeline = member_times.unwrap_or_default().timeline.parse()?;
     let is_same_history = match timeline.compare(chosen.timeline()).differs() {
         true => timeline.fork_point(chosen.timeline()) >= Some(revision),
-        // A rolled-back disk keeps its timeline and its cluster ID.
+        // An equal timeline (history ID) is not enough: a cluster whose disks were rolled back
+        // keeps its timeline and its cluster ID.
         false => !is_earlier && chosen.cluster_id() == format!("{:x}", header.cluster_id),
     };
     require_same_history(call, is_same_history, &format!("revision {revision} in these backups"))?;
     Ok((offline::open_backup(call.runtime()?, &store, point)?, revision))
 }
 
-/// Selects a revision among the backups up to `last_backup`; 0 means their newest.
+/// Selects the backup that contains `revision`, among those numbered up to `last_backup`. Revision
+/// 0 means the newest.
 fn select_revision(
     call: &CommandCall,
     store: &BackupStore,
@@ -235,7 +246,8 @@ fn select_revision(
     Ok(chosen)
 }
 
-/// Checks that a revision of a snapshot is in the cluster's past; 0 means its newest.
+/// Checks that `revision` of a snapshot belongs to this cluster's history. Revision 0 means the
+/// snapshot's latest.
 fn check_snapshot(call: &CommandCall, snapshot: &Client, revision: i64) -> Result<(), CliFailure> {
     let cluster = cluster_client(call)?;
     let saved = call.request(snapshot.revision_times())?.unwrap_or_default();
@@ -249,7 +261,7 @@ fn check_snapshot(call: &CommandCall, snapshot: &Client, revision: i64) -> Resul
     };
     let is_same_history = match cluster_timeline.compare(&saved) {
         TimelineRelation::Same => true,
-        // A snapshot has no cluster ID.
+        // A snapshot has no cluster ID, so look for a common member ID instead.
         TimelineRelation::Unknown => !member_ids(snapshot)?.is_disjoint(&member_ids(&cluster)?),
         _ => cluster_timeline.fork_point(&saved) >= Some(revision),
     };
@@ -271,7 +283,8 @@ fn require_same_history(
     ))
 }
 
-/// The value of a flag, if it is set. An empty one usually comes from an unset shell variable.
+/// Returns the value of a string flag if it is set. An empty value is rejected, because it usually
+/// comes from an unset shell variable.
 pub(super) fn text_flag<'a>(
     call: &'a CommandCall,
     flag: &str,
@@ -311,7 +324,7 @@ pub(super) fn rollback_failure(error: RollbackError) -> CliFailure {
     }
 }
 
-/// A rate limit must not stop a rollback halfway.
+/// Returns a client that waits when it is rate limited, so that a rollback does not stop halfway.
 pub(super) fn cluster_client(call: &CommandCall) -> Result<Client, CliFailure> {
     Ok(call.client()?.waiting_at_rate_limit())
 }
