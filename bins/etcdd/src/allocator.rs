@@ -1,7 +1,7 @@
-//! The program's allocator, mimalloc.
+//! The global allocator, mimalloc.
 //!
-//! The messages of a request are allocated on one thread and freed on another. With the system's
-//! allocator, this costs a fifth of the time of a put.
+//! A request's messages are allocated on one thread and freed on another. With the system
+//! allocator, this accounts for a fifth of the time of a put.
 
 #![expect(unsafe_code, reason = "implements an allocator")]
 
@@ -10,44 +10,45 @@ use std::alloc::{GlobalAlloc, Layout};
 use libmimalloc_sys::{mi_malloc, mi_realloc};
 use mimalloc::MiMalloc;
 
-/// Each block of mimalloc consists of whole words, and begins at one.
+/// The alignment that mimalloc guarantees: every block is word-aligned, and a whole number of words
+/// long.
 const BLOCK_ALIGN: usize = size_of::<usize>();
 
 #[cfg(feature = "profile")]
 #[global_allocator]
 static ALLOCATOR: member::ProfiledAllocator<Allocator> = member::ProfiledAllocator(Allocator);
 
-/// The same allocator, without counts and samples.
+/// Without the `profile` feature, allocations are neither counted nor sampled.
 #[cfg(not(feature = "profile"))]
 #[global_allocator]
 static ALLOCATOR: Allocator = Allocator;
 
-/// Like [`MiMalloc`], but asks for an alignment only if an ordinary block may lack it. Such a
-/// request often takes a slow path, and a block of the next size.
+/// Like [`MiMalloc`], but makes an aligned allocation only if the default alignment is not enough.
+/// Aligned allocations often take a slow path, and use the next larger size class.
 struct Allocator;
 
-// SAFETY: All blocks come from mimalloc, which resizes and frees aligned and ordinary ones alike.
-// An ordinary block is used only for an alignment that it has.
+// SAFETY: All blocks come from mimalloc, which resizes and frees aligned and ordinary blocks alike.
+// An ordinary block is used only if `BLOCK_ALIGN` satisfies the layout.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if layout.align() <= BLOCK_ALIGN {
-            // SAFETY: It accepts any size.
+            // SAFETY: `mi_malloc` accepts any size.
             return unsafe { mi_malloc(layout.size()) }.cast();
         }
-        // SAFETY: The caller keeps the same contract.
+        // SAFETY: The caller upholds the `GlobalAlloc` contract.
         unsafe { MiMalloc.alloc(layout) }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller keeps the same contract.
+        // SAFETY: The caller upholds the `GlobalAlloc` contract.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
-        // SAFETY: The caller keeps the same contract, and mimalloc has allocated the memory.
+        // SAFETY: The caller upholds the `GlobalAlloc` contract, and mimalloc allocated the memory.
         unsafe { MiMalloc.dealloc(ptr, layout) }
     }
 
@@ -57,7 +58,7 @@ unsafe impl GlobalAlloc for Allocator {
             // SAFETY: mimalloc has allocated the memory, and the caller has not freed it.
             return unsafe { mi_realloc(ptr.cast(), bytes) }.cast();
         }
-        // SAFETY: The caller keeps the same contract, and mimalloc has allocated the memory.
+        // SAFETY: The caller upholds the `GlobalAlloc` contract, and mimalloc allocated the memory.
         unsafe { MiMalloc.realloc(ptr, layout, bytes) }
     }
 }
@@ -87,7 +88,7 @@ mod tests {
                     (large, layout(3 * size))
                 }
             });
-            // They are kept until here, so that each has another address.
+            // Allocate all blocks before freeing any, so that each has a different address.
             for (block, layout) in blocks.collect::<Vec<_>>() {
                 // SAFETY: The block has this layout, and is freed once.
                 unsafe { Allocator.dealloc(block, layout) };

@@ -1,4 +1,4 @@
-//! What the commands `gateway` and `grpc-proxy` share.
+//! Flags and argument parsing shared by the `gateway` and `grpc-proxy` subcommands.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ pub(crate) const ENDPOINTS: Flag =
     Flag::new("endpoints", FlagType::Strings, "comma-separated client endpoints of the members")
         .default("127.0.0.1:2379");
 
-/// etcd's default address of a proxy and of a gateway.
+/// etcd's default listen address for both the proxy and the gateway.
 pub(crate) const DEFAULT_LISTEN_ADDR: &str = "127.0.0.1:23790";
 
 pub(crate) const LISTEN_ADDR: Flag =
@@ -29,7 +29,8 @@ pub(crate) fn run(
     Some(run_subcommand(group, rest).map_or_else(CliFailure::report, |()| ExitCode::SUCCESS))
 }
 
-/// `cmdline::command::run` does not fit, because its help refers to a command `options`.
+/// Parses the arguments, and runs the subcommand or prints help. This does not use
+/// `cmdline::command::run`, whose help text refers to an `options` command.
 fn run_subcommand(
     group: &'static CliCommand<ParsedArgs>,
     arguments: &[String],
@@ -39,7 +40,8 @@ fn run_subcommand(
     };
     let raw_arguments: Vec<Vec<u8>> =
         arguments.iter().map(|word| word.as_bytes().to_vec()).collect();
-    // Flags may precede the name. If they are wrong, the subcommand reports that.
+    // Flags may precede the subcommand's name. If they are invalid, the subcommand reports the
+    // error.
     let subcommand = commands.iter().find(|candidate| {
         match ParsedArgs::new(candidate.flags).parse(&raw_arguments) {
             Ok(flags) => {
@@ -57,12 +59,12 @@ fn run_subcommand(
     }
 }
 
-/// A failure that prints its reason alone, as these commands of etcd do.
+/// Returns a failure that prints only the reason, as etcd's `gateway` and `grpc-proxy` do.
 pub(crate) fn plain_failure(reason: String) -> CliFailure {
     CliFailure::log_lines(ExitKind::Error, reason)
 }
 
-/// `--listen-addr` as a URL. An address without a host means all addresses of the machine.
+/// Converts `--listen-addr` to a URL. An address without a host listens on all interfaces.
 pub(crate) fn listen_url(flags: &ParsedArgs, scheme: &str) -> Result<Urls, String> {
     let address = flags.string(LISTEN_ADDR.name);
     let default_host = if address.starts_with(':') { "0.0.0.0" } else { "" };

@@ -1,4 +1,4 @@
-//! The flags with which a gateway or a proxy finds its cluster in DNS.
+//! DNS SRV discovery of cluster members, for the gateway and the gRPC proxy.
 
 use std::path::PathBuf;
 
@@ -16,8 +16,9 @@ pub(crate) const SRV_NAME: Flag =
 pub(crate) const INSECURE: Flag =
     Flag::new("insecure-discovery", FlagType::Bool, "accept SRV records without a TLS check");
 
-/// The records of `--discovery-srv`. Unless `--insecure-discovery` is set, these are only the
-/// members with a certificate for the domain from an authority in the file of `ca_flag`.
+/// Looks up the SRV records of the `--discovery-srv` domain. Unless `--insecure-discovery` is set,
+/// returns only the members whose certificate is valid for that domain. `ca_flag` names the flag
+/// that holds the CA file.
 ///
 /// As in etcd, the caller uses `--endpoints` if the result is empty.
 pub(crate) async fn discover(
@@ -34,7 +35,8 @@ pub(crate) async fn discover(
         [Err(secure), Err(plain)] => {
             return Err(format!("dns lookup errors: {secure} and {plain}"));
         }
-        // Most domains have only one kind of records.
+        // Most domains publish either the TLS or the plaintext records, so one failed lookup is
+        // fine.
         lookups => lookups.into_iter().flatten().flatten().collect(),
     };
     info!("srv-server" = name, "endpoints" = ?urls_of(&records), "discovered cluster from SRV");
@@ -49,6 +51,7 @@ pub(crate) async fn discover(
     Ok(retain_valid(records, name, &connector).await)
 }
 
+/// Returns the records whose endpoints complete a TLS handshake, and logs the other ones.
 async fn retain_valid(
     records: Vec<WeightedUrl>,
     name: &str,

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// The commands that this build has, for the help.
+/// The subcommands that are compiled into this build, for `--help`.
 const COMMANDS: &[(&str, &str)] = &[
     #[cfg(feature = "gateway")]
     ("gateway start [flags]", "Forward TCP connections to the members of a cluster."),
@@ -20,7 +20,7 @@ const COMMANDS: &[(&str, &str)] = &[
 
 /// Runs `etcdd` with the arguments of this process. This is not a stable API.
 pub fn run() -> ExitCode {
-    // All flags and variables of etcd are text, so bytes that are not UTF-8 are replaced.
+    // All of etcd's flags and environment variables are text, so invalid UTF-8 is replaced.
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().skip(1).map(text).collect();
     let env_vars = std::env::vars_os().map(|(name, value)| (text(name), text(value)));

@@ -1,4 +1,5 @@
-//! The command `gateway start`. Its flags and their texts are etcd's.
+//! The `gateway start` subcommand, which runs a TCP proxy in front of a cluster. It has the same
+//! flags as etcd's.
 
 use cmdline::command::CliCommand;
 use cmdline::failure::CliFailure;

@@ -1,4 +1,5 @@
-//! The command `grpc-proxy start`: turns its flags into the settings of a proxy.
+//! The `grpc-proxy start` subcommand: builds the proxy's configuration from the flags, and runs the
+//! proxy.
 
 mod flags;
 
@@ -30,13 +31,13 @@ static START: [CliCommand<ParsedArgs>; 1] = [CliCommand::new(
 .examples(&["etcdd grpc-proxy start --endpoints 10.0.0.1:2379 --namespace /team-a/"])
 .flags(&FLAGS)];
 
-/// Flags that are accepted and change nothing, each with the reason.
+/// Flags that are accepted for compatibility but have no effect, each with the reason.
 const IGNORED_FLAGS: [(&str, &str); 2] = [
     ("grpc-keepalive-min-time", "clients may send pings at any rate"),
     ("permit-without-stream", "only connections with open calls are tested"),
 ];
 
-/// Go's gRPC library sends pings at most this often.
+/// The minimum keep-alive ping interval, as in Go's gRPC library.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 fn start(flags: &ParsedArgs) -> Result<(), CliFailure> {
@@ -94,7 +95,7 @@ fn registration(flags: &ParsedArgs) -> Result<Option<ProxyRegistration>, String>
     }
 }
 
-/// How the proxy reaches its cluster.
+/// Builds the options for the proxy's connections to the cluster.
 async fn client_options(flags: &ParsedArgs) -> Result<client::Options, String> {
     let mut endpoints = urls_of(&discover(flags, "cacert").await?);
     if endpoints.is_empty() {
@@ -120,7 +121,7 @@ async fn client_options(flags: &ParsedArgs) -> Result<client::Options, String> {
     Ok(options)
 }
 
-/// The settings for the proxy's clients, if these use TLS.
+/// Builds the TLS settings for the proxy's listener. Returns `None` if it serves plaintext.
 fn listen_tls(flags: &ParsedArgs) -> Result<Option<Settings>, String> {
     let (min, max) = (flags.string("tls-min-version"), flags.string("tls-max-version"));
     Protocol::of(min, "", &[]).map_err(|error| format!("tls-min-version is invalid: {error}"))?;
@@ -151,7 +152,8 @@ fn self_signed_certificate(flags: &ParsedArgs) -> Result<Pair, String> {
     tls::self_made(&directory, &hosts, years).map_err(|error| error.to_string())
 }
 
-/// The settings with the files of these flags; `None` if all three are empty.
+/// Builds TLS settings from the named CA, certificate and key flags. Returns `None` if all three
+/// are empty.
 fn tls_files(flags: &ParsedArgs, [ca, cert, key]: [&str; 3]) -> Result<Option<Settings>, String> {
     let own = Pair::of(flags.string(cert), flags.string(key)).map_err(|error| error.to_string())?;
     let trusted = non_empty_flag(flags, ca).map(PathBuf::from);
@@ -168,7 +170,7 @@ fn u32_flag(flags: &ParsedArgs, name: &str) -> Result<u32, String> {
     u32::try_from(value).map_err(|_| format!("invalid {name} {value}: value out of range"))
 }
 
-/// A duration for pings. As in Go's gRPC library, 0 stands for the default.
+/// Returns the value of a keep-alive duration flag. As in Go's gRPC library, 0 selects the default.
 fn duration_or_default(flags: &ParsedArgs, name: &str) -> Duration {
     let value = flags.duration(name);
     if value.is_zero() { ParsedArgs::new(&FLAGS).duration(name) } else { value }

@@ -1,5 +1,6 @@
-//! The server program. It passes its arguments and environment variables to [`member::run_of`],
-//! unless the first argument is the command `gateway`, `grpc-proxy`, `init` or `join`.
+//! The `etcdd` server binary. It passes its arguments and environment variables to
+//! [`member::run_of`], unless the first argument is a subcommand: `gateway`, `grpc-proxy`, `init`,
+//! `join`, `move` or `verify`.
 
 mod allocator;
 #[cfg(any(feature = "gateway", feature = "grpc-proxy"))]

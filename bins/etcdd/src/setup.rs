@@ -1,7 +1,9 @@
-//! The commands `init`, `join` and `move`, which prepare the directory of a machine and start its
-//! member, and `verify`.
+//! The `init`, `join` and `move` subcommands, which prepare this host's machine directory (its
+//! certificates and configuration) and start its member, and the `verify` subcommand, which checks
+//! that directory.
 //!
-//! Each step can be repeated, and the member's configuration is written last.
+//! Every step is idempotent, and the member's configuration is written last, so an interrupted
+//! command can be run again.
 
 mod configuration;
 mod context;
@@ -72,7 +74,8 @@ static COMMANDS: [CliCommand<ParsedArgs>; 4] = [
     .flags(&[context::DIR]),
 ];
 
-/// Runs a command. Returns `None` if the first argument names none.
+/// Runs the setup subcommand that the first argument names. Returns `None` if it names none of
+/// them.
 pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     let (name, rest) = arguments.split_first()?;
     let command = COMMANDS.iter().find(|command| command.name == name)?;
@@ -91,6 +94,8 @@ pub(crate) fn run(arguments: &[String]) -> Option<ExitCode> {
     Some(outcome.map_or_else(CliFailure::report, |()| ExitCode::SUCCESS))
 }
 
+/// Runs `prepare`, or forces a new cluster if the command requests that, and then starts the
+/// member.
 fn prepare_and_start(
     ctx: Result<SetupContext<'_>, String>,
     prepare: impl AsyncFnOnce(&SetupContext<'_>) -> Result<(), String>,

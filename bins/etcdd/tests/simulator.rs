@@ -1,5 +1,6 @@
-//! A few simulator seeds for plain `cargo test`. The `sim` crate is not a default member, because
-//! `cargo build` would then compile it, and put its simulated disk into the server.
+//! Runs a few simulator seeds as part of a plain `cargo test`. The `sim` crate is not a default
+//! workspace member, because `cargo build` would then compile it, and build its simulated disk into
+//! the server.
 
 use sim::{ConsensusKind, Options, run};
 

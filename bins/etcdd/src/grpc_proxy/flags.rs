@@ -1,4 +1,4 @@
-//! The flags of `grpc-proxy start`. Their names, defaults and texts are etcd's.
+//! The flags of `grpc-proxy start`. Their names and defaults match etcd's.
 
 use cmdline::flags::{Flag, FlagType};
 

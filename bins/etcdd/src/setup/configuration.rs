@@ -1,10 +1,12 @@
-//! Loads a machine's configuration as its member gets it. Every command reads it through here.
+//! Loads a machine's configuration exactly as its member will see it. The configuration consists of
+//! `ETCD_*` environment variables, and every setup command reads it through this module.
 //!
 //! Later sources override earlier ones:
 //!
-//! 1. `/etc/etcdd/etcdd.conf`, for the directory that the packaged unit reads;
+//! 1. `/etc/etcdd/etcdd.conf`, if the machine directory is the one that the packaged systemd unit
+//!    uses;
 //! 2. this process's environment, unless systemd runs the member;
-//! 3. `etcdd.conf` in the machine's directory, which `init` and `join` write.
+//! 3. `etcdd.conf` in the machine directory, which `init` and `join` write.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -19,13 +21,15 @@ use super::unit;
 
 const SYSTEM_CONFIG_PATH: &str = "/etc/etcdd/etcdd.conf";
 
-/// The configuration as it was last written here. An operator can restore a damaged one from it.
+/// A copy of `etcdd.conf` as the setup commands last wrote it. An operator can restore a damaged
+/// file from it.
 const ORIGINAL_COPY: &str = "etcdd.conf.orig";
 
-/// This file exists while a new configuration has not been verified.
+/// A marker file that exists until a new configuration has passed `etcdd verify`.
 pub(super) const UNVERIFIED_MARKER: &str = "unverified";
 
-/// Without one of these flags, a member would serve other data, or serve it without TLS.
+/// The flags that `etcdd.conf` must set. Without any one of them, the member would serve the wrong
+/// data, or serve without TLS.
 const REQUIRED_FLAGS: [&str; 6] = [
     "cert-file",
     "data-dir",
@@ -35,7 +39,8 @@ const REQUIRED_FLAGS: [&str; 6] = [
     "peer-trusted-ca-file",
 ];
 
-/// The flags that would replace the cluster, or the settings that protect it.
+/// The flags that cannot be passed after `--`, because they would replace the cluster or the
+/// settings that protect it.
 pub(super) const RESERVED_FLAGS: [&str; 7] = [
     "autopilot-founders",
     "autopilot-restore",
@@ -46,21 +51,22 @@ pub(super) const RESERVED_FLAGS: [&str; 7] = [
     "initial-cluster",
 ];
 
-/// How the variables for each kind of bucket begin.
+/// The prefixes of the environment variables that configure each object storage provider.
 const CLOUD_ENV_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
 
-/// The values of a member's flags, by their names.
+/// A member's flags, as a map from name to value.
 pub(super) type MemberFlags = BTreeMap<String, String>;
 
-/// The sources of a machine's configuration.
+/// Merges the sources of a machine's configuration, and writes its `etcdd.conf`.
 pub(super) struct ConfigLoader {
     directory: MachineDir,
-    /// The variables that the machine's own file overrides.
+    /// The variables from the system file and the process environment. The machine's `etcdd.conf`
+    /// overrides them.
     base_vars: Variables,
 }
 
 impl ConfigLoader {
-    /// Reads the system's file at once, because `etcdd verify` gives up root afterwards.
+    /// Reads the system file immediately, because `etcdd verify` drops root privileges afterwards.
     pub(super) fn new(directory: &MachineDir) -> Result<Self, String> {
         let (path, mut base) = (Path::new(SYSTEM_CONFIG_PATH), Variables::new());
         if unit::uses_directory(directory) && path.exists() {
@@ -81,12 +87,12 @@ impl ConfigLoader {
         Ok(Self { directory: directory.clone(), base_vars: base })
     }
 
-    /// The path of the machine's own file.
+    /// Returns the path of the machine's `etcdd.conf`.
     pub(super) fn path(&self) -> PathBuf {
         self.directory.file(MachineDir::CONFIGURATION)
     }
 
-    /// What to do if the machine was set up, but its own file is gone.
+    /// Returns recovery advice if the machine was set up, but its `etcdd.conf` is missing.
     pub(super) fn lost_file_advice(&self) -> Option<String> {
         let (path, original) = (self.path(), self.directory.file(ORIGINAL_COPY));
         (!path.exists() && original.exists()).then(|| {
@@ -94,30 +100,31 @@ impl ConfigLoader {
         })
     }
 
-    /// All variables of the member.
+    /// Returns the member's environment variables, merged from all sources.
     pub(super) fn env_vars(&self) -> Result<Variables, String> {
         Ok(self.base_vars.clone().into_iter().chain(self.file_vars()?).collect())
     }
 
-    /// The value that the member has for a flag, from any source.
+    /// Returns the effective value of a flag, from any source.
     pub(super) fn setting(&self, flag: &str) -> Result<Option<String>, String> {
         Ok(self.env_vars()?.remove(&env_var_name(flag)).filter(|value| !value.is_empty()))
     }
 
-    /// The flags in the machine's own file, if there is one.
+    /// Returns the flags in the machine's `etcdd.conf`, or none if the file does not exist.
     pub(super) fn stored_flags(&self) -> Result<MemberFlags, String> {
         let flag = |name: &str| Some(name.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-"));
         let variables = self.file_vars()?.into_iter();
         Ok(variables.filter_map(|(name, value)| Some((flag(&name)?, value))).collect())
     }
 
-    /// The member's configuration with these flags. Unknown flags are errors, but a member ignores
-    /// unknown variables.
+    /// Builds and validates the member's configuration, with `flags` as overrides. An unknown flag
+    /// is an error, whereas an unknown environment variable is ignored, as it is by the member.
     pub(super) fn config_with(&self, flags: &MemberFlags) -> Result<Config, String> {
         let (mut variables, stored) = (self.env_vars()?, self.stored_flags()?);
         let changed =
             Vec::from_iter(flags.iter().filter(|(name, it)| stored.get(*name) != Some(it)));
-        // The packaged file describes a static cluster, which a member with data ignores.
+        // The packaged system file has bootstrap flags for a static cluster. Drop them, because a
+        // member that has data ignores them.
         let unused = RESERVED_FLAGS.into_iter().chain(["initial-cluster-state"]);
         for name in unused.chain(changed.iter().map(|(name, _)| name.as_str())) {
             variables.remove(&env_var_name(name));
@@ -132,13 +139,14 @@ impl ConfigLoader {
         Ok(config)
     }
 
-    /// The member's configuration as it is.
+    /// Returns the member's current configuration, without overrides.
     pub(super) fn stored_config(&self) -> Result<Config, String> {
         self.config_with(&MemberFlags::new())
     }
 
-    /// Starts this command again with the member's credentials for a bucket, unless it has its own.
-    /// A running process cannot safely change its environment.
+    /// Re-executes this command with the member's object storage credentials in its environment,
+    /// unless it already has variables for that provider. A running process cannot safely change
+    /// its own environment.
     pub(super) fn reexec_with_cloud_credentials(&self) -> Result<(), String> {
         let (process_vars, mut variables) = (process_env(), self.env_vars()?);
         let is_missing = |prefix: &&str| process_vars.keys().all(|name| !name.starts_with(prefix));
@@ -152,11 +160,12 @@ impl ConfigLoader {
         Err(format!("cannot run with the variables for the bucket: {error}"))
     }
 
-    /// Writes the variables of `etcdctl` and of the member.
+    /// Writes the environment files for `etcdctl` and for the member, and marks the configuration
+    /// as unverified.
     pub(super) fn write(&self, flags: &MemberFlags) -> Result<(), String> {
         self.directory.write_etcdctl_env(&flags["advertise-client-urls"])?;
         self.directory.set(UNVERIFIED_MARKER, Some(""))?;
-        // The file can have other variables, such as the credentials for a bucket.
+        // Keep the file's other variables, such as object storage credentials.
         let mut variables = self.file_vars()?;
         variables.extend(flags.iter().map(|(name, it)| (env_var_name(name), it.clone())));
         let comment = "The flags of this machine's member. Restart it after a change. Values from \
@@ -165,6 +174,7 @@ impl ConfigLoader {
         Ok(pki::write_variables(&self.path(), comment, &variables)?)
     }
 
+    /// Reads the machine's `etcdd.conf`. Fails if the file exists but lacks a required flag.
     fn file_vars(&self) -> Result<Variables, String> {
         let path = self.path();
         if !path.exists() {
@@ -190,7 +200,8 @@ fn env_var_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
-/// The variables of this process. A member ignores those that are not UTF-8, too.
+/// Returns this process's environment variables. Like the member, this ignores those that are not
+/// UTF-8.
 fn process_env() -> Variables {
     env::vars_os()
         .filter_map(|(name, it)| name.into_string().ok().zip(it.into_string().ok()))

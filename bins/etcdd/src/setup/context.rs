@@ -1,4 +1,5 @@
-//! Where a machine keeps its files, how others reach it, and the flags of its member.
+//! The state and helpers that the setup commands share: where this machine keeps its files, the
+//! address at which others reach it, and its member's flags.
 
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
@@ -46,12 +47,13 @@ pub(super) const TLS_SAN: Flag = Flag::new(
 pub(super) const TIMEOUT: Flag =
     Flag::new("timeout", FlagType::Duration, "how long to wait for the cluster").default("30s");
 
-/// This machine, as the arguments of a command describe it.
+/// The context of one setup command: its parsed arguments, and this machine's directories and
+/// configuration.
 pub(super) struct SetupContext<'a> {
     pub(super) flags: &'a ParsedArgs,
-    /// The arguments before `--`.
+    /// The positional arguments before `--`.
     pub(super) arguments: Vec<String>,
-    /// The flags after `--`.
+    /// The flags after `--`, which are passed to the member.
     pub(super) extra_flags: MemberFlags,
     pub(super) directory: MachineDir,
     pub(super) data_dir: PathBuf,
@@ -59,7 +61,7 @@ pub(super) struct SetupContext<'a> {
 }
 
 impl<'a> SetupContext<'a> {
-    /// The machine for `init` or `join`.
+    /// Creates the context for `init` or `join`.
     pub(super) fn new(flags: &'a ParsedArgs) -> Result<Self, String> {
         let mut this = Self::locate(flags)?;
         if flags.is_set(TLS_SAN.name) {
@@ -76,7 +78,8 @@ impl<'a> SetupContext<'a> {
         Ok(this)
     }
 
-    /// A machine that is set up, for a command without arguments.
+    /// Creates the context for a command that takes no positional arguments, and needs a machine
+    /// that is already set up.
     pub(super) fn existing(flags: &'a ParsedArgs) -> Result<Self, String> {
         if !flags.arguments.is_empty() {
             return Err("this command takes no arguments; see --help".to_owned());
@@ -116,7 +119,7 @@ impl<'a> SetupContext<'a> {
         Ok(this)
     }
 
-    /// Whether the packaged unit reads this directory.
+    /// Returns whether the machine directory is the one that the packaged systemd unit uses.
     pub(super) fn is_system_dir(&self) -> bool {
         unit::uses_directory(&self.directory)
     }
@@ -125,13 +128,14 @@ impl<'a> SetupContext<'a> {
         self.loader.path()
     }
 
-    /// The given flags that other machines get, too.
+    /// Returns the flags after `--` that machines inherit when they join.
     pub(super) fn shared_flags(&self) -> MemberFlags {
         let given = self.merged_extra_flags(&defaults()).into_iter();
         given.filter(|(name, value)| config::is_inherited(name, value)).collect()
     }
 
-    /// The given flags. Lists of feature gates and of SANs add to those in `base`.
+    /// Returns the flags after `--`. Feature gates and SANs are merged with the lists in `base`,
+    /// instead of replacing them.
     fn merged_extra_flags(&self, base: &MemberFlags) -> MemberFlags {
         let mut given = self.extra_flags.clone();
         for name in ["feature-gates", TLS_SAN.name] {
@@ -172,9 +176,10 @@ impl<'a> SetupContext<'a> {
         })
     }
 
-    /// Tells the operator that a repeated command changes nothing.
+    /// Tells the operator that the machine is already set up, and that the command changed nothing.
     pub(super) fn report_already_set_up(&self) -> Result<(), String> {
-        // Without this file, `credential` would make a new one.
+        // Fail if the credential file is missing, because `self.credential` would generate a new
+        // one.
         self.directory.credential()?;
         let (credential, path) = (self.credential(None)?, self.config_path());
         self.warn_about_ignored(&self.extra_flags)?;
@@ -185,7 +190,8 @@ impl<'a> SetupContext<'a> {
         ))
     }
 
-    /// A machine that is set up runs with its configuration, and not with a command's flags.
+    /// Warns about each of `flags` that differs from the saved configuration. Once a machine is set
+    /// up, its member uses that configuration, and ignores the command's flags.
     pub(super) fn warn_about_ignored(&self, flags: &MemberFlags) -> Result<(), String> {
         for (name, value) in self.merged_extra_flags(&self.loader.stored_flags()?) {
             if flags.contains_key(&name) && self.loader.setting(&name)?.unwrap_or_default() != value
@@ -199,7 +205,8 @@ impl<'a> SetupContext<'a> {
         Ok(())
     }
 
-    /// The stored credential, or a new one with the address that leads to this peer.
+    /// Returns the machine's stored credential (name, peer URL and secret), or generates one.
+    /// Without `--address`, a new credential gets the local address that routes to `peer`.
     pub(super) fn credential(&self, peer: Option<&Url>) -> Result<MachineCredential, String> {
         let (address, port) =
             (self.flags.string(ADDRESS.name).trim_matches(['[', ']']), self.flags.int(PORT.name));
@@ -231,7 +238,7 @@ impl<'a> SetupContext<'a> {
         Ok(MachineCredential { secret: pki::new_secret(), name, peer_url })
     }
 
-    /// All flags of the member. The stored and the given ones override the `shared` ones.
+    /// Returns all of the member's flags. The saved flags and those after `--` override `shared`.
     pub(super) fn member_flags(
         &self,
         credential: &MachineCredential,
@@ -251,7 +258,8 @@ impl<'a> SetupContext<'a> {
             ("peer-key-file", file(MachineDir::PEER)),
             ("peer-trusted-ca-file", file(MachineDir::PEER_CA)),
             ("peer-client-cert-auth", "true".into()),
-            // A machine with several addresses, or behind NAT, connects from another one.
+            // A machine that has several addresses, or is behind NAT, may connect from an address
+            // that is not in its certificate.
             ("peer-skip-client-san-verification", "true".into()),
         ];
         let fixed = [&fixed[..], &address_flags(credential)?].concat();
@@ -261,7 +269,8 @@ impl<'a> SetupContext<'a> {
         }
         let mut flags = defaults();
         flags.extend(fixed.into_iter().map(|(name, value)| (name.to_owned(), value)));
-        // Release 0.1.3 has also stored flags that are specific to its first machine.
+        // Filter the shared flags, because a cluster created by release 0.1.3 also stores flags
+        // that are specific to its first machine.
         flags
             .extend(shared.clone().into_iter().filter(|(name, it)| config::is_inherited(name, it)));
         flags.extend(self.loader.stored_flags()?);
@@ -271,7 +280,7 @@ impl<'a> SetupContext<'a> {
     }
 }
 
-/// The flags that follow from a machine's address.
+/// Returns the listen and advertise URL flags for the address in `credential`.
 pub(super) fn address_flags(
     credential: &MachineCredential,
 ) -> Result<[(&'static str, String); 4], String> {
@@ -288,7 +297,7 @@ pub(super) fn address_flags(
     ])
 }
 
-/// The peer URL of a machine with this client port.
+/// Returns the peer URL for a machine with this client port. The peer port is the next one.
 pub(super) fn peer_url(host: &str, port: i64) -> Result<String, String> {
     if !(1..i64::from(u16::MAX)).contains(&port) {
         return Err("--port must be 1 to 65534".to_owned());
@@ -300,7 +309,7 @@ fn defaults() -> MemberFlags {
     config::INIT_DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// Listens on the member's ports. Fails if one is taken.
+/// Binds the member's client and peer ports. Fails if either is in use.
 pub(super) fn bind(credential: &MachineCredential) -> Result<Vec<TcpListener>, String> {
     let bind = |address: SocketAddr| {
         let why = |error| {
@@ -313,7 +322,7 @@ pub(super) fn bind(credential: &MachineCredential) -> Result<Vec<TcpListener>, S
     listen_addresses(&parse_peer_url(credential)?)?.into_iter().map(bind).collect()
 }
 
-/// Checks that the ports are free, and that the address leads to them.
+/// Checks that the ports are free, and that the advertised address reaches this machine.
 pub(super) async fn check_reachable(credential: &MachineCredential) -> Result<(), String> {
     let (url, _listeners) = (parse_peer_url(credential)?, bind(credential)?);
     let connecting = tokio::net::TcpStream::connect((url.host(), url.port()));
@@ -327,7 +336,8 @@ pub(super) fn print_line(text: &str) -> Result<(), String> {
     writeln!(io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
 }
 
-/// A path must not depend on the directory in which the member is started later.
+/// Makes a path absolute, so that it does not depend on the member's working directory. A bucket
+/// URL only loses its trailing slashes.
 pub(super) fn absolute_target(target: &str) -> Result<String, String> {
     let is_path = !target.is_empty() && !target.contains("://");
     Ok(if is_path {
@@ -359,7 +369,8 @@ pub(super) fn parse_peer_url(credential: &MachineCredential) -> Result<Url, Stri
     credential.peer_url.parse().map_err(|error| format!("--address must be a host alone: {error}"))
 }
 
-/// The addresses for clients and for peers. A member for trying stays on the loopback interface.
+/// Returns the client and peer listen addresses. A member that advertises a loopback address, as
+/// for a local trial, listens only there. Any other member listens on all interfaces.
 fn listen_addresses(url: &Url) -> Result<[SocketAddr; 2], String> {
     let host = match url.host().parse::<IpAddr>() {
         Ok(any) if any.is_unspecified() => return Err(format!("--address {any} names no machine")),
@@ -371,8 +382,8 @@ fn listen_addresses(url: &Url) -> Result<[SocketAddr; 2], String> {
     Ok([url.port().saturating_sub(1), url.port()].map(|port| SocketAddr::new(host, port)))
 }
 
-/// The address from which this machine reaches the peer, or else that of its default route. A UDP
-/// socket finds the route without sending a packet.
+/// Returns the local address that routes to `peer`, or that of the default route. Connecting a UDP
+/// socket selects the route without sending a packet.
 fn detect_address(peer: Option<&Url>) -> Result<IpAddr, &'static str> {
     let remote = peer.map_or(("192.0.2.1", 9), |url| (url.host(), url.port()));
     let route = |remote: SocketAddr| {
@@ -388,7 +399,8 @@ pub(super) fn bracket_ipv6(host: &str) -> String {
     if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host.to_owned() }
 }
 
-/// Whether a directory contains more than an empty mount point does.
+/// Returns whether a directory contains anything other than `lost+found` and hidden files, which an
+/// empty mount point may have.
 fn has_files(directory: &Path) -> bool {
     let mut names = directory.read_dir().into_iter().flatten().flatten().map(|it| it.file_name());
     names.any(|name| name != "lost+found" && !name.as_encoded_bytes().starts_with(b"."))

@@ -1,6 +1,8 @@
-//! `-- --force-new-cluster`: continues from this machine's data after a lost quorum.
+//! Handles `-- --force-new-cluster` in the setup commands: after quorum is lost, restarts the
+//! cluster from this machine's data, with its member as the only voter.
 //!
-//! A member runs with that flag in this process, so the flag never reaches the configuration.
+//! A temporary member runs with the flag inside this process, so the flag is never saved in the
+//! configuration.
 
 use autopilot::{Pilot, certificates, enrolment, lineage};
 
@@ -9,10 +11,13 @@ use super::launch;
 
 const FLAG: &str = "force-new-cluster";
 
-/// This file exists while a command with the flag runs the member, as in a container.
+/// A marker file that records that the previous command had the flag and ran the member itself. A
+/// container reruns its command at every restart, and the marker makes the flag take effect only
+/// once.
 const FORCE_USED_MARKER: &str = "force-used";
 
-/// Lets the flag act again, after a command without it.
+/// Removes the marker after a command without the flag, so that the flag takes effect the next
+/// time.
 pub(super) fn clear_marker(ctx: &SetupContext<'_>) -> Result<(), String> {
     if ctx.directory.file(FORCE_USED_MARKER).exists() {
         ctx.directory.set(FORCE_USED_MARKER, None)?;
@@ -47,7 +52,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
         enrolment::find_cluster(&directory.peers()?, &directory.ca_state()?.fingerprints()).await
         && info.has_quorum
     {
-        // A container would repeat the command until the next outage, and then force stale data.
+        // Mark the flag as used. Otherwise a container would rerun the command until the next
+        // outage, and then force a new cluster from stale data.
         if runs_member && context::bind(&credential).is_ok() {
             directory.set(FORCE_USED_MARKER, Some(FLAG))?;
         }
@@ -57,7 +63,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     other_flags.remove(FLAG);
     ctx.warn_about_ignored(&other_flags)?;
     let mut config = ctx.loader.config_with(&flags)?;
-    // Until the registry is changed, the other machines would count as removed by an operator.
+    // Disable the autopilot for this run. Until the registry (the autopilot's replicated state) is
+    // updated below, it would treat the other machines as removed by an operator.
     let settings = &mut config.cluster.autopilot;
     (settings.is_on, settings.machine_dir, settings.backups) = (false, None, None);
     config.initial_cluster_token = pki::new_secret();
@@ -66,6 +73,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     context::bind(&credential)?;
     let member = launch::start_in_process(config.clone()).await?;
     let (pilot, own_id) = (Pilot::new(member.handle(), &config), member.handle().identity().node.0);
+    // List the other members as replaced, which allows their machines to rejoin.
     let updated = pilot.update_registry(|registry, _| {
         for machine in registry.machines.iter().filter(|it| !it.is_revoked) {
             if ![0, own_id].contains(&machine.member)

@@ -1,8 +1,10 @@
-//! `etcdd init`: founds a cluster of one member, empty or from a backup.
+//! `etcdd init`: bootstraps a single-member cluster, either empty or from a backup.
 //!
-//! All checks come first, so a refusal changes nothing. A member then runs in this process as the
-//! only founder, until users and the registry are stored. The machine's own configuration names no
-//! founders, so its member never founds another cluster after a lost disk.
+//! All checks run first, so a rejected command changes nothing. A temporary member then runs inside
+//! this process as the only bootstrap member, until the users and the registry (the autopilot's
+//! replicated list of machines, tokens and settings) are stored. The machine's saved configuration
+//! lists no bootstrap members, so its member never bootstraps a second cluster after losing its
+//! disk.
 
 use std::path::Path;
 use std::time::Duration;
@@ -67,10 +69,10 @@ pub(super) static FLAGS: [Flag; 18] = [
     Flag::new("voters", FlagType::Int, "target number of voters").default("3"),
 ];
 
-/// This file names the target from which the machine was restored.
+/// A marker file that records which backup target and restore point this machine was restored from.
 const RESTORED_MARKER: &str = "restored";
 
-/// The life of the first token. It covers a working day with a break.
+/// The lifetime of the first join token. It comfortably covers a working day.
 const TOKEN_TTL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The flags that only a restore uses.
@@ -90,22 +92,25 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     check_arguments(ctx)?;
     let marker = restore_marker(ctx, &target);
     let has_marker = |file| pki::read(&directory.file(file)).is_ok_and(|text| text == marker);
-    // After a failed restore, the operator may have put the former data back.
+    // Resume an interrupted run only if the data directory has never served. After a failed
+    // restore, the operator may have put the old data back.
     let is_resumed = has_marker(MachineDir::UNFINISHED) && !lineage::has_served(&ctx.data_dir);
-    // The data of a drill must not pass for the result of a later, real restore.
+    // A restore drill saves backups to a different target. Mark its result, so that a later, real
+    // restore does not mistake the drill's data for its own.
     let is_drill = ctx.extra_flags.get("backup-target").is_some_and(|own| *own != target);
     let done_marker = if is_drill { format!("{marker}\ndrill") } else { marker.clone() };
     let is_restored = pki::read(&directory.file(RESTORED_MARKER))
         .is_ok_and(|it| it == marker || it == done_marker);
-    // A command without a point may be left over in a container's configuration. With a point, the
-    // present data is not what the operator asks for.
+    // A container may rerun the same command at every start, so a completed restore of the newest
+    // backup is not repeated. With an explicit restore point, the existing data is not what the
+    // operator is asking for.
     let is_snapshot = backups::is_snapshot(&target);
     let is_newest = marker == target && !is_snapshot;
     let is_done = target.is_empty() || is_newest && is_restored && ctx.has_data();
     if ctx.config_path().exists() && !is_resumed && is_done {
         return handle_rerun(ctx);
     }
-    // An interrupted restore can leave a log in `--wal-dir`.
+    // An interrupted restore can leave a WAL in `--wal-dir`.
     if !is_resumed || !target.is_empty() && !ctx.data_dir.join("member").exists() {
         ctx.check_no_data()?;
     }
@@ -121,7 +126,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     let config = config.with_live_settings(&overrides).map_err(|error| error.to_string())?;
     let source = restore::select_backup(ctx, &config, &target).await?;
     let keyring = choose_cas(ctx, source.as_ref()).await?;
-    // A machine that was removed can restore, but its former certificates stay revoked.
+    // A machine that was removed from the cluster can restore it. Give it a new secret, so that its
+    // old certificates stay revoked.
     let (hash, secrets) =
         (pki::hash(&credential.secret), source.as_ref().and_then(|it| it.secrets.as_ref()));
     if keyring.state.excludes(&hash)
@@ -138,7 +144,9 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     if let Some(source) = &source {
         source.check_recipients(&keyring.state)?;
         restore::check_takeover(ctx, source, &credential)?;
-        // A member that waits keeps running if another machine restores, and then joins that one.
+        // Check the ports early, unless the systemd unit may hold them. The unit is stopped only
+        // after the reservation, so that it keeps waiting, and then joins, if another machine
+        // restores first.
         if !launch::has_systemd_unit(ctx) || !ctx.config_path().exists() {
             context::check_reachable(&credential).await?;
         }
@@ -161,7 +169,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     Ok(directory.set(MachineDir::UNFINISHED, None)?)
 }
 
-/// Identifies a restore. Another point in the same target is another restore.
+/// Returns the text that identifies a restore in the marker files. A different restore point in the
+/// same target is a different restore.
 fn restore_marker(ctx: &SetupContext<'_>, target: &str) -> String {
     let point = ["number", "rev"].map(|name| ctx.flags.int(name));
     match (point, ctx.flags.string("time")) {
@@ -170,15 +179,17 @@ fn restore_marker(ctx: &SetupContext<'_>, target: &str) -> String {
     }
 }
 
-/// On a machine that is set up, only an expired client CA is replaced. No client can connect then
-/// to start a rotation. The member passes the new CA on to the others.
+/// Handles `init` on a machine that is already set up. The only change it can make is to replace an
+/// expired client CA, because no client can connect to start a CA rotation then. The member
+/// distributes the new CA to its peers.
 fn handle_rerun(ctx: &SetupContext<'_>) -> Result<(), String> {
     let directory = &ctx.directory;
     if ctx.flags.is_set("authority-cert")
         && directory.can_sign()
         && directory.ca_state().is_ok_and(|it| it.has_expired())
     {
-        // The member must start even so, to get the new CA from another machine.
+        // Even if the given CA is unusable, the member must start, so that it can fetch the new CA
+        // from another machine.
         let Ok(ca) = ca_from_flags(ctx).inspect_err(|why| eprintln!("Warning: {why}")) else {
             return ctx.report_already_set_up();
         };
@@ -198,7 +209,7 @@ fn ca_from_flags(ctx: &SetupContext<'_>) -> Result<CertificateAuthority, pki::Er
     CertificateAuthority::import(&file("authority-cert")?, &file("authority-key")?)
 }
 
-/// Creates the member's data and its configuration.
+/// Creates the member's data by running a temporary member, and then writes its configuration.
 async fn bootstrap(
     ctx: &SetupContext<'_>,
     config: &Config,
@@ -218,7 +229,7 @@ async fn bootstrap(
 
     let flags = ctx.member_flags(&credential, &shared)?;
     ctx.directory.set_cache(&ClusterCache { settings, has_unique_serials: true })?;
-    // A restore brings further SANs.
+    // A restore can add SANs, so the certificates may need to be reissued.
     certificates::renew_if_due(&ctx.directory, &ctx.loader.config_with(&flags)?)
         .await
         .map_err(|error| error.to_string())?;
@@ -252,7 +263,8 @@ fn check_arguments(
     })
 }
 
-/// The newest CAs of the backups and of this machine, or new ones. Fails if their cluster works.
+/// Returns the CAs to use: the newer of the backup's and this machine's, or newly generated ones.
+/// Fails if the cluster that uses them still has a quorum.
 async fn choose_cas(
     ctx: &SetupContext<'_>,
     source: Option<&RestoreSource>,
@@ -292,7 +304,8 @@ async fn choose_cas(
         keyring = keyring.with_client_ca(ca)?;
     }
     let mut fingerprints = keyring.state.fingerprints();
-    // Machines may have joined after the restored point.
+    // Also probe the peers in the newest backup, because machines may have joined after the restore
+    // point.
     let newest_peers = source.iter().flat_map(|it| it.newest.peer_urls());
     let peers = secrets.iter().flat_map(|it| &it.peers).chain(newest_peers);
     let mut peers = Vec::from_iter(peers.filter_map(|url| url.parse().ok()));
@@ -312,7 +325,7 @@ async fn choose_cas(
         Ok((url, info)) if info.has_quorum => Err(format!(
             "the cluster still works at {url}; use `etcdd join`, or stop all its members first"
         )),
-        // The command may be left over in a container's configuration.
+        // A container may be rerunning an old restore command.
         Ok((url, _)) if source.is_some() && directory.file(RESTORED_MARKER).exists() => {
             Err(format!(
                 "this machine was restored before, and {url} still has data; use `etcdd join`, or \
@@ -323,24 +336,28 @@ async fn choose_cas(
     }
 }
 
-/// The configuration of a member that founds alone, and takes in no other machine.
+/// Returns the configuration for the temporary member, which bootstraps alone and admits no other
+/// machine.
 fn bootstrap_config(config: &Config, source: Option<&RestoreSource>) -> Config {
     let mut config = config.clone();
     let settings = &mut config.cluster.autopilot;
     settings.founders = config.advertise_peer_urls.iter().cloned().collect();
     (settings.peers, settings.machine_dir) = (Vec::new(), None);
     let mut target = settings.backups.take().filter(|_| source.is_some_and(|it| it.is_snapshot));
-    // The new revision must exceed those in the machine's own target, too.
+    // When restoring a snapshot file, read the machine's backup target without writing to it. The
+    // new revision must also exceed the revisions in that target.
     target.iter_mut().for_each(|target| target.saves = false);
     settings.backups = target.or(source.map(|it| it.config.clone()));
     settings.restores = source.is_some();
     settings.restore = source.map(|it| it.restore.clone()).unwrap_or_default();
-    // Machines of a restored cluster wait for this one. They ignore a cluster with another token.
+    // The other machines of a restored cluster are waiting for this one. A random cluster token
+    // makes them ignore the temporary member.
     config.initial_cluster_token = pki::new_secret();
     config
 }
 
-/// Enables all features and authentication. The user `root` has certificates and no password.
+/// Enables all replicated features, and then authentication. The `root` user has no password, and
+/// authenticates with certificates.
 async fn enable_features_and_auth(member: &Member) -> Result<(), String> {
     let upgraded = member.handle().upgrade(member::UpgradeAction::Finish).await;
     upgraded.map_err(|error| error.to_string())?;
@@ -358,7 +375,8 @@ async fn enable_features_and_auth(member: &Member) -> Result<(), String> {
     client.auth_enable().await.map(drop).or_else(ignore_exists)
 }
 
-/// Stores this machine and the settings. Returns the inherited flags and the shared settings.
+/// Records this machine and the cluster's settings in the registry. Returns the flags that joining
+/// machines inherit, and the shared settings.
 async fn register(
     ctx: &SetupContext<'_>,
     pilot: &Pilot,
@@ -378,7 +396,8 @@ async fn register(
             eprintln!("Warning: this machine has missed a CA rotation, so the old CAs return.");
         }
         if let Some(source) = source {
-            // Only the restored data may know of a leak. The operator then repeats the command.
+            // Check the backup keys again, because only the restored data may record that one has
+            // leaked. The operator then reruns the command with another key.
             source.check_recipients(&stored).map_err(Status::failed_precondition)?;
             let restored = restore::update_registry(ctx, source, config, registry);
             settings::store(registry, config, restored)?;
@@ -405,7 +424,7 @@ fn print_summary(
         {
             format!("Restored revision {revision} from backup {}", backup.number)
         }
-        // The backup itself may be from after that time.
+        // Omit the backup's timestamp, which may be later than the requested time.
         Some(RestoreSource { backup, revision, .. }) if ctx.flags.is_set("time") => {
             format!("Restored backup {}, with revision {revision}", backup.number)
         }

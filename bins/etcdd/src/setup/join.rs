@@ -1,4 +1,5 @@
-//! `etcdd join`: gets the certificates and the flags. The member's autopilot does the rest.
+//! `etcdd join`: uses a join token to fetch this machine's certificates and flags from a cluster.
+//! Once the member starts, its autopilot (automatic membership management) adds it to the cluster.
 
 use std::fs;
 use std::path::Path;
@@ -54,7 +55,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     };
     let has_missed_rotation = check_cluster(ctx, &token, deadline).await?;
     if is_set_up {
-        // The command may be left over in a container's configuration.
+        // A container may be rerunning an old command, so the token may be out of date.
         let matches_token_ca = |[_, peers]: &CaPair| {
             CertificateAuthority::fingerprint(peers).is_ok_and(|it| it == token.ca_fingerprint)
         };
@@ -63,7 +64,7 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
                 .await
                 .map_err(|error| error.to_string())?;
             let moved = moved_credential(ctx)?;
-            // It may have missed only the last steps of a rotation, or of undoing one.
+            // The machine may have missed only the last steps of a CA rotation, or of its rollback.
             let is_behind =
                 has_missed_rotation || directory.ca_state()?.fingerprint()? != token.ca_fingerprint;
             let mut is_renewed = false;
@@ -74,7 +75,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
             {
                 is_renewed = refresh_enrollment(ctx, &token).await?;
             }
-            // The machine has just learned where its peers are.
+            // Move only now, because the refresh has updated the peer addresses that the move
+            // needs.
             if let Some(moved) = moved {
                 return relocate::move_to(ctx, moved, MoveQuorum::Required).await;
             }
@@ -95,7 +97,8 @@ pub(super) async fn run(ctx: &SetupContext<'_>) -> Result<(), String> {
     enroll(ctx, &token, deadline).await
 }
 
-/// The machine at another address. Another name or port would rather mean a second member.
+/// Returns the machine's credential with the new `--address`, if the command requests a move. A
+/// different name or port is not a move, because it more likely means a second member.
 fn moved_credential(ctx: &SetupContext<'_>) -> Result<Option<MachineCredential>, String> {
     let (current, flags) = (ctx.directory.credential()?, ctx.flags);
     if flags.string(context::ADDRESS.name).is_empty()
@@ -108,6 +111,7 @@ fn moved_credential(ctx: &SetupContext<'_>) -> Result<Option<MachineCredential>,
     Ok((old.host() != new.host() && old.port() == new.port()).then_some(moved))
 }
 
+/// Registers a new machine with the cluster, and writes its certificates and configuration.
 async fn enroll(
     ctx: &SetupContext<'_>,
     token: &JoinToken,
@@ -116,12 +120,13 @@ async fn enroll(
     let (directory, (peer, info)) = (&ctx.directory, find_member(token, deadline).await?);
     let credential = ctx.credential(Some(&peer))?;
     context::check_reachable(&credential).await?;
-    // Check the flags before --replace removes a member. Only the cluster may know the target.
+    // Validate the flags before `--replace` removes a member. The backup target may be known only
+    // to the cluster, so use a placeholder for it.
     let mut local_flags = ctx.member_flags(&credential, &MemberFlags::new())?;
     local_flags.entry("backup-target".into()).or_insert("/".into());
     let sans = ctx.loader.config_with(&local_flags)?.cluster.autopilot.sans;
 
-    // The credential is stored before it is sent, so the cluster recognizes a repeated attempt.
+    // Store the credential before sending it, so that the cluster recognizes a retry.
     let is_new = !directory.0.exists();
     pki::make_directory(&directory.0)?;
     directory.set(MachineDir::PEER_CA, Some(&info.authority))?;
@@ -146,7 +151,7 @@ async fn enroll(
     for name in ctx.extra_flags.keys().filter(|name| settings.contains_key(*name)) {
         eprintln!("Warning: a value from `etcdctl config set` overrides --{name}");
     }
-    // The cluster may need this member while the target is down.
+    // Only warn, because the cluster may need this member while the backup target is down.
     if let Err(why) = launch::check_backup_target(
         ctx,
         &config.with_live_settings(&settings).map_err(|error| error.to_string())?,
@@ -155,7 +160,8 @@ async fn enroll(
     {
         eprintln!("Warning: {why}");
     }
-    // The first certificates lack the SANs that the machine has just inherited.
+    // Reissue the certificates, because the first ones lack the SANs that the machine has just
+    // inherited.
     retry_until(deadline, async || certificates::renew_if_due(directory, &config).await)
         .await
         .map_err(join_error)?;
@@ -171,7 +177,7 @@ async fn enroll(
     Ok(())
 }
 
-/// Finds a member whose CA the token names.
+/// Finds a member that presents the CA that the token pins.
 async fn find_member(
     token: &JoinToken,
     deadline: Instant,
@@ -185,8 +191,8 @@ async fn find_member(
     info.is_pinned_by(&token.ca_fingerprint).then_some((peer, info)).ok_or(why.to_owned())
 }
 
-/// Fails if the directory belongs to another cluster. If the machine has missed a CA rotation, it
-/// trusts the token's CA from here on, and the result is true.
+/// Fails if the machine directory belongs to another cluster. If the machine has missed a CA
+/// rotation, makes it trust the token's CA, and returns `true`.
 async fn check_cluster(
     ctx: &SetupContext<'_>,
     token: &JoinToken,
@@ -198,7 +204,7 @@ async fn check_cluster(
     }
     let known = match directory.ca_state() {
         Ok(state) => state.fingerprints(),
-        // An interrupted join has only stored this file.
+        // After an interrupted join, only the pinned peer CA is on disk.
         Err(_) => vec![CertificateAuthority::fingerprint(&pki::read(&pinned)?)?],
     };
     if known.contains(&token.ca_fingerprint) {
@@ -216,9 +222,9 @@ async fn check_cluster(
         .map(|()| true)
 }
 
-/// A restored cluster can have other addresses, and may not know this machine. The member starts
-/// even if no other one answers, because they may need its vote. Returns whether the machine has
-/// got new certificates.
+/// Enrolls an already set-up machine again, because a restored cluster can have different
+/// addresses, and may not know this machine. Unreachable peers are not an error, because they may
+/// need this member's vote. Returns whether the machine received new certificates.
 async fn refresh_enrollment(ctx: &SetupContext<'_>, token: &JoinToken) -> Result<bool, String> {
     let (token_secret, sans) = (Some(token.secret.clone()), ctx.directory.sans());
     let options = EnrolmentOptions { token_secret, sans, replaces: false };

@@ -1,4 +1,5 @@
-//! Starts the member of a machine that is set up.
+//! Starts the member after setup, through systemd or by replacing this process. Also hands the
+//! member's files to the service user, and verifies the setup first.
 
 use std::env;
 use std::fs::{self, File};
@@ -17,7 +18,8 @@ use super::configuration::UNVERIFIED_MARKER;
 use super::context::{self, START, SetupContext, print_line};
 use super::unit::{self, SERVICE, systemctl};
 
-/// Creates the member's directories. A member would create parents that no other user can enter.
+/// Creates the data and WAL directories. If the member created them, their parent directories would
+/// be inaccessible to other users.
 pub(super) fn make_directories(config: &Config) -> Result<(), String> {
     Ok([&config.data_dir]
         .into_iter()
@@ -25,13 +27,14 @@ pub(super) fn make_directories(config: &Config) -> Result<(), String> {
         .try_for_each(|it| pki::make_directory(it))?)
 }
 
-/// Starts a member in this process. It writes no audit log, whose file would belong to root.
+/// Starts a temporary member in this process. The audit log is disabled, because its file would be
+/// owned by root.
 pub(super) async fn start_in_process(mut config: Config) -> Result<Member, String> {
     config.cluster.audit.outputs.clear();
     Member::start(config).await.map_err(|error| error.to_string())
 }
 
-/// Checks a configuration that has just been written, or whose check has failed before.
+/// Runs `etcdd verify` if the configuration is new, or has not passed the check yet.
 pub(super) fn verify_if_new(ctx: &SetupContext<'_>) -> Result<(), String> {
     if !ctx.directory.file(UNVERIFIED_MARKER).exists() {
         return Ok(());
@@ -42,7 +45,7 @@ pub(super) fn verify_if_new(ctx: &SetupContext<'_>) -> Result<(), String> {
     Ok(ctx.directory.set(UNVERIFIED_MARKER, None)?)
 }
 
-/// This needs a process of its own, because `etcdd verify` gives up root.
+/// Runs `etcdd verify` as a child process, because that command drops root privileges.
 fn verify(ctx: &SetupContext<'_>) -> Result<(), String> {
     let run = |executable| {
         Command::new(executable).args(["verify", "--dir"]).arg(&ctx.directory.0).output()
@@ -55,7 +58,8 @@ fn verify(ctx: &SetupContext<'_>) -> Result<(), String> {
     output.status.success().then_some(()).ok_or_else(why)
 }
 
-/// Starts the unit, or replaces this process with the member. Its arguments have no token then.
+/// Starts the systemd unit, or replaces this process with the member (`exec`). That also removes
+/// the join token from the process's arguments.
 pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
     let owner = chown_to_service_user(ctx)?;
     settings::ignored_lines(&ctx.directory).iter().for_each(|line| eprintln!("Warning: {line}"));
@@ -68,7 +72,7 @@ pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
     }
     if has_systemd_unit(ctx) {
         print_line("Starting the member; `journalctl -u etcdd` shows its log.")?;
-        // The unit's start ends when the member serves clients.
+        // `systemctl` returns once the member is serving clients.
         systemctl(&["enable", "--now", "--quiet"])?;
         verify(ctx)?;
         return print_line("The member serves clients.");
@@ -80,7 +84,8 @@ pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
     if let Some(owner) = owner {
         member.uid(owner.uid.as_raw()).gid(owner.gid.as_raw());
     }
-    // The log would push the lines for the operator off the screen.
+    // On a terminal, send the log to a file, so that it does not scroll the setup instructions off
+    // the screen.
     if io::stderr().is_terminal() {
         let path = ctx.directory.file("etcdd.log");
         let log = File::options().create(true).append(true).custom_flags(O_NOFOLLOW).open(&path);
@@ -90,7 +95,7 @@ pub(super) fn start(ctx: &SetupContext<'_>) -> Result<(), String> {
     Err(format!("cannot start the member: {}", member.exec()))
 }
 
-/// Stops the unit, if the machine has one.
+/// Stops the systemd unit, if the machine has one.
 pub(super) fn stop_unit(ctx: &SetupContext<'_>) -> Result<(), String> {
     if has_systemd_unit(ctx) { systemctl(&["stop"]) } else { Ok(()) }
 }
@@ -100,7 +105,7 @@ pub(super) fn resume_unit(ctx: &SetupContext<'_>) -> Result<(), String> {
     if has_systemd_unit(ctx) { systemctl(&["start", "--no-block"]) } else { Ok(()) }
 }
 
-/// Checks that the member will be able to save backups, if its target is a directory.
+/// Checks that the member will be able to save backups, if the backup target is a local directory.
 pub(super) async fn check_backup_target(
     ctx: &SetupContext<'_>,
     config: &Config,
@@ -117,7 +122,7 @@ pub(super) async fn check_backup_target(
         uid = user.uid;
         probe.uid(uid.as_raw()).gid(gid.as_raw());
     }
-    // The image has no such program.
+    // Ignore a failure to run `test`, because the container image does not have that binary.
     if probe.args(["-w", target]).status().is_ok_and(|status| !status.success()) {
         return Err(unusable(format!(
             "the member's user, with the ID {uid}, cannot write to {target}; it needs the same ID \
@@ -127,7 +132,7 @@ pub(super) async fn check_backup_target(
     Ok(())
 }
 
-/// A word for a command that the operator pastes.
+/// Quotes an argument for a shell command that the operator will paste.
 pub(super) fn shell_quote(word: &str) -> Result<String, String> {
     Ok(shlex::try_quote(word).map_err(|error| error.to_string())?.into_owned())
 }
@@ -136,7 +141,7 @@ pub(super) fn has_systemd_unit(ctx: &SetupContext<'_>) -> bool {
     unit::runs_member(&ctx.directory)
 }
 
-/// The user as which the member runs, if that is not the present one.
+/// Returns the service user that the member runs as, or `None` if it runs as the current user.
 pub(super) fn service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, String> {
     if !ctx.is_system_dir() || !geteuid().is_root() {
         return Ok(None);
@@ -144,11 +149,13 @@ pub(super) fn service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, Strin
     User::from_name(SERVICE).map_err(|error| format!("cannot read users: {error}"))
 }
 
-/// Gives the files to the user of the unit, if that exists. Its member renews the certificates.
+/// Makes the service user, if there is one, the owner of the member's files, and returns that user.
+/// The member needs write access to the machine directory to renew its certificates.
 fn chown_to_service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, String> {
     let Some(user) = service_user(ctx)? else { return Ok(None) };
     pki::make_directory(&ctx.data_dir)?;
-    // Only the member's folder is handed over as a whole, because the disk may have other files.
+    // Only the `member` subdirectory is changed recursively, because the data directory may hold
+    // unrelated files.
     let result = chown(&ctx.data_dir, Some(user.uid.as_raw()), Some(user.gid.as_raw()));
     result.map_err(|error| format!("cannot give the data directory to {SERVICE}: {error}"))?;
     let wal_dir = ctx.loader.setting("wal-dir")?.map(|it| PathBuf::from(it).join("."));
@@ -159,7 +166,8 @@ fn chown_to_service_user(ctx: &SetupContext<'_>) -> Result<Option<User>, String>
     Ok(Some(user))
 }
 
-/// Follows no link, and skips the files that a running member removes meanwhile.
+/// Changes the owner of a directory tree. Does not follow symlinks, and skips files that a running
+/// member deletes concurrently.
 fn chown_recursive(path: &Path, user: &User) -> io::Result<()> {
     let result = path.symlink_metadata().and_then(|metadata| {
         if metadata.is_dir() {

@@ -1,6 +1,7 @@
-//! `etcdd move`: changes the address of a machine. Its member keeps its ID and its data.
+//! `etcdd move`: changes a machine's address. Its member keeps its ID and its data.
 //!
-//! The cluster is changed first, and the machine's files follow. Each step can be repeated.
+//! The cluster's records are updated first, and the machine's files afterwards. Every step is
+//! idempotent.
 
 use std::net::{IpAddr, TcpListener};
 
@@ -29,7 +30,8 @@ pub(super) static FLAGS: [Flag; 6] = [
     context::TIMEOUT,
 ];
 
-/// Whether the other voters must record a move first.
+/// Whether a quorum of the other voters must commit a move before it takes effect. `--force` skips
+/// that.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum MoveQuorum {
     Required,
@@ -79,7 +81,7 @@ pub(super) async fn move_to(
     request(MoveStep::Check).await?;
     launch::stop_unit(ctx)?;
     let moving = async {
-        // No peer checks this for a forced move.
+        // In a forced move, no peer checks that the member has stopped, so check it here.
         if skips_peers && is_serving(directory, &old_credential).await? {
             return Err("this machine's member still runs; stop it first".to_owned());
         }
@@ -87,12 +89,13 @@ pub(super) async fn move_to(
         check_reachable_from_peers(directory, &peers, (&old_credential, &moved), quorum).await?;
         request(MoveStep::Commit).await
     };
-    // A mistyped address must not leave the member stopped.
+    // Restart the unit on failure, so that a mistyped address does not leave the member stopped.
     moving.await.or_else(|why| launch::resume_unit(ctx).and(Err(why)))?;
 
     directory.set_peers(&Vec::from_iter(peers.iter().map(Url::to_string)))?;
     directory.set_credential(Some(&moved))?;
-    // The member then records the move itself, when it has a leader.
+    // If no peer has recorded the move, this marker makes the member record it once there is a
+    // leader.
     directory.set(MachineDir::MOVING, skips_peers.then_some(""))?;
     let renewed =
         retry_until(deadline, async || certificates::renew_if_due(directory, &config).await);
@@ -105,7 +108,8 @@ pub(super) async fn move_to(
     ))
 }
 
-/// Whether a member of this cluster responds at this machine's former address, which is local.
+/// Returns whether this machine's old address is still local, and a member of this cluster responds
+/// there.
 async fn is_serving(
     directory: &MachineDir,
     old_credential: &MachineCredential,
@@ -117,7 +121,8 @@ async fn is_serving(
     Ok(enrolment::find_cluster(&[url], &directory.ca_state()?.fingerprints()).await.is_ok())
 }
 
-/// A firewall can block the new address, although it works on the machine itself.
+/// Has the peers connect to the new address. A firewall can block it even if it is reachable from
+/// this machine.
 async fn check_reachable_from_peers(
     directory: &MachineDir,
     peers: &[Url],
@@ -125,12 +130,14 @@ async fn check_reachable_from_peers(
     quorum: MoveQuorum,
 ) -> Result<(), String> {
     let mut listeners = context::bind(moved)?;
-    // This fails if the ports stay, or if the former address is gone.
+    // Also listen on the old ports, for comparison. Ignore a failure, which happens if the ports
+    // are unchanged or the old address is gone.
     listeners.extend(context::bind(old).into_iter().flatten());
     let results = reachability::request_probes(directory, peers, moved, listeners).await;
     let (url, mut is_reached, mut failures) = (context::parse_peer_url(moved)?, false, Vec::new());
     let (host, port) = (url.host(), url.port());
-    // A peer has just responded, unless the move is forced. An older release cannot try.
+    // Unless the move is forced, a peer has just responded, so require one to confirm the address.
+    // A peer with an older release cannot run this check, which waives the requirement.
     let mut needs_confirmation = quorum == MoveQuorum::Required && !peers.is_empty();
     for (peer, result) in peers.iter().zip(results.map_err(|error| error.to_string())?) {
         let failure =
@@ -161,7 +168,8 @@ async fn check_reachable_from_peers(
     Ok(())
 }
 
-/// The cluster does not check a forced move. Two voters that swap URLs would wait for each other.
+/// Validates a forced move locally, because the cluster does not. Two voters that swapped URLs
+/// would wait for each other.
 fn check_forced_move(
     directory: &MachineDir,
     peers: &[Url],
@@ -179,6 +187,7 @@ fn check_forced_move(
     }
 }
 
+/// Returns the machine's credential with the peer URL from `--address` and `--port`.
 pub(super) fn moved_credential(
     ctx: &SetupContext<'_>,
     old_credential: &MachineCredential,
@@ -193,7 +202,8 @@ pub(super) fn moved_credential(
     Ok(MachineCredential { peer_url: context::peer_url(host, port)?, ..old_credential.clone() })
 }
 
-/// Keeps the URLs that an operator has added, such as that of a load balancer or for metrics.
+/// Rewrites the URL flags for the new address. Keeps the URLs that an operator has added, such as a
+/// load balancer's or a metrics URL.
 fn moved_flags(mut flags: MemberFlags, moved: &MachineCredential) -> Result<MemberFlags, String> {
     let peer_url = flags.get("initial-advertise-peer-urls").unwrap_or(&moved.peer_url).clone();
     let old_credential = MachineCredential { peer_url, ..moved.clone() };

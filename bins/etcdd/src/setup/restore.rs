@@ -1,4 +1,5 @@
-//! What `etcdd init --restore` takes from the backups, and checks in them.
+//! The restore steps of `etcdd init --restore`: selects the backup, recovers the CAs and settings
+//! from it, and checks that restoring is safe.
 
 use autopilot::{BackupSecrets, backups};
 use backup::{BackupStore, Manifest, RestorePoint};
@@ -10,28 +11,30 @@ use proto::autopilotpb::Registry;
 use super::context::{MemberFlags, SetupContext, print_line};
 use super::launch::shell_quote;
 
-/// The flag that restores without the key of the newest backup.
+/// The flag that allows a restore without the decryption key of the newest backup.
 pub(super) const SKIP_KEY_FLAG: &str = "skip-newest-key";
 
-/// The backup that is restored.
+/// The backup selected for a restore, and the information recovered from its target.
 pub(super) struct RestoreSource {
     pub(super) config: BackupConfig,
     pub(super) backup: Manifest,
-    /// The revision that is restored from that backup.
+    /// The revision to restore from `backup`.
     pub(super) revision: i64,
     pub(super) newest: Manifest,
     pub(super) restore: RestoreConfig,
-    /// Whether it is a snapshot file. That says nothing about where the backups go.
+    /// Whether the source is a single snapshot file, which does not imply a target for new backups.
     pub(super) is_snapshot: bool,
-    /// From the newest backup that has the CAs, so that an earlier point undoes no CA rotation.
+    /// The CAs, revocations and settings. They come from the newest backup that has the CAs, so
+    /// that restoring an earlier point does not undo a CA rotation.
     pub(super) secrets: Option<BackupSecrets>,
-    /// The recipients of new backups: the given ones, or those of the newest backup that this
-    /// restore has decrypted. So the operator has one of their keys.
+    /// The public keys (age recipients) to which new backups are encrypted, comma-separated. They
+    /// come from the command line, or else from the newest backup that this restore has decrypted,
+    /// so the operator is known to have one of the private keys.
     recipients: String,
 }
 
 impl RestoreSource {
-    /// Fails if this state knows that a recipient of the new backups has leaked.
+    /// Fails if `state` lists one of the recipients of new backups as leaked.
     pub(super) fn check_recipients(&self, state: &CaState) -> Result<(), String> {
         let has_leaked = |key: &&str| state.leaked_recipients.contains(&key.trim().to_lowercase());
         self.recipients.split(',').find(has_leaked).map_or(Ok(()), |key| {
@@ -43,7 +46,8 @@ impl RestoreSource {
     }
 }
 
-/// Finds the backup to restore, and tries the key. Without a restore, there must be no backup.
+/// Selects the backup to restore from `target`, and checks the decryption key. If `target` is
+/// empty, only checks that the new cluster's backup target has no backups yet.
 pub(super) async fn select_backup(
     ctx: &SetupContext<'_>,
     config: &Config,
@@ -81,7 +85,8 @@ pub(super) async fn select_backup(
     let point = backups::restore_point(&restore).map_err(|error| error.to_string())?;
     let selection = backup::select(&store, point).await?;
     let (backup, revision) = (selection.backup.clone(), selection.revision);
-    // The source's cluster may add a backup meanwhile, and a relative time moves on.
+    // Pin the selection, because the source cluster may add a backup in the meantime, and a
+    // relative time such as `10m` keeps moving.
     let needs_time = selection.before_time.is_some() || selection.is_before_first_backup;
     if let (RestorePoint::Time(time, _), true) = (point, needs_time) {
         restore.time = Some(time.to_string());
@@ -115,7 +120,7 @@ pub(super) async fn select_backup(
 
 fn given_recipients_or(ctx: &SetupContext<'_>, previous: String) -> String {
     let Some(given) = ctx.extra_flags.get(RECIPIENTS_FLAG) else { return previous };
-    // An unset shell variable looks the same.
+    // Warn, because an empty value may come from an unset shell variable.
     if given.is_empty() && !previous.is_empty() {
         eprintln!("Warning: --{RECIPIENTS_FLAG} is empty, so new backups are not encrypted");
     }
@@ -131,8 +136,8 @@ fn requested_restore(SetupContext { flags, .. }: &SetupContext<'_>) -> RestoreCo
     restore
 }
 
-/// The CAs and the revocations of the newest backup that has any, and the recipients to continue
-/// with. Those of an earlier backup may have leaked, and may have been replaced since.
+/// Returns the CAs and revocations from the newest backup that has them, and the recipients for new
+/// backups. The keys in an older backup may have leaked and been replaced since.
 async fn read_secrets(
     ctx: &SetupContext<'_>,
     store: &BackupStore,
@@ -176,7 +181,9 @@ async fn read_secrets(
     Ok((Some(secrets), newer.recipients().join(",")))
 }
 
-/// A rehearsal on a foreign machine must not take the target from a cluster that it cannot reach.
+/// Requires an explicit `--backup-target` on a machine that was not in the backed-up cluster.
+/// Otherwise a restore drill could take over the target of a cluster that is still running but
+/// unreachable.
 pub(super) fn check_takeover(
     ctx: &SetupContext<'_>,
     source: &RestoreSource,
@@ -194,7 +201,8 @@ pub(super) fn check_takeover(
     ))
 }
 
-/// Lets only one machine restore a backup. Each one would found a cluster of its own.
+/// Reserves the restore in the backup target, so that only one machine restores a backup. Each
+/// restore would bootstrap a separate cluster.
 pub(super) async fn reserve(
     config: &Config,
     source: &RestoreSource,
@@ -222,7 +230,8 @@ pub(super) async fn reserve(
     }
 }
 
-/// Gives a restored registry the newest flags, recipients and revocations. Returns its settings.
+/// Updates the restored registry (the autopilot's replicated state) with the newest flags, backup
+/// recipients and revocations. Returns the shared settings to store.
 pub(super) fn update_registry(
     ctx: &SetupContext<'_>,
     source: &RestoreSource,
@@ -231,7 +240,8 @@ pub(super) fn update_registry(
 ) -> MemberFlags {
     let (RestoreSource { backup, newest, secrets, .. }, mut settings) =
         (source, registry.settings.clone());
-    // This fences the members of an earlier restore, whose timeline is no ancestor.
+    // Record the newest backup's history ID. This fences the members of an earlier restore, whose
+    // history is not an ancestor of the restored one.
     if !source.is_snapshot {
         newest.history().clone_into(&mut registry.restored_from);
     }
@@ -245,7 +255,8 @@ pub(super) fn update_registry(
         registry.tokens.clear();
     }
     if let Some(list) = Some(source.recipients.clone()).filter(|it| !it.is_empty()) {
-        // A shared setting also overrides the former key in the flags of the former machines.
+        // Also store the recipients as a shared setting, which overrides the old key in the flags
+        // of the old cluster's machines.
         if settings.contains_key(RECIPIENTS_FLAG)
             || config
                 .live_settings()
@@ -261,7 +272,7 @@ pub(super) fn update_registry(
             *it == name || [it, &name].iter().all(|it| it.starts_with("auto-compaction-"))
         };
         let is_replaced = match &*name {
-            // Former machines have the former target in their flags.
+            // The old cluster's machines still have the old target in their flags.
             "backup-target" => settings.get(&name).or(registry.flags.get(&name)) != Some(&value),
             _ => settings.contains_key(&name) && ctx.extra_flags.keys().any(is_given),
         };
@@ -272,6 +283,7 @@ pub(super) fn update_registry(
     settings
 }
 
+/// Tells the operator what the restore may have undone, and what to do next.
 pub(super) fn print_advice(source: &RestoreSource, config: &Config) -> Result<(), String> {
     if config.cluster.autopilot.backups.is_some() && !source.recipients.is_empty() {
         eprintln!("New backups are encrypted to {}.", source.recipients);

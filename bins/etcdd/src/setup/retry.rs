@@ -1,14 +1,15 @@
-//! Waits for a cluster that cannot respond yet.
+//! Retries requests to a cluster that is not available yet.
 
 use std::time::Duration;
 
 use autopilot::enrolment::EnrolmentError;
 use tokio::time::{Instant, sleep};
 
-/// The pause between two attempts. The first member may still be starting.
+/// The delay between attempts. The first member may still be starting.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Repeats an attempt until the deadline, unless it is refused.
+/// Retries `attempt` until `deadline`, as long as it fails because the cluster is unavailable.
+/// Other errors are returned immediately.
 pub(super) async fn retry_until<T>(
     deadline: Instant,
     attempt: impl AsyncFn() -> Result<T, EnrolmentError>,

@@ -1,19 +1,20 @@
-//! The packaged systemd unit.
+//! Queries and controls the systemd unit that etcdd's packages install.
 
 use std::path::Path;
 use std::process::Command;
 
 use pki::MachineDir;
 
-/// The unit, and the user as which it runs.
+/// The name of the unit, and of the user that it runs as.
 pub(super) const SERVICE: &str = "etcdd";
 
-/// Whether the unit reads this directory.
+/// Returns whether this is the machine directory that the unit uses.
 pub(super) fn uses_directory(directory: &MachineDir) -> bool {
     directory.0.as_os_str() == MachineDir::SYSTEM_PATH
 }
 
-/// Whether systemd has the unit, and so runs the member of this directory.
+/// Returns whether systemd runs this directory's member: the unit uses the directory, systemd is
+/// running, and the unit is installed.
 pub(super) fn runs_member(directory: &MachineDir) -> bool {
     uses_directory(directory)
         && Path::new("/run/systemd/system").exists()

@@ -1,4 +1,5 @@
-//! `etcdd verify`: checks what the member needs, as the user that it runs as.
+//! `etcdd verify`: switches to the member's user, and checks that the machine's directories,
+//! certificates and ports work.
 
 use std::ffi::CString;
 use std::fs;
@@ -48,7 +49,8 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
     for (_, key) in config.auth_token.split(',').filter_map(|it| it.split_once("-key=")) {
         fs::File::open(key).map_err(|error| format!("--auth-token needs {key}: {error}"))?;
     }
-    // A request would only time out.
+    // Check the CA's expiry first, because a request would only time out, without giving the
+    // reason.
     if directory.ca_state()?.has_expired() {
         return Err("its CA has expired; pass a new one to `etcdd init --authority-cert`".into());
     }
@@ -69,7 +71,8 @@ async fn check(ctx: &SetupContext<'_>) -> Result<&'static str, String> {
             let Err(error) = list_members.await else {
                 return Ok("The member serves clients over TLS.");
             };
-            // The check of a command that was killed can hold the ports for a moment.
+            // Try again, because an `etcdd verify` left over from a killed command can hold the
+            // ports briefly.
             context::bind(&credential)
                 .map_err(|_| format!("its ports are in use, but a request fails: {error}"))?
         }
@@ -91,7 +94,8 @@ fn check_writable(directory: &Path) -> Result<(), String> {
     })
 }
 
-/// Takes the member's place at its address for one connection.
+/// Serves TLS on `listener` in place of the member, and checks that a client can complete a
+/// handshake through `host`.
 async fn check_handshake(
     listener: std::net::TcpListener,
     host: &str,
@@ -106,7 +110,8 @@ async fn check_handshake(
         (Connector::new(client, &[ALPN_PROTOCOL]), listener.local_addr()?.port());
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
-        // Other machines and clients may connect, too. They offer another protocol.
+        // Keep accepting, because other machines and clients may also connect. They offer a
+        // different ALPN protocol.
         while let Ok((stream, _)) = listener.accept().await {
             let acceptor = acceptor.clone();
             tokio::spawn(

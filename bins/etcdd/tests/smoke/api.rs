@@ -1,4 +1,4 @@
-//! The client API of a single member.
+//! Smoke tests of the client API, against a single member.
 
 use integration::{Etcdctl, WAIT_MAX};
 
@@ -90,7 +90,7 @@ fn health_and_metrics_are_served() {
     }
 }
 
-/// Returns the ID of a new lease.
+/// Grants a lease, and returns its ID in hexadecimal.
 fn grant(etcdctl: &Etcdctl, ttl: &str) -> String {
     format!("{:x}", etcdctl.json(&["lease", "grant", ttl])["ID"].as_i64().expect("an ID"))
 }

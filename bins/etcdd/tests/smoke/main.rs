@@ -1,4 +1,5 @@
-//! Short tests of the real binaries. They need no root, no network and no other tools.
+//! Smoke tests of the real binaries. They need no root privileges, network access or external
+//! tools.
 //!
 //! Run them with plain `cargo test`, which also builds `etcdctl` and `etcdutl`. The suites in
 //! `integration/tests` cover each topic in depth.

@@ -1,4 +1,4 @@
-//! Restarts, snapshots and backups of a single member.
+//! Smoke tests of restarts, snapshots and backups, against a single member.
 
 use integration::{Member, Server, succeed};
 
@@ -32,7 +32,8 @@ fn an_incremental_backup_restores_puts_and_deletions() {
     let (mut cluster, etcdctl) = single_member();
     let path = |name: &str| cluster.path().join(name).display().to_string();
     let (target, file) = (path("backups"), path("merged.db"));
-    // A new cluster raises its command level shortly after the start.
+    // Wait until the new cluster has enabled all replicated features (its command level), which
+    // happens shortly after startup.
     harness::until("the level", || etcdctl.run(&["upgrade", "status"]).contains("next: nothing"));
     etcdctl.run(&["put", "a", "1"]);
     etcdctl.run(&["put", "b", "2"]);

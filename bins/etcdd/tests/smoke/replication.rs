@@ -1,4 +1,4 @@
-//! Three members keep every acknowledged write while members are killed.
+//! Tests that a three-member cluster keeps every acknowledged write while members are killed.
 
 use integration::{Cluster, Consistency, Load};
 
@@ -34,7 +34,8 @@ fn kill_9_of_all_members_loses_no_write() {
 #[test]
 fn a_lagging_member_catches_up_from_a_snapshot() {
     under_load(&["--snapshot-count=10", "--snapshot-catchup-entries=5"], |cluster, load| {
-        // The other members trim their logs in the background.
+        // Retry, because the other members trim their Raft logs in the background, and a snapshot
+        // is sent only after that.
         harness::until("a snapshot", || {
             cluster.members[2].kill();
             load.wait_for_more(10 * WRITES);

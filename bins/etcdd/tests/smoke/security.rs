@@ -1,4 +1,5 @@
-//! TLS and authentication, set up with etcd's flags or with `etcdd init` and `etcdd join`.
+//! Smoke tests of TLS and authentication, set up with etcd's flags or with `etcdd init` and `etcdd
+//! join`.
 
 use harness::{READY_LINE, client_tls_flags, loopback_ip, member_tls_flags, until};
 use integration::{Cluster, Etcdctl, Machine, Server};
