@@ -1,4 +1,5 @@
-//! What all commands do with their flags: required values, output formats, and waiting for a lock.
+//! Helpers that all commands share: required flags, output formats, logging, and waiting for the
+//! lock on a data directory.
 
 use std::path::Path;
 use std::thread;
@@ -9,11 +10,11 @@ use cmdline::flags::ParsedArgs;
 use datadir::{Error, Progress, restore_ownership, throttled};
 use serde_json::Value;
 
-/// How long to wait before trying again to lock a data directory that is in use. There is no event
-/// for the release of the lock.
+/// The interval between attempts to lock a data directory that is in use. Polling is necessary
+/// because there is no notification when the lock is released.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The format in which a result is printed.
+/// The output format that `--write-out` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResultFormat {
     Fields,
@@ -35,7 +36,7 @@ impl ResultFormat {
     }
 }
 
-/// The value of a flag, unless it is empty.
+/// Returns the value of a string flag, unless it is empty.
 pub(crate) fn non_empty<'a>(call: &'a ParsedArgs, name: &str) -> Option<&'a str> {
     Some(call.string(name)).filter(|text| !text.is_empty())
 }
@@ -53,7 +54,9 @@ pub(crate) fn require(call: &ParsedArgs, names: &[&str]) -> Result<(), CliFailur
     ))
 }
 
-/// Repeats an attempt while its directory is in use, until `--timeout`. Its files keep their owner.
+/// Runs `attempt`, and retries until `--timeout` while another process has locked the data
+/// directory. When running as root, it then hands any files that root created back to the
+/// directory's owner.
 pub(crate) fn retry_while_locked<T>(
     call: &ParsedArgs,
     mut attempt: impl FnMut() -> Result<T, Error>,
@@ -75,19 +78,19 @@ pub(crate) fn retry_while_locked<T>(
     }
 }
 
-/// Prints reports of progress to standard error.
+/// Returns a callback that prints throttled progress reports to standard error.
 pub(crate) fn progress_printer() -> impl FnMut(Progress) {
     throttled(|progress| eprintln!("{progress}"))
 }
 
-/// Prints a log line to standard error, in the form of etcd's `etcdutl`.
+/// Prints a log line to standard error, in the format of etcd's `etcdutl`.
 #[track_caller]
 pub(crate) fn log(message: &str, fields: &[(&str, &str)]) {
     let fields: Vec<_> = fields.iter().map(|(name, text)| (*name, Value::from(*text))).collect();
     log_values(message, &fields);
 }
 
-/// The same with fields of any type.
+/// Like [`log`], but accepts any JSON value as a field.
 #[track_caller]
 pub(crate) fn log_values(message: &str, fields: &[(&str, Value)]) {
     let field = |(name, value): &(&str, Value)| format!("\"{name}\": {value}");

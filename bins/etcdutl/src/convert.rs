@@ -1,5 +1,6 @@
-//! The command `convert`: copies a data directory to another storage engine or raft log, or for
-//! etcd. It can also convert a member of an open cluster in place.
+//! The `convert` command, which copies a data directory to another storage engine or Raft log, or
+//! to etcd's format. A member of a mixed cluster (one that etcd can join) can also be converted in
+//! place.
 
 use std::path::PathBuf;
 

@@ -7,8 +7,8 @@ use mimalloc::MiMalloc;
 
 use crate::tree;
 
-/// A restore allocates records on one thread and frees them on another, which is slow with the
-/// system's allocator.
+/// Uses mimalloc, because a restore allocates records on one thread and frees them on another,
+/// which is slow with the system allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -4,9 +4,10 @@
 //!   arguments ─► cmdline: finds the command, reads the flags ─► a command ─► datadir
 //! ```
 //!
-//! The program reads arguments and data directories. It prints results to standard output, and
-//! progress and errors to standard error. Flags, output formats and exit codes follow `etcdutl` of
-//! etcd 3.7. Only `snapshot restore --journal` reads environment variables and opens a connection.
+//! The binary reads its arguments and data directories. It prints results to standard output, and
+//! progress and errors to standard error. Its flags, output formats and exit codes follow etcd
+//! 3.7's `etcdutl`. Only `snapshot restore --journal`, which restores into PostgreSQL, reads
+//! environment variables and opens a connection.
 //!
 //! # Invariants
 //!

@@ -1,4 +1,5 @@
-//! The commands that change a data directory in place: `cleanup`, `defrag` and `migrate`.
+//! The commands that change a data directory in place: `cleanup`, `defrag`, `migrate` and
+//! `unfence`.
 
 use std::path::Path;
 
@@ -39,6 +40,8 @@ pub(crate) fn cleanup(call: &ParsedArgs) -> Result<(), CliFailure> {
     Ok(())
 }
 
+/// Lets a fenced member start again. A member is fenced when it detects that its cluster was
+/// restored or force-started elsewhere.
 pub(crate) fn unfence(call: &ParsedArgs) -> Result<(), CliFailure> {
     if !call.arguments.is_empty() {
         return Err(CliFailure::bad_arguments("unfence command takes no arguments, only flags"));
@@ -48,7 +51,7 @@ pub(crate) fn unfence(call: &ParsedArgs) -> Result<(), CliFailure> {
     let files = datadir::RecoveryFiles::at(Path::new(root));
     let mut record = files.timeline()?;
     let Some(successor) = record.unfence() else {
-        // A mistyped path must not look like a member that is free to start.
+        // Do not report a mistyped path as a member that is not fenced.
         if !Path::new(root).join("member").is_dir() {
             return Err(CliFailure::new(
                 ExitKind::Error,

@@ -60,10 +60,11 @@ pub(crate) static RESTORE_FLAGS: [Flag; 15] = [
     ),
 ];
 
-/// The flags of `snapshot restore` for a journal.
+/// The flags of `snapshot restore` that select a journal: a log in PostgreSQL that replaces Raft.
 const JOURNAL_FLAGS: [&str; 3] = ["journal", "journal-cluster", "journal-password-file"];
 
-/// The flags of `snapshot restore` that describe a member. A cluster in a journal begins with none.
+/// The flags of `snapshot restore` that describe a member. They do not apply to a journal, because
+/// a cluster that is restored there starts without members.
 const MEMBER_FLAGS: [&str; 7] = [
     "data-dir",
     "initial-advertise-peer-urls",
@@ -214,7 +215,7 @@ pub(crate) fn restore(call: &ParsedArgs) -> Result<(), CliFailure> {
         CliFailure::new(ExitKind::Error, text)
     })?;
     if (bump > 0) != call.bool("mark-compacted") {
-        // The wrong name of the flag is etcd's.
+        // etcd's message also misnames `--bump-revision`.
         return Err(CliFailure::bad_arguments("--mark-compacted required if --revision-bump > 0"));
     }
     if JOURNAL_FLAGS.iter().any(|flag| call.is_set(flag)) {
@@ -285,13 +286,13 @@ fn restore_into_journal(call: &ParsedArgs, path: &Path, bump: u64) -> Result<(),
     Ok(())
 }
 
-/// Logs the members of the new cluster. Scripts read the new ids from these lines.
+/// Logs the members of the new cluster. Scripts read the new member IDs from these lines.
 fn log_members(restore: &Restore) -> Result<(), CliFailure> {
     let (identity, members) = restore.members()?;
     for (id, member) in members.current {
         let fields = [
             ("cluster-id", json!(identity.cluster.to_string())),
-            // etcd writes these lines before it knows its own id.
+            // etcd logs these lines before it knows its own member ID.
             ("local-member-id", json!("0")),
             ("added-peer-id", json!(id.to_string())),
             ("added-peer-peer-urls", json!(member.peer_urls)),
@@ -302,7 +303,7 @@ fn log_members(restore: &Restore) -> Result<(), CliFailure> {
     Ok(())
 }
 
-/// The only argument, as a path.
+/// Returns the only argument as a path, or `None` unless there is exactly one.
 fn file_argument(call: &ParsedArgs) -> Option<&Path> {
     let [name] = &call.arguments[..] else { return None };
     Some(Path::new(OsStr::from_bytes(name)))

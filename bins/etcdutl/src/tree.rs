@@ -9,7 +9,7 @@ use crate::{convert, maintenance, snapshot};
 
 type Command = cmdline::command::CliCommand<ParsedArgs>;
 
-/// The root of the table: the program itself.
+/// The root of the command tree: `etcdutl` itself.
 pub(crate) static ROOT: Command =
     Command::group("etcdutl", "Manages the data directories of stopped members.", &GROUPS)
         .persistent_flags(&FLAGS);

@@ -1,6 +1,6 @@
-//! Tests of the program `etcdutl`: its help, its errors and its shell completion. Conversions are
-//! tested elsewhere: by the tests of the crate `server` for every part, and by `integration` for a
-//! cluster under load.
+//! Tests of the `etcdutl` binary: its help, errors and shell completion. The `server` crate tests
+//! conversions for every storage engine and Raft log, and `integration` tests them for a cluster
+//! under load.
 
 use std::process::{Command, Output};
 
