@@ -1,4 +1,4 @@
-//! The calls for locks and elections, and the requests that they make.
+//! Implements the `Lock` and `Election` services on top of the KV, watch and lease services.
 
 use std::sync::Arc;
 
@@ -18,15 +18,16 @@ use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use services::{Caller, Code, Election, Lock, Messages, Services, Status, async_trait, status};
 use tokio::runtime::Handle as Runtime;
 
-/// The TTL of a lease for a caller that has none, in seconds. The lease is not renewed. etcd's
-/// value.
+/// The TTL, in seconds, of the lease that is granted if the caller supplies none. The value is the
+/// same as in etcd. The lease is not renewed.
 const LEASE_TTL_S: i64 = 60;
 
-/// The same services, whose locks and elections use their keys, watchers and leases.
+/// Replaces the lock and election services in `services` with ones built on its KV, watch and lease
+/// services.
 ///
 /// # Panics
 ///
-/// When it is not called on a runtime.
+/// Panics if called outside a Tokio runtime.
 #[must_use]
 pub fn with_locks_and_elections(mut services: Services) -> Services {
     let locks = Arc::new(ConcurrencyService {
@@ -39,7 +40,7 @@ pub fn with_locks_and_elections(mut services: Services) -> Services {
     services
 }
 
-/// What the calls for locks and elections share.
+/// Implements both `Lock` and `Election`.
 #[derive(Clone)]
 struct ConcurrencyService {
     services: Arc<Services>,
@@ -61,7 +62,7 @@ impl Lock for ConcurrencyService {
         caller: &Caller,
         request: UnlockRequest,
     ) -> Result<UnlockResponse, Status> {
-        // As in etcd, any key can be given, and it need not exist.
+        // As in etcd, the request can name any key, even one that does not exist.
         let request = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
         let deleted =
             self.services.kv.delete_range(caller, request).await.map_err(relayed_status)?;
@@ -130,7 +131,7 @@ impl ConcurrencyService {
         CallerKeyspace(Arc::new((self.clone(), caller.clone())))
     }
 
-    /// The lease of a request, or a new one if the request has none.
+    /// Returns `lease`, or grants a new lease if `lease` is 0.
     async fn lease_or_new(&self, caller: &Caller, lease: i64) -> Result<i64, Status> {
         if lease != 0 {
             return Ok(lease);
@@ -140,7 +141,7 @@ impl ConcurrencyService {
     }
 }
 
-/// The keys of the services, for a caller.
+/// A [`Keyspace`] that sends each request to the services on behalf of one caller.
 #[derive(Clone)]
 struct CallerKeyspace(Arc<(ConcurrencyService, Caller)>);
 
@@ -204,12 +205,13 @@ fn lock_error_status(error: locks::Error<Status>) -> Status {
     }
 }
 
-/// The status of a request that was made for a caller. In etcd, these requests go through a client
-/// in the server's process, which keeps only the text. Limits that etcd lacks keep their code.
+/// Converts the error of an underlying request into the status for the caller. etcd makes these
+/// requests through an in-process client, which keeps the message but loses the code. Errors from
+/// limits that only etcdd has keep their code.
 fn relayed_status(status: Status) -> Status {
     match Reason::of(status.message()) {
         Reason::Other if status.code() == Code::ResourceExhausted => status,
-        // A stopping etcd closes the connection first, so its clients see `Unavailable`.
+        // etcd closes the connection first when it shuts down, so its clients see `Unavailable`.
         Reason::Stopped => status,
         _ => Status::unknown(status.message()),
     }

@@ -1,17 +1,17 @@
-//! `v3lockpb.Lock` and `v3electionpb.Election`: locks and elections, for clients that do not
-//! implement etcd's algorithms themselves.
+//! `v3lockpb.Lock` and `v3electionpb.Election`: server-side locks and elections, for clients that
+//! do not implement etcd's algorithms themselves.
 //!
 //! ```text
-//!   Lock, Election ──► the algorithms of the crate `locks` ──► Kv, Watch, Lease
+//!   Lock, Election ──► the algorithms in the `locks` crate ──► Kv, Watch, Lease
 //! ```
 //!
 //! # Invariants
 //!
-//! - Each request is made with the credentials of the caller, so its permissions decide.
+//! - Every underlying request uses the caller's credentials, so the caller's permissions apply.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Sockets, and where the keys are.
+//! Sockets, and where the keys are stored.
 //!
 //! # Where to start
 //!
