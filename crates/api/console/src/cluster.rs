@@ -1,4 +1,5 @@
-//! The calls `top`, `quotas`, `events`, `move-leader` and `snapshot`.
+//! The console API calls that operate on a running cluster: `top`, `quotas`, `events`,
+//! `move-leader` and `snapshot`.
 
 use std::time::Duration;
 
@@ -20,7 +21,8 @@ use crate::json::{ConsoleError, encode};
 use crate::source::UnreachableMember;
 use crate::source::{RequestLogin, SourceKind};
 
-/// The longest period of `top`. The browser waits for its end.
+/// The longest sampling interval for `top`. The browser's request stays open for the whole
+/// interval.
 const INTERVAL_MAX_MS: u64 = 10_000;
 
 /// How long `top` waits for a member before it reports without that member.
@@ -72,7 +74,7 @@ pub(crate) async fn top(
         SortBy::Watchers => RankBy::Watchers,
     };
     let list = members(login).await?;
-    // All members are reached first, so that their periods begin together.
+    // Connect to all members first, so that their sampling intervals start together.
     let clients: Vec<_> =
         list.members.iter().map(|member| connect_to_member(login, &list, member)).collect();
     let clients = join_all(clients).await;
@@ -162,14 +164,14 @@ pub(crate) async fn move_leader(
 pub(crate) async fn snapshot(login: &RequestLogin) -> Result<Response, ConsoleError> {
     require_cluster(login)?;
     let mut snapshot = login.client.snapshot().await?;
-    // etcd refuses the call in place of the first chunk.
+    // Read the first chunk before sending the headers, because etcd reports a rejection only there.
     let first = snapshot.next().await?.map(|chunk| Ok(chunk.blob));
     let chunks = stream::iter(first).chain(stream::try_unfold(snapshot, next_chunk));
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
     Ok((kind, Body::from_stream(chunks)).into_response())
 }
 
-/// Refuses a call that needs a cluster.
+/// Fails if the console is showing a file rather than a running cluster.
 pub(crate) fn require_cluster(login: &RequestLogin) -> Result<(), Status> {
     match login.source.kind {
         SourceKind::File => Err(Status::unimplemented("console: this call needs a cluster")),
@@ -187,7 +189,8 @@ async fn members(login: &RequestLogin) -> Result<MemberListResponse, ConsoleErro
     Ok(login.client.members(Consistency::Serializable).await?)
 }
 
-/// A client of this member that has had an answer, or why there is none.
+/// Returns a client for `member` at the first client URL that responds, or the reason why none
+/// does.
 async fn connect_to_member(
     login: &RequestLogin,
     list: &MemberListResponse,
@@ -212,7 +215,8 @@ async fn connect_to_member(
             Ok(status) if status.header.unwrap_or_default().member_id != member.id => {
                 reason = UnreachableMember::OtherMember { url: url.clone() };
             }
-            // A refusal is an answer, too. The call itself reports it.
+            // A permission error still shows that the member is reachable. The real call will
+            // report it.
             Ok(_) | Err(Error::Refused { code: Code::PermissionDenied, .. }) => return Ok(client),
             Err(error) => reason = UnreachableMember::Status(ConsoleError::from(error).0),
         }

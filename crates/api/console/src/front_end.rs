@@ -1,4 +1,5 @@
-//! Passes each request below `/console/` to a file or a call.
+//! The web console's front end: routes each request under `/console/` to a static asset or an API
+//! call.
 
 use std::sync::Arc;
 
@@ -17,20 +18,21 @@ use crate::json::ConsoleError;
 use crate::source::{ConsoleSource, RequestLogin};
 use crate::{cluster, health, info, keys, times};
 
-/// The path of the page, and the beginning of all other paths.
+/// The path of the console's page, and the prefix of all its other paths.
 pub(crate) const ROOT: &str = "/console/";
 
-/// The files of the pages: the path below [`ROOT`], the type and the content.
+/// The static assets: the path relative to [`ROOT`], the content type and the content.
 const ASSETS: [(&str, &str, &[u8]); 3] = [
     ("", "text/html; charset=utf-8", include_bytes!("../assets/index.html")),
     ("console.css", "text/css; charset=utf-8", include_bytes!("../assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_bytes!("../assets/console.js")),
 ];
 
-/// The longest request of the console's own calls. They contain a hundred keys, and no values.
+/// The maximum request size for the console's own API. A request contains up to a hundred keys, and
+/// no values.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
 
-/// The front end for the paths below `/console/`.
+/// The front end for the web console, which serves the paths under `/console/`.
 pub struct Console {
     gateway: Gateway,
     source: Arc<ConsoleSource>,
@@ -55,8 +57,9 @@ impl FrontEnd for Console {
 }
 
 impl Console {
-    /// The console of a member. `grpc` and `source` serve the same member. `hosts` are the URLs or
-    /// the names with which a browser may address it without TLS, beside IP addresses.
+    /// Creates a member's console. `grpc` and `source` must refer to the same member. `hosts` lists
+    /// the URLs or host names by which a browser may reach it without TLS, in addition to IP
+    /// addresses.
     #[must_use]
     pub fn new(grpc: Grpc, source: ConsoleSource, hosts: &[String]) -> Self {
         Self::with_guard(grpc, source, RequestGuard::member(hosts))
@@ -105,7 +108,7 @@ impl Console {
         request: Request<Body>,
     ) -> Result<Response, ConsoleError> {
         let token = Caller::new(connection, request.headers()).token;
-        // The size of the body is not known yet, so its room is that of the longest one.
+        // The body's size is not known yet, so reserve the maximum.
         let permit = connection.budget.for_a_message(REQUEST_BYTES_MAX).await?;
         let text = to_bytes(request.into_body(), REQUEST_BYTES_MAX).await.map_err(|error| {
             Status::invalid_argument(format!("console: cannot read the request: {error}"))
@@ -137,7 +140,7 @@ impl Console {
     }
 }
 
-/// An answer that counts against the budget of its connection until it is sent.
+/// A response body that counts against its connection's memory budget until it is sent.
 struct BudgetedJson {
     text: String,
     _unsent: Option<Unsent>,

@@ -1,4 +1,5 @@
-//! What a request must have, and the headers that restrict the browser.
+//! Protects the web console against cross-site request forgery and DNS rebinding, and defines its
+//! security headers.
 
 use std::net::IpAddr;
 
@@ -8,11 +9,11 @@ use axum::http::{HeaderName, HeaderValue, Method, Request, Uri, header};
 use port::{authority, is_same_origin};
 use services::Status;
 
-/// The header of each call. A page of another origin can send it only after a preflight request,
-/// whose answer does not allow that.
+/// The header that every API call must carry. A cross-origin page can send it only after a CORS
+/// preflight, which the console never approves.
 const CALL_HEADER: &str = "x-console";
 
-/// The headers of each answer.
+/// The headers of every response.
 pub(crate) const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [
     (
         header::CONTENT_SECURITY_POLICY,
@@ -35,29 +36,31 @@ pub(crate) const SECURITY_HEADERS: [(HeaderName, HeaderValue); 7] = [
     ),
 ];
 
-/// Which requests a console answers.
+/// The policy that decides which requests a console serves.
 pub(crate) enum RequestGuard {
-    /// Calls of its own pages. Without TLS, only requests for an address or for these hosts.
+    /// A member's console accepts only same-origin calls. Without TLS, the host must be an IP
+    /// address, `localhost` or one of `hosts`.
     Member { hosts: Vec<String> },
-    /// Only requests for a loopback address, and only calls that also have the secret.
+    /// A local console accepts only loopback hosts, and only same-origin calls that carry `secret`.
     Local { secret: String },
 }
 
 impl RequestGuard {
-    /// The guard of a member with these URLs or host names. `*` names no host.
+    /// Creates the guard for a member with these URLs or host names. `*` is not a wildcard here,
+    /// and matches no host.
     pub(crate) fn member(names: &[String]) -> Self {
         let host = |name: &String| Some(name.parse::<Uri>().ok()?.host()?.to_owned());
         Self::Member { hosts: names.iter().filter_map(host).collect() }
     }
 
-    /// Refuses a name that another site controls. That site could make the name refer to this
-    /// machine, and its pages would then have the same origin as the console.
+    /// Rejects a host name that another site might control. With DNS rebinding, that site could
+    /// point the name at this machine, and its pages would then have the console's origin.
     pub(crate) fn check_host<B>(
         &self,
         request: &Request<B>,
         is_secure: bool,
     ) -> Result<(), Status> {
-        // Any port is accepted, because a tunnel can have another one than the console.
+        // Any port is accepted, because a tunnel may use a different port than the console.
         let value = authority(request).and_then(|message| message.parse::<Authority>().ok());
         let host = value.as_ref().map_or("", Authority::host);
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();

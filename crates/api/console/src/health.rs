@@ -1,4 +1,5 @@
-//! The calls `survey` and `doctor`.
+//! The console's health API calls: `survey` polls the status of every member, and `doctor` runs the
+//! checks of `etcdctl doctor`.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::cluster::require_cluster;
 use crate::json::ConsoleError;
 use crate::source::{RequestLogin, SourceKind};
 
-/// How long a survey waits for a member. The pages ask every two seconds.
+/// How long to wait for each member's status. The UI polls every two seconds.
 const POLL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 const MS_PER_SECOND: f64 = 1e3;
@@ -98,7 +99,7 @@ fn counters(counters: &MemberCounters) -> Value {
     })
 }
 
-/// A missing histogram has no samples.
+/// Converts a histogram to JSON. A missing histogram becomes an empty one.
 fn histogram(histogram: Option<&DurationHistogram>) -> Value {
     let buckets = histogram.into_iter().flat_map(|histogram| &histogram.buckets);
     let buckets =

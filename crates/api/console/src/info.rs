@@ -1,4 +1,5 @@
-//! The calls `info` and `ping`: what the console shows, and what its user may do.
+//! The console's `info` and `ping` API calls. They tell the UI what it is connected to, whether a
+//! login is needed, and what the user may do.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::json::ConsoleError;
 use crate::ranges::{KeyInterval, KeySet};
 use crate::source::{RequestLogin, SourceKind};
 
-/// The timeout of questions about users. They need a quorum, and the pages must open without one.
+/// The timeout for auth queries. They need a quorum, but the UI must also load without one.
 const AUTH_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
@@ -19,13 +20,13 @@ pub(crate) struct InfoRequest {
     user: Option<String>,
 }
 
-/// What the cluster lets a user do. The pages use it only to omit calls that would fail.
+/// A user's permissions. The UI uses them only to avoid calls that would fail.
 #[derive(Default)]
 struct UserRights {
     auth_enabled: bool,
     needs_login: bool,
     is_root: bool,
-    /// Whether the cluster has not answered the questions about the user.
+    /// Whether these permissions are a guess, because the auth queries got no response.
     is_guess: bool,
     readable: KeySet,
     writable: KeySet,
@@ -58,13 +59,14 @@ pub(crate) async fn info(
     }))
 }
 
-/// Unlike `info`, it appends nothing to the log of etcd, so the pages may repeat it.
+/// Reports whether a login is needed. Unlike `info`, it appends nothing to etcd's Raft log, so the
+/// UI can poll it.
 pub(crate) async fn ping(login: &RequestLogin) -> Result<Value, ConsoleError> {
     Ok(json!({"needs_login": needs_login(login).await?}))
 }
 
-/// Whether a login is missing or has ended. The pages ask every few seconds, so this avoids calls
-/// that the audit log would record as denied.
+/// Returns whether the user must log in, because the token is missing or has expired. The UI polls
+/// this every few seconds, so it avoids calls that the audit log would record as denied.
 async fn needs_login(login: &RequestLogin) -> Result<bool, Error> {
     let client = login.client.with_timeout(Some(AUTH_QUERY_TIMEOUT));
     let is_anonymous = login.token.is_none() && login.source.user.is_none();
@@ -73,7 +75,7 @@ async fn needs_login(login: &RequestLogin) -> Result<bool, Error> {
             return Ok(status.enabled);
         }
     } else if let Ok(status) = client.status().await {
-        // Earlier versions of etcd respond without a login.
+        // Before 3.7, etcd serves `Status` without a login, so success proves nothing.
         if status.version.starts_with("3.7.") {
             return Ok(false);
         }
@@ -81,8 +83,8 @@ async fn needs_login(login: &RequestLogin) -> Result<bool, Error> {
     Ok(can_read_first_key(&login.client).await?.is_none())
 }
 
-/// Whether the user may read the first key; `None` without a valid login. Each member answers this
-/// read alone, also a learner.
+/// Returns whether the user may read the lowest key, or `None` without a valid login. The read is
+/// serializable, so any member can serve it without a quorum, even a learner.
 async fn can_read_first_key(client: &Client) -> Result<Option<bool>, Error> {
     match client.get(Get::new("\0").serializable().count_only()).await {
         Ok(_) => Ok(Some(true)),
@@ -106,7 +108,7 @@ async fn rights(login: &RequestLogin, user: Option<&str>) -> Result<UserRights, 
         });
     }
     match query_rights(&client.with_timeout(Some(AUTH_QUERY_TIMEOUT)), user).await {
-        // Without an answer, the read decides: few users other than root may read that key.
+        // Fall back to a guess from a read: few users other than root may read the lowest key.
         Err(error) if is_auth_query_unavailable(&error) => {
             let reads_first_key = can_read_first_key(client).await? == Some(true);
             Ok(UserRights {
@@ -123,9 +125,9 @@ async fn rights(login: &RequestLogin, user: Option<&str>) -> Result<UserRights, 
 async fn query_rights(client: &Client, user: Option<&str>) -> Result<UserRights, Error> {
     let auth_enabled = match client.auth_status().await {
         Ok(status) => status.enabled,
-        // Some releases of etcd answer only root.
+        // Some etcd releases allow this call only for root.
         Err(error) if error.reason() == Reason::PermissionDenied => true,
-        // etcd 3.4 lacks the call, but has the ones below.
+        // etcd 3.4 lacks `AuthStatus`, but has the calls below.
         Err(Error::Refused { code: Code::Unimplemented, .. }) if user.is_some() => true,
         Err(error) => return Err(error),
     };
@@ -134,7 +136,8 @@ async fn query_rights(client: &Client, user: Option<&str>) -> Result<UserRights,
         return Ok(all);
     }
     let Some(user) = user else {
-        // A token does not tell its user, and roles are found only by that name.
+        // A token does not reveal its user name, which is needed to look up roles. So only test
+        // whether the user is root.
         return match client.roles().await {
             Ok(_) => Ok(all),
             Err(error) if error.reason() == Reason::PermissionDenied => {
@@ -167,7 +170,8 @@ fn no_keys() -> KeySet {
     Vec::new().into()
 }
 
-/// Whether the cluster has no quorum, or the member does not answer such questions.
+/// Returns whether an auth query failed because the cluster has no quorum, or because the member
+/// does not serve such queries.
 fn is_auth_query_unavailable(error: &Error) -> bool {
     match error {
         Error::Refused { code, reason, .. } => {

@@ -1,4 +1,4 @@
-//! Bytes and errors in the JSON of the console's own calls.
+//! Base64 fields and the error type for the console's JSON API.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use services::{Status, status};
 
-/// Why a call has failed.
+/// The error of a console API call.
 #[derive(Debug)]
 pub(crate) struct ConsoleError(pub(crate) Status);
 
@@ -37,12 +37,12 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Reads a field in Base64.
+/// Deserializes a Base64 field.
 pub(crate) fn decode<'de, D: Deserializer<'de>>(field: D) -> Result<Bytes, D::Error> {
     Ok(decode_optional(field)?.unwrap_or_default())
 }
 
-/// Reads a field in Base64 that can be `null`.
+/// Deserializes a Base64 field that may be `null`.
 pub(crate) fn decode_optional<'de, D: Deserializer<'de>>(
     field: D,
 ) -> Result<Option<Bytes>, D::Error> {

@@ -1,8 +1,9 @@
-//! The calls about keys: `tree`, `sizes`, `usage` and `object`.
+//! The console's key browser API calls: `tree`, `sizes`, `usage` and `object`.
 //!
-//! A listing reads a few keys, and continues behind the last prefix that it has found. So its cost
-//! depends on the number of entries, and not on the number of keys below them. Unlike
-//! `etcdctl du`, these calls return pages, and read only the ranges that the user may read.
+//! A listing shows one level under a prefix, like a directory. It reads a few keys, and then skips
+//! past the last sub-prefix that it found. So its cost depends on the number of entries listed, not
+//! on the number of keys under them. Unlike `etcdctl du`, these calls are paginated, and read only
+//! the ranges that the user may read.
 
 use std::time::{Duration, Instant};
 
@@ -18,34 +19,37 @@ use tools::inspect::describe_object;
 use crate::json::{ConsoleError, decode, decode_optional, encode};
 use crate::ranges::{KeyInterval, KeySet};
 
-/// The entries of a page, by default and at most. A screen shows fewer than a hundred.
+/// The default and maximum number of entries per page. A screen shows fewer than a hundred.
 const ENTRIES_DEFAULT: usize = 200;
 const ENTRIES_MAX: usize = 1_000;
 
-/// This time after its first read, a listing returns the entries that it has.
+/// A listing returns a partial page once this much time has passed since its first read.
 const LISTING_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A page also ends when its names have this many bytes, because a key can have a megabyte.
+/// A page also ends when its names reach this size, because a single key can be a megabyte long.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// etcd counts all keys of a range for each read, which takes a second for ten million. After a
-/// read with this count and this duration, a listing reads short ranges.
+/// etcd counts every key in the range on each read, which takes a second for ten million keys.
+/// After a read that reaches both this count and this duration, a listing switches to narrow
+/// ranges.
 const SLOW_READ_KEYS: i64 = 200_000;
 const SLOW_READ_TIME: Duration = Duration::from_millis(20);
 
-/// How many bytes of a name the shortest range keeps. Each one can cost an empty read.
+/// How many bytes after the prefix the keys of the narrowest range share. Widening it again can
+/// cost one empty read per byte.
 const DEPTH_MAX: usize = 24;
 
-/// The fewest keys of a read. They cost little more than one, and often span small prefixes.
+/// The minimum limit of a read. This many keys cost little more than one, and often cover several
+/// small prefixes.
 const READ_KEYS_MIN: usize = 16;
 
-/// The most entries of a call of `sizes`. Each one is a request to the cluster.
+/// The maximum number of entries in a `sizes` call. Each costs one request to the cluster.
 const SIZES_MAX: usize = 100;
 
-/// The entries that are measured at the same time. More would delay other clients.
+/// How many entries are measured concurrently. More would delay other clients.
 const MEASURE_CONCURRENCY: usize = 8;
 
-/// How many keys of a range are read from etcd to estimate its bytes. They have at most 24 MiB.
+/// How many keys are sampled to estimate a range's size on etcd. They total at most 24 MiB.
 const SAMPLE_KEYS: i64 = 16;
 
 #[derive(Deserialize)]
@@ -74,7 +78,7 @@ pub(crate) struct ObjectRequest {
     revision: Option<String>,
 }
 
-/// A key, or all keys with a prefix.
+/// An entry in a listing: a single key, or all keys under a prefix.
 #[derive(Debug, Deserialize, PartialEq)]
 struct TreeEntry {
     #[serde(deserialize_with = "decode")]
@@ -86,7 +90,7 @@ struct TreeEntry {
 struct TreePage {
     revision: i64,
     entries: Vec<TreeEntry>,
-    /// Where the next page begins.
+    /// The key at which the next page starts.
     next: Option<Bytes>,
 }
 
@@ -145,11 +149,12 @@ pub(crate) async fn object(client: &Client, request: ObjectRequest) -> Result<Va
 }
 
 impl TreeEntry {
-    /// The entry to which a key belongs, `prefix_bytes` below the root.
+    /// Returns the entry that contains `key`, in the listing of a prefix that is `prefix_bytes`
+    /// long.
     fn for_key(key: &[u8], prefix_bytes: usize, separator: u8) -> Self {
-        // A leading separator ends no level, so the first level of `/a/b` is `/a/`.
+        // A leading separator does not end a level, so the first level of `/a/b` is `/a/`.
         let end = (prefix_bytes + 1..key.len()).find(|at| key[*at] == separator);
-        // A copy, because the key would keep its whole response in memory.
+        // Copy the name, because a slice would keep the whole response in memory.
         let name = Bytes::copy_from_slice(end.map_or(key, |end| &key[..=end]));
         Self { name, is_prefix: end.is_some() }
     }
@@ -219,14 +224,16 @@ async fn list(client: &Client, request: &TreeRequest) -> Result<TreePage, Consol
             remaining.start = end.max(remaining.start);
         }
         let new_entries = page.entries.len() - entries_before;
-        // An empty range is followed by a longer one.
+        // Narrow the range after a slow read, and widen it again after an empty one. Depth 0 means
+        // the whole range.
         depth = match (depth, new_entries) {
             _ if is_slow => DEPTH_MAX,
             (0, _) => 0,
             (_, 0) => depth - 1,
             _ => depth + 1,
         };
-        // A read that was all in one prefix is followed by a short one.
+        // Scale the next read to the number of new entries, so that few keys are read from inside a
+        // large prefix.
         read_limit = (2 * new_entries).max(READ_KEYS_MIN).min(limit + 1);
     }
 }
@@ -278,7 +285,7 @@ async fn measure_ranges(client: &Client, ranges: Vec<KeyInterval>) -> Result<Ent
     Ok(sum)
 }
 
-/// The size of a range of etcd, from its count and its first keys.
+/// Estimates a range's size from its key count and first keys, for etcd, which has no usage call.
 async fn estimate_size(client: &Client, range: &KeyInterval) -> Result<EntrySize, Error> {
     let response = client.get(Get::new(range.keys()).limit(SAMPLE_KEYS)).await?;
     let read: usize = response.kvs.iter().map(|record| record.key.len() + record.value.len()).sum();

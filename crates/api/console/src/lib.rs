@@ -1,4 +1,4 @@
-//! The console: pages for the browser below `/console/`, and the calls that they make.
+//! The web console: a browser UI under `/console/`, and the HTTP API that it calls.
 //!
 //! ```text
 //!   GET  /console/ ────────────────────────────────────► the files in assets/
@@ -6,19 +6,22 @@
 //!   POST /console/api/… ─────► guard ──► client, tools ► Services, and the members' client URLs
 //! ```
 //!
-//! The folder `pages` has the sources of the pages. `pages/src/api/types.ts` describes each call.
+//! The UI's source code is in the `pages` directory. `pages/src/api/types.ts` documents each API
+//! call.
 //!
 //! # Invariants
 //!
-//! - A member's console has no rights of its own. Each call has the token of its request, and no
-//!   certificate identifies its user.
-//! - A [`LocalConsole`] acts as the user of its client. So it listens only on a loopback address,
-//!   and each call needs its secret.
-//! - A page of another origin cannot make a call, read an answer, or show the console in a frame.
+//! - A member's console has no permissions of its own. Each call uses the token from its request,
+//!   and a client certificate never identifies the user.
+//! - A [`LocalConsole`] acts with the credentials of its client. So it listens only on a loopback
+//!   address, and every call must present its secret.
+//! - A page from another origin cannot make a call, read a response, or embed the console in a
+//!   frame.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Flags, how permissions are checked, and whether the cluster runs etcdd or etcd.
+//! This crate knows nothing about command-line flags, how permissions are checked, or whether the
+//! cluster runs etcdd or etcd.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! A console on a loopback address, for a cluster or a file.
+//! A standalone web console on a loopback address, for a remote cluster or a file.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,43 +14,45 @@ use crate::front_end::{Console, ROOT};
 use crate::guard::RequestGuard;
 use crate::source::ConsoleSource;
 
-/// The longest message of a call. It is above what etcd recommends, so the cluster's limit applies.
+/// The maximum message size. It exceeds etcd's recommended limit, so that the cluster's own limit
+/// applies.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Browsers use HTTP/2 only with TLS, so these two settings only restrict other clients.
+/// Browsers use HTTP/2 only over TLS, so these two settings affect only other clients.
 const STREAMS_MAX: u32 = 100;
 const KEEPALIVE: Keepalive =
     Keepalive { interval: Duration::from_secs(60), timeout: Duration::from_secs(20) };
 
-/// A console that acts as the user of its source's client. Only a browser on this machine that
-/// knows its [URL](Self::url) can use it.
+/// A console that acts with the credentials of its source's client. Only a browser on this machine
+/// that knows the secret [URL](Self::url) can use it.
 pub struct LocalConsole {
     listening: Listeners,
     address: SocketAddr,
     secret: String,
 }
 
-/// Why a [`LocalConsole`] cannot listen.
+/// An error from [`LocalConsole::listen`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ListenError {
-    /// Other machines could connect to the address.
+    /// The address would be reachable from other machines.
     #[error("{0} is not a loopback address; use an SSH tunnel to reach the console from elsewhere")]
     NotLoopback(SocketAddr),
     /// The address cannot be written as a URL.
     #[error("cannot listen on {0}")]
     Address(SocketAddr),
-    /// The system refuses the address.
+    /// Binding to the address failed.
     #[error(transparent)]
     Bind(#[from] BindError),
 }
 
 impl LocalConsole {
-    /// Begins to listen, and chooses the secret. With the port 0, the system chooses a port.
+    /// Binds to `address`, and generates the secret. With port 0, the operating system picks a
+    /// port.
     ///
     /// # Errors
     ///
-    /// When the address is not a loopback address, or is in use.
+    /// Fails if `address` is not a loopback address, or is in use.
     pub async fn listen(address: SocketAddr) -> Result<Self, ListenError> {
         if !address.ip().is_loopback() {
             return Err(ListenError::NotLoopback(address));
@@ -62,7 +64,8 @@ impl LocalConsole {
         Ok(Self { listening, address, secret: new_secret() })
     }
 
-    /// The URL of the page. The secret is in its fragment, which a browser sends to no server.
+    /// Returns the console's URL. The secret is in the fragment, which browsers do not send to
+    /// servers.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}{ROOT}#secret={}", self.address, self.secret)
@@ -75,7 +78,7 @@ impl LocalConsole {
         let options = port::Options::new(MESSAGE_BYTES_MAX, stop.subscribe());
         let calls = Grpc::new(source.client.remote_as_user(), options);
         let console = Console::with_guard(calls, source, RequestGuard::Local { secret });
-        // The port offers no gRPC, because such calls would need no secret.
+        // Serve no gRPC on this port, because gRPC calls would bypass the secret.
         let port = Port::new(NoGrpc, HttpAccessPolicy::default()).with_front_end(console);
         let service = move |_: listen::ClientInfo| port.for_connection(Connection::default());
         let options = listen::Options::clients(STREAMS_MAX, KEEPALIVE, None);

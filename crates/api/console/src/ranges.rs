@@ -1,4 +1,5 @@
-//! Ranges of keys, and the parts of them that a user may read.
+//! Key ranges and sets of ranges. The console uses them to restrict its reads to the keys that a
+//! user may read.
 
 use bytes::Bytes;
 use client::{Keys, prefix_end};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::json::{decode, decode_optional, encode};
 
-/// The keys from `start` up to, but without, `end`.
+/// The half-open key range `[start, end)`. An `end` of `None` means that it is unbounded.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]
 pub(crate) struct KeyInterval {
     #[serde(deserialize_with = "decode")]
@@ -17,7 +18,7 @@ pub(crate) struct KeyInterval {
 }
 
 impl KeyInterval {
-    /// The range that these fields of a request or a permission describe.
+    /// Converts the `key` and `range_end` fields of an etcd request or permission.
     pub(crate) fn from_etcd_range(key: Bytes, range_end: Bytes) -> Self {
         let end = match &range_end[..] {
             [] => Some(key.iter().copied().chain([0]).collect()),
@@ -36,8 +37,9 @@ impl KeyInterval {
         Self::from_etcd_range(prefix, end)
     }
 
-    /// The beginning of this range. Its keys share `bytes - 1` bytes with `start`, and their next
-    /// byte is the same or one more. If there is no such end, it is the whole range.
+    /// Narrows the range to the keys near `start`: those that share its first `bytes - 1` bytes,
+    /// and whose next byte is equal or one greater. Returns the range unchanged if no such bound
+    /// exists.
     pub(crate) fn narrowed(self, bytes: usize) -> Self {
         let near_end =
             self.start.get(..bytes).and_then(<[u8]>::split_last).and_then(|(last, rest)| {
@@ -53,7 +55,7 @@ impl KeyInterval {
         }
     }
 
-    /// A key has at least one byte.
+    /// Returns `start`, or the lowest key if `start` is empty, because etcd rejects an empty key.
     fn first_key(&self) -> Bytes {
         if self.start.is_empty() { Bytes::from_static(&[0]) } else { self.start.clone() }
     }
@@ -63,12 +65,12 @@ impl KeyInterval {
     }
 }
 
-/// Sorted ranges that are not empty, and that neither overlap nor touch.
+/// A set of keys, stored as sorted, non-empty ranges that are neither overlapping nor adjacent.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
 #[serde(from = "Vec<KeyInterval>")]
 pub(crate) struct KeySet(Vec<KeyInterval>);
 
-/// All keys.
+/// The default set contains all keys.
 impl Default for KeySet {
     fn default() -> Self {
         Self(vec![KeyInterval::default()])
@@ -93,7 +95,7 @@ impl From<Vec<KeyInterval>> for KeySet {
 }
 
 impl KeySet {
-    /// The parts of a range that are in this set, in the order of keys.
+    /// Returns the intersection of `range` with this set, as ranges in key order.
     pub(crate) fn clip(&self, range: &KeyInterval) -> Vec<KeyInterval> {
         let intersections = self.0.iter().map(|allowed| KeyInterval {
             start: allowed.start.clone().max(range.start.clone()),

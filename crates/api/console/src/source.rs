@@ -1,4 +1,5 @@
-//! What a console shows, and how it reaches the members with the login of a request.
+//! The web console's data source (the local member, a remote cluster or a file), and the clients
+//! through which each request reaches it with its own credentials.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use parking_lot::Mutex;
 use services::{Connection, Services};
 use tokio::runtime::Handle;
 
-/// The most client URLs whose connections are kept. Clusters have fewer members, so only the URLs
-/// of removed members can exceed it.
+/// The maximum number of cached member connections. Clusters have fewer members, so only the URLs
+/// of removed members can fill the cache.
 const CONNECTIONS_MAX: usize = 32;
 
 /// Why the console cannot connect to a member of the cluster.
@@ -35,29 +36,30 @@ pub(crate) enum UnreachableMember {
 
 type RenderMetrics = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
-/// The member, the cluster or the file that a console shows. Create it on a Tokio runtime.
+/// The member, cluster or file that a console shows. It must be created inside a Tokio runtime.
 pub struct ConsoleSource {
     pub(crate) kind: SourceKind,
     pub(crate) name: String,
     pub(crate) etcdctl_flags: Vec<String>,
-    /// The user of `client`, if its name is known.
+    /// The name of the user that `client` authenticates as, if known.
     pub(crate) user: Option<String>,
-    /// For requests without a token.
+    /// The client for requests that carry no token.
     pub(crate) client: Client,
-    /// The metrics of the member in this process.
+    /// Renders the metrics of the member in this process.
     pub(crate) metrics: Option<Arc<RenderMetrics>>,
-    /// The clients of single members, by their URLs. They never have the token of a request.
+    /// Cached clients for individual members, by URL. They never hold a request's token.
     members: Mutex<BTreeMap<String, Client>>,
-    /// Runs the connections of these clients, which outlive the request that has opened them.
+    /// The runtime for those clients' connections, which outlive the request that opened them.
     runtime: Handle,
 }
 
-/// Whether a member's client URLs with TLS accept a client without a certificate.
+/// Whether a member's TLS client URLs require a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// They accept it.
+    /// Clients without a certificate are accepted.
     Optional,
-    /// They reject it. The console assumes that the other members do, too.
+    /// Clients without a certificate are rejected. The console assumes the same for the other
+    /// members.
     Required,
 }
 
@@ -68,35 +70,36 @@ pub(crate) enum SourceKind {
 }
 
 impl ConsoleSource {
-    /// The member with this name, in this process.
+    /// Creates a source for the member in this process.
     #[must_use]
     pub fn member(name: &str, services: Services, certificates: ClientCertificates) -> Self {
         let client = Client::over(services.clone());
         Self::new(SourceKind::Member(Box::new(services), certificates), name, client)
     }
 
-    /// The cluster of a client, its TLS settings, and the name of its user if that is known.
+    /// Creates a source for the cluster that `client` connects to, given its TLS settings and, if
+    /// known, its user name.
     #[must_use]
     pub fn cluster(client: Client, tls: Option<tls::Settings>, user: Option<String>) -> Self {
         let name = client.endpoints().join(",");
         Self { user, ..Self::new(SourceKind::Cluster(tls.map(Box::new)), &name, client) }
     }
 
-    /// A snapshot file or a data directory, and a client that reads it.
+    /// Creates a source for the snapshot file or data directory that `client` reads.
     #[must_use]
     pub fn file(path: &str, client: Client) -> Self {
         Self::new(SourceKind::File, path, client)
     }
 
-    /// Sets the flags of the `etcdctl` commands that the pages show. A member's console shows them
-    /// to every client, also without a login.
+    /// Sets the flags to include in the `etcdctl` commands that the UI displays. A member's console
+    /// reveals them to every client, even without a login.
     #[must_use]
     pub fn with_etcdctl_flags(self, etcdctl_flags: Vec<String>) -> Self {
         Self { etcdctl_flags, ..self }
     }
 
-    /// Lets `render` supply the text of the member's `/metrics`. The plots then have this member even
-    /// if its client URLs do not accept the console.
+    /// Sets a function that renders the member's `/metrics` text. The charts then include this
+    /// member even if the console cannot connect to its client URLs.
     #[must_use]
     pub fn with_metrics(
         self,
@@ -129,7 +132,8 @@ impl ConsoleSource {
             SourceKind::Member(_, ClientCertificates::Required) if is_secure => {
                 return Err(UnreachableMember::NoCertificate);
             }
-            // The member's own certificate would give the caller the rights of its common name.
+            // Connect without the member's own certificate, which would give the caller the
+            // permissions of its common name.
             SourceKind::Member(..) => Client::new(Options::new([url])),
             SourceKind::Cluster(_) | SourceKind::File => self.client.separate(vec![url.to_owned()]),
         };
@@ -142,13 +146,13 @@ impl ConsoleSource {
     }
 }
 
-/// A source as the user of one request sees it.
+/// A [`ConsoleSource`] together with the credentials of one request.
 #[derive(Clone)]
 pub(crate) struct RequestLogin {
     pub(crate) source: Arc<ConsoleSource>,
     pub(crate) token: Option<Arc<str>>,
     pub(crate) client: Client,
-    /// Whether the request has arrived with TLS.
+    /// Whether the request arrived over TLS.
     is_secure: bool,
 }
 
@@ -168,7 +172,7 @@ impl RequestLogin {
         Ok(Self { source: Arc::clone(source), token, client, is_secure: connection.is_secure })
     }
 
-    /// A client of the member at this client URL, or why there is none.
+    /// Returns a client for the member at `url` that uses the request's token, or an error message.
     pub(crate) fn client_at(&self, url: &str) -> Result<Client, UnreachableMember> {
         if self.is_secure && self.token.is_some() && url.starts_with("http://") {
             return Err(UnreachableMember::NoTls);

@@ -1,4 +1,4 @@
-//! The `times` call: when revisions were written.
+//! The console's `times` API call, which looks up when revisions were written.
 
 use client::Client;
 use port::offload_if_large;
