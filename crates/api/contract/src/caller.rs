@@ -1,4 +1,4 @@
-//! The client that makes a call.
+//! The context of a call: the client's connection, credentials and gRPC metadata.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,55 +9,59 @@ use http::{HeaderMap, HeaderValue};
 use crate::connection::Connection;
 use crate::trace::Traces;
 
-/// The client that makes a call. It is created for each call. The default is a caller in this
-/// process, without credentials.
+/// Describes the client that makes a call. One is created per call. The default is an in-process
+/// caller without credentials.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Caller {
-    /// The connection of the call.
+    /// The connection on which the call arrived.
     pub connection: Arc<Connection>,
     /// The client's authentication token, if the call has one.
     pub token: Option<Arc<str>>,
     /// Whether the call fails if there is no leader, instead of waiting for one.
     pub requires_leader: bool,
-    /// Whether a JSON gateway forwards the call. The certificate of the connection is the gateway's
-    /// then, and does not tell who the client is.
+    /// Whether a JSON gateway forwarded the call. If so, the connection's certificate belongs to
+    /// the gateway, and does not identify the client.
     pub is_forwarded: bool,
-    /// How long the caller waits. A remote member is told, so that it stops its work then.
+    /// How long the caller waits for a response. The timeout is propagated to a remote member, so
+    /// that the member can abandon the work when it expires.
     pub timeout: Option<Duration>,
     /// The traces to which an implementation reports its steps.
     pub traces: Traces,
-    /// What the client does after the refusal [`proto::DIVERTED`]. Code that makes a further call
-    /// after one that had an effect must reset this, because the client would repeat both.
+    /// How the client reacts to the [`proto::DIVERTED`] error. Code that makes another call after
+    /// one with side effects must reset this field, because a retry by the client would repeat
+    /// both.
     pub failover: Failover,
-    /// Whether the client wants a member that cannot serve to end its watch and keep-alive streams.
+    /// Whether the client wants its watch and keep-alive streams closed when the member cannot
+    /// serve them, so that it can resume them on another member.
     pub moves_streams: bool,
     /// Whether the client wants a [resume point](proto::RESUME_POINT) after each compaction.
     pub wants_resume_points: bool,
 }
 
-/// What a client does when a member sends it away.
+/// How a client reacts when a member tells it to use another member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Failover {
-    /// It may report an error.
+    /// The client may report the error instead of retrying.
     #[default]
     Unknown,
-    /// It repeats the call at its next endpoint, which may be the same one. It also takes the
-    /// orderly end of its connection without an error.
+    /// The client retries on its next endpoint, which may be the same one. It also handles a
+    /// graceful close of its connection without an error.
     NextEndpoint,
-    /// It repeats the call at another endpoint.
+    /// The client retries on a different endpoint.
     OtherEndpoint,
 }
 
 impl Failover {
-    /// The behaviour of the client that sends this metadata.
+    /// Determines a client's failover behavior from its gRPC metadata.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
         let mut failover = Self::Unknown;
         for name in headers.keys() {
             match name.as_str() {
-                // Go's client retries in its own way, also if the application has opted in.
+                // The Go client uses its own retry logic, even if the application has opted in with
+                // the failover header.
                 proto::GO_CLIENT_HEADER => return Self::NextEndpoint,
                 proto::FAILOVER_HEADER => failover = Self::OtherEndpoint,
                 _ => {}
@@ -68,7 +72,7 @@ impl Failover {
 }
 
 impl Caller {
-    /// The caller of a gRPC call with this metadata.
+    /// Creates the caller for a gRPC call with this metadata.
     #[must_use]
     pub fn new(connection: &Arc<Connection>, headers: &HeaderMap) -> Self {
         Self {
@@ -84,13 +88,13 @@ impl Caller {
         }
     }
 
-    /// The common name in the client's certificate.
+    /// Returns the common name in the client's certificate, unless a gateway forwarded the call.
     pub fn certified_user(&self) -> Option<&str> {
         self.connection.certificate.as_deref().filter(|_| !self.is_forwarded)
     }
 }
 
-/// Shows whether there is a token, and not the token.
+/// Shows whether there is a token, without revealing it.
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Caller")
@@ -102,18 +106,18 @@ impl fmt::Debug for Caller {
     }
 }
 
-/// The first value of a header, whose name is given in lower case. A call has few headers, so
-/// comparing their names costs less than parsing and hashing this one.
+/// Returns the first value of the header `name`, which must be lowercase. A call has few headers,
+/// so a linear search is cheaper than parsing and hashing the name.
 #[inline]
 pub fn metadata<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
     headers.get(headers.keys().find(|known| known.as_str() == name)?)
 }
 
-/// The token, from the places where etcd expects it: the first value of `token`, or else of
-/// `authorization`, which may begin with `Bearer`.
+/// Returns the auth token. As in etcd, it is the first value of `token`, or else of
+/// `authorization`, without any `Bearer` prefix.
 fn token(headers: &HeaderMap) -> Option<Arc<str>> {
     let value = metadata(headers, "token").or_else(|| metadata(headers, "authorization"))?;
-    // A token with other bytes than ASCII is wrong, but it is not missing.
+    // Convert lossily, so that a non-ASCII token is treated as invalid and not as missing.
     let text = String::from_utf8_lossy(value.as_bytes());
     Some(text.strip_prefix("Bearer ").unwrap_or(&text).into())
 }

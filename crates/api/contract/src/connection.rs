@@ -1,16 +1,17 @@
-//! Limits the memory that one connection takes with requests that arrive slowly, and with answers
-//! that its client does not read.
+//! Per-connection backpressure. Limits the memory that a connection uses for requests that arrive
+//! slowly, and for responses that its client does not read.
 //!
-//! HTTP/2 limits the bytes on their way, but not the messages that this member has put together,
-//! and not the answers that it has made. So this module counts both for each connection. If there
-//! are too many bytes, further requests of the same connection wait. Other clients do not notice.
+//! HTTP/2 flow control limits the bytes in flight, but not the messages that this member has
+//! reassembled or the responses that it has built. This module counts both for each connection.
+//! Above a limit, further requests on that connection wait, and other clients are unaffected.
 //!
-//! Changes for watchers are counted apart from answers. So a program that reads its changes slowly
-//! still gets answers to the calls that it makes meanwhile. `crates/core/watch/src/stream.rs`
-//! limits the changes that wait before they are encoded. Ranges of several keys are counted apart
-//! too, so that writes and reads of one key do not wait until long lists are sent.
+//! Watch events are counted separately from responses, so a client that reads its events slowly
+//! still gets responses to its other calls. `crates/core/watch/src/stream.rs` limits the events
+//! that are queued before encoding. Multi-key ranges are also counted separately, so that writes
+//! and single-key reads do not wait for large lists to be sent.
 //!
-//! The connections of a member also draw from its memory budget; see [`ConnectionBudget::within`].
+//! A member's connections also draw from its overall memory budget; see
+//! [`ConnectionBudget::within`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,48 +26,50 @@ use tonic::Status;
 
 use crate::status::{exhausted, status};
 
-/// Above this number of unsent bytes, no further answer is made and no further change encoded. A
-/// client that reads never has that many.
+/// With this many unsent bytes of one kind, a connection stops building responses or encoding
+/// events of that kind. A client that keeps reading never reaches the limit.
 const UNSENT_BYTES_MAX: usize = 32 << 20;
 
-/// The same limit while the member's memory is tight. It still keeps a fast network busy.
+/// The limit on unsent bytes while the member is under memory pressure. It is still enough to
+/// saturate a fast network.
 const UNSENT_BYTES_MAX_UNDER_PRESSURE: usize = 512 << 10;
 
-/// How often a task that waits for that limit looks whether memory is still tight. Nothing
-/// announces the end of a shortage.
+/// How often a task blocked by the lower limit checks whether the memory pressure has ended. There
+/// is no notification for that.
 const PRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Long reads of a connection that run, or whose answers are being made. This is twice the number
-/// of long reads that a member runs at once, so it delays no client that reads its answers. Without
-/// it, thousands of reads could begin before the first answer is counted.
+/// The maximum number of long reads per connection that are running or building their response.
+/// This is twice the number that a member runs concurrently, so it never delays a client that reads
+/// its responses. Without it, thousands of reads could start before the first response is counted.
 const LONG_READS_MAX: usize = 32;
 
-/// Shorter messages are not counted. The number of requests in progress limits them.
+/// Smaller messages are not counted. The limit on in-flight requests bounds their total size.
 pub(crate) const COUNTED_BYTES_MIN: usize = 1 << 10;
 
-/// The unfinished messages of a connection, in KiB. At the default size limit, these are 16 of the
-/// largest ones.
+/// The maximum total size of a connection's partially received messages, in KiB. At the default
+/// request size limit, this allows 16 messages of the maximum size.
 const UNFINISHED_KIB_MAX: u32 = 32 << 10;
 
-/// Unfinished messages that may wait for room. The beginning of each is in its stream's
-/// flow-control window. All windows together must be smaller than that of the connection.
+/// The maximum number of partially received messages that may wait for capacity. Each has filled up
+/// to its stream's flow-control window, and these windows must add up to less than the connection's
+/// window.
 const WAITING_MAX: usize = 2_048;
 
-/// Why waiting for a permit cannot fail.
+/// The `expect` message for acquiring a permit.
 const NEVER_CLOSED: &str = "the semaphore is never closed";
 
-/// Facts about a connection that are known before its first request. A server starts from the
-/// default, which has an unused budget, and sets the facts that it knows.
+/// The properties of a client connection that are known before its first request. A server starts
+/// from the default, which has an empty budget, and fills in the fields that it knows.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Connection {
     /// The client's address; `None` for a Unix socket.
     pub address: Option<SocketAddr>,
-    /// The common name in the client's certificate, if there is one that was verified.
+    /// The common name in the client's certificate, if the client presented one that was verified.
     pub certificate: Option<String>,
     /// Whether the connection uses TLS.
     pub is_secure: bool,
-    /// The memory that its requests and answers take.
+    /// Accounts for the memory used by the connection's requests and responses.
     pub budget: ConnectionBudget,
     /// When the connection was opened.
     pub opened: Instant,
@@ -85,61 +88,62 @@ impl Default for Connection {
 }
 
 impl Connection {
-    /// Asks the client to connect anew. Its open calls continue. This has an effect only on the
-    /// connections of a member.
+    /// Closes the connection gracefully, so that the client reconnects. In-flight calls continue.
+    /// This has an effect only on connections to a member.
     pub fn dismiss(&self) {
         self.budget.holder.iter().for_each(Holder::dismiss);
     }
 }
 
-/// What the requests and answers of a connection take.
+/// Tracks and limits the memory used by one connection's requests and responses.
 #[derive(Debug)]
 pub struct ConnectionBudget {
     responses: SendBacklog,
     events: SendBacklog,
     ranges: SendBacklog,
     long_reads: Semaphore,
-    /// A permit for each KiB.
+    /// The capacity for partially received messages, with one permit per KiB.
     unfinished: Semaphore,
     waiting: Semaphore,
-    /// The connection's part in a member's memory budget, if it has one.
+    /// The connection's account in the member's memory budget, if it has one.
     pub(crate) holder: Option<Holder>,
-    /// The bytes of that budget that the connection's requests have.
+    /// The bytes of the member's budget that are currently granted to this connection's requests.
     pub(crate) granted_bytes: AtomicUsize,
 }
 
-/// The bytes of one kind that the client has not received.
+/// The bytes of one [`PayloadKind`] that the client has not received yet.
 #[derive(Debug, Default)]
 struct SendBacklog {
     bytes: AtomicUsize,
-    /// Wakes a task that waits until bytes are sent.
+    /// Wakes a task that is waiting for the backlog to shrink.
     sent: Notify,
 }
 
-/// What is sent to a client.
+/// The kind of data sent to a client. Each kind has its own limit on unsent bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PayloadKind {
-    /// The answer to a call.
+    /// The response to a call.
     Answer,
-    /// Changes for a watcher.
+    /// Watch events.
     Changes,
-    /// The answer to a range of several keys.
+    /// The response to a multi-key range request.
     Range,
 }
 
-/// Counts bytes until this is dropped.
+/// A guard that counts bytes toward a connection's unsent limit until it is dropped.
 #[derive(Debug)]
 pub struct Unsent {
     connection: Arc<Connection>,
     kind: PayloadKind,
     bytes: usize,
-    /// Whether the bytes wait for the client, and not for this member.
+    /// Whether the bytes are ready and waiting for the client to read them, as opposed to still
+    /// being prepared by this member.
     waits_for_client: bool,
     _grant: Grant,
 }
 
-/// Room for an unfinished message until this is dropped.
+/// A guard that reserves memory for a partially received message until it is dropped.
 #[derive(Debug)]
 pub struct Taken {
     connection: Arc<Connection>,
@@ -163,27 +167,29 @@ impl Default for ConnectionBudget {
 }
 
 impl ConnectionBudget {
-    /// An unused budget that also draws from a member's memory.
+    /// Creates an empty budget that also draws from a member's memory budget through `holder`.
     #[must_use]
     pub fn within(holder: Holder) -> Self {
         Self { holder: Some(holder), ..Self::default() }
     }
 
-    /// The connection's part in a member's memory budget, if it has one.
+    /// Returns the connection's account in the member's memory budget, if it has one.
     #[must_use]
     pub fn holder(&self) -> Option<&Holder> {
         self.holder.as_ref()
     }
 
-    /// Waits while too many bytes of this kind are unsent.
+    /// Waits until the connection is below its limit on unsent bytes of this kind.
     pub async fn to_send(&self, kind: PayloadKind) {
         if self.is_full(kind) {
-            // Boxed, because it happens seldom and would enlarge the future of every request.
+            // Boxed, because waiting is rare and would otherwise enlarge the future of every
+            // request.
             Box::pin(self.wait_until_sent(kind)).await;
         }
     }
 
-    /// The same for the answer of a long read. Keep the returned value until the answer is made.
+    /// Waits until the connection may start a long read, such as a multi-key range. Hold the
+    /// returned permit until the response is built.
     pub async fn for_a_long_answer(&self) -> SemaphorePermit<'_> {
         let read = self.long_reads.acquire().await.expect(NEVER_CLOSED);
         self.to_send(PayloadKind::Range).await;
@@ -191,12 +197,12 @@ impl ConnectionBudget {
         read
     }
 
-    /// Waits until there is room for the rest of a message of this length. The room is taken until
-    /// the returned value is dropped.
+    /// Waits for capacity to receive the rest of a message that is `bytes` long. The capacity stays
+    /// reserved until the returned permit is dropped.
     ///
     /// # Errors
     ///
-    /// When too many messages wait already.
+    /// Returns an error if too many messages are already waiting.
     pub async fn for_a_message(&self, bytes: usize) -> Result<SemaphorePermit<'_>, Status> {
         let kib = permits_for(bytes);
         if let Ok(permit) = self.unfinished.try_acquire_many(kib) {
@@ -224,30 +230,33 @@ impl ConnectionBudget {
     async fn wait_until_sent(&self, kind: PayloadKind) {
         let SendBacklog { bytes, sent } = self.backlog(kind);
         while self.is_full(kind) {
-            // Below the usual limit, the end of a shortage also ends the wait.
+            // If only the lower limit blocks this task, also poll for the end of the memory
+            // pressure.
             if self.holder.is_some() && bytes.load(Ordering::Relaxed) < UNSENT_BYTES_MAX {
                 _ = timeout(PRESSURE_POLL_INTERVAL, sent.notified()).await;
             } else {
                 sent.notified().await;
             }
         }
-        // There may be room for the next one, too. It is woken after this request has made its
-        // answer.
+        // There may be capacity for the next waiter too. It runs after this request has built its
+        // response.
         sent.notify_one();
     }
 }
 
-/// The permits for a message of this length. A message that is longer than the room takes all.
+/// Returns the number of permits for a message of this length. A message that exceeds the total
+/// capacity takes all permits.
 fn permits_for(bytes: usize) -> u32 {
     u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, UNFINISHED_KIB_MAX)
 }
 
 impl Taken {
-    /// Takes room for a message in a stream of requests.
+    /// Reserves memory for a message in a request stream, without waiting.
     ///
     /// # Errors
     ///
-    /// When there is none. The client's other streams must not wait for this one.
+    /// Returns an error if there is no capacity. Waiting is not an option, because it would block
+    /// the client's other streams.
     pub fn new(connection: &Arc<Connection>, bytes: usize) -> Result<Self, Status> {
         let kib = permits_for(bytes);
         let permit = connection.budget.unfinished.try_acquire_many(kib);
@@ -274,7 +283,7 @@ impl Drop for Taken {
 }
 
 impl Unsent {
-    /// Counts bytes for this connection, unless they are few.
+    /// Counts `bytes` as unsent on this connection. Returns `None` if they are too few to count.
     pub fn new(connection: &Arc<Connection>, kind: PayloadKind, bytes: usize) -> Option<Self> {
         let mut unsent = Self::reserved(connection, kind, bytes)?;
         if let Some(holder) = connection.budget.holder() {
@@ -284,8 +293,8 @@ impl Unsent {
         Some(unsent)
     }
 
-    /// Like [`new`](Self::new), for bytes that the client cannot read yet. They do not make its
-    /// connection count as stalled.
+    /// Like [`new`](Self::new), but for bytes that are not ready for the client to read yet. These
+    /// bytes do not make the connection count as stalled.
     pub fn reserved(connection: &Arc<Connection>, kind: PayloadKind, bytes: usize) -> Option<Self> {
         if bytes < COUNTED_BYTES_MIN {
             return None;
@@ -320,7 +329,8 @@ impl Drop for Unsent {
         if before >= UNSENT_BYTES_MAX_UNDER_PRESSURE && !budget.is_full(self.kind) {
             backlog.sent.notify_one();
         } else if before >= UNSENT_BYTES_MAX && before - self.bytes < UNSENT_BYTES_MAX {
-            // Only a shortage holds the requests now, so they must begin to check for its end.
+            // Only memory pressure blocks the waiters now. Wake them all, so that they start
+            // polling for its end.
             backlog.sent.notify_waiters();
             backlog.sent.notify_one();
         }
@@ -379,7 +389,7 @@ mod tests {
         assert!((&mut waiting).now_or_never().is_none());
         drop(others);
         timeout(2 * PRESSURE_POLL_INTERVAL, waiting).await.expect("the shortage has ended");
-        // A request that has waited at the usual limit also notices the end of a shortage.
+        // A request that started waiting at the normal limit also detects the end of the pressure.
         let more = Unsent::new(&connection, PayloadKind::Answer, UNSENT_BYTES_MAX);
         let others = memory.charge(Purpose::Sorting, memory.largest_grant());
         let mut waiting = Box::pin(capacity());
@@ -405,7 +415,7 @@ mod tests {
         drop(arriving);
         let first = waiting.swap_remove(0).now_or_never();
         drop(first.expect("there is room").expect("it is not refused"));
-        // A message that is larger than the room takes all of it.
+        // A message that exceeds the total capacity takes all of it.
         drop(waiting);
         assert!(budget.for_a_message(usize::MAX).now_or_never().is_some());
     }

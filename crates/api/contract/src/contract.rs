@@ -1,4 +1,4 @@
-//! The traits of the services, and the set of all of them.
+//! One trait for each gRPC service, and [`Services`], which bundles an implementation of each.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::status::unsupported;
 /// Defines [`Services`] and [`Unsupported`] from the list of all services.
 macro_rules! services {
     ($($field:ident: $service:ident,)*) => {
-        /// An implementation of each service. Cheap to clone. By default, none supports a call.
+        /// An implementation of each service. Cheap to clone. In the default value, every call is
+        /// unsupported.
         #[derive(Clone)]
         #[non_exhaustive]
         pub struct Services {
@@ -38,8 +39,8 @@ macro_rules! services {
         }
 
         impl Services {
-            /// The services of a value that implements all of them but [`Autopilot`], [`Limits`],
-            /// [`History`], [`Migrate`] and [`Upgrade`].
+            /// Uses `all` for every service except [`Autopilot`], [`Limits`], [`History`],
+            /// [`Migrate`] and [`Upgrade`], which are left unsupported.
             #[must_use]
             pub fn of(all: Arc<impl $($service +)* 'static>) -> Self {
                 let none = Arc::new(Unsupported);
@@ -54,7 +55,7 @@ macro_rules! services {
                 Self { upgrade: all.clone(), ..Self::of(all) }
             }
 
-            /// The services of a value that implements all but [`Autopilot`] and [`History`].
+            /// Uses `all` for every service except [`Autopilot`] and [`History`].
             #[must_use]
             pub fn all_of(
                 all: Arc<impl $($service +)* Limits + Migrate + Upgrade + 'static>,
@@ -70,7 +71,8 @@ macro_rules! services {
                 Self { autopilot: all.clone(), ..Self::all_of(all) }
             }
 
-            /// Like [`with_autopilot_of`](Self::with_autopilot_of), and with [`History`].
+            /// Like [`with_autopilot_of`](Self::with_autopilot_of), for a value that also
+            /// implements [`History`].
             #[must_use]
             pub fn with_history_of<T>(all: Arc<T>) -> Self
             where
@@ -80,7 +82,7 @@ macro_rules! services {
             }
         }
 
-        /// An implementation that supports no call.
+        /// An implementation for which every call is unsupported.
         #[derive(Clone, Copy, Debug)]
         pub struct Unsupported;
 
@@ -122,8 +124,9 @@ impl std::fmt::Debug for Services {
 
 /// `etcdserverpb.KV`: keys and values.
 ///
-/// Front ends call the methods that end with `_spliced`. An implementation that has encoded records
-/// overrides them, which saves decoding and encoding.
+/// Front ends call the `_spliced` methods, whose responses contain key-value records that are
+/// already protobuf-encoded. An implementation that stores encoded records overrides these methods,
+/// to avoid decoding and re-encoding them.
 #[async_trait]
 pub trait Kv: Send + Sync {
     /// Reads a key or a range of keys.
@@ -135,7 +138,7 @@ pub trait Kv: Send + Sync {
         Err(unsupported(Method::KvRange))
     }
 
-    /// Reads a range in chunks of one revision. Only the last chunk has a header.
+    /// Streams a range in chunks, all read at the same revision. Only the last chunk has a header.
     async fn range_stream(
         &self,
         _caller: &Caller,
@@ -226,11 +229,11 @@ pub trait Kv: Send + Sync {
     }
 }
 
-/// `etcdserverpb.Watch`: streams of changes.
+/// `etcdserverpb.Watch`: streams of events.
 #[async_trait]
 pub trait Watch: Send + Sync {
-    /// Creates and cancels the watchers of one stream, and sends their events. Requests to create
-    /// a watcher are answered in their order. The requests are read while the answers are.
+    /// Creates and cancels the watchers of one stream, and sends their events. Create requests get
+    /// their responses in order. `requests` is read only while the returned stream is polled.
     async fn watch(
         &self,
         _caller: &Caller,
@@ -253,23 +256,23 @@ pub trait Watch: Send + Sync {
 traits! {
     unsupported, Method;
 
-    /// `etcdserverpb.Lease`: keys that expire.
+    /// `etcdserverpb.Lease`: leases, which make keys expire.
     Lease {
         /// Creates a lease.
         LeaseLeaseGrant lease_grant(pb::LeaseGrantRequest) -> pb::LeaseGrantResponse;
         /// Deletes a lease and its keys.
         LeaseLeaseRevoke lease_revoke(pb::LeaseRevokeRequest) -> pb::LeaseRevokeResponse;
-        /// Renews leases, and answers in the order of the requests. Ends when the requests do.
+        /// Renews leases, and responds in request order. The stream ends when the requests do.
         LeaseLeaseKeepAlive lease_keep_alive(Messages<pb::LeaseKeepAliveRequest>)
             -> Messages<pb::LeaseKeepAliveResponse>;
-        /// Reports the remaining time of a lease.
+        /// Returns the remaining TTL of a lease.
         LeaseLeaseTimeToLive lease_time_to_live(pb::LeaseTimeToLiveRequest)
             -> pb::LeaseTimeToLiveResponse;
         /// Lists all leases.
         LeaseLeaseLeases lease_leases(pb::LeaseLeasesRequest) -> pb::LeaseLeasesResponse;
     }
 
-    /// `etcdserverpb.Cluster`: the members.
+    /// `etcdserverpb.Cluster`: cluster membership.
     Cluster {
         /// Adds a member.
         ClusterMemberAdd member_add(pb::MemberAddRequest) -> pb::MemberAddResponse;
@@ -279,27 +282,27 @@ traits! {
         ClusterMemberUpdate member_update(pb::MemberUpdateRequest) -> pb::MemberUpdateResponse;
         /// Lists all members.
         ClusterMemberList member_list(pb::MemberListRequest) -> pb::MemberListResponse;
-        /// Makes a learner a voter.
+        /// Promotes a learner to a voter.
         ClusterMemberPromote member_promote(pb::MemberPromoteRequest) -> pb::MemberPromoteResponse;
     }
 
-    /// `etcdserverpb.Maintenance`: the state of one member.
+    /// `etcdserverpb.Maintenance`: the status and maintenance of one member.
     Maintenance {
         /// Lists, raises or clears alarms.
         MaintenanceAlarm alarm(pb::AlarmRequest) -> pb::AlarmResponse;
-        /// Reports version, sizes and leader.
+        /// Returns the member's version, database sizes and leader.
         MaintenanceStatus status(pb::StatusRequest) -> pb::StatusResponse;
-        /// Frees unused space on the disk.
+        /// Reclaims unused disk space.
         MaintenanceDefragment defragment(pb::DefragmentRequest) -> pb::DefragmentResponse;
         /// Hashes all data.
         MaintenanceHash hash(pb::HashRequest) -> pb::HashResponse;
         /// Hashes the keys up to a revision.
         MaintenanceHashKV hash_kv(pb::HashKvRequest) -> pb::HashKvResponse;
-        /// Sends a snapshot file.
+        /// Streams a snapshot file.
         MaintenanceSnapshot snapshot(pb::SnapshotRequest) -> Messages<pb::SnapshotResponse>;
-        /// Transfers the leadership.
+        /// Transfers leadership to another member.
         MaintenanceMoveLeader move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
-        /// Checks, begins or cancels a downgrade.
+        /// Validates, enables or cancels a downgrade.
         MaintenanceDowngrade downgrade(pb::DowngradeRequest) -> pb::DowngradeResponse;
     }
 
@@ -324,10 +327,10 @@ traits! {
         /// Changes the password of a user.
         AuthUserChangePassword user_change_password(pb::AuthUserChangePasswordRequest)
             -> pb::AuthUserChangePasswordResponse;
-        /// Gives a role to a user.
+        /// Grants a role to a user.
         AuthUserGrantRole user_grant_role(pb::AuthUserGrantRoleRequest)
             -> pb::AuthUserGrantRoleResponse;
-        /// Takes a role from a user.
+        /// Revokes a role from a user.
         AuthUserRevokeRole user_revoke_role(pb::AuthUserRevokeRoleRequest)
             -> pb::AuthUserRevokeRoleResponse;
         /// Adds a role.
@@ -338,15 +341,15 @@ traits! {
         AuthRoleList role_list(pb::AuthRoleListRequest) -> pb::AuthRoleListResponse;
         /// Deletes a role.
         AuthRoleDelete role_delete(pb::AuthRoleDeleteRequest) -> pb::AuthRoleDeleteResponse;
-        /// Gives a permission to a role.
+        /// Grants a permission to a role.
         AuthRoleGrantPermission role_grant_permission(pb::AuthRoleGrantPermissionRequest)
             -> pb::AuthRoleGrantPermissionResponse;
-        /// Takes a permission from a role.
+        /// Revokes a permission from a role.
         AuthRoleRevokePermission role_revoke_permission(pb::AuthRoleRevokePermissionRequest)
             -> pb::AuthRoleRevokePermissionResponse;
     }
 
-    /// `v3lockpb.Lock`: locks for clients that do not implement them.
+    /// `v3lockpb.Lock`: distributed locks, for clients that do not implement them on their own.
     Lock {
         /// Waits until the caller holds a lock.
         LockLock lock(v3lockpb::LockRequest) -> v3lockpb::LockResponse;
@@ -354,22 +357,22 @@ traits! {
         LockUnlock unlock(v3lockpb::UnlockRequest) -> v3lockpb::UnlockResponse;
     }
 
-    /// `v3electionpb.Election`: elections for clients that do not implement them.
+    /// `v3electionpb.Election`: leader election, for clients that do not implement it on their own.
     Election {
-        /// Waits until the caller leads.
+        /// Waits until the caller is elected.
         ElectionCampaign campaign(v3electionpb::CampaignRequest) -> v3electionpb::CampaignResponse;
         /// Changes the leader's value.
         ElectionProclaim proclaim(v3electionpb::ProclaimRequest) -> v3electionpb::ProclaimResponse;
         /// Reads the leader's value.
         ElectionLeader leader(v3electionpb::LeaderRequest) -> v3electionpb::LeaderResponse;
-        /// Sends each value of each leader.
+        /// Streams the values that successive leaders proclaim.
         ElectionObserve observe(v3electionpb::LeaderRequest)
             -> Messages<v3electionpb::LeaderResponse>;
-        /// Ends a leadership.
+        /// Gives up leadership.
         ElectionResign resign(v3electionpb::ResignRequest) -> v3electionpb::ResignResponse;
     }
 
-    /// `grpc.health.v1.Health`: whether the server answers.
+    /// `grpc.health.v1.Health`: the standard gRPC health checks.
     Health {
         /// Reports the status of a service.
         HealthCheck health_check(health::HealthCheckRequest) -> health::HealthCheckResponse;
@@ -380,17 +383,17 @@ traits! {
             -> Messages<health::HealthCheckResponse>;
     }
 
-    /// `etcdd.inspect.v1.Inspect`: what takes space and causes traffic. etcd does not have it.
+    /// `etcdd.inspect.v1.Inspect`: reports on storage use and traffic. An etcdd extension.
     Inspect {
         /// Sums the sizes of keys by prefix.
         InspectUsage usage(inspectpb::UsageRequest) -> inspectpb::UsageResponse;
-        /// Sends the traffic of each period.
+        /// Streams a traffic report for each interval.
         InspectTop top(inspectpb::TopRequest) -> Messages<inspectpb::TopResponse>;
     }
 
-    /// `etcdd.repair.v1.Repair`: repairs of members. etcd does not have it.
+    /// `etcdd.repair.v1.Repair`: member repair. An etcdd extension.
     Repair {
-        /// Replaces a member's data with a copy that a majority confirms.
+        /// Replaces a member's data with a copy that a majority of members has confirmed.
         RepairMember member_repair(repairpb::MemberRepairRequest) -> repairpb::MemberRepairResponse;
     }
 }

@@ -1,4 +1,4 @@
-//! An answer's bytes, in one piece or several.
+//! A buffer for response bytes that can consist of several chunks.
 
 use std::io::IoSlice;
 use std::vec;
@@ -7,15 +7,17 @@ use bytes::{Buf, Bytes};
 
 use crate::connection::Unsent;
 
-/// Bytes to be sent, in one piece or several. Each piece is freed when it has been sent.
+/// Bytes to be sent, in one or more chunks. Each chunk is freed as soon as it has been sent.
 ///
-/// Invariant: the first piece is empty only if no bytes are left.
+/// Invariant: the first chunk is empty only if no bytes remain.
 #[derive(Debug, Default)]
 pub struct Data {
     first: Bytes,
-    /// Boxed, because most answers have one piece, and are moved several times.
+    /// The chunks after the first. Boxed, because most responses have a single chunk, and are moved
+    /// several times.
     rest: Option<Box<RemainingChunks>>,
-    /// Counts the bytes until this is dropped. Most answers are too short for that.
+    /// Counts the bytes toward the connection's budget until this is dropped. Most responses are
+    /// too small to be counted.
     unsent: Option<Box<Unsent>>,
 }
 
@@ -43,12 +45,13 @@ impl From<Vec<Bytes>> for Data {
 }
 
 impl Data {
-    /// Keeps the count of these bytes until they are sent.
+    /// Attaches the guard that counts these bytes as unsent. It is dropped together with the data.
     pub fn count(&mut self, unsent: Option<Unsent>) {
         self.unsent = unsent.map(Box::new);
     }
 
-    /// Takes at most so many bytes from the front, without a copy. The last bytes keep the count.
+    /// Splits off at most `bytes_max` bytes from the front, without copying. The [`Unsent`] guard
+    /// stays with the last bytes.
     #[must_use]
     pub fn take_front(&mut self, mut bytes_max: usize) -> Self {
         if self.remaining() <= bytes_max {
@@ -87,8 +90,8 @@ impl Buf for Data {
     }
 
     fn advance(&mut self, mut bytes: usize) {
-        // If `bytes` equals the length, the next piece must move up too, because the first one may
-        // be empty only at the end.
+        // Also move to the next chunk if `bytes` consumes the first one exactly, because the first
+        // chunk may be empty only at the end.
         while bytes >= self.first.len()
             && let Some(rest) = &mut self.rest
         {

@@ -1,4 +1,4 @@
-//! The traits of etcdd's services whose methods are an [`OwnMethod`].
+//! The traits for etcdd's extension services, whose methods are listed in [`OwnMethod`].
 
 use async_trait::async_trait;
 use proto::{
@@ -8,7 +8,8 @@ use tonic::Status;
 
 use crate::caller::Caller;
 
-/// Defines a trait for each service. A row has the method, the function and its messages.
+/// Defines a trait for each service. Each row gives the method's enum variant, the function name,
+/// and the request and response types.
 macro_rules! traits {
     ($unsupported:ident, $methods:ident; $(
         $(#[$doc:meta])*
@@ -35,39 +36,40 @@ pub(crate) use traits;
 traits! {
     unknown_service, OwnMethod;
 
-    /// The services of `etcdd.autopilot.v1`: a cluster that looks after itself.
+    /// The `etcdd.autopilot.v1` services. The autopilot manages a cluster's membership,
+    /// certificates and backups.
     Autopilot {
-        /// Shows the registry and the members.
+        /// Returns the registry (the autopilot's replicated state) and the members.
         AutopilotStatus autopilot_status(autopilotpb::StatusRequest) -> autopilotpb::StatusResponse;
-        /// Sets the wanted members.
+        /// Sets the desired membership.
         AutopilotConfigure autopilot_configure(autopilotpb::ConfigureRequest) -> autopilotpb::Done;
-        /// Moves leadership and clients away from a member, or ends that.
+        /// Starts or stops draining a member, which moves leadership and clients away from it.
         AutopilotDrain member_drain(autopilotpb::DrainRequest) -> autopilotpb::Done;
-        /// Lists what the members have seen since their start.
+        /// Lists the events that the members have recorded since they started.
         AutopilotEvents events(autopilotpb::EventsRequest) -> autopilotpb::EventList;
-        /// Makes a token with which machines join.
+        /// Creates a join token for new machines.
         AutopilotTokenCreate token_create(autopilotpb::TokenCreateRequest)
             -> autopilotpb::TokenCreateResponse;
-        /// Ends a token.
+        /// Revokes a join token.
         AutopilotTokenRevoke token_revoke(autopilotpb::RevokeRequest)
             -> autopilotpb::RevokeResponse;
-        /// Signs a client's key.
+        /// Issues a certificate for a client's key.
         AutopilotCertIssue cert_issue(autopilotpb::CertIssueRequest)
             -> autopilotpb::CertIssueResponse;
-        /// Ends a certificate, or all certificates of a user.
+        /// Revokes a certificate, or all certificates of a user.
         AutopilotCertRevoke cert_revoke(autopilotpb::RevokeRequest) -> autopilotpb::RevokeResponse;
-        /// Returns what a backup needs besides etcd's API.
+        /// Returns the information that a backup needs and etcd's API does not provide.
         AutopilotBackupFacts backup_facts(autopilotpb::BackupFactsRequest)
             -> autopilotpb::BackupFactsResponse;
         /// Lists what still depends on the old CAs.
         CaStatus ca_status(autopilotpb::CaStatusRequest) -> autopilotpb::CaStatusResponse;
-        /// Takes a step of a CA rotation.
+        /// Performs one step of a CA rotation.
         CaRotate ca_rotate(autopilotpb::CaRotateRequest) -> autopilotpb::CaStatusResponse;
-        /// Shows the shared settings.
+        /// Returns the cluster-wide settings.
         ConfigGet config_get(autopilotpb::ConfigGetRequest) -> autopilotpb::ConfigResponse;
-        /// Changes shared settings.
+        /// Changes cluster-wide settings.
         ConfigSet config_set(autopilotpb::ConfigSetRequest) -> autopilotpb::ConfigResponse;
-        /// Lists what a change of shared settings would destroy or expose.
+        /// Lists the data that a change to cluster-wide settings would destroy or expose.
         ConfigPreviewGet config_preview(autopilotpb::ConfigSetRequest)
             -> autopilotpb::ConfigPreviewResponse;
         /// Revokes certificates, and reports which ones.
@@ -79,11 +81,11 @@ traits! {
     History {
         /// Returns the member's map from time to revision.
         HistoryTimes revision_times(historypb::TimesRequest) -> historypb::TimesResponse;
-        /// Like `HashKV`, but reads only what has changed since the previous call.
+        /// Like `HashKV`, but reads only the data that changed since the previous call.
         HistoryCachedHash cached_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
 
-    /// `etcdd.limits.v1.Limits`: quotas of prefixes, and limits of users.
+    /// `etcdd.limits.v1.Limits`: prefix quotas and per-user limits.
     Limits {
         /// Lists all limits.
         LimitsList limits_list(limitspb::ListRequest) -> limitspb::LimitsResponse;
@@ -91,30 +93,32 @@ traits! {
         LimitsChange limits_change(limitspb::ChangeRequest) -> limitspb::LimitsResponse;
     }
 
-    /// `etcdd.migrate.v1.Migrate`: the move of a cluster between etcd and etcdd.
+    /// `etcdd.migrate.v1.Migrate`: migration of a cluster between etcd and etcdd.
     Migrate {
-        /// Asks which program each member runs.
+        /// Reports whether each member runs etcd or etcdd.
         MigrateStatus migrate_status(migratepb::StatusRequest) -> migratepb::StatusResponse;
-        /// Asks any member for the hash of its keys.
+        /// Returns the hash of any member's keys.
         MigrateHash migrate_hash(migratepb::HashRequest) -> migratepb::HashResponse;
-        /// Closes the cluster for etcd.
+        /// Makes the cluster etcdd-only, so that etcd members can no longer join.
         MigrateFinish migrate_finish(migratepb::FinishRequest) -> migratepb::FinishResponse;
-        /// Opens the cluster for a version of etcd.
+        /// Makes the cluster a mixed cluster again, which a given version of etcd can join.
         MigrateReopen migrate_reopen(migratepb::ReopenRequest) -> migratepb::ReopenResponse;
     }
 
-    /// `etcdd.upgrade.v1.Upgrade`: the move of a cluster to a newer release.
+    /// `etcdd.upgrade.v1.Upgrade`: upgrades of a cluster to a newer etcdd release.
     Upgrade {
-        /// Asks each member for its release, and says what waits for the end of the upgrade.
+        /// Reports each member's release, and the features that stay disabled until the upgrade is
+        /// finished.
         UpgradeStatus upgrade_status(upgradepb::StatusRequest) -> upgradepb::StatusResponse;
-        /// Raises the cluster's command level to the one that all members know.
+        /// Raises the cluster's command level (its set of enabled replicated features) to the
+        /// highest level that all members support.
         UpgradeFinish upgrade_finish(upgradepb::FinishRequest) -> upgradepb::FinishResponse;
         /// Hashes the keyspace as releases up to 0.1.2 do.
         UpgradeFormerHash former_hash(pb::HashKvRequest) -> pb::HashKvResponse;
     }
 }
 
-/// The answer of etcd.
+/// Returns the error that etcd gives for these methods, since it does not have their services.
 fn unknown_service(method: OwnMethod) -> Status {
     let service = method.path().split('/').nth(1).unwrap_or_default();
     Status::unimplemented(format!("unknown service {service}"))

@@ -1,6 +1,6 @@
-//! Calls that a layer passes on unchanged.
+//! A macro for service methods that a layer forwards unchanged.
 
-/// Defines methods of a service that call the same methods of a field, here `self.upstream.kv`.
+/// Defines service methods that delegate to the same methods on a field, here `self.upstream.kv`.
 ///
 /// ```
 /// # use proto::etcdserverpb as pb;
@@ -19,7 +19,7 @@
 macro_rules! forward {
     ($($field:ident).+;) => {};
     ($($field:ident).+; $function:ident($request:ty) -> $answer:ty; $($rest:tt)*) => {
-        // `async_trait` gives each method this signature.
+        // This is the signature that `async_trait` generates for each method.
         fn $function<'life0, 'life1, 'async_trait>(
             &'life0 self,
             caller: &'life1 $crate::Caller,

@@ -1,4 +1,4 @@
-//! The contract for etcd's client API: one asynchronous trait for each service.
+//! etcd's client API as Rust traits, with one asynchronous trait per service.
 //!
 //! ```text
 //!   front ends: gRPC, JSON, v2 ─┐                      ┌─► a running member
@@ -6,20 +6,23 @@
 //!                                                      └─► a snapshot or a directory
 //! ```
 //!
-//! A call takes its [`Caller`] and etcd's request. It returns etcd's answer, or a [`Status`] with
-//! etcd's code and text. Each method has a default that returns [`unsupported`], so an
-//! implementation writes only the calls that it has. A layer replaces some fields of [`Services`]
-//! with services that call the former ones; [`forward!`] writes the calls that it does not change.
+//! Each method takes a [`Caller`] and etcd's request message. It returns etcd's response, or a
+//! [`Status`] with etcd's code and message. Every method defaults to returning [`unsupported`], so
+//! an implementation defines only the calls that it supports. A layer is middleware: it replaces
+//! some fields of [`Services`] with services that wrap the originals, and uses [`forward!`] for the
+//! calls that it leaves unchanged.
 //!
 //! # Invariants
 //!
-//! - The implementation that owns the data checks requests and permissions. A front end or a layer
-//!   passes the caller on, and gives it nothing that the implementation would refuse.
-//! - A method whose name ends with `_spliced` gives the same answers as the one without that end.
-//! - A stream of answers ends after its first error. Dropping it ends the call.
-//! - The end of a stream of watch requests does not end the watchers.
+//! - The implementation that owns the data validates requests and checks permissions. A front end
+//!   or layer passes the caller through, and never gives it anything that the implementation would
+//!   deny.
+//! - A method whose name ends in `_spliced` returns the same response as the method without that
+//!   suffix, but with its key-value records still protobuf-encoded.
+//! - A response stream ends after its first error. Dropping the stream cancels the call.
+//! - Closing the request stream of a watch call does not cancel its watchers.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! Sockets, and which implementations and front ends exist.
 //!

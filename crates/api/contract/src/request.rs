@@ -1,4 +1,4 @@
-//! Takes the memory for a request from the member's budget, before its body is stored.
+//! Reserves memory for a request from the member's budget before its body is buffered.
 
 use std::sync::atomic::Ordering;
 
@@ -10,39 +10,43 @@ use tonic::Status;
 use crate::connection::{COUNTED_BYTES_MIN, ConnectionBudget};
 use crate::status::exhausted;
 
-/// A request is in memory twice: as it has arrived, and as the command that is made of it.
+/// A request is in memory twice: as received, and as the command built from it.
 const COPIES: usize = 2;
 
-/// The requests of a connection use the reserve for small grants up to this sum, so that one
-/// client with many small requests leaves the reserve to the others.
+/// The member's budget has a reserve for small grants. One connection's requests may use the
+/// reserve only up to this total, so that a client with many small requests cannot exhaust it.
 const RESERVED_BYTES_MAX: usize = 4 * SMALL_BYTES_MAX;
 
-/// The most bytes of a request that arrive while it waits: the flow-control window of its stream.
+/// The most bytes of a request that can arrive while it waits for memory: the flow-control window
+/// of its stream.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// The memory of a request. Keep it until the request is answered.
+/// The memory reserved for a request. Hold it until the request has completed.
 #[derive(Debug)]
 pub struct RequestGrant<'a> {
     budget: &'a ConnectionBudget,
     grant: Grant,
 }
 
-/// Room in a connection for a request that is still arriving. Drop it when the request is complete.
+/// A guard that reserves a connection's capacity for a request that is still arriving. Drop it when
+/// the whole request has arrived.
 #[derive(Debug)]
 pub struct Unfinished<'a> {
     budget: &'a ConnectionBudget,
     bytes: usize,
-    /// The same bytes if their grant is unreserved, or else 0.
+    /// Equal to `bytes` if the request's grant may not use the reserve for small grants, and 0
+    /// otherwise.
     unreserved: usize,
     _permit: SemaphorePermit<'a>,
 }
 
 impl<'a> RequestGrant<'a> {
-    /// Takes the memory for a request of this length that has arrived. A short one needs none.
+    /// Reserves memory for a fully received request of this length. Returns `None` for a small
+    /// request, which needs no grant.
     ///
     /// # Errors
     ///
-    /// When the member has no memory for it within some seconds.
+    /// Returns an error if no memory becomes available within a few seconds.
     pub async fn for_whole(
         budget: &'a ConnectionBudget,
         purpose: Purpose,
@@ -52,16 +56,17 @@ impl<'a> RequestGrant<'a> {
         if let Some(grant) = Self::try_take(budget, memory, purpose, bytes) {
             return Ok(Some(grant));
         }
-        // Boxed, because it happens seldom and would enlarge the future of every request.
+        // Boxed, because waiting is rare and would otherwise enlarge the future of every request.
         Box::pin(wait_queued(budget, purpose, bytes, Self::take(budget, purpose, bytes))).await
     }
 
-    /// Waits until the connection and the member have room for a request of this length, of which
-    /// only the beginning has arrived.
+    /// Waits until both the connection and the member have capacity for a partially received
+    /// request whose total length is `bytes`.
     ///
     /// # Errors
     ///
-    /// When too many requests wait already, or as [`for_whole`](Self::for_whole).
+    /// Returns an error if too many requests are already waiting, or in the same cases as
+    /// [`for_whole`](Self::for_whole).
     pub async fn for_unfinished(
         budget: &'a ConnectionBudget,
         purpose: Purpose,
@@ -133,7 +138,7 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-/// The budget from which a request of this length draws, if any.
+/// Returns the memory budget that a request of this length is charged to, if any.
 fn memory_for_request(budget: &ConnectionBudget, bytes: usize) -> Option<&Memory> {
     Some(budget.holder().filter(|_| bytes >= COUNTED_BYTES_MIN)?.memory())
 }
@@ -142,7 +147,8 @@ fn may_use_reserve(budget: &ConnectionBudget) -> bool {
     budget.granted_bytes.load(Ordering::Relaxed) < RESERVED_BYTES_MAX
 }
 
-/// Runs `acquire`. If it has to wait, counts the bytes that the client can send meanwhile.
+/// Awaits `acquire`. If it is not immediately ready, accounts for the bytes that the client can
+/// send in the meantime.
 async fn wait_queued<T>(
     budget: &ConnectionBudget,
     purpose: Purpose,

@@ -1,7 +1,7 @@
-//! Streams, and answers whose records are already encoded.
+//! Message streams, and "spliced" responses, whose key-value records are already encoded.
 //!
-//! A member stores each `KeyValue` in protobuf's encoding. In these forms, its bytes reach a socket
-//! without being decoded, and a long answer is not in memory as a whole.
+//! A member stores each `KeyValue` in protobuf encoding. A spliced response copies those bytes to
+//! the socket without decoding them, and a large response never has to be in memory all at once.
 
 use std::pin::Pin;
 
@@ -14,35 +14,35 @@ use tonic::Status;
 
 use crate::data::Data;
 
-/// A stream of requests or of answers.
+/// A stream of request or response messages.
 pub type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// The answer to a range, of which only the beginning may have been read.
+/// A range response, which may have been read only partially so far.
 #[non_exhaustive]
 pub struct SplicedRange {
-    /// The answer, or its beginning.
+    /// The whole response, or its beginning if there is a `rest`.
     pub first: spliced::RangeResponse,
     /// The fields that follow the encoding of `first`.
     pub rest: Option<Box<RestOfRange>>,
 }
 
-/// The rest of a long range. It is read while the client receives it.
+/// The remainder of a large range response. It is read from storage as the client receives it.
 #[non_exhaustive]
 pub struct RestOfRange {
-    /// The length of all pieces together.
+    /// The total length of all chunks.
     pub bytes: usize,
-    /// Encoded fields of a `RangeResponse`.
+    /// The chunks, which contain encoded fields of a `RangeResponse`.
     pub pieces: Messages<Data>,
 }
 
-/// A response for a watcher, or a piece of one. The encodings of a response's pieces together are
-/// the encoding of the response.
+/// A watch response, or a chunk of one. Concatenating the encoded chunks of a response gives the
+/// encoded response.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WatchPiece {
-    /// The fields of this piece.
+    /// The fields in this chunk.
     pub fields: spliced::WatchResponse,
-    /// The length of the whole response, if this piece begins it.
+    /// The encoded length of the whole response, if this is its first chunk.
     pub begins: Option<usize>,
 }
 
@@ -53,17 +53,18 @@ impl From<spliced::RangeResponse> for SplicedRange {
 }
 
 impl SplicedRange {
-    /// An answer whose rest has this many bytes.
+    /// Creates a response that starts with `first` and continues with `chunks`, which total `bytes`
+    /// bytes.
     #[must_use]
     pub fn begun(first: spliced::RangeResponse, bytes: usize, chunks: Messages<Data>) -> Self {
         Self { first, rest: Some(Box::new(RestOfRange { bytes, pieces: chunks })) }
     }
 
-    /// Reads the rest, and decodes the records.
+    /// Reads the remainder, and decodes the whole response.
     ///
     /// # Errors
     ///
-    /// When the rest cannot be read, or a record is malformed.
+    /// Returns an error if the remainder cannot be read, or if a record is malformed.
     pub async fn decoded(self) -> Result<RangeResponse, Status> {
         let mut bytes = BytesMut::from(Bytes::from(self.first.encode_to_vec()));
         if let Some(mut rest) = self.rest {
@@ -77,7 +78,8 @@ impl SplicedRange {
 }
 
 impl WatchPiece {
-    /// A piece of a response. The first one has the length of the whole response.
+    /// Creates a chunk. For the first chunk of a response, `begins` is the length of the whole
+    /// response.
     #[must_use]
     pub fn new(fields: spliced::WatchResponse, begins: Option<usize>) -> Self {
         Self { fields, begins }
@@ -90,7 +92,7 @@ impl From<spliced::WatchResponse> for WatchPiece {
     }
 }
 
-/// The responses that these pieces form.
+/// Reassembles a stream of chunks into whole, decoded watch responses.
 #[must_use]
 pub fn joined(chunks: Messages<WatchPiece>) -> Messages<WatchResponse> {
     let responses = stream::try_unfold(chunks, |mut chunks| async move {
@@ -106,11 +108,12 @@ pub fn joined(chunks: Messages<WatchPiece>) -> Messages<WatchResponse> {
     responses.boxed()
 }
 
-/// Converts a message of `proto::spliced` to its ordinary twin, or the twin to that message.
+/// Converts between a message in `proto::spliced` and its ordinary counterpart, in either
+/// direction, by encoding and decoding it.
 ///
 /// # Errors
 ///
-/// When a record in a spliced message is malformed.
+/// Returns an error if a record in a spliced message is malformed.
 pub fn recoded<M: Message + Default>(message: &impl Message) -> Result<M, Status> {
     decoded(message.encode_to_vec().into())
 }

@@ -1,8 +1,8 @@
-//! The tests that every implementation must pass. They panic if it does not.
+//! The conformance tests that every implementation of `Services` must pass. They panic on failure.
 //!
-//! They use only keys below `suite/`, and make no assumption about other keys or the first
-//! revision. They compact the history, and need authentication to be disabled. They have no clock,
-//! so the caller limits their time.
+//! The tests use only keys under `suite/`, and assume nothing about other keys or the initial
+//! revision. They compact the history, and require authentication to be disabled. They have no
+//! timeouts, so the caller should set one.
 
 mod calls;
 mod leases;
@@ -15,7 +15,7 @@ use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, LeaseRevokeReque
 use self::calls::{delete, operation_put, put, txn};
 use crate::{Caller, Services};
 
-/// Tests an implementation that accepts writes. No other client may write meanwhile.
+/// Tests an implementation that accepts writes. No other client may write during the test.
 pub async fn read_write(services: Services) {
     fill(&services).await;
     reads::check(&services).await;
@@ -30,7 +30,7 @@ pub async fn fill(services: &Services) {
     reads::fill(services).await;
 }
 
-/// Tests an implementation that has the data of [`fill`], and refuses every write.
+/// Tests a read-only implementation that contains the data written by [`fill`].
 pub async fn read_only(services: Services) {
     let (kv, lease, caller) = (&services.kv, &services.lease, &Caller::default());
     let revision = reads::check(&services).await;

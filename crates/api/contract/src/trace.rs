@@ -1,4 +1,5 @@
-//! Reports single calls to tracers: the beginning, the requests, and the end of each.
+//! Hooks for tracing individual calls. A tracer is notified of the start of a call, of each request
+//! that the call executes, and of its end.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -9,10 +10,10 @@ use tonic::Code;
 
 use crate::connection::Connection;
 
-/// Follows calls. Its methods, and those of its traces, must not block.
+/// Creates traces for calls. Neither its methods nor those of its traces may block.
 pub trait Tracer: Send + Sync {
-    /// Begins the trace of a call; `None` if this call is not traced. `method` is the name of the
-    /// service and of the method, such as `etcdserverpb.KV/Put`.
+    /// Starts the trace of a call, or returns `None` if the call is not traced. `method` is the
+    /// full method name, such as `etcdserverpb.KV/Put`.
     fn begin(
         &self,
         method: &'static str,
@@ -23,51 +24,52 @@ pub trait Tracer: Send + Sync {
 
 /// The trace of one call.
 pub trait Trace: Send + Sync {
-    /// Reports a step that has just ended. A stream can have any number of them.
+    /// Reports a step that has just finished. A streaming call can have any number of steps.
     fn step(&self, step: &Step);
 
-    /// Reports the end of the call, once.
+    /// Reports the end of the call. This is called exactly once.
     fn end(&self, code: Code);
 }
 
-/// The work for one request about keys, leases or watchers.
+/// A span within a call, which covers the execution of one KV, lease or watch request.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Step {
-    /// The name of etcd's span for this work.
+    /// The span name that etcd uses for this operation.
     pub name: &'static str,
-    /// Facts about the request, with etcd's names. They contain keys, but no values.
+    /// The span attributes, with etcd's names. They can contain keys, but never values.
     pub attributes: Vec<(&'static str, Attribute)>,
-    /// When the work began.
+    /// When the step started.
     pub began: SystemTime,
 }
 
 impl Step {
-    /// A step that begins at the time of this call.
+    /// Creates a step that starts now.
     #[must_use]
     pub fn new(name: &'static str, attributes: Vec<(&'static str, Attribute)>) -> Self {
         Self { name, attributes, began: SystemTime::now() }
     }
 }
 
-/// A fact about a request. A tracer leaves out the kinds that it does not know.
+/// The value of a span attribute. A tracer omits variants that it does not know.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Attribute {
     /// Whether an option is set.
     Flag(bool),
-    /// A revision, an id or a count.
+    /// A revision, an ID or a count.
     Number(i64),
-    /// A key or a name. Bytes that are not UTF-8 are replaced.
+    /// A key or a name. Invalid UTF-8 is converted lossily.
     Text(String),
 }
 
-/// All traces of a call. Usually there are none, and this allocates nothing.
+/// The traces of one call, one for each tracer that accepted it. Usually there are none, in which
+/// case nothing is allocated.
 #[derive(Clone, Default)]
 pub struct Traces(Option<Arc<[Box<dyn Trace>]>>);
 
 impl Traces {
-    /// Begins the traces of a call.
+    /// Starts a trace for the call with each of `tracers`.
     #[must_use]
     pub fn begin(
         tracers: &[Arc<dyn Tracer>],
@@ -82,8 +84,8 @@ impl Traces {
         Self((!traces.is_empty()).then(|| traces.into()))
     }
 
-    /// Begins the step for a request. It ends when the result is dropped. The box keeps the futures
-    /// of calls small.
+    /// Starts a step, which ends when the returned guard is dropped. Returns `None` if the call is
+    /// not traced. The guard is boxed to keep the futures of calls small.
     pub fn step(
         &self,
         name: &'static str,
@@ -95,7 +97,7 @@ impl Traces {
         })
     }
 
-    /// Reports the end of the call, once.
+    /// Reports the end of the call to all traces. Call this only once.
     pub fn end(&self, code: Code) {
         self.all().iter().for_each(|trace| trace.end(code));
     }
@@ -105,7 +107,7 @@ impl Traces {
     }
 }
 
-/// A step in progress.
+/// A guard for a step in progress. Dropping it reports the step to the call's traces.
 pub struct OpenStep {
     traces: Traces,
     step: Step,

@@ -1,11 +1,12 @@
-//! The contract for the store of etcd's v2 API. It needs the feature `v2`.
+//! The traits for the store behind etcd's v2 API. Requires the `v2` feature.
 //!
 //! ```text
 //!   Store::log_in ──► Session ──► apply, get, watch, statistics
 //! ```
 //!
-//! A [`Session`] serves one HTTP request. It checks each call against the users of both APIs.
-//! Users and roles of the v2 API are JSON records below [`Path::auth`].
+//! A [`Session`] serves one HTTP request. It checks the permissions for each call against the users
+//! of both the v2 and v3 APIs. The users and roles of the v2 API are stored as JSON records under
+//! [`Path::auth`].
 
 use std::time::SystemTime;
 
@@ -22,24 +23,25 @@ pub use v2store::{
 
 use crate::caller::Caller;
 
-/// The name of the administrator, and of the role that permits everything. That role has no record.
+/// The name of the administrator, and of the role that permits everything. That role has no stored
+/// record.
 pub const ROOT: &str = "root";
 
 /// The role of clients without credentials.
 pub const GUEST: &str = "guest";
 
-/// The store of one member.
+/// The v2 store of one member.
 #[async_trait]
 pub trait Store: Send + Sync {
-    /// The values for the headers of an answer.
+    /// Returns the cluster ID, Raft index and Raft term for the response headers.
     fn position(&self) -> Position;
 
-    /// Finds out who the caller is. A password takes precedence over the caller's token and
-    /// certificate. Wrong credentials of the v2 API give a session without roles.
+    /// Authenticates the caller. A password takes precedence over the caller's token and
+    /// certificate. Invalid v2 credentials yield a session with no roles.
     ///
     /// # Errors
     ///
-    /// [`Failure::Denied`] if the authentication of the v3 API excludes the caller.
+    /// Returns [`Failure::Denied`] if v3 authentication rejects the caller.
     async fn log_in(
         &self,
         caller: &Caller,
@@ -47,90 +49,91 @@ pub trait Store: Send + Sync {
     ) -> Result<Box<dyn Session>, Failure>;
 }
 
-/// The store as one caller can use it.
+/// Access to the store with the permissions of one caller.
 #[async_trait]
 pub trait Session: Send + Sync {
     /// Replicates a write, and waits until it is applied.
     async fn apply(&self, request: &Request, suffix: Suffix) -> Result<Event, Failure>;
 
-    /// Reads a node. Also returns the index of the store.
+    /// Reads a node. Also returns the store's current index.
     async fn get(&self, query: &Query) -> Result<(Listing, u64), Failure>;
 
-    /// Watches a node from `wait_index` on, or from the next change if that is 0. Also returns the
-    /// index of the store. The events end with an error when the member stops.
+    /// Watches a node, starting at `wait_index`, or at the next change if that is 0. Also returns
+    /// the store's current index. The stream ends with an error when the member stops.
     async fn watch(&self, query: &Query, wait_index: u64) -> Result<(Events, u64), Failure>;
 
-    /// Describes the member, its cluster and its store.
+    /// Returns statistics about the member, its cluster and its store.
     async fn statistics(&self) -> Result<Statistics, Failure>;
 
-    /// Measures the round trip to each other member.
+    /// Measures the round-trip time to each peer.
     async fn probe_peers(&self) -> Vec<Probes>;
 
-    /// Refuses a caller that cannot manage users and roles, so that a front end can refuse it
-    /// before it examines the request.
+    /// Returns an error if the caller may not manage users and roles. This lets a front end reject
+    /// the caller before it parses the request.
     fn check_root(&self) -> Result<(), Failure>;
 
-    /// The hash of a password, for the record of a user.
+    /// Hashes a password for storage in a user record.
     async fn hash(&self, password: &str) -> Result<String, Failure>;
 
-    /// The caller with which [`Cluster`](crate::Cluster) changes members for this session.
+    /// Returns the [`Caller`] to pass to [`Cluster`](crate::Cluster) for membership changes on
+    /// behalf of this session.
     async fn administrator(&self) -> Result<Caller, Failure>;
 }
 
-/// The events of a watch. They end after the first error.
+/// The event stream of a watch. It ends after the first error.
 pub type Events = BoxStream<'static, Result<Event, Failure>>;
 
-/// The credentials of HTTP's Basic authentication.
+/// Credentials from HTTP Basic authentication.
 pub struct Basic {
-    /// The name of a user.
+    /// The user name.
     pub name: String,
-    /// Its password.
+    /// The password.
     pub password: Vec<u8>,
 }
 
-/// How the client has ended a key. Both forms name the same node. As in etcd, the permission `/a/*`
-/// covers `/a/`, but not `/a`.
+/// Whether the client wrote a key with a trailing slash. Both forms name the same node, but as in
+/// etcd, the permission `/a/*` covers `/a/` and not `/a`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suffix {
-    /// With a name.
+    /// The key has no trailing slash.
     Name,
-    /// With a slash.
+    /// The key has a trailing slash.
     Slash,
 }
 
-/// What a read or a watch covers.
+/// The target of a read or a watch.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Query {
-    /// The node.
+    /// The path of the node.
     pub path: Path,
-    /// How the client has ended the key.
+    /// Whether the client wrote the key with a trailing slash.
     pub suffix: Suffix,
-    /// Whether it covers all nodes below.
+    /// Whether the query is recursive.
     pub scope: Scope,
     /// Whether a read must see all writes that were completed before it.
     pub is_linearizable: bool,
 }
 
 impl Query {
-    /// A query for one node in the member's own state.
+    /// Creates a non-recursive query that reads the member's local state.
     #[must_use]
     pub fn new(path: Path) -> Self {
         Self { path, suffix: Suffix::Name, scope: Scope::Node, is_linearizable: false }
     }
 }
 
-/// Why a call has failed.
+/// The error for a failed v2 call.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The caller has no permission.
+    /// The caller lacks permission.
     #[error("Insufficient credentials")]
     Denied,
-    /// The store has rejected the request.
+    /// The store rejected the request.
     #[error("{}", .0.cause)]
     Rejected(Rejection),
-    /// The member has failed. A write may have been applied.
+    /// The member failed to execute the request. A write may still have been applied.
     #[error("{}", .0.message())]
     Member(Status),
 }
@@ -155,104 +158,105 @@ impl From<Status> for Failure {
     }
 }
 
-/// The cluster of a member, and the last entry that it has applied.
+/// A member's cluster ID, and the last Raft entry that it has applied.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Position {
-    /// The id of the cluster.
+    /// The cluster ID.
     pub cluster_id: u64,
-    /// The index of the entry.
+    /// The index of the last applied entry.
     pub raft_index: u64,
-    /// The term of the entry.
+    /// The term of the last applied entry.
     pub raft_term: u64,
 }
 
-/// A member, its cluster and its store.
+/// Statistics about a member, its cluster and its v2 store.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Statistics {
-    /// The id of the member.
+    /// The member ID.
     pub id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// When it has started.
+    /// When the member started.
     pub started: Option<SystemTime>,
-    /// The id of the leader, if it is known.
+    /// The leader's ID, if it is known.
     pub leader: Option<u64>,
-    /// When the newest leader became known.
+    /// When this member learned of the most recent leader.
     pub elected: Option<SystemTime>,
-    /// All members, sorted by id.
+    /// All members, sorted by ID.
     pub members: Vec<Member>,
-    /// The ids of removed members.
+    /// The IDs of removed members.
     pub removed: Vec<u64>,
-    /// The writes of the cluster.
+    /// The cluster-wide write counters.
     pub writes: Counters,
-    /// The reads of this member that have succeeded.
+    /// The number of successful reads on this member.
     pub gets_succeeded: u64,
-    /// The reads of this member that were rejected.
+    /// The number of failed reads on this member.
     pub gets_failed: u64,
-    /// The open watches of this member.
+    /// The number of open watches on this member.
     pub watchers: i64,
 }
 
-/// The results of all measurements of the round trip to one member.
+/// Round-trip time statistics for one peer, over all probes so far.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Probes {
-    /// The id of the member.
+    /// The peer's member ID.
     pub id: u64,
-    /// How often it has answered.
+    /// The number of probes that got a response.
     pub successes: u64,
-    /// How often it has not answered in time.
+    /// The number of probes that got no response in time.
     pub failures: u64,
-    /// The last round trip.
+    /// The latest round-trip time.
     pub current_ms: f64,
-    /// The mean.
+    /// The mean round-trip time.
     pub average_ms: f64,
-    /// The standard deviation.
+    /// The standard deviation of the round-trip time.
     pub deviation_ms: f64,
-    /// The shortest round trip.
+    /// The shortest round-trip time.
     pub minimum_ms: f64,
-    /// The longest round trip.
+    /// The longest round-trip time.
     pub maximum_ms: f64,
 }
 
-/// A list in a record. etcd's answers distinguish a missing list from an empty one.
+/// A list of strings in a record. It is optional, because etcd's responses distinguish a missing
+/// list from an empty one.
 pub type Names = Option<Vec<String>>;
 
-/// The record of a user, and the request that changes it.
+/// A stored user record, or a request to change one.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct User {
-    /// The name.
+    /// The user name.
     pub user: String,
-    /// In a record, the hash of the password. In a request, the password.
+    /// The password hash in a stored record, or the plaintext password in a request.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub password: String,
-    /// The names of its roles.
+    /// The names of the user's roles.
     pub roles: Names,
-    /// The roles that a request adds.
+    /// The roles that a request grants.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub grant: Vec<String>,
-    /// The roles that a request removes.
+    /// The roles that a request revokes.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub revoke: Vec<String>,
 }
 
 impl User {
-    /// The path of a user's record.
+    /// Returns the path of a user's record.
     #[must_use]
     pub fn path(name: &str) -> Path {
         Path::auth(format!("{USERS}/{name}").as_bytes())
     }
 
-    /// Whether its list has this role.
+    /// Returns whether `roles` contains the role `name`.
     #[must_use]
     pub fn has_role(&self, name: &str) -> bool {
         self.roles.iter().flatten().any(|role| role == name)
     }
 
-    /// The same user with the role that its name implies: [`ROOT`] cannot lose its role.
+    /// Adds the root role if this is the [`ROOT`] user, who cannot lose that role.
     #[must_use]
     pub fn completed(mut self) -> Self {
         if self.user == ROOT && !self.has_role(ROOT) {
@@ -262,32 +266,32 @@ impl User {
     }
 }
 
-/// The record of a role, and the request that changes it.
+/// A stored role record, or a request to change one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Role {
-    /// The name.
+    /// The role name.
     pub role: String,
-    /// What the role permits.
+    /// The role's permissions.
     #[serde(deserialize_with = "or_default")]
     pub permissions: Permissions,
-    /// The permissions that a request adds.
+    /// The permissions that a request grants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grant: Option<Permissions>,
-    /// The permissions that a request removes.
+    /// The permissions that a request revokes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revoke: Option<Permissions>,
 }
 
 impl Role {
-    /// The path of a role's record.
+    /// Returns the path of a role's record.
     #[must_use]
     pub fn path(name: &str) -> Path {
         Path::auth(format!("{ROLES}/{name}").as_bytes())
     }
 }
 
-/// What a role permits.
+/// The permissions of a role.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Permissions {
@@ -296,17 +300,17 @@ pub struct Permissions {
     pub kv: Patterns,
 }
 
-/// Keys, and prefixes of keys that end with `*`.
+/// The key patterns that a role may access. A pattern is a key, or a prefix followed by `*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Patterns {
-    /// Those that can be read and watched.
+    /// The patterns for keys that may be read and watched.
     pub read: Names,
-    /// Those that can be changed.
+    /// The patterns for keys that may be written.
     pub write: Names,
 }
 
-/// Go accepts `null` for a value of any type.
+/// Deserializes `null` as the default value, because Go accepts `null` for any type.
 fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

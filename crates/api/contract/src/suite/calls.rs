@@ -1,4 +1,4 @@
-//! Short forms of the requests and checks that all tests use.
+//! Request builders and assertions that the conformance tests share.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::{Caller, Messages, Services, Status, status};
 
-/// The TTL of leases. None expires during a test.
+/// The lease TTL, which is long enough that no lease expires during a test.
 pub(super) const TTL_S: i64 = 3_600;
 
 pub(super) fn bytes(text: &str) -> Bytes {
@@ -51,7 +51,8 @@ pub(super) fn revision(header: Option<ResponseHeader>) -> i64 {
     header.expect("an answer has a header").revision
 }
 
-/// Records as `name=value`, separated by spaces. A name is the last level of a key.
+/// Formats records as space-separated `name=value` pairs, where `name` is the last path segment of
+/// the key.
 pub(super) fn format_records<'a>(records: impl IntoIterator<Item = &'a KeyValue>) -> String {
     let show = |record: &KeyValue| {
         let key = String::from_utf8_lossy(&record.key);
@@ -68,7 +69,7 @@ pub(super) fn assert_rejected<T>(result: Result<T, Status>, reason: Reason) {
     assert_eq!((actual.code(), actual.message()), (expected.code(), expected.message()));
 }
 
-/// Reads a range in both forms, which must agree.
+/// Reads a range with both `range` and `range_spliced`, and checks that the results agree.
 pub(super) async fn read(services: &Services, request: RangeRequest) -> RangeResponse {
     let caller = Caller::default();
     let plain = services.kv.range(&caller, request.clone()).await.expect("the range is valid");
@@ -78,7 +79,7 @@ pub(super) async fn read(services: &Services, request: RangeRequest) -> RangeRes
     plain
 }
 
-/// Returns the revision of the put.
+/// Executes a put, and returns its revision.
 pub(super) async fn write(services: &Services, request: PutRequest) -> i64 {
     revision(services.kv.put(&Caller::default(), request).await.expect("a put succeeds").header)
 }
@@ -88,7 +89,7 @@ pub(super) async fn compact(services: &Services, revision: i64) {
     services.kv.compact(&Caller::default(), request).await.expect("the revision exists");
 }
 
-/// Returns the id of the lease.
+/// Grants a lease, and returns its ID.
 pub(super) async fn grant(services: &Services, id: i64) -> i64 {
     let request = LeaseGrantRequest { ttl: TTL_S, id };
     let granted = services.lease.lease_grant(&Caller::default(), request).await;
@@ -97,7 +98,8 @@ pub(super) async fn grant(services: &Services, id: i64) -> i64 {
     granted.id
 }
 
-/// A stream of requests. A test sends only a few.
+/// Returns a request stream and its sender. The channel is unbounded, because a test sends only a
+/// few requests.
 pub(super) fn request_channel<T: Send + 'static>() -> (mpsc::UnboundedSender<T>, Messages<T>) {
     let (sender, mut receiver) = mpsc::unbounded_channel();
     (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok).boxed())

@@ -1,4 +1,4 @@
-//! Leases, their keys and their renewals.
+//! Conformance tests for leases: granting, attached keys, revocation and keep-alives.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::Reason;

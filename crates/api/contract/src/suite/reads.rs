@@ -1,4 +1,4 @@
-//! Known data, and every way to read it.
+//! Conformance tests for reads. Writes a known data set, and reads it back in every supported way.
 
 use futures_util::TryStreamExt;
 use proto::Reason;
@@ -16,14 +16,14 @@ use super::calls::{
 };
 use crate::{Caller, Services, recoded};
 
-/// The lease of the key `c`.
+/// The ID of the lease attached to the key `c`.
 pub(super) const LEASE: i64 = 0x5017e;
 
-/// Where a transaction has its comparison and its ranges.
+/// Where a test transaction puts its comparison and its range requests.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Nesting {
     Flat,
-    /// In a further transaction. etcd treats that as a write, even if it only reads.
+    /// Inside a nested transaction. etcd treats such a request as a write, even if it only reads.
     Nested,
 }
 
@@ -31,7 +31,7 @@ fn all_keys() -> RangeRequest {
     range("suite/data/", "suite/data0")
 }
 
-/// Writes six revisions. The first one is compacted.
+/// Writes the test data in six revisions, and compacts away the first.
 pub(super) async fn fill(services: &Services) {
     assert_eq!(grant(services, LEASE).await, LEASE);
     write(services, put("suite/data/b", "old")).await;
@@ -44,7 +44,7 @@ pub(super) async fn fill(services: &Services) {
     compact(services, second).await;
 }
 
-/// Reads the data of [`fill`], and returns the current revision.
+/// Checks reads of the data written by [`fill`], and returns the current revision.
 pub(super) async fn check(services: &Services) -> i64 {
     let full_range = read(services, all_keys()).await;
     assert_eq!(format_records(&full_range.kvs), "a=3 b=2 c=1");

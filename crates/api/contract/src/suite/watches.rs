@@ -1,4 +1,4 @@
-//! Watchers, with plain and with spliced responses.
+//! Conformance tests for watches, through both `watch` and `watch_spliced`.
 
 use futures_util::TryStreamExt;
 use proto::etcdserverpb::watch_create_request::FilterType;
@@ -78,7 +78,7 @@ async fn past_and_future_revisions(services: &Services, format: ResponseFormat) 
     let (mut past, created) = WatchCall::open(services, format, watch_from(first)).await;
     assert_eq!(revision(created.header), first + 1);
     let (mut future, _) = WatchCall::open(services, format, watch_from(first + 3)).await;
-    // The end of the requests does not end the watchers.
+    // Closing the request stream does not cancel the watchers.
     future.requests = None;
     write(services, put(A, "3")).await;
     write(services, put(A, "4")).await;
@@ -116,7 +116,7 @@ async fn ids_and_rejections(services: &Services, format: ResponseFormat) {
         assert_eq!((response.watch_id, response.cancel_reason.as_str()), (id, reason));
         assert_eq!((response.created, response.canceled), (true, id < 0));
     }
-    // An unknown id gets no answer.
+    // Canceling an unknown watch ID gets no response.
     for watch_id in [9, 0, 1] {
         watch.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id }));
     }
@@ -131,21 +131,22 @@ async fn ids_and_rejections(services: &Services, format: ResponseFormat) {
     }
 }
 
-/// One stream of watchers.
+/// One watch stream, which can have several watchers.
 struct WatchCall {
     requests: Option<mpsc::UnboundedSender<WatchRequest>>,
     responses: Messages<WatchResponse>,
 }
 
 impl WatchCall {
-    /// Opens a stream with one watcher, and returns the answer to its creation.
+    /// Opens a stream with one watcher, and returns the stream and the `created` response.
     async fn open(
         services: &Services,
         format: ResponseFormat,
         first: WatchCreateRequest,
     ) -> (Self, WatchResponse) {
         let (caller, (sender, requests)) = (Caller::default(), request_channel::<WatchRequest>());
-        // etcd accepts the call only with its first response.
+        // Queue the request first, because etcd sends its response headers only with the first
+        // response.
         let request_union = Some(RequestUnion::CreateRequest(first));
         sender.send(WatchRequest { request_union }).expect("the receiver exists");
         let responses = match format {
@@ -169,7 +170,7 @@ impl WatchCall {
         self.responses.try_next().await.expect("there is no error").expect("the stream is open")
     }
 
-    /// Reads at least so many events, each with its previous value.
+    /// Reads at least `count` events, and formats each with its previous value, if any.
     async fn events(&mut self, count: usize) -> Vec<String> {
         let show = |event: &Event| format_records(event.kv.iter().chain(&event.prev_kv));
         let mut events = Vec::new();

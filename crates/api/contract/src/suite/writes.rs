@@ -1,4 +1,4 @@
-//! Puts, deletions, transactions that write, and compactions.
+//! Conformance tests for puts, deletes, write transactions and compactions.
 
 use proto::Reason;
 use proto::etcdserverpb::request_op::Request;
