@@ -1,6 +1,6 @@
 //! `/debug/requests` shows active and recent calls, and `/debug/events` the recent failures.
 //!
-//! The pages need no authentication, so they contain no key and no other text of a client.
+//! These endpoints are unauthenticated, so they never show keys or any other client-supplied text.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -16,13 +16,14 @@ use parking_lot::{Mutex, MutexGuard};
 use port::CODE_NAMES;
 use services::{Code, Connection, Step, Trace, Tracer};
 
-/// The finished calls that are kept for each method, as in etcd.
+/// The number of finished calls retained per method, as in etcd.
 const RECENT_MAX: usize = 10;
 
-/// The rows in the tables of active and of failed calls. A person does not read more.
+/// The maximum number of rows in the tables of active and failed calls. Longer tables would not be
+/// readable.
 const ROWS_MAX: usize = 100;
 
-/// A [`Tracer`] that remembers calls for two pages. Cheap to clone.
+/// A [`Tracer`] that records calls for `/debug/requests` and `/debug/events`. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct CallLog(Arc<Mutex<CallHistory>>);
 
@@ -30,9 +31,9 @@ pub struct CallLog(Arc<Mutex<CallHistory>>);
 struct CallHistory {
     /// The number of calls so far.
     count: u64,
-    /// By their numbers. The limit of requests in progress also limits this map.
+    /// Keyed by call number. The limit on in-flight requests bounds this map.
     active: BTreeMap<u64, CallRecord>,
-    /// By their methods, the newest first.
+    /// Keyed by method, newest first.
     recent: BTreeMap<&'static str, VecDeque<CallRecord>>,
     failed: VecDeque<CallRecord>,
 }
@@ -47,7 +48,7 @@ struct CallRecord {
 }
 
 impl CallLog {
-    /// The pages `/debug/requests` and `/debug/events`.
+    /// Returns a router for `/debug/requests` and `/debug/events`.
     pub fn router(&self) -> Router {
         let router = Router::new().route("/debug/requests", any(requests));
         router.route("/debug/events", any(events)).with_state(self.clone())

@@ -1,15 +1,16 @@
-//! The pages below `/debug`: variables, recent calls, and profiles of the process.
+//! The `/debug` endpoints: process variables, recent calls and pprof profiles.
 //!
-//! Each function returns a router for a [`port::Port`]. The profiles need the feature `profile`.
-//! Without it, a program does not contain the crate `profile` and its signal handlers.
+//! Each group of endpoints is a router to add to a [`port::Port`]. The pprof endpoints require the
+//! `profile` feature. Without it, the binary contains neither the `profile` crate nor its signal
+//! handlers.
 //!
 //! # Invariants
 //!
-//! - The pages need no authentication, so they contain no key and no other text of a client.
+//! - The endpoints are unauthenticated, so they never show keys or any other client-supplied text.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The program that it describes, and which of its arguments are passwords.
+//! The application that the endpoints describe, including which of its arguments are passwords.
 //!
 //! # Where to start
 //!

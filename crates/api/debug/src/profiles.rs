@@ -1,4 +1,4 @@
-//! The pages below `/debug/pprof/`, which `go tool pprof` reads.
+//! The `/debug/pprof/` endpoints, which `go tool pprof` reads.
 
 use std::io;
 use std::sync::Arc;
@@ -19,13 +19,14 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-/// The length of a CPU profile if the request has no valid one, as in Go.
+/// The duration of a CPU profile if the request does not give a valid one, as in Go.
 const SECONDS_DEFAULT: u64 = 30;
 
-/// The same for a profile of waits. Go answers at once, so tools do not wait long for it.
+/// The default duration of a block or mutex profile. It is short, because Go responds immediately
+/// and tools do not wait long.
 const WAIT_SECONDS_DEFAULT: u64 = 1;
 
-/// The most addresses in a request for names. The answer then has a few megabytes.
+/// The maximum number of addresses in a symbol lookup. This keeps the response to a few megabytes.
 const ADDRESSES_MAX: usize = 1 << 14;
 
 const PPROF_ROOT: &str = "/debug/pprof/";
@@ -42,12 +43,12 @@ const INDEX: &str = "<!DOCTYPE html>\n<title>/debug/pprof/</title>\n<ul>\n\
     <li><a href=\"threadcreate?debug=1\">threadcreate</a>: the name of each thread\n\
     </ul>\n";
 
-/// Profiles are written one after the other, because each needs the program's debug information
-/// in memory.
+/// Ensures that profiles are generated one at a time, because each one loads the binary's debug
+/// information into memory.
 static PROFILE_LOCK: Mutex<()> = Mutex::const_new(());
 
-/// The pages with the profiles of this process. One shows `command_line`, which must not contain
-/// passwords.
+/// Returns a router for the pprof endpoints of this process. `/debug/pprof/cmdline` shows
+/// `command_line`, which must not contain passwords.
 pub fn pprof_router(command_line: &[String]) -> Router {
     Router::new()
         .route("/debug/pprof", any(async || Redirect::temporary(PPROF_ROOT)))
@@ -57,7 +58,7 @@ pub fn pprof_router(command_line: &[String]) -> Router {
         .with_state(Arc::<str>::from(command_line.join("\0")))
 }
 
-/// Adds the metrics of the allocator, if the program has one that counts.
+/// Adds allocator metrics to `page`, if the binary uses an allocator that collects them.
 pub fn write_allocator_metrics(page: &mut Page) {
     let Some(totals) = profile::heap_totals() else { return };
     page.add("go_memstats_alloc_bytes", &[], totals.live_bytes);
@@ -96,7 +97,8 @@ async fn serve_profile(
     }
 }
 
-/// If the client disconnects, this future is dropped, and the recording with it.
+/// Records a CPU profile. If the client disconnects, this future is dropped, which stops the
+/// recording.
 async fn record_cpu(query: &QueryString) -> Response {
     let duration = Duration::from_secs(positive_param(query, "seconds").unwrap_or(SECONDS_DEFAULT));
     let mut recording = match CpuRecording::start() {
@@ -131,7 +133,8 @@ fn heap(kind: Allocations) -> io::Result<Profile> {
     heap_profile(kind).ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, text))
 }
 
-/// Names the functions at the addresses in the query or the body. Skips other words, as Go does.
+/// Resolves the addresses in the body or query to function names. As in Go, anything that is not an
+/// address is skipped.
 async fn symbol(RawQuery(query): RawQuery, body: String) -> Response {
     let list = if body.is_empty() { query.unwrap_or_default() } else { body };
     let addresses = list.trim().split('+').filter_map(|word| match word.strip_prefix("0x") {
@@ -170,7 +173,7 @@ async fn profile_response(
     written.await.unwrap_or_else(profile_failed)
 }
 
-/// Does blocking work while holding [`PROFILE_LOCK`].
+/// Runs `work` on the blocking pool while holding [`PROFILE_LOCK`].
 async fn run_exclusively<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -194,7 +197,8 @@ fn positive_param(query: &QueryString, name: &str) -> Option<u64> {
     query.values(name).next()?.parse().ok().filter(|number| *number > 0)
 }
 
-/// `go tool pprof` prints the text of an error only if the answer has Go's header.
+/// Builds an error response. `go tool pprof` prints the message only if the `x-go-pprof` header is
+/// set.
 fn pprof_error(code: StatusCode, text: &str) -> Response {
     let mut response = text_response(code, format!("{text}\n"));
     response.headers_mut().insert("x-go-pprof", HeaderValue::from_static("1"));

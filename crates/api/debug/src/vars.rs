@@ -1,12 +1,13 @@
-//! `/debug/vars`: the variables that etcd publishes. An unknown value is `null`.
+//! The `/debug/vars` endpoint, with the expvar variables that etcd publishes. Unknown values are
+//! `null`.
 
 use axum::Router;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 
-/// The page `/debug/vars`. It shows `command_line`, which must not contain passwords, figures of
-/// the process, and the names and values that `extra_vars` returns for each request.
+/// Returns a router for `/debug/vars`. The endpoint shows `command_line`, which must not contain
+/// passwords, process statistics, and the variables that `extra_vars` returns on each request.
 pub fn vars_router<F>(
     command_line: Vec<String>,
     extra_vars: impl Fn() -> F + Clone + Send + Sync + 'static,
