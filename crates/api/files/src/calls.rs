@@ -1,4 +1,5 @@
-//! The services other than `KV`. Watches are not supported, because nothing changes.
+//! Implements the services other than `KV` for a read-only snapshot or data directory. Watches are
+//! unsupported, because the data never changes.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::{
@@ -17,7 +18,8 @@ use crate::store::ReadOnlyStore;
 /// The TTL that etcd reports for a lease that does not exist.
 const NO_TTL: i64 = -1;
 
-/// Implements a service whose listed calls are refused. Its other calls follow the list.
+/// Implements a service in which the methods in brackets fail with a read-only error. Any other
+/// methods follow the brackets.
 macro_rules! refusing {
     ($service:ident [$($function:ident($request:ty) -> $answer:ty;)*] $($others:tt)*) => {
         #[async_trait]
@@ -40,7 +42,7 @@ refusing! {
             -> Messages<pb::LeaseKeepAliveResponse>;
     ]
 
-    /// Reports the whole TTL, because only a leader has deadlines.
+    /// Reports the full TTL, because only a leader tracks lease deadlines.
     async fn lease_time_to_live(
         &self,
         _: &Caller,
@@ -70,7 +72,7 @@ refusing! {
 
 #[async_trait]
 impl History for ReadOnlyStore {
-    /// A file has a timeline, but no times.
+    /// A file has a timeline (the identity of its cluster history), but no revision timestamps.
     async fn revision_times(
         &self,
         _: &Caller,
@@ -126,7 +128,8 @@ refusing! {
         Ok(pb::AlarmResponse { header: self.header(), alarms })
     }
 
-    /// Reports no leader. Both sizes are that of the data, without the free space in the source.
+    /// Reports no leader. Both database sizes are the size of the data, excluding free space in the
+    /// source.
     async fn status(&self, _: &Caller, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {
         let (state, header) = (self.published(), self.header());
         let size = i64::try_from(state.size()).unwrap_or(i64::MAX);
@@ -174,7 +177,8 @@ refusing! {
             -> pb::AuthRoleRevokePermissionResponse;
     ]
 
-    /// After this error, a client that has a password continues without a token.
+    /// Reports that authentication is disabled, so that a client with a password continues without
+    /// a token.
     async fn authenticate(
         &self,
         _: &Caller,

@@ -1,4 +1,4 @@
-//! Why a source cannot be opened, and the statuses of calls that fail.
+//! The error for opening a snapshot or data directory, and the gRPC statuses for failed calls.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,7 +8,8 @@ use services::{Status, status};
 use state::check::InvalidRequest;
 use state::{Refusal, StreamRefusal};
 
-/// Why a snapshot file or a data directory cannot be opened. The message is one line.
+/// The error for a snapshot file or data directory that cannot be opened. The message is a single
+/// line.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -18,7 +19,8 @@ pub enum Error {
     /// The directory for the temporary copy cannot be created.
     #[error("cannot create a temporary directory: {0}; set TMPDIR to another place")]
     Scratch(io::Error),
-    /// The source is missing, is damaged or needs a part that is not compiled in, or a disk fails.
+    /// The source is missing or corrupt, it needs a component that is not compiled in, or a disk
+    /// failed.
     #[error("{0}")]
     Unreadable(String),
 }
@@ -42,7 +44,7 @@ pub(crate) fn invalid_request_status(invalid: InvalidRequest) -> Status {
     })
 }
 
-/// A read is refused only for its revision.
+/// Converts the refusal of a read. A read can be refused only because of its revision.
 pub(crate) fn refusal_status(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Compacted => status(Reason::Compacted),

@@ -1,4 +1,4 @@
-//! `etcdserverpb.KV`: ranges, and transactions that only read.
+//! `etcdserverpb.KV` for a snapshot or data directory: ranges and read-only transactions.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -11,8 +11,8 @@ use crate::error::{invalid_request_status, stream_refusal_status};
 use crate::store::ReadOnlyStore;
 use crate::txn;
 
-/// The size of a chunk of a stream, and of a piece of a long range. It is etcd's default limit for
-/// requests, which clients accept in any case.
+/// The chunk size for range streams and large ranges. This is etcd's default request size limit, so
+/// every client accepts it.
 const CHUNK_BYTES: usize = 3 << 19;
 
 #[async_trait]
@@ -89,7 +89,7 @@ impl Kv for ReadOnlyStore {
     }
 }
 
-/// The unread part of a long range, and the store that keeps its engine open.
+/// The unread remainder of a large range, and the store that keeps its engine open.
 type UnreadRange = (Option<Box<RangeRemainder>>, ReadOnlyStore);
 
 async fn read_remainder((rest, store): UnreadRange) -> Result<Option<(Data, UnreadRange)>, Status> {
@@ -109,7 +109,7 @@ async fn next_chunk(
     Ok(Some((spliced::RangeStreamResponse { range_response: Some(chunk) }, (range, store))))
 }
 
-/// Reads the halves of a range one after the other.
+/// Reads the two halves of a range sequentially instead of in parallel.
 fn run_sequentially(first: &mut (dyn FnMut() + Send), second: &mut dyn FnMut()) {
     first();
     second();

@@ -1,29 +1,33 @@
-//! A snapshot file or the directory of a stopped member, as read-only [`services::ServiceCodegen`].
+//! Serves a snapshot file, or the data directory of a stopped member, as read-only
+//! [`services::ServiceCodegen`].
 //!
 //! ```text
 //!   snapshot file ──► checked, loaded ─────┐
 //!   data directory ──► copied, log applied ┴─► engine in $TMPDIR ──► ranges, leases, members, …
 //! ```
 //!
-//! Both may be of etcdd or of etcd. Opening takes time and temporary disk space in proportion to
-//! the data. The calls need a runtime of Tokio.
+//! The source can come from etcdd or etcd. Opening it takes time and temporary disk space in
+//! proportion to its size. The calls require a Tokio runtime.
 //!
 //! # Invariants
 //!
-//! - The source is only read, and only while it is opened.
-//! - Each call that would change data fails with `FailedPrecondition`, and names the source.
-//! - No permissions are checked, because a caller who can read the source has all of its data.
-//! - Only the user of this process can read the copy. It is removed when the services and their
-//!   streams are dropped, or by [`remove_copies_and_exit`]. If the process is killed, the next
-//!   opening removes it.
+//! - The source is never modified, and is read only during opening.
+//! - Every call that would change data fails with `FailedPrecondition`, and the error names the
+//!   source.
+//! - No permissions are checked, because a caller that can read the source already has all of its
+//!   data.
+//! - Only the user that runs this process can read the copy. The copy is removed when the services
+//!   and their streams are dropped, or by [`remove_copies_and_exit`]. If the process is killed, the
+//!   copy is removed the next time a source is opened.
 //!
 //! # Why a copy
 //!
-//! Opening an engine or a log changes its files, and a snapshot has no index of its keys.
+//! Opening a storage engine or a Raft log modifies its files, and a snapshot has no key index.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The formats of files, which belong to `datadir`, and how `state` answers a range.
+//! File formats, which belong to `datadir`, and the execution of range requests, which belongs to
+//! `state`.
 //!
 //! # Where to start
 //!

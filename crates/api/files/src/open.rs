@@ -1,4 +1,4 @@
-//! Opens a source, and puts its services together.
+//! Opens a snapshot file or data directory, and builds read-only services for it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,25 +10,27 @@ use crate::error::{Error, from_datadir_error};
 use crate::scratch::ScratchDir;
 use crate::store::ReadOnlyStore;
 
-/// Opens a snapshot file, with or without its SHA-256, or etcd's `member/snap/db`. This blocks
-/// until all of its data is checked and loaded.
+/// Opens a snapshot file, with or without its SHA-256 trailer, or etcd's `member/snap/db`. Blocks
+/// until all data has been verified and loaded.
 ///
 /// # Errors
 ///
-/// The file is missing, damaged or in use, or the temporary directory has no room for its data.
+/// Returns an error if the file is missing, corrupt or in use, or if the temporary directory has no
+/// space for its data.
 pub fn snapshot(file: &Path) -> Result<Services, Error> {
     open(file, |components, scratch| StateCopy::of_snapshot(components, file, scratch))
 }
 
-/// Opens the data directory of a stopped member. This blocks until it is copied.
+/// Opens the data directory of a stopped member. Blocks until the directory has been copied.
 ///
-/// All entries of the log count, because the commit index on the disk lags. So the data can include
-/// a last write that the cluster has not acknowledged.
+/// All entries in the Raft log are applied, because the commit index on disk lags behind. The data
+/// can therefore include a final write that the cluster never acknowledged.
 ///
 /// # Errors
 ///
-/// A member uses the directory, it has no data or is damaged, its log is missing or older than its
-/// engine, its parts are not compiled in, or the temporary directory has no room for a copy.
+/// Returns an error if the directory is in use, empty or corrupt, if its Raft log is missing or
+/// older than its engine, if its components are not compiled in, or if the temporary directory has
+/// no space for a copy.
 pub fn directory(root: &Path) -> Result<Services, Error> {
     open(root, |components, scratch| StateCopy::of_directory(components, root, None, scratch))
 }
@@ -37,20 +39,21 @@ pub fn directory(root: &Path) -> Result<Services, Error> {
 ///
 /// # Errors
 ///
-/// As [`directory`].
+/// Fails in the same cases as [`directory`].
 pub fn directory_with_log(root: &Path, wal_dir: &Path) -> Result<Services, Error> {
     open(root, |components, scratch| {
         StateCopy::of_directory(components, root, Some(wal_dir), scratch)
     })
 }
 
-/// Checks that a member of an open cluster can use the snapshot of etcd that `save` writes to the
-/// temporary file that it is given. This blocks until all data is loaded.
+/// Checks that a member of a mixed cluster, which runs alongside etcd members, can use an etcd
+/// snapshot. `save` must write the snapshot to the temporary path that it receives. Blocks until
+/// all data has been loaded.
 ///
 /// # Errors
 ///
-/// The outer error is that of `save`. The inner one is as for [`snapshot`], or says why a member
-/// would refuse the data.
+/// The outer error comes from `save`. The inner error is the same as for [`snapshot`], or explains
+/// why a member would reject the data.
 pub fn check_beside_etcd<E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<Result<(), Error>, E> {
@@ -61,23 +64,24 @@ pub fn check_beside_etcd<E>(
     })
 }
 
-/// Opens the snapshot that `save` writes to the temporary file that it is given. That file is
-/// removed like a copy, so an interruption leaves no decrypted backup behind.
+/// Opens the snapshot that `save` writes to the temporary path that it receives. That file is
+/// cleaned up like the other temporary copies, so an interruption leaves no decrypted backup
+/// behind.
 ///
 /// # Errors
 ///
-/// The outer error is that of `save`. The inner one is as for [`snapshot`].
+/// The outer error comes from `save`. The inner error is the same as for [`snapshot`].
 pub fn temporary_snapshot<E>(
     save: impl FnOnce(&Path) -> Result<(), E>,
 ) -> Result<Result<Services, Error>, E> {
     with_temporary_snapshot(save, |file, _| snapshot(file))
 }
 
-/// Whether a member that is restored from a snapshot file has this `HashKV`.
+/// Returns whether `HashKV` would return `hash` on a member restored from this snapshot file.
 ///
 /// # Errors
 ///
-/// As [`snapshot`].
+/// Fails in the same cases as [`snapshot`].
 pub fn has_hash(file: &Path, hash: u32) -> Result<bool, Error> {
     let scratch = ScratchDir::create(&std::env::temp_dir()).map_err(Error::Scratch)?;
     StateCopy::has_hash(&Parts::compiled_in(), file, &scratch.data_path(), hash)

@@ -1,7 +1,8 @@
-//! The temporary directory of a copy.
+//! The temporary directory that holds the working copy of a snapshot or data directory.
 //!
-//! A copy can be large and contain secrets, and a process that is killed cannot remove it. So each
-//! directory has a locked file while it is in use, and abandoned ones are removed later.
+//! A copy can be large and can contain secrets, and a killed process cannot clean it up. Each
+//! directory therefore contains a file that is locked while it is in use, so that a later process
+//! can detect and remove abandoned directories.
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -11,47 +12,49 @@ use std::path::{Path, PathBuf};
 use parking_lot::Mutex;
 use tracing::warn;
 
-/// The beginning of each directory's name.
+/// The name prefix of every temporary directory.
 const PREFIX: &str = "etcdd-read-only-copy-";
 
-/// The folder of the copy.
+/// The subdirectory that holds the copy.
 const DATA: &str = "data";
 
 /// The file that is locked while its directory is in use.
 const LOCK: &str = "in-use";
 
-/// A removal fails if another thread creates a file meanwhile. Engines create few files in a
-/// second, so a failure that repeats this often has another cause.
+/// How many times to try removing a directory. A removal fails if another thread creates a file
+/// concurrently. Engines create only a few files per second, so this many failures must have
+/// another cause.
 const REMOVE_ATTEMPTS_MAX: usize = 16;
 
-/// The directories of this process. The lock is held while one is created or removed.
+/// The temporary directories of this process. The mutex is held while one is created or removed.
 static IN_USE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 
-/// Removes all temporary copies of this process, and exits with this code. A program calls it when
-/// it receives a signal. Other threads can be opening or reading a source meanwhile.
+/// Removes all temporary copies of this process, and exits with `code`. Call this when the process
+/// receives a signal. It is safe even while other threads are opening or reading a source.
 pub fn remove_copies_and_exit(code: i32) -> ! {
     let in_use = IN_USE.lock();
     in_use.iter().for_each(|path| remove(path));
     std::process::exit(code)
 }
 
-/// A directory that only its owner can read. It is removed when this is dropped.
+/// A temporary directory that only its owner can read. It is removed on drop.
 pub(crate) struct ScratchDir {
     path: PathBuf,
     _lock: File,
 }
 
 impl ScratchDir {
-    /// Creates a directory in `parent`, and removes the abandoned ones of the same user there.
+    /// Creates a directory in `parent`, and removes any that the same user has abandoned there.
     pub(crate) fn create(parent: &Path) -> io::Result<Self> {
         let mut in_use = IN_USE.lock();
         let private = Permissions::from_mode(0o700);
         let dir =
             tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent)?;
-        // The file gets its name when it is locked. Otherwise the directory would look abandoned.
+        // Lock the file before giving it its final name, or the directory would briefly look
+        // abandoned.
         let staging_path = dir.path().join("new");
         let lock = File::create_new(&staging_path)?;
-        // On a file system without locks, the directory never counts as abandoned.
+        // If the file system does not support locks, the directory is never treated as abandoned.
         if lock.try_lock().is_ok() {
             fs::rename(&staging_path, dir.path().join(LOCK))?;
         }
@@ -63,7 +66,7 @@ impl ScratchDir {
         Ok(Self { path, _lock: lock })
     }
 
-    /// The place for the copy. It does not exist at first.
+    /// Returns the path for the copy, which does not exist initially.
     pub(crate) fn data_path(&self) -> PathBuf {
         self.path.join(DATA)
     }
@@ -80,7 +83,7 @@ impl Drop for ScratchDir {
 fn remove_abandoned(parent: &Path, user: u32) -> io::Result<()> {
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
-        // The metadata is that of a link itself, so no link is followed.
+        // `DirEntry::metadata` does not follow symlinks.
         let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX)
             && entry.metadata().is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user);
         let lock = || File::options().write(true).open(entry.path().join(LOCK));
@@ -91,7 +94,8 @@ fn remove_abandoned(parent: &Path, user: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// The data goes first, so that an interrupted removal leaves a directory that looks abandoned.
+/// Removes a temporary directory. The data is removed before the lock file, so that an interrupted
+/// removal leaves a directory that looks abandoned.
 fn remove(path: &Path) {
     for path in [path.join(DATA).as_path(), path] {
         let attempt = || fs::remove_dir_all(path);

@@ -1,4 +1,4 @@
-//! The opened copy, which all services read.
+//! The opened copy of a snapshot or data directory, from which all services read.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use state::{Fault, Machine, Published, Refusal};
 use crate::error::refusal_status;
 use crate::scratch::ScratchDir;
 
-/// A state that never changes. Cheap to clone.
+/// A state machine that never changes, on which the services are implemented. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadOnlyStore(Arc<OpenCopy>);
 
-/// The fields are dropped in this order: the view, the engine, and then its files.
+/// Field order matters for drop: first the read view, then the engine, and then its files.
 struct OpenCopy {
     source: PathBuf,
     header: ResponseHeader,
@@ -38,7 +38,7 @@ impl ReadOnlyStore {
         Self(Arc::new(OpenCopy { source, header, published, machine, _scratch: scratch }))
     }
 
-    /// The header of every answer. The ids are 0 for a snapshot file.
+    /// Returns the header for every response. The cluster and member IDs are 0 for a snapshot file.
     pub(crate) fn header(&self) -> Option<ResponseHeader> {
         Some(self.0.header)
     }
@@ -47,12 +47,12 @@ impl ReadOnlyStore {
         &self.0.published
     }
 
-    /// The machine, which has the leases.
+    /// Locks the state machine, which holds the leases.
     pub(crate) fn machine(&self) -> MutexGuard<'_, Machine> {
         self.0.machine.lock()
     }
 
-    /// Reads from the engine, on a thread for blocking calls.
+    /// Runs a read against the engine on the blocking pool.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Published) -> Result<Result<T, Refusal>, Fault> + Send + 'static,
@@ -66,7 +66,8 @@ impl ReadOnlyStore {
             .map_err(refusal_status)
     }
 
-    /// The status of a call that would change data. Clients do not retry after its code.
+    /// Returns the error for a call that would change data. Clients do not retry on its status
+    /// code.
     pub(crate) fn read_only(&self) -> Status {
         Status::failed_precondition(format!("{} is read-only", self.0.source.display()))
     }

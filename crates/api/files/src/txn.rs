@@ -1,8 +1,9 @@
-//! Transactions that only read.
+//! Executes read-only transactions, including nested ones.
 //!
-//! A member sends a nested transaction through its log, so [`read::txn`] answers only flat ones.
-//! This module chooses all branches first, reads their ranges in one flat transaction, and nests
-//! the answers again. So the limit for the size of an answer applies to the whole.
+//! [`read::txn`] handles only flat transactions, because a member sends nested ones through the
+//! Raft log. This module first evaluates all comparisons to select the branches, then reads their
+//! ranges in one flat transaction, and finally nests the responses again. The response size limit
+//! therefore applies to the transaction as a whole.
 
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
@@ -39,7 +40,7 @@ pub(crate) async fn execute(
     Ok(response)
 }
 
-/// Whether no branch of the transaction writes.
+/// Returns whether the transaction has no writes in any branch.
 fn is_read_only(txn: &TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
         Some(Request::RequestRange(_)) => true,
@@ -48,13 +49,14 @@ fn is_read_only(txn: &TxnRequest) -> bool {
     })
 }
 
-/// Appends the ranges of the chosen branches to `ranges`. The answer has an empty place for each.
+/// Evaluates the comparisons, and appends the range requests of the selected branches to `ranges`.
+/// Returns a response with an empty slot for each of them.
 fn select_branches(
     state: &Published,
     txn: TxnRequest,
     ranges: &mut Vec<RequestOp>,
 ) -> Result<TxnResponse, Fault> {
-    // Only operations can be refused or have too large an answer.
+    // A transaction without operations cannot be refused or exceed the response size limit.
     let comparisons = TxnRequest { compare: txn.compare, ..TxnRequest::default() };
     let succeeded = matches!(read::txn(state, &comparisons)?, Ok(Some(result)) if result.succeeded);
     let mut responses = Vec::new();
@@ -74,7 +76,7 @@ fn select_branches(
     Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
 }
 
-/// Puts the answers to the ranges into the places that [`select_branches`] has left.
+/// Moves the range responses into the slots that [`select_branches`] left empty.
 fn fill_in_ranges(txn: &mut TxnResponse, ranges: &mut impl Iterator<Item = ResponseOp>) {
     for slot in &mut txn.responses {
         if let Some(Response::ResponseTxn(nested)) = &mut slot.response {

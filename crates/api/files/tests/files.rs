@@ -1,4 +1,5 @@
-//! Reads the snapshot and the directory of a member, and refuses bad sources.
+//! Tests that a member's snapshot and data directory can be read, and that invalid sources are
+//! rejected.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -29,7 +30,7 @@ async fn save_snapshot(member: &Member) -> Vec<u8> {
     chunks.try_concat().await.expect("the snapshot is complete")
 }
 
-/// Writes a file that has no permission to write.
+/// Creates a read-only file with these contents.
 fn write_read_only(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
     let path = setup.dir.path().join(name);
     fs::write(&path, bytes).expect("there is room");
@@ -37,7 +38,7 @@ fn write_read_only(setup: &MemberSetup, name: &str, bytes: &[u8]) -> PathBuf {
     path
 }
 
-/// Copies the segments of a log to a new directory.
+/// Copies the segments of a WAL to a new directory.
 fn copy_log(log: &Path, copy: &Path) {
     fs::create_dir(copy).expect("there is room");
     for entry in fs::read_dir(log).expect("there is a log") {
@@ -48,7 +49,7 @@ fn copy_log(log: &Path, copy: &Path) {
     }
 }
 
-/// The time of the last change and a checksum, for a path and for everything below it.
+/// Returns the modification time and checksum of `path` and of everything under it.
 fn fingerprints(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
     let modified =
         path.metadata().and_then(|metadata| metadata.modified()).expect("the path exists");
@@ -62,7 +63,8 @@ fn fingerprints(path: &Path) -> BTreeMap<PathBuf, (SystemTime, u32)> {
     all
 }
 
-/// Runs the suite on a source, and checks that the source is unchanged afterwards.
+/// Runs the read-only conformance suite on a source, and checks that the source is unchanged
+/// afterwards.
 async fn check_source(source: &Path, open: fn(&Path) -> Result<Services, files::Error>) {
     let (before, caller) = (fingerprints(source), Caller::default());
     let services = open(source).expect("the source is valid");
@@ -108,7 +110,7 @@ async fn snapshots_and_directories_pass_the_suite_and_stay_unchanged() {
     check_source(&output_dir, files::directory).await;
     let db = output_dir.join("member/snap/db");
     files::snapshot(&db).expect("the database is valid");
-    // A running etcd has this lock.
+    // A running etcd holds this lock.
     let running = File::open(&db).expect("the file exists");
     running.lock().expect("nothing has locked it");
     assert!(matches!(files::snapshot(&db), Err(files::Error::InUse(_))));
@@ -120,7 +122,8 @@ async fn entries_that_are_only_in_the_log_are_visible() {
     let setup = MemberSetup::new("one");
     let (member, root) = (start(&setup).await, setup.data_dir());
     suite::fill(&member.services()).await;
-    // A crash can leave an engine without any of the entries. This copy has only the member's log.
+    // After a crash, the engine may contain none of the entries. Simulate that with a copy that has
+    // only the member's WAL.
     let crashed = setup.dir.path().join("crashed");
     fs::create_dir_all(crashed.join("member/lsm")).expect("there is room");
     fs::copy(root.join("member/parts"), crashed.join("member/parts")).expect("there is room");
@@ -137,7 +140,7 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     let old = setup.dir.path().join("old");
     copy_log(&root.join("member/wal"), &old);
     suite::fill(&member.services()).await;
-    // A defragmentation writes all data to the engine's files.
+    // Defragmentation flushes all data to the engine's files.
     let defragment = pb::DefragmentRequest::default();
     member.services().maintenance.defragment(&caller, defragment).await.expect("there is room");
     within("the stop", member.stop()).await.expect("the member stops");
@@ -153,7 +156,7 @@ async fn a_separate_wal_dir_is_read_and_a_missing_or_stale_one_is_rejected() {
     assert_rejected("does not contain entry");
     suite::read_only(files::directory_with_log(&root, &log).expect("the log fits")).await;
 
-    // A snapshot is saved with either log, and the old one is reported.
+    // A snapshot can be saved with either WAL, but the stale one is reported.
     let save_with = |wal_dir| {
         let file = setup.dir.path().join("saved.db");
         let save_snapshot = datadir::etcd::Save { data_dir: root.clone(), wal_dir, file };
@@ -183,7 +186,7 @@ async fn large_ranges_are_read_in_chunks() {
     assert_eq!(services.inspect.usage(&caller, usage).await.expect("a size").keys, 2);
     let partial = services.kv.range_spliced(&caller, all.clone()).await.expect("a range");
     let chunks = services.kv.range_stream(&caller, all).await.expect("a stream");
-    // The streams keep the copy.
+    // The streams keep the copy alive.
     drop(services);
     assert!(partial.rest.is_some());
     assert!(partial.decoded().await.expect("the rest is readable") == whole);
