@@ -1,4 +1,4 @@
-//! Makes the gRPC call for a request, and converts its answers.
+//! Turns a JSON request into a gRPC call, and converts the responses back to JSON.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,24 +19,24 @@ use crate::deadline::Deadline;
 use crate::json;
 use crate::messages::{GrpcMessageReader, JsonObjectReader, frame_message};
 
-/// The paths of the gateway begin with the first one. The second one is its name in an early
-/// release, and still works.
+/// The path prefixes of the gateway. `/v3beta/` comes from an early etcd release, and is still
+/// accepted.
 pub(crate) const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
 
-/// How much longer the JSON text of a message can be than the message. Base64 needs a third more.
-/// The rest is for names and white space.
+/// The maximum size of a message's JSON text, as a multiple of its protobuf size. Base64 adds a
+/// third, and the rest allows for field names and whitespace.
 const TEXT_RATIO: usize = 2;
 
-/// The memory that the conversion of an answer needs, as a multiple of its message: a copy of the
-/// message in one piece, and the text.
+/// The memory needed to convert a response, as a multiple of its protobuf size: one contiguous copy
+/// of the message, plus the JSON text.
 const CONVERSION_RATIO: usize = 1 + TEXT_RATIO;
 
-/// What a client certificate means to a gateway.
+/// How the gateway treats a client certificate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CertificateUse {
-    /// Nothing, as in etcd.
+    /// The certificate does not identify a user, as in etcd.
     Ignored,
-    /// Its common name is the user, as with gRPC.
+    /// The certificate's common name is the user name, as with gRPC.
     Login,
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn call(
     response
 }
 
-/// The longest text of a request.
+/// Returns the maximum size of a request's JSON text.
 pub(crate) fn text_bytes_max(calls: &Grpc) -> usize {
     calls.options().message_bytes_max.saturating_mul(TEXT_RATIO)
 }
@@ -65,7 +65,7 @@ pub(crate) fn method_for_path(path: &str) -> Result<Method, Status> {
     method.ok_or_else(|| Status::not_found("Not Found"))
 }
 
-/// The gRPC metadata of a request, as far as etcd's API uses it.
+/// Builds gRPC metadata from the HTTP headers. Only the entries that etcd's API uses are forwarded.
 pub(crate) fn metadata(headers: &HeaderMap, certificate: CertificateUse) -> HeaderMap {
     const FORWARDED: [(&str, &str); 7] = [
         ("authorization", "authorization"),
@@ -79,14 +79,15 @@ pub(crate) fn metadata(headers: &HeaderMap, certificate: CertificateUse) -> Head
     let forwarded = FORWARDED.into_iter().filter_map(|(name, metadata)| {
         Some((HeaderName::from_static(metadata), headers.get(name)?.clone()))
     });
-    // With etcd, the gateway has a connection of its own, so a client's certificate never tells its
-    // user. This header says that the gateway forwards the call.
+    // etcd's gateway makes its calls over its own connection, so a client certificate never
+    // identifies the user. This header marks the call as forwarded, which has the same effect here.
     let accept = (HeaderName::from_static("grpcgateway-accept"), HeaderValue::from_static("*/*"));
     forwarded.chain((certificate == CertificateUse::Ignored).then_some(accept)).collect()
 }
 
-/// The body of a gRPC request with a stream of messages. Waits for the first one, so that a
-/// malformed request is refused. As in etcd, a malformed object after it ends the stream.
+/// Converts a stream of JSON objects into the body of a streaming gRPC request. Waits for the first
+/// object, so that a malformed request is rejected. As in etcd, a later malformed object ends the
+/// stream.
 pub(crate) async fn request_stream(
     descriptor: MessageDescriptor,
     mut objects: JsonObjectReader,
@@ -104,24 +105,24 @@ pub(crate) async fn request_stream(
     Ok(Body::from_stream(messages.map(Ok::<Bytes, Infallible>)))
 }
 
-/// The answers to a call.
+/// The responses to a call, converted to JSON as they are read.
 pub(crate) struct JsonResponses {
     pub(crate) messages: GrpcMessageReader,
-    /// Counts a single message while its pieces are collected.
+    /// Counts a unary response toward the connection's budget while its chunks are collected.
     reservation: Option<Unsent>,
-    /// The memory for the conversion of a single message.
+    /// The memory for converting a unary response.
     grant: Grant,
     descriptor: MessageDescriptor,
     connection: Arc<Connection>,
     pub(crate) deadline: Deadline,
 }
 
-/// An answer as JSON.
+/// One response message, converted to JSON.
 pub(crate) struct JsonResponse {
     pub(crate) text: String,
-    /// Counts the bytes of the message until this is dropped.
+    /// Counts the protobuf size of the message as unsent until this is dropped.
     _unsent: Option<Unsent>,
-    /// Counts the bytes by which the text is longer.
+    /// Accounts for the bytes by which the JSON text exceeds the protobuf size.
     _grant: Grant,
 }
 
@@ -132,8 +133,9 @@ impl AsRef<[u8]> for JsonResponse {
 }
 
 impl JsonResponses {
-    /// Charges the memory to convert whole messages. An answer may report a write, which a refusal
-    /// would deny.
+    /// Wraps a gRPC response, and charges the memory for converting it. The memory is charged
+    /// unconditionally: the response may acknowledge a write, which an error would report as
+    /// failed.
     pub(crate) fn new(
         connection: &Arc<Connection>,
         method: Method,
@@ -153,14 +155,14 @@ impl JsonResponses {
         Self { messages, reservation, grant, descriptor, connection, deadline }
     }
 
-    /// The next answer as JSON, or the error that ends the call; `None` after the last one.
+    /// Returns the next response as JSON, the error that ends the call, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Result<JsonResponse, Status>> {
         let message = match self.deadline.run(self.messages.next()).await {
             Ok(Some(Ok(message))) => message,
             Ok(Some(Err(status))) => return Some(Err(status)),
             Ok(None) => return None,
             Err(exceeded) => {
-                // This drops the call, so the error is the last answer.
+                // Drop the call, so that this error is the last item.
                 self.messages = GrpcMessageReader::new(Response::new(grpc::GrpcBody::default()));
                 self.deadline = Deadline::default();
                 return Some(Err(exceeded));
@@ -178,10 +180,11 @@ impl JsonResponses {
     }
 }
 
-/// An answer or the error of a stream, in an object that says which it is.
+/// Wraps an item of a response stream in `{"result": …}` or `{"error": …}`.
 pub(crate) fn wrap_in_envelope(response: Result<JsonResponse, Status>) -> String {
     match response {
-        // The call counts what its client has not received.
+        // The guards can be dropped, because the underlying call counts the bytes that its client
+        // has not received.
         Ok(JsonResponse { text, .. }) => format!("{{\"result\":{text}}}"),
         Err(status) => format!("{{\"error\":{}}}", json::write_status(&status)),
     }

@@ -1,30 +1,31 @@
-//! Ends a call when the time in its header `Grpc-Timeout` has passed.
+//! Enforces the deadline that a client sets with the `Grpc-Timeout` header.
 
 use axum::http::HeaderMap;
 use port::parse_timeout;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-/// The time at which a call ends with an error, if there is one.
+/// The deadline of a call, if it has one.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadline(Option<Instant>);
 
 impl Deadline {
-    /// The deadline of a request that arrives.
+    /// Computes the deadline for a request that arrives now.
     ///
     /// # Errors
     ///
-    /// When the header is not an integer with a unit.
+    /// Returns an error if the header is not an integer followed by a unit.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Status> {
         Ok(Self(parse_timeout(headers)?.and_then(|timeout| Instant::now().checked_add(timeout))))
     }
 
-    /// Does a step of the call, or drops it when the deadline has passed.
+    /// Awaits `future`, or drops it and returns an error once the deadline has passed.
     pub(crate) async fn run<T>(self, future: impl Future<Output = T>) -> Result<T, Status> {
         let exceeded = || Status::deadline_exceeded("context deadline exceeded");
         match self.0 {
             None => Ok(future.await),
-            // A timer does not interrupt a step that is ready at once.
+            // Check explicitly, because `timeout_at` succeeds for a future that is immediately
+            // ready.
             Some(deadline) if deadline <= Instant::now() => Err(exceeded()),
             Some(deadline) => timeout_at(deadline, future).await.map_err(|_| exceeded()),
         }

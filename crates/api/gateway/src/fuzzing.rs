@@ -1,4 +1,4 @@
-//! The parsers of this crate, for fuzzing.
+//! Exposes the parsers of this crate to the fuzz targets.
 
 use std::convert::Infallible;
 use std::iter;
@@ -13,7 +13,7 @@ use proto::Method;
 use crate::json;
 use crate::messages::JsonObjectReader;
 
-/// The type of a method's request.
+/// Returns the descriptor of a method's request message.
 pub fn request_type(method: Method) -> MessageDescriptor {
     json::method_descriptor(method).input()
 }
@@ -28,7 +28,7 @@ pub fn write(descriptor: &MessageDescriptor, message: &[u8]) -> Option<String> {
     json::write(descriptor, message).ok()
 }
 
-/// The texts of the requests in a streamed body, before its first error.
+/// Splits a streamed body into the JSON texts of its requests, up to the first error.
 pub fn objects(chunks: &[&[u8]], bytes_max: usize) -> Vec<Bytes> {
     let chunks = chunks.iter().map(|chunk| Ok::<_, Infallible>(Bytes::copy_from_slice(chunk)));
     let body = Body::from_stream(stream::iter(chunks.collect::<Vec<_>>()));

@@ -1,4 +1,4 @@
-//! Calls as plain HTTP requests.
+//! Serves JSON gateway calls over plain HTTP, and hands WebSocket upgrades to `websocket.rs`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::deadline::Deadline;
 use crate::messages::{JsonObjectReader, frame_message, request_too_large};
 use crate::{json, large_range, websocket};
 
-/// The headers of an answer. etcd's gateway forwards the content type of the gRPC answer, too.
+/// The headers of a response. etcd's gateway also forwards the content type of the gRPC response.
 const RESPONSE_HEADERS: [(HeaderName, HeaderValue); 2] = [
     (header::CONTENT_TYPE, JSON),
     (
@@ -31,10 +31,11 @@ const RESPONSE_HEADERS: [(HeaderName, HeaderValue); 2] = [
     ),
 ];
 
-/// The path above those of the gateway. Go's router redirects it.
+/// The gateway's prefix without the trailing slash. It is redirected to `/v3/`, as Go's router
+/// does.
 const BARE_PREFIX: &str = "/v3";
 
-/// The front end for the paths below `/v3/`.
+/// The JSON front end, which serves the paths under `/v3/`.
 pub struct Gateway {
     calls: Grpc,
     certificate: CertificateUse,
@@ -50,7 +51,7 @@ impl FrontEnd for Gateway {
         if request.uri().path() == BARE_PREFIX {
             return redirect(request, PREFIXES[0]).await;
         }
-        // The answer to a client that expects to act as the user in its certificate.
+        // Reject a client that expects to be authenticated by its certificate.
         if self.certificate == CertificateUse::Ignored
             && connection.certificate.as_ref().is_some_and(|name| !name.is_empty())
             && self.calls.options().hooks.identifies_by_certificate()
@@ -66,7 +67,8 @@ impl FrontEnd for Gateway {
     }
 }
 
-/// The response for an error: the HTTP code of etcd's gateway, and the status as JSON.
+/// Builds an error response: the HTTP status that etcd's gateway uses, with the gRPC status as
+/// JSON.
 #[must_use]
 pub fn error_response(status: &Status) -> Response {
     let headers = [(header::CONTENT_TYPE, JSON)];
@@ -74,21 +76,21 @@ pub fn error_response(status: &Status) -> Response {
 }
 
 impl Gateway {
-    /// A gateway that passes its calls to this gRPC front end.
+    /// Creates a gateway that passes its calls to the given gRPC front end.
     #[must_use]
     pub fn new(calls: Grpc) -> Self {
         Self { calls, certificate: CertificateUse::Ignored }
     }
 
-    /// The same gateway, whose clients log in by their certificates. Its port must
-    /// [refuse other origins](port::HttpAccessPolicy::refuses_other_origins).
+    /// Makes the gateway authenticate clients by their certificates. Its port must [reject
+    /// cross-origin requests](port::HttpAccessPolicy::refuses_other_origins).
     #[must_use]
     pub fn with_certificate_logins(self) -> Self {
         Self { certificate: CertificateUse::Login, ..self }
     }
 
-    /// Answers a plain request for a path below `/v3/`, for another front end. By default, only a
-    /// token identifies the user.
+    /// Serves a non-WebSocket request for a path under `/v3/` on behalf of another front end. By
+    /// default, only a token identifies the user.
     pub async fn call(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response {
         self.forward(connection, request).await.unwrap_or_else(|status| error_response(&status))
     }
@@ -117,7 +119,8 @@ impl Gateway {
             request_stream(descriptor.input(), JsonObjectReader::new(body, bytes_max, connection))
                 .await?
         } else {
-            // The call takes the memory for the message, so that of the text is returned here.
+            // The gRPC call takes its own grant for the message, so the grant for the text is
+            // released at the end of this block.
             let (text, _grant) = read_body(body, bytes_max, &connection.budget).await?;
             frame_message(&json::read(descriptor.input(), &text)?).into()
         };
@@ -138,9 +141,9 @@ impl Gateway {
     }
 }
 
-/// The text of a request, and its memory. Reads all of it even if it is too long, because a client
-/// that is still sending would not get the answer. If it arrives in several pieces, this function
-/// waits for room for the longest text that it can be.
+/// Reads the JSON text of a request, and returns it with its memory grant. An oversized body is
+/// still read to the end, because a client that is still sending would not receive the response. If
+/// the body spans several frames, waits for enough memory for its largest possible size.
 async fn read_body(
     body: Body,
     bytes_max: usize,
@@ -164,16 +167,17 @@ async fn read_body(
     if bytes > bytes_max { Err(request_too_large(bytes_max)) } else { Ok((text, grant)) }
 }
 
-/// The response of a call with one answer.
+/// Builds the HTTP response for a unary call.
 async fn unary_response(mut responses: JsonResponses) -> Result<Response, Status> {
     let response = responses.next().await;
     let text = response.unwrap_or_else(|| Err(Status::internal("the call has no answer")))?;
-    // Read the status too, because a long range that is dropped before it counts as canceled.
+    // Also read the trailers, because a large range that is dropped before them counts as canceled.
     responses.messages.next().await.transpose()?;
     Ok((RESPONSE_HEADERS, Bytes::from_owner(text)).into_response())
 }
 
-/// The response of a call with a stream of answers. The HTTP code tells whether it has begun.
+/// Builds the HTTP response for a streaming call, with one JSON object per line. The HTTP status
+/// reports an error only if the stream fails before its first message.
 async fn streaming_response(mut responses: JsonResponses) -> Response {
     let first = responses.next().await;
     let code = match &first {
@@ -186,7 +190,7 @@ async fn streaming_response(mut responses: JsonResponses) -> Response {
     (code, RESPONSE_HEADERS, Body::from_stream(lines.map(Ok::<String, Infallible>))).into_response()
 }
 
-/// The HTTP code for an error, by the table of etcd's gateway.
+/// Maps a gRPC status code to an HTTP status, as etcd's gateway does.
 fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

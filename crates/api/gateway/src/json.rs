@@ -1,7 +1,7 @@
-//! Converts messages between JSON and protobuf, in the form of etcd's gateway.
+//! Converts messages between JSON and protobuf, in the format of etcd's gateway.
 //!
-//! An answer may have millions of keys, and a dynamic message of the library needs some 600 bytes
-//! for each. So this module writes answers directly from their encoding.
+//! A response can contain millions of keys, and `prost_reflect`'s `DynamicMessage` needs about 600
+//! bytes for each. This module therefore writes JSON directly from the protobuf encoding.
 
 use std::fmt::Write as _;
 use std::sync::LazyLock;
@@ -16,12 +16,13 @@ use tonic::Status;
 
 use crate::request;
 
-/// Decoded for the first request, so that a member without such requests needs no memory for it.
+/// The protobuf descriptors. They are decoded on first use, so they take no memory on a member that
+/// gets no JSON requests.
 static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(proto::DESCRIPTORS).expect("the build has written valid descriptors")
 });
 
-/// The types of a method's messages, and whether they are streams.
+/// Returns the descriptor of a method: its message types, and whether they are streamed.
 pub(crate) fn method_descriptor(method: Method) -> MethodDescriptor {
     let name = method.path()[1..].split_once('/');
     let (service, name) = name.expect("a path consists of a service and a method");
@@ -30,12 +31,12 @@ pub(crate) fn method_descriptor(method: Method) -> MethodDescriptor {
     method.expect("the descriptors have the method")
 }
 
-/// Encodes the first JSON value of a text as a message. Without a value, the message is empty. As
-/// in etcd, unknown fields and everything after the value are ignored.
+/// Encodes the first JSON value in `text` as a protobuf message. Blank text yields an empty
+/// message. As in etcd, unknown fields and anything after the value are ignored.
 ///
 /// # Errors
 ///
-/// When the value is not valid JSON, or a field has the wrong type or is given twice.
+/// Returns an error if the JSON is invalid, or if a field has the wrong type or appears twice.
 pub(crate) fn read(descriptor: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Status> {
     if text.trim_ascii().is_empty() {
         return Ok(Vec::new());
@@ -43,13 +44,13 @@ pub(crate) fn read(descriptor: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>
     request::encode(&descriptor, text).map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
-/// Converts an answer to JSON.
+/// Converts a protobuf-encoded response to JSON.
 ///
 /// # Errors
 ///
-/// When the message is malformed.
+/// Returns an error if the message is malformed.
 pub(crate) fn write(descriptor: &MessageDescriptor, message: &[u8]) -> Result<String, Status> {
-    // Most of a long answer are keys and values, and base64 adds a third to them.
+    // A large response consists mostly of keys and values, which base64 expands by a third.
     let mut json = String::with_capacity(message.len() / 3 * 4);
     write_message(descriptor, message, &mut json).ok_or_else(malformed_response)?;
     Ok(json)
@@ -61,14 +62,14 @@ pub(crate) fn write_status(status: &Status) -> String {
     format!("{{\"code\":{code},\"message\":{message}}}")
 }
 
-/// A value as protobuf encodes it.
+/// A field value in the protobuf wire format.
 enum EncodedField<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-/// Writes the fields of one message. This member has encoded it, so the elements of a list are
-/// adjacent, and fields with default values are omitted.
+/// Writes the fields of one message as a JSON object. It relies on the message having been encoded
+/// by this member: the elements of a repeated field are adjacent, and default values are omitted.
 pub(crate) struct ObjectWriter {
     descriptor: MessageDescriptor,
     previous: Option<FieldDescriptor>,
@@ -80,7 +81,7 @@ impl ObjectWriter {
         Self { descriptor: descriptor.clone(), previous: None }
     }
 
-    /// Writes the complete fields at the beginning of `message`, and returns the bytes after them.
+    /// Writes all complete fields at the start of `message`, and returns the remaining bytes.
     /// Returns `None` if a field is malformed.
     pub(crate) fn write<'a>(
         &mut self,
@@ -110,7 +111,7 @@ impl ObjectWriter {
     }
 }
 
-/// The error for a message that is malformed.
+/// Returns the error for a response that cannot be converted.
 pub(crate) fn malformed_response() -> Status {
     Status::internal("the answer cannot be converted to JSON")
 }
@@ -120,7 +121,7 @@ fn write_message(descriptor: &MessageDescriptor, message: &[u8], json: &mut Stri
     object.write(message, json)?.is_empty().then(|| object.end(json))
 }
 
-/// The number and the value of the first field, and the bytes after it.
+/// Parses the first field. Returns its number, its value and the remaining bytes.
 fn first_field(mut message: &[u8]) -> Option<(u32, EncodedField<'_>, &[u8])> {
     if message.is_empty() {
         return None;
@@ -134,7 +135,7 @@ fn first_field(mut message: &[u8]) -> Option<(u32, EncodedField<'_>, &[u8])> {
     Some((number, value, message))
 }
 
-/// Takes the bytes of a field, which follow their length.
+/// Splits a length-delimited value off the front of `message`.
 fn take_bytes<'a>(message: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(decode_varint(message).ok()?).ok()?;
     let (bytes, rest) = message.split_at_checked(length)?;
@@ -157,7 +158,7 @@ fn write_value(kind: &Kind, value: EncodedField<'_>, json: &mut String) -> Optio
             write!(json, "{}", Value::from(str::from_utf8(text).ok()?))
         }
         (Kind::Bool, EncodedField::Number(number)) => write!(json, "{}", number != 0),
-        // A number in JavaScript has only 53 bits, so longer ones are strings.
+        // JavaScript numbers have only 53 bits of precision, so 64-bit integers are strings.
         (Kind::Int64, EncodedField::Number(number)) => write!(json, "\"{}\"", number.cast_signed()),
         (Kind::Uint64, EncodedField::Number(number)) => write!(json, "\"{number}\""),
         (Kind::Uint32, EncodedField::Number(number)) => write!(json, "{number}"),
@@ -168,7 +169,7 @@ fn write_value(kind: &Kind, value: EncodedField<'_>, json: &mut String) -> Optio
                 None => write!(json, "{number}"),
             }
         }
-        // No answer of etcd has a field of another type.
+        // No etcd response has a field of any other type.
         _ => return None,
     };
     written.ok()

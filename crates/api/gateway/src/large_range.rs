@@ -1,4 +1,4 @@
-//! Converts a long range to JSON piece by piece, as fast as its client reads.
+//! Converts a large range response to JSON in chunks, only as fast as the client reads them.
 
 use axum::http::Response;
 use bytes::{Buf, BufMut, BytesMut};
@@ -11,29 +11,30 @@ use tonic::Status;
 use crate::json::{ObjectWriter, malformed_response};
 use crate::messages::{GrpcMessageReader, ResponseData};
 
-/// The bytes of a message that are converted at once. That takes about a millisecond. A range with
-/// more is sent in pieces.
+/// The number of bytes converted at a time, which takes about a millisecond. A larger range
+/// response is sent in chunks.
 const CHUNK_BYTES: usize = 128 << 10;
 
 struct RangeConverter {
     messages: GrpcMessageReader,
-    /// The rest of the last data of the body.
+    /// The unconsumed bytes of the last chunk read from the gRPC body.
     data: Option<ResponseData>,
-    /// The bytes of the message's prefix that have not arrived.
+    /// The number of bytes of the gRPC prefix that remain to be skipped.
     prefix_bytes: usize,
-    /// The beginning of a field.
+    /// The start of a field whose end has not been read yet.
     unconverted: BytesMut,
-    /// `None` after the last piece.
+    /// `None` after the last chunk.
     object: Option<ObjectWriter>,
     text: String,
 }
 
-/// Whether this answer is converted in pieces.
+/// Returns whether `response` is a range that is large enough to be converted in chunks.
 pub(crate) fn is_large_range(method: Method, response: &Response<grpc::GrpcBody>) -> bool {
     method == Method::KvRange && response.body().message_bytes() > CHUNK_BYTES
 }
 
-/// The JSON text of an answer with one message. After an error, the text is incomplete.
+/// Converts a unary response to a stream of JSON text chunks. If the stream yields an error, the
+/// text is incomplete.
 pub(crate) fn json_chunks(
     descriptor: &MessageDescriptor,
     response: Response<grpc::GrpcBody>,
@@ -53,7 +54,7 @@ pub(crate) fn json_chunks(
 impl RangeConverter {
     async fn next(&mut self) -> Result<Option<String>, Status> {
         let Some(mut object) = self.object.take() else { return Ok(None) };
-        // The other connections of this thread must not wait for the whole answer.
+        // Yield, so that the other connections on this thread do not wait for the whole response.
         tokio::task::yield_now().await;
         while self.text.len() < CHUNK_BYTES {
             if self.data.take_if(|data| !data.has_remaining()).is_some() || self.data.is_none() {

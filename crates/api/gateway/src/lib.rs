@@ -1,20 +1,22 @@
-//! The JSON gateway: etcd's calls as HTTP requests whose messages are JSON.
+//! The JSON gateway: serves etcd's API as HTTP requests with JSON bodies.
 //!
 //! ```text
 //!   POST /v3/kv/range {"key":"YQ=="} ──► RangeRequest ──► grpc::Grpc ──► Services ─┐
 //!                   {"count":"1", …} ◄─────────────────────────── RangeResponse ◄──┘
 //! ```
 //!
-//! Each message of a stream is a line, or a message of a websocket.
+//! In a streaming call, each message is one line of the body, or one WebSocket message.
 //!
 //! # Invariants
 //!
-//! - As in etcd, a request becomes a gRPC call. So it passes the same checks and limits as all
-//!   others, and appears in the same metrics and traces. The port need not offer gRPC for this.
-//! - The text of a request and that of its answer take room in the connection's budget, too.
-//! - A client's certificate never tells its user.
+//! - As in etcd, each request is turned into a gRPC call. It therefore passes the same checks and
+//!   limits as any other call, and appears in the same metrics and traces. The port does not need
+//!   to serve gRPC for this.
+//! - The JSON text of requests and responses also counts toward the connection's budget.
+//! - A client certificate does not identify the user, unless [`Gateway::with_certificate_logins`]
+//!   enables that.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! Sockets, permissions, and the meaning of requests.
 //!

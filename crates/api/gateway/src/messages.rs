@@ -1,4 +1,5 @@
-//! The messages of a call, as the gateway sends them to the API and receives them from it.
+//! Splits byte streams into messages: a request body into JSON objects, and a gRPC response body
+//! into protobuf messages.
 
 use std::future::poll_fn;
 use std::mem;
@@ -14,14 +15,14 @@ use proto::Method;
 use services::{Connection, Taken};
 use tonic::{Code, Status};
 
-/// The longest message of a watch stream. The write of another client determines its length, and it
-/// is in memory as a whole, together with its text. This has room for a million deletions.
+/// The maximum size of a watch response. Its size depends on another client's write, and the whole
+/// message is in memory together with its JSON text. This limit fits a million delete events.
 const WATCH_MESSAGE_BYTES_MAX: usize = 128 << 20;
 
-/// Bytes of an answer. The connection counts them until they are dropped.
+/// A chunk of a response body. It counts toward the connection's budget until it is dropped.
 pub(crate) type ResponseData = <GrpcBody as HttpBody>::Data;
 
-/// A message as gRPC sends it: after a byte that says that it is not compressed, and its length.
+/// Prepends the gRPC prefix to a message: a flag for "not compressed", and the length.
 pub(crate) fn frame_message(message: &[u8]) -> Bytes {
     let length = u32::try_from(message.len()).expect("the text of a request is limited");
     let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
@@ -31,18 +32,19 @@ pub(crate) fn frame_message(message: &[u8]) -> Bytes {
     framed.freeze()
 }
 
-/// The JSON objects in the body of a request that is a stream.
+/// Reads the JSON objects in the body of a streaming request, one at a time.
 pub(crate) struct JsonObjectReader {
     body: BodyDataStream,
     connection: Arc<Connection>,
     bytes_max: usize,
     text: BytesMut,
-    /// How many bytes of `text` have been read. The next three fields are the state after them.
+    /// The number of bytes of `text` that have been scanned. The next three fields are the
+    /// scanner's state at that position.
     scanned: usize,
-    /// How many objects and lists are open.
+    /// The number of open objects and arrays.
     depth: usize,
     in_string: bool,
-    /// Whether the next character of a string has no meaning of its own.
+    /// Whether the previous byte was a backslash that escapes the next one.
     is_escaped: bool,
 }
 
@@ -64,11 +66,12 @@ impl JsonObjectReader {
         }
     }
 
-    /// The next object, or `None` at the end. The text may be malformed.
+    /// Returns the text of the next object, or `None` at the end of the body. The text is not
+    /// validated.
     ///
     /// # Errors
     ///
-    /// When the object is too long, or if the connection has no room for it.
+    /// Returns an error if the object is too large, or if the connection's budget is exhausted.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let mut reservation = None;
         loop {
@@ -79,12 +82,12 @@ impl JsonObjectReader {
                 return Err(request_too_large(self.bytes_max));
             }
             if reservation.is_none() && self.text.len() >= COUNTED_BYTES_MIN {
-                // How long the object will be is unknown.
+                // The final size of the object is unknown, so reserve the maximum.
                 reservation = Some(Taken::new(&self.connection, self.bytes_max)?);
             }
             match self.body.next().await {
                 Some(Ok(data)) => self.text.put(data),
-                // After an error, the client has gone.
+                // An error means that the client has disconnected.
                 Some(Err(_)) | None => {
                     let rest = mem::take(&mut self.text);
                     return Ok((!rest.trim_ascii().is_empty()).then(|| rest.freeze()));
@@ -93,12 +96,12 @@ impl JsonObjectReader {
         }
     }
 
-    /// The length of the first object, if its end has arrived.
+    /// Scans the new bytes, and returns the length of the first object if it is complete.
     fn scan_object(&mut self) -> Option<usize> {
         while let Some(byte) = self.text.get(self.scanned) {
             self.scanned += 1;
             match byte {
-                // No object begins like this, so its end would never arrive.
+                // This is not an object, so its end would never be found. Let the parser reject it.
                 _ if self.depth == 0 && *byte != b'{' && !byte.is_ascii_whitespace() => {
                     self.scanned = 0;
                     return Some(self.text.len());
@@ -121,21 +124,21 @@ impl JsonObjectReader {
     }
 }
 
-/// The status for a request whose text is longer than a message can be.
+/// Returns the error for a request whose JSON text exceeds the size limit.
 pub(crate) fn request_too_large(bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max (its JSON text has more than {bytes_max} bytes)"
     ))
 }
 
-/// The messages of an answer.
+/// Reads the messages in the body of a gRPC response, one at a time.
 pub(crate) struct GrpcMessageReader {
     body: GrpcBody,
-    /// A status in the headers. There are no messages then.
+    /// The error from the response headers, if any. Such a response has no messages.
     early_error: Option<Status>,
-    /// What has arrived of the next messages.
+    /// Received bytes that have not been returned yet.
     buffer: BytesMut,
-    /// The longest message.
+    /// The maximum message size.
     bytes_max: usize,
 }
 
@@ -150,14 +153,14 @@ impl GrpcMessageReader {
         }
     }
 
-    /// Like [`new`](Self::new), with the method's limit for a message.
+    /// Like [`new`](Self::new), but applies the message size limit for `method`.
     pub(crate) fn for_method(method: Method, response: Response<GrpcBody>) -> Self {
         let bytes_max =
             if method == Method::WatchWatch { WATCH_MESSAGE_BYTES_MAX } else { usize::MAX };
         Self { bytes_max, ..Self::new(response) }
     }
 
-    /// The next message, or the error that ends the call; `None` after the last one.
+    /// Returns the next message, the error that ends the call, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<Result<Bytes, Status>> {
         if let Some(status) = self.early_error.take() {
             return Some(Err(status));
@@ -169,7 +172,7 @@ impl GrpcMessageReader {
                      {} bytes); watch with \"fragment\": true",
                     self.bytes_max
                 ));
-                // This drops the call, so the error is the last answer.
+                // Drop the call, so that this error is the last item.
                 *self = Self::new(Response::new(GrpcBody::default()));
                 return Some(Err(status));
             }
@@ -183,7 +186,7 @@ impl GrpcMessageReader {
         }
     }
 
-    /// The next bytes of the body, or the error that ends the call; `None` at the end.
+    /// Returns the next chunk of the body, the error that ends the call, or `None` at the end.
     pub(crate) async fn next_data(&mut self) -> Option<Result<ResponseData, Status>> {
         let frame = match poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await? {
             Ok(frame) => frame,
@@ -195,18 +198,19 @@ impl GrpcMessageReader {
         }
     }
 
-    /// The length of the first message, if its prefix has arrived.
+    /// Returns the length of the first buffered message, if its prefix has arrived.
     fn length(&self) -> Option<usize> {
         let length = self.buffer.get(1..PREFIX_BYTES)?;
         Some(u32::from_be_bytes(length.try_into().expect("four bytes were taken")) as usize)
     }
 
-    /// The first message, if all of it has arrived.
+    /// Removes and returns the first buffered message, if it is complete.
     fn take_message(&mut self) -> Option<Bytes> {
         let length = self.length()?;
         let missing = (PREFIX_BYTES + length).saturating_sub(self.buffer.len());
         if missing > 0 {
-            // A long message arrives in many pieces. They are copied once.
+            // A large message arrives in many chunks. Reserve once, so that each is copied only
+            // once.
             self.buffer.reserve(missing);
             return None;
         }
@@ -215,7 +219,7 @@ impl GrpcMessageReader {
     }
 }
 
-/// The status in headers or trailers, if it is an error.
+/// Returns the gRPC status in headers or trailers, if it is an error.
 fn error_status(headers: &axum::http::HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }

@@ -1,9 +1,9 @@
-//! Encodes the JSON text of a request as a message, by the rules of etcd's gateway.
+//! Encodes a JSON request as a protobuf message, following the rules of etcd's gateway.
 //!
-//! `serde_json` checks names and single values. This module follows objects and lists itself,
-//! because the library converts a number such as `7587862072907194625.0` to floating point, which
-//! makes it the id of another lease. The library also allows less nesting than transactions can
-//! have.
+//! `serde_json` parses field names and scalar values, but this module walks objects and arrays
+//! itself. `serde_json` would convert a number such as `7587862072907194625.0` to floating point,
+//! turning it into a different lease ID. Its nesting limit is also lower than the one for
+//! transactions.
 
 use base64::Engine as _;
 use base64::alphabet::{STANDARD, URL_SAFE};
@@ -14,8 +14,8 @@ use proto::NESTING_MAX;
 use serde::de::IgnoredAny;
 use serde_json::Deserializer;
 
-/// The deepest nesting of messages, which protects the stack. Each level of transactions has two
-/// messages: the transaction and its operation.
+/// The maximum nesting depth of messages, which prevents a stack overflow. Each level of a nested
+/// transaction takes two messages: the transaction and its operation.
 const DEPTH_MAX: usize = 2 * (NESTING_MAX + 1) + 1;
 
 /// Padding is optional, and the unused bits of the last character can have any value.
@@ -52,11 +52,12 @@ enum JsonProblem {
     ExpectedValue,
 }
 
-/// Encodes the object with which a text begins. Unknown fields and the rest are ignored.
+/// Encodes the JSON object at the start of `text`. Unknown fields and any trailing text are
+/// ignored.
 ///
 /// # Errors
 ///
-/// When the object is not valid JSON, or a field has the wrong type or is given twice.
+/// Returns an error if the JSON is invalid, or if a field has the wrong type or appears twice.
 pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, InvalidJson> {
     let mut encoder = RequestEncoder { rest: text, ..RequestEncoder::default() };
     match encoder.encode_message(kind, 1) {
@@ -69,12 +70,13 @@ pub(crate) fn encode(kind: &MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, I
 struct RequestEncoder<'a> {
     /// The text that has not been read.
     rest: &'a [u8],
-    /// The encoding without the lengths of embedded messages. A length is known only after its
-    /// message, and inserting it then would move a long value once for each level of nesting.
+    /// The output, without the length prefixes of embedded messages. A length is known only after
+    /// its message is encoded, and inserting it then would move a large value once per nesting
+    /// level.
     bytes: Vec<u8>,
-    /// These lengths, each with its position in `bytes`.
+    /// The omitted length prefixes, as pairs of a position in `bytes` and a length.
     lengths: Vec<(usize, u64)>,
-    /// The encoded size of the lengths that are known.
+    /// The total encoded size of the length prefixes that are known so far.
     lengths_bytes: usize,
 }
 
@@ -164,13 +166,14 @@ impl<'a> RequestEncoder<'a> {
         message
     }
 
-    /// Reads the beginning of an object or a list. Returns whether an element follows.
+    /// Consumes the opening bracket of an object or array. Returns whether an element follows.
     fn open(&mut self, beginning: &'static str, end: &'static str) -> Result<bool, JsonProblem> {
         self.expect(beginning)?;
         Ok(!self.consume(end))
     }
 
-    /// Reads what follows an element. Returns whether there is another one.
+    /// Consumes the comma or closing bracket after an element. Returns whether another element
+    /// follows.
     fn separator(&mut self, end: &'static str) -> Result<bool, JsonProblem> {
         if self.consume(",") { Ok(true) } else { self.expect(end).map(|()| false) }
     }
@@ -179,13 +182,14 @@ impl<'a> RequestEncoder<'a> {
         if self.consume(token) { Ok(()) } else { Err(JsonProblem::Expected(token)) }
     }
 
-    /// Skips white space, and this token if it is the next one.
+    /// Skips whitespace, then consumes `token` if it comes next. Returns whether it did.
     fn consume(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_ascii_start();
         self.rest.strip_prefix(token.as_bytes()).inspect(|rest| self.rest = rest).is_some()
     }
 
-    /// The text of the next value. The library skips a value of any depth without recursion.
+    /// Consumes the next JSON value, and returns its text. `serde_json` skips a value of any depth
+    /// without recursion.
     fn next_value(&mut self) -> Result<&'a [u8], JsonProblem> {
         let mut values = Deserializer::from_slice(self.rest).into_iter::<IgnoredAny>();
         let Some(Ok(IgnoredAny)) = values.next() else { return Err(JsonProblem::ExpectedValue) };
@@ -199,11 +203,11 @@ impl<'a> RequestEncoder<'a> {
 enum Scalar {
     Number(u64),
     Bytes(Vec<u8>),
-    /// A name that its enum does not have. It is ignored, like an unknown field.
+    /// An enum value name that does not exist. It is ignored, like an unknown field.
     UnknownName,
 }
 
-/// Reads a valid JSON value. Returns `None` if it does not fit the field.
+/// Converts a syntactically valid JSON value. Returns `None` if it does not fit the field type.
 fn parse_scalar(kind: &Kind, value: &[u8]) -> Option<Scalar> {
     let signed = |number: i64| Scalar::Number(number.cast_unsigned());
     let number = || match parse_string(value) {
@@ -221,7 +225,7 @@ fn parse_scalar(kind: &Kind, value: &[u8]) -> Option<Scalar> {
         Kind::Int64 => signed(number()?.try_into().ok()?),
         Kind::String => Scalar::Bytes(parse_string(value)?.into_bytes()),
         Kind::Uint64 => Scalar::Number(number()?.try_into().ok()?),
-        // No request of etcd has a field of another type.
+        // No etcd request has a field of any other type.
         _ => return None,
     })
 }
@@ -230,7 +234,8 @@ fn parse_string(value: &[u8]) -> Option<String> {
     value.starts_with(b"\"").then(|| serde_json::from_slice(value).ok())?
 }
 
-/// Decodes either alphabet. Line breaks are skipped, because tools such as `decode_base64` insert them.
+/// Decodes standard or URL-safe base64. Line breaks are skipped, because command-line encoders
+/// insert them.
 fn decode_base64(text: String) -> Option<Vec<u8>> {
     let mut text = text.into_bytes();
     if text.contains(&b'\n') || text.contains(&b'\r') {
@@ -240,7 +245,7 @@ fn decode_base64(text: String) -> Option<Vec<u8>> {
     if is_url_safe { BASE64_URL_SAFE } else { BASE64_STANDARD }.decode(text).ok()
 }
 
-/// The exact value of a JSON number, if it is an integer.
+/// Returns the exact value of a JSON number, if it is an integer.
 fn parse_integer(text: &str) -> Option<i128> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     serde_json::from_str::<IgnoredAny>(text).ok().filter(|_| is_number)?;

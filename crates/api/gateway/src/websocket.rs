@@ -1,7 +1,8 @@
-//! Calls of the JSON gateway over websockets.
+//! Serves JSON gateway calls over WebSockets.
 //!
-//! A websocket carries one call. The client's messages are the body of the request, and each answer
-//! is a text message. The call ends when the client closes the websocket, and the reverse.
+//! A WebSocket carries one call. The client's messages form the request body, and each response is
+//! a text message. Closing the WebSocket ends the call, and the end of the call closes the
+//! WebSocket.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -43,34 +44,36 @@ use crate::{json, large_range};
 
 mod metered;
 
-/// The version of the protocol, the length of a client's key, and the text that is hashed with the
-/// key. RFC 6455 defines them in section 4.2.
+/// The protocol version, the length of the client's key, and the GUID that is hashed with the key.
+/// See RFC 6455, section 4.2.
 const VERSION: &str = "13";
 const KEY_BYTES: usize = 16;
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
-/// Browsers cannot set headers for a websocket. They offer this protocol, followed by the token.
+/// Browsers cannot set headers on a WebSocket, so they offer this subprotocol, followed by the
+/// token.
 const BEARER: &str = "Bearer";
 
-/// The buffer for reads, which every idle websocket keeps. The library's default is 128 KiB.
+/// The size of the read buffer, which even an idle WebSocket keeps. tungstenite's default is 128
+/// KiB.
 const READ_BUFFER_BYTES: usize = 4 << 10;
 
-/// How long a client has to close its side. A member that stops waits for this, too.
+/// How long to wait for the client to close its side. This also delays the shutdown of a member.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The head of a client's ping or pong, with its mask.
+/// The size of the frame header of a client's ping or pong, including the mask.
 const CONTROL_HEADER_BYTES: usize = 6;
 
 type GatewayWebSocket = WebSocketStream<MeteredSocket<TokioIo<Upgraded>>>;
 
-/// Whether a request asks for a websocket.
+/// Returns whether the headers request a WebSocket upgrade.
 pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
     header_contains(headers, header::UPGRADE, "websocket")
         && header_contains(headers, header::CONNECTION, "upgrade")
 }
 
-/// Answers the handshake, and starts a task for the call. As in etcd, an unknown path or a
-/// wrong token is reported in a message.
+/// Responds to the handshake, and spawns a task for the call. As in etcd, an unknown path or an
+/// invalid token is reported in a WebSocket message, after the upgrade.
 pub(crate) fn accept(
     calls: &Grpc,
     connection: &Arc<Connection>,
@@ -101,7 +104,8 @@ pub(crate) fn accept(
     (StatusCode::SWITCHING_PROTOCOLS, accepted).into_response()
 }
 
-/// The headers that accept a handshake, or the code that refuses it.
+/// Validates a handshake. Returns the response headers that accept it, or the HTTP status that
+/// rejects it.
 fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
     let headers = request.headers();
     if request.method() != Verb::GET {
@@ -128,7 +132,8 @@ fn handshake(request: &Request<Body>) -> Result<HeaderMap, StatusCode> {
     Ok(accepted)
 }
 
-/// The token, from the places where etcd expects it: a cookie, or else the list of protocols.
+/// Returns the auth token. As in etcd, it comes from the `token` cookie, or else from the list of
+/// subprotocols.
 fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     let cookie =
         header_items(headers, header::COOKIE, b';').find_map(|item| item.strip_prefix(b"token="));
@@ -139,7 +144,7 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
     Some(HeaderValue::from_bytes(unquoted.unwrap_or(token)).expect("it is a part of a header"))
 }
 
-/// The items in all headers of a name.
+/// Splits all headers called `name` at `separator`, and returns the trimmed items.
 fn header_items(
     headers: &HeaderMap,
     name: HeaderName,
@@ -153,7 +158,7 @@ fn header_contains(headers: &HeaderMap, name: HeaderName, word: &str) -> bool {
     header_items(headers, name, b',').any(|item| item.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// The call of a websocket.
+/// The call that a WebSocket carries.
 struct WebSocketCall {
     calls: Grpc,
     connection: Arc<Connection>,
@@ -174,9 +179,9 @@ impl WebSocketCall {
             .max_message_size(Some(bytes_max));
         let mut socket =
             GatewayWebSocket::from_raw_socket(upgraded, Role::Server, Some(config)).await;
-        // The answer to the handshake may still be in a buffer.
+        // The handshake response may still be buffered.
         socket.flush().await?;
-        // The socket is read only as fast as the call takes its messages.
+        // Apply backpressure: the socket is read only as fast as the call consumes messages.
         let (requests, mut received) = mpsc::channel(1);
         let body = stream::poll_fn(move |context| received.poll_recv(context));
         let body = Body::from_stream(body.map(Ok::<Bytes, Infallible>));
@@ -199,7 +204,8 @@ impl WebSocketCall {
         closed.map_err(io::Error::from)?
     }
 
-    /// Waits until the member needs the memory that this websocket's client does not free.
+    /// Waits until the member evicts this connection, to reclaim memory that a stalled client is
+    /// holding.
     async fn evicted(&self) {
         match self.connection.budget.holder() {
             Some(holder) => holder.evicted().await,
@@ -207,7 +213,8 @@ impl WebSocketCall {
         }
     }
 
-    /// Makes the call and sends its answers. Takes the next answer only when the last one is sent.
+    /// Makes the call, and sends its responses. Each response is fetched only after the previous
+    /// one is sent.
     async fn send_responses(
         &self,
         objects: JsonObjectReader,
@@ -245,7 +252,8 @@ impl WebSocketCall {
         Ok(())
     }
 
-    /// Waits for the first object. It is the whole request, unless the call takes a stream.
+    /// Waits for the first JSON object, and builds the gRPC request body. Unless the method is
+    /// client-streaming, that object is the whole request.
     async fn read_request(&self, mut objects: JsonObjectReader) -> Result<(Method, Body), Status> {
         let method = method_for_path(&self.path)?;
         let descriptor = json::method_descriptor(method);
@@ -257,7 +265,8 @@ impl WebSocketCall {
     }
 }
 
-/// Sends one message. After an error it stays incomplete, so the client uses none of it.
+/// Sends `text` as one fragmented message. After an error the message is left incomplete, so the
+/// client uses none of it.
 async fn send_in_fragments(
     text: impl Stream<Item = Result<String, Status>>,
     mut outgoing: impl Sink<Message, Error = Error> + Unpin,
@@ -272,7 +281,8 @@ async fn send_in_fragments(
     outgoing.send(Message::Frame(fragment(String::new(), kind, true))).await
 }
 
-/// Passes messages on until the client closes the websocket. The library answers pings.
+/// Forwards incoming messages to the call until the client closes the WebSocket. tungstenite
+/// responds to pings.
 async fn receive(
     mut incoming: impl Stream<Item = Result<Message, Error>> + Unpin,
     requests: &mpsc::Sender<Bytes>,
@@ -281,7 +291,8 @@ async fn receive(
     while let Some(message) = incoming.next().await {
         let message = message?;
         if !message.is_text() && !message.is_binary() {
-            // A ping may arrive between the fragments of a message, whose bytes still count.
+            // A ping can arrive between the fragments of a message. Subtract only the control
+            // frame, so that the fragments stay counted.
             let bytes = pending_bytes.load(Ordering::Relaxed);
             pending_bytes.store(
                 bytes.saturating_sub(CONTROL_HEADER_BYTES + message.len()),
@@ -290,7 +301,7 @@ async fn receive(
             continue;
         }
         pending_bytes.store(0, Ordering::Relaxed);
-        // A call that takes no further messages still needs to notice the end.
+        // Keep reading even if the call accepts no more messages, to detect when the client closes.
         if let Ok(permit) = requests.reserve().await {
             permit.send(message.into_data());
         }
@@ -298,8 +309,8 @@ async fn receive(
     Ok(())
 }
 
-/// Reads until the client has closed its side, too. Unread bytes would make the kernel reset the
-/// connection, and the client could lose the last answers.
+/// Sends a close frame, and reads until the client has also closed its side. Unread bytes would
+/// make the kernel reset the connection, and the client could lose the last responses.
 async fn close(mut socket: GatewayWebSocket, code: CloseCode) -> Result<(), Error> {
     socket.close(Some(CloseFrame { code, reason: "".into() })).await?;
     socket.get_mut().shutdown().await?;

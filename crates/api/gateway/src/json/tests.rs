@@ -11,7 +11,7 @@ use proto::mvccpb::{Event, KeyValue};
 
 use super::*;
 
-/// The JSON text of a message, and the value that the library makes of it.
+/// Converts a message to JSON twice: with `write`, and with `prost_reflect` for reference.
 fn convert_both_ways(method: Method, message: &impl Message) -> (String, Value) {
     let (kind, bytes) = (method_descriptor(method).output(), message.encode_to_vec());
     let text = write(&kind, &bytes).expect("the message is well-formed");
@@ -69,7 +69,8 @@ fn json_output_matches_prost_reflect() {
     }
 }
 
-/// `write_value` has no other types, and a list of numbers would be encoded as one value.
+/// `write_value` supports no other types. It also cannot read repeated numbers, which protobuf
+/// packs into one value.
 #[test]
 fn responses_use_only_supported_field_types() {
     let mut kinds: Vec<_> =
@@ -103,6 +104,6 @@ fn a_malformed_response_is_an_error() {
     let message = message.encode_to_vec();
     assert!(write(&kind, &message).is_ok());
     assert!(write(&kind, &message[..1]).is_err());
-    // The field 99 does not exist.
+    // Field 99 does not exist.
     assert!(write(&kind, &[0x98, 0x06, 1]).is_err());
 }

@@ -4,7 +4,7 @@ use futures_util::stream;
 
 use super::*;
 
-/// A body that arrives in pieces of this size.
+/// Returns a body that yields `text` in chunks of `bytes` bytes.
 fn chunked_body(text: &[u8], bytes: usize) -> axum::body::Body {
     let chunks: Vec<_> = text
         .chunks(bytes)

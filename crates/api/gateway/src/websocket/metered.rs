@@ -1,6 +1,6 @@
-//! Takes memory for the messages of a websocket while they arrive.
+//! Reserves memory from the member's budget for WebSocket messages as they arrive.
 //!
-//! The library's buffer keeps the size of the longest message, so the grant only grows.
+//! tungstenite's buffer stays as large as the largest message so far, so the grant never shrinks.
 
 use std::io;
 use std::pin::Pin;
@@ -11,19 +11,22 @@ use std::task::{Context, Poll, ready};
 use budget::{Grant, Holder, Purpose, SMALL_BYTES_MAX};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// So many bytes are covered by the fixed charge of the connection.
+/// Messages up to this size are covered by the fixed per-connection charge.
 const COVERED_BYTES: usize = 8 << 10;
 
-/// One message is in the library's buffer while an earlier one waits for the call.
+/// One message can be in tungstenite's buffer while an earlier one waits for the call to consume
+/// it.
 const COPIES: usize = 2;
 
-/// The grant grows in these steps. It lasts long, so it must not use the reserve for small grants.
+/// The grant grows in steps of this size. It is long-lived, so each step must be too large to use
+/// the budget's reserve for small grants.
 const STEP_BYTES: usize = 2 * SMALL_BYTES_MAX;
 
-/// A socket whose reads fail with [`io::ErrorKind::OutOfMemory`] if the budget has no room.
+/// A socket whose reads fail with [`io::ErrorKind::OutOfMemory`] if the memory budget is exhausted.
 pub(super) struct MeteredSocket<S> {
     pub(super) socket: S,
-    /// The bytes that were read since the last message. The reader of the messages resets it.
+    /// The number of bytes read since the last complete message. The task that receives messages
+    /// resets it.
     bytes: Arc<AtomicUsize>,
     holder: Option<Holder>,
     grant: Grant,
