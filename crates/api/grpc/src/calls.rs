@@ -1,4 +1,5 @@
-//! Counts, limits and decodes calls.
+//! The entry point for gRPC calls. Records metrics and traces, enforces size and memory limits, and
+//! decodes requests before they are dispatched to [`Services`].
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,17 +35,17 @@ use crate::slow::RequestStats;
 use crate::table::{StreamingKind, streams};
 use crate::unary::{self, GrpcBody};
 
-/// Answers the gRPC calls of etcd's services. Cheap to clone.
+/// Serves the gRPC calls of etcd's services. Cheap to clone.
 ///
-/// Each call is looked up in the table in `table.rs`. A call with one message in each direction is
-/// framed by `unary.rs`, a stream of watchers by `frames.rs`, and others by the gRPC library.
+/// Each call is looked up in the method table in `table.rs`. Unary calls are framed by `unary.rs`,
+/// watch streams by `frames.rs`, and all other streams by tonic.
 #[derive(Clone)]
 pub struct Grpc(Arc<Dispatcher>);
 
-/// The future answer of a call.
+/// A future that resolves to the response to a call.
 type GrpcResponseFuture = Pin<Box<dyn Future<Output = Result<Response<GrpcBody>, Status>> + Send>>;
 
-/// What all calls share.
+/// Passes calls to the services. Holds the state that all calls share.
 pub(crate) struct Dispatcher {
     pub(crate) services: Services,
     options: Options,
@@ -52,26 +53,27 @@ pub(crate) struct Dispatcher {
 }
 
 impl Grpc {
-    /// The front end for these services.
+    /// Creates a front end that serves `services`.
     #[must_use]
     pub fn new(services: Services, options: Options) -> Self {
         let monitor = Arc::new(CallMetrics::new(options.metrics));
         Self(Arc::new(Dispatcher { services, options, monitor }))
     }
 
-    /// The options with which it was created.
+    /// Returns the options that this front end was created with.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.0.options
     }
 
-    /// Adds the figures about calls to a page of metrics.
+    /// Adds the gRPC call metrics to `page`.
     pub fn write_metrics(&self, page: &mut Page) {
         self.0.monitor.write_metrics(page);
     }
 
-    /// This function has no type parameter, so the code of all calls is compiled in this crate, and
-    /// not again in each crate that passes requests to it.
+    /// Starts serving a call. This function is deliberately not generic, so that the code for all
+    /// calls is compiled once in this crate, and not again in every crate that passes requests to
+    /// it.
     #[inline(never)]
     fn start_call(
         &self,
@@ -88,8 +90,8 @@ impl Grpc {
         })
     }
 
-    /// Hides the compression of a call from `serve`. As in etcd, a response is compressed if its
-    /// request is.
+    /// Runs `serve` on the decompressed request. As in etcd, the response is compressed if the
+    /// request was.
     fn with_gzip(
         &self,
         connection: &Arc<Connection>,
@@ -119,7 +121,7 @@ impl GrpcFrontEnd for Grpc {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<axum::BoxError>,
     {
-        // Each nested future would otherwise have room for the request until the call ends.
+        // Box the request, or each nested future would reserve space for it until the call ends.
         self.start_call(method, connection, Box::new(request.map(axum::body::Body::new)))
     }
 
@@ -143,21 +145,21 @@ impl GrpcFrontEnd for Grpc {
     }
 }
 
-/// Encodes an answer of this length, on a thread for blocking calls if it is long.
+/// Encodes a response that is `bytes` long. A large response is encoded on the blocking pool.
 pub(crate) async fn encode_response(
     bytes: usize,
     encode: impl FnOnce() -> Result<Response<GrpcBody>, Status> + Send + 'static,
     connection: &Arc<Connection>,
 ) -> Result<Response<GrpcBody>, Status> {
-    // The answer counts while it waits for a thread. Otherwise reads that are faster than the
-    // encoding would find room for any number of answers.
+    // Count the response as unsent while it waits for a thread. Otherwise responses could pile up
+    // without limit when reads are faster than encoding.
     let _unsent = Unsent::new(connection, PayloadKind::Answer, bytes);
     offload_if_large(bytes, encode).await
 }
 
 impl Dispatcher {
-    /// Answers a call, and logs a warning if that takes long. For a stream, only the time until it
-    /// begins counts.
+    /// Serves a call, records its metrics and traces, and logs a warning if it is slow. For a
+    /// stream, only the time until it opens counts as slow.
     async fn serve_and_record(
         &self,
         method: Method,
@@ -174,7 +176,7 @@ impl Dispatcher {
         }
         let mut admitted = unary::check_encoding(request.headers())
             .and_then(|()| hooks.precheck(method, caller, request.headers()));
-        // A member tells a repeated call from a new one by its timeout.
+        // A member uses the timeout to distinguish a retry from a new call.
         let needs_timeout = self.options.reads_timeouts || caller.failover != Failover::Unknown;
         if needs_timeout && admitted.is_ok() {
             admitted = parse_timeout(request.headers()).map(|timeout| caller.timeout = timeout);
@@ -182,7 +184,8 @@ impl Dispatcher {
         let mut stats = RequestStats::default();
         let response = match admitted {
             Ok(()) => {
-                // Other calls wait when their message has been read, so that it is counted.
+                // Apply backpressure before a stream opens. Other calls wait only after their
+                // request message has been read, so that its memory is accounted for.
                 if streams(method) != StreamingKind::None && method != Method::LeaseLeaseKeepAlive {
                     caller.connection.budget.to_send(PayloadKind::Answer).await;
                 }
@@ -216,8 +219,8 @@ impl Dispatcher {
         }
     }
 
-    /// Reads the message of a request. Also returns its memory, which the call keeps until it is
-    /// answered.
+    /// Reads the message of a unary request. Also returns the memory grant for the message, which
+    /// the call holds until it has a response.
     pub(crate) async fn read_request<'a>(
         &self,
         caller: &'a Caller,
@@ -227,7 +230,7 @@ impl Dispatcher {
         unary::read_message(request.into_body(), bytes_max, &caller.connection.budget).await
     }
 
-    /// Decodes the message of a request, and counts it.
+    /// Decodes a request message, and records its size in the metrics.
     pub(crate) fn decode<M: Message + Default>(
         &self,
         method: Method,
@@ -241,7 +244,7 @@ impl Dispatcher {
         Ok(message)
     }
 
-    /// Answers one message with a stream.
+    /// Serves a server-streaming call: one request, and a stream of responses.
     pub(crate) fn serve_server_stream<M, A, F>(
         &self,
         method: Method,
@@ -261,7 +264,7 @@ impl Dispatcher {
         )
     }
 
-    /// Answers a stream of messages with a stream.
+    /// Serves a bidirectional streaming call.
     pub(crate) fn serve_bidi_stream<M, A, F>(
         &self,
         method: Method,
@@ -283,7 +286,7 @@ impl Dispatcher {
         Box::pin(async move { check_stream_status(grpc.streaming(open_stream, request).await) })
     }
 
-    /// The requests of a stream of watchers.
+    /// Decodes the body of a watch call into a stream of requests.
     pub(crate) fn watch_requests(
         &self,
         method: Method,
@@ -297,7 +300,7 @@ impl Dispatcher {
         Ok(with_etcd_errors(Streaming::new_request(decoder, body, None, bytes_max)))
     }
 
-    /// The response that sends these pieces.
+    /// Builds the HTTP response that streams these chunks to a watch client.
     pub(crate) fn watch_response(
         &self,
         method: Method,
@@ -338,13 +341,13 @@ impl Dispatcher {
     }
 }
 
-/// The same requests, with etcd's texts for those that the gRPC library cannot read.
+/// Wraps a request stream so that tonic's decoding errors have etcd's messages.
 fn with_etcd_errors<M: Message + 'static>(requests: Streaming<M>) -> Messages<M> {
     requests.map_err(errors::to_etcd_status).boxed()
 }
 
-/// The response of a stream that the gRPC library has begun. If the library has refused the
-/// request, the headers contain the status.
+/// Converts tonic's response to a streaming call. If tonic rejected the request, the status is in
+/// the headers, and is returned as an error.
 fn check_stream_status(
     response: Response<tonic::body::Body>,
 ) -> Result<Response<GrpcBody>, Status> {
@@ -354,7 +357,7 @@ fn check_stream_status(
     }
 }
 
-/// A handler that the gRPC library calls once.
+/// Adapts an `FnOnce` to the tower service that tonic expects. tonic calls it only once.
 struct OneShotService<F>(Method, Option<F>);
 
 impl<F, M, A, Fut> Tower<tonic::Request<M>> for OneShotService<F>
@@ -377,7 +380,7 @@ where
         let method = self.0;
         Box::pin(async move {
             let mut messages = opening.await?;
-            // As in etcd, an error before the first chunk is a response without a body.
+            // As in etcd, an error before the first chunk is sent as a trailers-only response.
             if method == Method::KvRangeStream {
                 messages = match messages.next().await {
                     Some(first) => stream::iter([Ok(first?)]).chain(messages).boxed(),
@@ -402,7 +405,7 @@ mod tests {
 
     use super::*;
 
-    /// Refuses each put, with the timeout of its caller as the text.
+    /// Rejects every put, with the caller's timeout as the error message.
     struct EchoTimeout;
 
     #[async_trait]

@@ -1,4 +1,4 @@
-//! Counts the messages of streams where they are encoded and decoded.
+//! A wrapper for tonic's codec that records the number and size of the messages in a stream.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 
 use crate::monitor::CallMetrics;
 
-/// Where the messages of one stream are counted.
+/// The metrics and hooks to which one stream reports its messages.
 #[derive(Clone)]
 pub(crate) struct StreamCounters {
     pub(crate) monitor: Arc<CallMetrics>,
@@ -32,7 +32,7 @@ impl StreamCounters {
     }
 }
 
-/// A codec, or one half of it, whose messages are counted.
+/// A codec, encoder or decoder that counts the messages that pass through it.
 pub(crate) struct CountingCodec<C> {
     codec: C,
     counts: StreamCounters,

@@ -1,7 +1,8 @@
-//! Compresses each message of a response.
+//! Compresses each message of a gRPC response with gzip.
 //!
-//! A message's prefix contains its compressed length, so the whole result is kept until the message
-//! ends. It counts toward the connection's budget from then until the client has received it.
+//! The prefix of a message contains its compressed length, so the output is buffered until the
+//! whole message is compressed. It then counts toward the connection's budget until the client has
+//! received it.
 
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -19,14 +20,17 @@ use services::{Connection, Data, PayloadKind, Unsent};
 use crate::gzip::ENCODING;
 use crate::unary::{GrpcBody, PREFIX_BYTES, prefix};
 
-/// After this much input, the thread's other tasks get a turn. It takes about a millisecond.
+/// Compression yields to the thread's other tasks after this much input, which takes about a
+/// millisecond.
 const TIME_SLICE_BYTES: usize = 32 << 10;
 
-/// Longer messages stay uncompressed, which gRPC allows for each message. They are read while they
-/// are sent, and this is the most memory that an uncompressed range takes.
+/// Larger messages are sent uncompressed, which gRPC allows per message. Such messages are read
+/// while they are sent, and compression would buffer them whole. This is the most memory that an
+/// uncompressed range uses.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-/// The same response with compressed messages. A response that is only a status stays as it is.
+/// Wraps a response so that its messages are compressed. A trailers-only response is returned
+/// unchanged.
 pub(crate) fn compress_response(
     mut response: Response<GrpcBody>,
     connection: Arc<Connection>,
@@ -49,13 +53,15 @@ pub(crate) fn compress_response(
 /// A body whose messages are compressed.
 struct GzipBody {
     plain: GrpcBody,
-    /// The rest of the last frame of `plain`. Frames and messages have different boundaries.
+    /// The unconsumed bytes of the last frame from `plain`. Frame and message boundaries are
+    /// unrelated.
     input: Data,
     message: CompressionState,
     connection: Arc<Connection>,
 }
 
-/// The state of the current message.
+/// The progress on the current message. `missing` is the number of its bytes that are still to be
+/// consumed.
 enum CompressionState {
     Prefix(Vec<u8>),
     Compressing { missing: usize, encoder: GzEncoder<Vec<u8>> },
@@ -73,7 +79,8 @@ impl HttpBody for GzipBody {
         let mut consumed_bytes = 0;
         while consumed_bytes < TIME_SLICE_BYTES {
             if !self.input.has_remaining() {
-                // The next frame may need the memory that the last one holds.
+                // Drop the previous frame first, because producing the next one may need its
+                // memory.
                 self.input = Bytes::new().into();
                 let frame = ready!(Pin::new(&mut self.plain).poll_frame(context)).transpose()?;
                 match frame.map(Frame::into_data) {
@@ -97,7 +104,7 @@ impl HttpBody for GzipBody {
 }
 
 impl GzipBody {
-    /// Consumes some input, and returns the bytes that can be sent.
+    /// Consumes some input, and returns any bytes that are ready to be sent.
     fn step(&mut self) -> io::Result<Option<Bytes>> {
         let (input, next) = (&mut self.input, CompressionState::Prefix(Vec::new()));
         let available = input.chunk().len().min(TIME_SLICE_BYTES);
@@ -156,7 +163,8 @@ mod tests {
 
     use super::*;
 
-    /// Sends messages of these lengths in frames of one size. Returns which were compressed.
+    /// Sends messages with these lengths in frames of `frame_bytes`. Returns, for each message,
+    /// whether it was compressed.
     async fn round_trip(lengths: &[usize], frame_bytes: usize) -> Vec<bool> {
         let framed = |length: &usize| [prefix(*length).unwrap().to_vec(), vec![7; *length]];
         let plain = lengths.iter().flat_map(framed).collect::<Vec<_>>().concat();

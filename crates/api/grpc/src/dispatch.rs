@@ -1,4 +1,5 @@
-//! Passes each call to its function of the contract, and frames the answer.
+//! Dispatches each gRPC call to its method of `Services`, and frames the response. There is one
+//! macro for each kind of call, and `table.rs` assigns a macro to each method.
 
 use std::sync::Arc;
 
@@ -18,18 +19,18 @@ use crate::slow::{RequestStats, ResponseCount};
 use crate::table::with_methods;
 use crate::unary::{self, GrpcBody};
 
-/// The length of an answer of any type, and the function that encodes it.
+/// A response of any type: its encoded length, and a function that encodes it.
 type UnencodedResponse = (usize, Box<dyn FnOnce() -> Result<Response<GrpcBody>, Status> + Send>);
 
-/// A call of the contract that has not been polled.
+/// A call to a `Services` method that has not been polled yet.
 type ServiceFuture<'a> = BoxFuture<'a, Result<UnencodedResponse, Status>>;
 
-/// Decodes a request, and makes its call.
+/// Decodes a request, and calls its `Services` method.
 type StartCallFn =
     for<'a> fn(&'a Dispatcher, Method, &'a Caller, Bytes) -> Result<ServiceFuture<'a>, Status>;
 
-/// Reads and decodes one message, waits until the connection has room for an answer, and calls the
-/// contract. The memory of the message is kept until `$frame` has ended.
+/// Reads and decodes a unary request, waits until the connection's budget allows another response,
+/// and calls the service. The request's memory grant is held until `$frame` has built the response.
 macro_rules! unary {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -46,7 +47,7 @@ macro_rules! unary {
     }};
 }
 
-/// One message in each direction, for methods that are called often.
+/// Serves a unary method on the hot path, without boxing.
 macro_rules! often {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -59,7 +60,7 @@ macro_rules! often {
     };
 }
 
-/// The same for a range, whose records are not copied.
+/// Serves `Range`, a unary method on the hot path whose records are sent without copying.
 macro_rules! range {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -71,8 +72,8 @@ macro_rules! range {
     };
 }
 
-/// One message in each direction, for methods that are called seldom. They share the code that
-/// waits, at the price of some boxes.
+/// Serves a unary method that is rarely called. These methods share one async function, at the cost
+/// of a few allocations.
 macro_rules! seldom {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -87,7 +88,7 @@ macro_rules! seldom {
     };
 }
 
-/// One message from the client, and a stream of messages to it.
+/// Serves a server-streaming method.
 macro_rules! stream {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -99,7 +100,7 @@ macro_rules! stream {
     }};
 }
 
-/// A stream of messages in each direction.
+/// Serves a bidirectional streaming method.
 macro_rules! talk {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -111,7 +112,7 @@ macro_rules! talk {
     }};
 }
 
-/// The same for a stream of watchers, whose long responses are sent in pieces.
+/// Serves `Watch`, a bidirectional streaming method whose large responses are sent in chunks.
 macro_rules! framed {
     (
         $routes:ident, $method:ident, $caller:ident, $request:ident, $notes:ident,
@@ -126,7 +127,7 @@ macro_rules! framed {
 macro_rules! define_serve {
     ($($method:ident $how:ident $service:ident $call:ident;)*) => {
         impl Dispatcher {
-            /// Answers a call, in the way that the table names.
+            /// Serves a call with the macro that the method table assigns to it.
             pub(crate) async fn serve(
                 &self,
                 method: Method,
@@ -147,7 +148,8 @@ macro_rules! define_serve {
 with_methods!(define_serve);
 
 impl Dispatcher {
-    /// Answers a call of one of etcdd's later services. Its answer has at most about 1 MiB.
+    /// Serves a call to one of etcdd's extension services, which are not in the method table. Their
+    /// responses are at most about 1 MiB.
     pub(crate) async fn serve_own(
         &self,
         method: OwnMethod,
@@ -192,7 +194,8 @@ impl Dispatcher {
         }
     }
 
-    /// The future is boxed, so that it does not enlarge the future of frequent calls.
+    /// Serves a rarely called unary method. The future is boxed so that it does not enlarge the
+    /// future of calls on the hot path.
     fn seldom<'a>(
         &'a self,
         method: Method,

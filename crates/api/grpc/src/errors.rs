@@ -1,18 +1,19 @@
-//! Translates errors that the gRPC library creates into the texts of etcd's library.
+//! Translates tonic's errors into the messages of grpc-go, which etcd uses.
 //!
-//! Clients match on error texts. The gRPC library creates some errors itself: for a message that is
-//! too large or cannot be decoded.
+//! Clients match on error messages. tonic generates errors of its own when a message is too large
+//! or cannot be decoded.
 
 use tonic::{Code, Status};
 
-/// tonic's text for a message above the limit, around two numbers.
+/// tonic's error message for an oversized message, split around the size and the limit.
 const TOO_LARGE: [&str; 3] =
     ["Error, decoded message length too large: found ", " bytes, the limit is: ", " bytes"];
 
-/// The beginning of prost's text for a message that cannot be decoded.
+/// The start of prost's error message for a decoding failure.
 const DECODE_ERROR_PREFIX: &str = "failed to decode Protobuf message: ";
 
-/// The status as etcd would give it.
+/// Returns the status that etcd would send for the same error. Statuses that do not come from tonic
+/// are unchanged.
 #[must_use]
 pub(crate) fn to_etcd_status(status: Status) -> Status {
     match status.code() {

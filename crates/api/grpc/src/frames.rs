@@ -1,7 +1,7 @@
-//! Frames the messages of a watch stream.
+//! Writes the responses of a watch stream as gRPC frames.
 //!
-//! The gRPC library needs each message as a whole, and keeps a buffer of that size for as long as
-//! the stream lasts. This body sends a long message in the pieces in which it is encoded.
+//! tonic needs each message whole, and keeps a buffer of that size for the lifetime of the stream.
+//! This body instead sends a large message in chunks, as they are encoded.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -17,17 +17,18 @@ use tonic::Status;
 
 use crate::unary::{PREFIX_BYTES, prefix};
 
-/// Messages that are ready are joined up to this size, because each frame has a cost of its own.
+/// Messages that are ready are coalesced into one frame up to this size, to reduce per-frame
+/// overhead.
 const COALESCED_BYTES_MAX: usize = 32 << 10;
 
-/// A message of this size ends its frame, because a growing buffer would copy it again.
+/// A message of at least this size ends its frame, because growing the buffer would copy it again.
 const LARGE_BYTES: usize = 8 << 10;
 
-/// The body of a watch stream.
+/// The HTTP response body of a watch stream.
 pub(crate) struct WatchBody {
     /// `None` once the stream has ended.
     chunks: Option<Messages<WatchPiece>>,
-    /// The status that ends the stream, until it is sent.
+    /// The final status of the stream, until it has been sent in the trailers.
     status: Option<Status>,
 }
 

@@ -1,7 +1,7 @@
 //! Decompresses the requests of a call with `grpc-encoding: gzip`.
 //!
-//! The rest of this crate sees an ordinary request. A message has the same limit before and after
-//! it is unpacked, and both forms take room in the connection's budget.
+//! The rest of this crate sees an uncompressed request. The message size limit applies both before
+//! and after decompression, and both forms count toward the connection's budget.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) fn is_gzip(headers: &HeaderMap) -> bool {
     metadata(headers, ENCODING).is_some_and(|encoding| encoding == "gzip")
 }
 
-/// The same request without its compression.
+/// Wraps a request so that its body yields decompressed messages.
 pub(crate) fn decompress_request(
     mut request: IncomingRequest,
     connection: &Arc<Connection>,
@@ -50,12 +50,13 @@ struct RequestDecompressor {
     buffer: BytesMut,
     connection: Arc<Connection>,
     bytes_max: usize,
-    /// The room of the last message, until the next one is read.
+    /// The memory reserved for the previous message, held until the next one is read.
     reservation: Option<Taken>,
 }
 
 impl RequestDecompressor {
-    /// The next message, with its prefix. An incomplete one at the end is passed on as it is.
+    /// Returns the next message, with its prefix. A truncated message at the end of the body is
+    /// passed through unchanged.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(mut length) = self.buffer.get(1..PREFIX_BYTES) {

@@ -2,20 +2,18 @@
 //!
 //! ```text
 //!   port ──► Grpc ──► metrics, traces ──► limits, decoding ──► Services
-//!     ◄── frames ◄── encoding ◄── spliced answers ◄───────────────┘
+//!     ◄── frames ◄── encoding ◄── responses ◄─────────────────────┘
 //! ```
 //!
 //! # Invariants
 //!
-//! - Every error has the code and the text that etcd gives it, even if the gRPC library has created
-//!   the error.
-//! - What the requests and answers of one connection take is limited by its
-//!   [`ConnectionBudget`](services::ConnectionBudget). A client that does not read only delays
-//!   itself.
-//! - A call reaches the implementation only when its message is complete. A client can delay the
-//!   message for any time, so an earlier check of its permission could be outdated.
+//! - Every error has the same status code and message as in etcd, even if it originates in tonic.
+//! - The [`ConnectionBudget`](services::ConnectionBudget) of a connection limits the memory for its
+//!   requests and responses. A client that stops reading delays only itself.
+//! - A call reaches `Services` only after its whole request message has arrived. A client can delay
+//!   the message indefinitely, so a permission check made earlier could be stale.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! Sockets, permissions, and the meaning of requests.
 //!

@@ -1,8 +1,9 @@
-//! Counts the unfinished messages in streams of requests.
+//! Limits the memory used by partially received messages in request streams.
 //!
-//! The gRPC library puts the messages of a stream together. A client could open many streams and
-//! leave a large message unfinished on each. So this module follows the messages on their way to
-//! the library, and takes room for each that is large and incomplete, in the connection's budget.
+//! tonic buffers each message of a stream until it is complete. A client could open many streams
+//! and leave a large message incomplete on each. This module therefore tracks message boundaries in
+//! the bytes that tonic reads, and reserves memory in the connection's budget for each large,
+//! incomplete message.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,25 +20,25 @@ use crate::unary::PREFIX_BYTES;
 /// A request whose body has not been read.
 pub(crate) type IncomingRequest = Box<axum::http::Request<Body>>;
 
-/// Shorter messages are not counted: requests for watchers and leases are shorter, and must not
-/// fail because of other requests.
+/// Smaller messages do not count toward the connection's budget. Watch and lease requests are below
+/// this size, and must not fail because of other requests.
 pub const COUNTED_BYTES_MIN: usize = 4 << 10;
 
-/// The body of a stream of requests.
+/// The body of a streaming request. Reserves memory for each large message while it arrives.
 pub(crate) struct MeteredRequestBody {
     body: Body,
     connection: Arc<Connection>,
     message: MessageTracker,
 }
 
-/// The message of a stream that is arriving.
+/// Tracks how much of the current message has arrived.
 #[derive(Default)]
 struct MessageTracker {
-    /// Whether the message is compressed, and its length in four bytes.
+    /// The compression flag, followed by the four-byte message length.
     prefix: [u8; PREFIX_BYTES],
     /// How many bytes of the prefix have arrived.
     prefix_received: usize,
-    /// How many bytes follow the prefix and have not arrived.
+    /// The number of message bytes after the prefix that have not arrived yet.
     missing: usize,
     reservation: Option<Taken>,
 }
@@ -73,7 +74,8 @@ impl HttpBody for MeteredRequestBody {
 }
 
 impl MessageTracker {
-    /// Goes on with the next bytes of the stream.
+    /// Advances over the next bytes of the stream. If they end inside a large message, reserves
+    /// memory for the remainder.
     fn advance(&mut self, mut data: &[u8], connection: &Arc<Connection>) -> Result<(), Status> {
         while !data.is_empty() {
             let prefix_rest = &mut self.prefix[self.prefix_received..];

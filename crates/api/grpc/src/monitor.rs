@@ -1,4 +1,4 @@
-//! Counts calls, for metrics.
+//! Collects etcd's Prometheus metrics for gRPC calls, by method and by client version.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -12,26 +12,26 @@ use tonic::Code;
 
 use crate::table::{StreamingKind, streams};
 
-/// The bounds for the durations of calls, in milliseconds. They are the defaults of Prometheus.
+/// The histogram buckets for call latency, in milliseconds. These are the Prometheus defaults.
 const LATENCY_BUCKETS_MS: [u64; 11] = [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
 
-/// Versions of clients that are counted apart. Clients choose these texts, so their number must be
-/// limited. There are fewer releases of etcd that clients still use.
+/// The number of distinct client versions that get their own label. Clients choose the version
+/// string, so the cardinality must be bounded. Fewer etcd releases than this are still in use.
 const VERSIONS_MAX: usize = 32;
 
-/// The count of clients that do not send their version, or one too many.
+/// The label for clients that send no version, or whose version does not fit within `VERSIONS_MAX`.
 const NO_VERSION: &str = "unknown";
 
-/// What the front end counts.
+/// The metrics of the gRPC front end.
 #[derive(Debug)]
 pub(crate) struct CallMetrics {
-    /// By `Method as usize`.
+    /// Indexed by `Method as usize`.
     methods: Box<[MethodMetrics]>,
     versions: [OnceLock<ClientVersionMetrics>; VERSIONS_MAX],
     unversioned: ClientVersionMetrics,
 }
 
-/// The calls of one method.
+/// The metrics for one method.
 #[derive(Debug)]
 struct MethodMetrics {
     counts: PerThread<MethodCounters>,
@@ -43,14 +43,14 @@ struct MethodCounters {
     started: Counter,
     received_bytes: Counter,
     sent_bytes: Counter,
-    /// Messages of streams. Other calls have one message in each direction.
+    /// Counted only for streams, because a unary call has one message in each direction.
     received: Counter,
     sent: Counter,
-    /// By the number of the code.
+    /// Completed calls, indexed by status code.
     ended: [Counter; CODE_NAMES.len()],
 }
 
-/// The calls of clients with one version.
+/// The call counts for one client version.
 #[derive(Debug)]
 struct ClientVersionMetrics {
     name: Box<str>,
@@ -77,7 +77,7 @@ impl CallMetrics {
         }
     }
 
-    /// Counts a call that begins. Its traces end with it.
+    /// Records the start of a call. `traces` are ended when the call ends.
     pub(crate) fn start_call(
         &self,
         method: Method,
@@ -109,30 +109,31 @@ impl CallMetrics {
         &self.unversioned
     }
 
-    /// Counts the message of a request.
+    /// Records the size of a request message.
     pub(crate) fn record_received(&self, method: Method, bytes: usize) {
         self.counts(method).received_bytes.add(bytes as u64);
     }
 
-    /// Counts the message of an answer.
+    /// Records the size of a response message.
     pub(crate) fn record_sent(&self, method: Method, bytes: usize) {
         self.counts(method).sent_bytes.add(bytes as u64);
     }
 
-    /// Counts a message that was received on a stream.
+    /// Records a message received on a stream.
     pub(crate) fn record_stream_received(&self, method: Method, bytes: usize) {
         self.counts(method).received.add(1);
         self.record_received(method, bytes);
     }
 
-    /// Counts a message that is sent on a stream.
+    /// Records a message sent on a stream.
     pub(crate) fn record_stream_sent(&self, method: Method, bytes: usize) {
         self.counts(method).sent.add(1);
         self.record_sent(method, bytes);
     }
 }
 
-/// A call in progress. If it is dropped before its end, the client has canceled it.
+/// A call in progress. If it is dropped before `end` is called, it counts as canceled by the
+/// client.
 pub(crate) struct ActiveCall<M: AsRef<CallMetrics>> {
     monitor: M,
     method: Method,
@@ -148,12 +149,12 @@ impl AsRef<Self> for CallMetrics {
 }
 
 impl<M: AsRef<CallMetrics>> ActiveCall<M> {
-    /// Since when the call runs.
+    /// Returns the time at which the call started.
     pub(crate) fn started_at(&self) -> Instant {
         self.started_at
     }
 
-    /// Counts the call's end with this code.
+    /// Records that the call ended with `code`. Only the first invocation has an effect.
     pub(crate) fn end(&mut self, code: Code) {
         if !std::mem::replace(&mut self.is_open, false) {
             return;
@@ -168,7 +169,8 @@ impl<M: AsRef<CallMetrics>> ActiveCall<M> {
 }
 
 impl ActiveCall<&CallMetrics> {
-    /// The same call for a stream, which outlives the request's future.
+    /// Converts this into a call that shares ownership of the metrics, for a response body that
+    /// outlives the request future.
     pub(crate) fn into_owned(mut self, monitor: &Arc<CallMetrics>) -> ActiveCall<Arc<CallMetrics>> {
         self.is_open = false;
         let (method, started_at, traces) = (self.method, self.started_at, self.traces.clone());
@@ -183,7 +185,7 @@ impl<M: AsRef<CallMetrics>> Drop for ActiveCall<M> {
 }
 
 impl CallMetrics {
-    /// Adds all figures about calls to the page.
+    /// Adds all gRPC call metrics to `page`.
     pub(crate) fn write_metrics(&self, page: &mut Page) {
         for method in Method::all() {
             self.methods[method as usize].write_metrics(page, method);
@@ -211,7 +213,8 @@ impl MethodMetrics {
     fn write_metrics(&self, page: &mut Page, method: Method) {
         let (service, name) = method.path()[1..].split_once('/').expect("a path has two parts");
         let started = self.counts.sum(|counts| counts.started.get());
-        // As in etcd, these services appear with their first call. So do etcdd's own.
+        // As in etcd, the lock and election methods appear only after their first call. The same
+        // applies to etcdd's own services.
         let is_lazy = matches!(service, "v3lockpb.Lock" | "v3electionpb.Election");
         if started == 0 && (is_lazy || service.starts_with("etcdd.")) {
             return;

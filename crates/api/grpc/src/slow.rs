@@ -1,4 +1,4 @@
-//! etcd's log line `request stats`, for calls that take long.
+//! Writes etcd's `request stats` log line for slow calls.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,20 +11,21 @@ use proto::{Method, describe, spliced};
 use services::{PayloadKind, SplicedRange};
 use tracing::warn;
 
-/// What a call about keys notes for that line, and for counting its answer. Its request is decoded
-/// again only if it is slow.
+/// Details of a KV call, used for the log line and to account for the response in the connection's
+/// budget. The request is kept encoded, and is decoded again only if the call is slow.
 #[derive(Default)]
 pub(crate) struct RequestStats {
     pub(crate) request: Bytes,
     /// See [`ResponseCount::count`].
     pub(crate) count: i64,
-    /// Whether the call reads a range of several keys.
+    /// Whether the call is a range request with a `range_end`, and not a single-key read.
     pub(crate) is_range: bool,
 }
 
-/// The answer to a call about keys.
+/// A KV response that has a count for the log line.
 pub(crate) trait ResponseCount {
-    /// The number of keys that were read or deleted. For a transaction, 1 if it has succeeded.
+    /// Returns the number of keys that were read or deleted. For a transaction, returns 1 if it
+    /// succeeded, and 0 otherwise.
     fn count(&self) -> i64;
 }
 
@@ -53,12 +54,12 @@ impl ResponseCount for spliced::TxnResponse {
 }
 
 impl RequestStats {
-    /// How the connection counts the answer.
+    /// Returns the category under which the connection's budget counts the response.
     pub(crate) fn payload_kind(&self) -> PayloadKind {
         if self.is_range { PayloadKind::Range } else { PayloadKind::Answer }
     }
 
-    /// Logs a call whose answer has so many bytes.
+    /// Logs the call as slow.
     #[cold]
     pub(crate) fn log(
         self,
@@ -70,6 +71,7 @@ impl RequestStats {
         let signed = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
         let Self { request, count, .. } = self;
         let (bytes, response_bytes) = (signed(request.len()), signed(response_bytes));
+        // The four numbers are the request count and size, then the response count and size.
         let described = match method {
             Method::KvRange => RangeRequest::decode(request)
                 .map(|range| ([0, bytes, count, response_bytes], describe::range(&range))),

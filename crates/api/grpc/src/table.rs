@@ -1,9 +1,13 @@
-//! The table of all methods: how each is framed, and which function of the contract answers it.
+//! The method table: for each gRPC method, how it is framed and which `Services` method serves it.
 
 use proto::Method;
 
-/// Passes the table to a macro. Each row has the method, the macro in `dispatch.rs` that frames it,
-/// and the field and the function of `Services`.
+/// Passes the method table to the macro `$define`. The columns are the gRPC method, the macro in
+/// `dispatch.rs` that serves it, the field of `Services`, and the method to call on that field.
+///
+/// The macros are `often` (unary, on the hot path), `range` (the same, without copying records),
+/// `seldom` (unary, rarely called), `stream` (server streaming), `talk` (bidirectional streaming)
+/// and `framed` (the watch stream).
 macro_rules! with_methods {
     ($define:ident) => {
         $define! {
@@ -77,10 +81,10 @@ macro_rules! with_methods {
 }
 pub(crate) use with_methods;
 
-/// In which directions a method sends streams of messages.
+/// The directions in which a method streams messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StreamingKind {
-    /// Each side sends one message.
+    /// A unary call: each side sends one message.
     None,
     /// The client sends one message, and the server a stream.
     FromServer,
@@ -103,10 +107,11 @@ macro_rules! streams_of {
     };
 }
 
-/// A method that is missing in the table is a compile error.
+/// Defines `streams` from the method table. A method that is missing from the table is a compile
+/// error.
 macro_rules! define_streams {
     ($($method:ident $how:ident $service:ident $function:ident;)*) => {
-        /// In which directions the method sends streams.
+        /// Returns the directions in which `method` streams messages.
         pub(crate) fn streams(method: Method) -> StreamingKind {
             match method {
                 $(Method::$method => streams_of!($how),)*

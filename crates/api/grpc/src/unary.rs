@@ -1,10 +1,10 @@
-//! Frames calls with one message in each direction.
+//! Reads and writes the gRPC framing of unary calls.
 //!
-//! The gRPC library can frame every kind of call. For the most frequent calls, that costs more than
-//! the call itself: two buffers of 8 KiB, a stream around one message, and four boxes. This module
-//! reads the message from the frames in which it arrives, and encodes the answer once, into a
-//! buffer of its size. A long range is sent in the pieces in which it was collected, without a
-//! copy.
+//! tonic can frame every kind of call, but for the most frequent calls its overhead exceeds the
+//! cost of the call itself: two 8 KiB buffers, a stream around a single message, and four boxes.
+//! This module reads the request directly from the HTTP frames, and encodes the response once, into
+//! a buffer of the exact size. A large range response is sent in the chunks in which it was
+//! collected, without copying.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -27,35 +27,36 @@ use tonic::{Code, Status};
 
 use crate::monitor::{ActiveCall, CallMetrics};
 
-/// The bytes before a message: whether it is compressed, and its length in four bytes.
+/// The size of the prefix before each gRPC message: a compression flag and a four-byte length.
 pub const PREFIX_BYTES: usize = 5;
 
-/// The longest answer. etcd's servers have the same limit.
+/// The maximum size of a response message, as in etcd.
 const RESPONSE_BYTES_MAX: u32 = i32::MAX.unsigned_abs();
 
-/// A range up to this size is copied into one buffer. It fits into about one frame, so that costs
-/// less than to send the pieces.
+/// A range response up to this size is copied into one buffer. It fits in about one HTTP/2 frame,
+/// so copying is cheaper than sending the chunks separately.
 const COPIED_RANGE_BYTES_MAX: usize = 16 << 10;
 
-/// A long message is given to `h2` in slices of this size. `h2` assigns the connection's window to
-/// the bytes that it has, in their order, so a short answer would wait for whole messages.
+/// A large message is passed to `h2` in slices of this size. `h2` assigns the connection's
+/// flow-control window to queued bytes in order, so a small response would otherwise wait behind
+/// whole large messages.
 const SLICE_BYTES: usize = 128 << 10;
 
-/// Room for a range's header: four numbers.
+/// The buffer space for the header of a range response, which holds four integers.
 const HEADER_BYTES: usize = 48;
 
-/// The body of an answer.
+/// The HTTP body of a gRPC response.
 pub struct GrpcBody(BodyState);
 
 enum BodyState {
-    /// A message with its prefix, followed by the status OK.
+    /// A complete message with its prefix, to be followed by an OK status.
     Message(Data),
-    /// The same for a message whose rest is still being read.
+    /// A message whose remainder is still being read, to be followed by the status.
     PartialResponse(Box<PartialResponse>),
-    /// The status OK is still to be sent.
+    /// Only the trailers with the OK status remain to be sent.
     OkTrailers,
     Done,
-    /// The body of a stream, whose end is counted.
+    /// The body of a stream. Its call is recorded as ended when the trailers pass through.
     Stream(axum::body::Body, ActiveCall<Arc<CallMetrics>>),
     /// The body of any other response.
     Other(axum::body::Body),
@@ -63,14 +64,15 @@ enum BodyState {
     Wrapped(Pin<Box<dyn HttpBody<Data = Data, Error = axum::Error> + Send>>),
 }
 
-/// The beginning of a message, its rest, and the call that ends with the rest.
+/// A range response that is sent while it is read: the bytes that are ready, the remainder, and the
+/// call to end after the remainder is sent.
 struct PartialResponse {
     first: Data,
     rest: Box<RestOfRange>,
     call: Option<ActiveCall<Arc<CallMetrics>>>,
 }
 
-/// A body that this module has not framed.
+/// Wraps a body that was framed outside this module.
 impl From<axum::body::Body> for GrpcBody {
     fn from(body: axum::body::Body) -> Self {
         Self(BodyState::Other(body))
@@ -85,7 +87,7 @@ impl Default for GrpcBody {
 }
 
 impl GrpcBody {
-    /// Counts a message as unsent until the client has received it.
+    /// Counts the message toward the connection's budget until the client has received it.
     pub(crate) fn count_as_unsent(
         mut self,
         connection: &Arc<Connection>,
@@ -100,25 +102,26 @@ impl GrpcBody {
         self
     }
 
-    /// A body that transforms another one, which keeps counting its call.
+    /// Creates a body from an adapter around another `GrpcBody`. The inner body still records the
+    /// end of the call.
     pub(crate) fn wrapping(
         body: impl HttpBody<Data = Data, Error = axum::Error> + Send + 'static,
     ) -> Self {
         Self(BodyState::Wrapped(Box::pin(body)))
     }
 
-    /// A response that this module has not framed.
+    /// Wraps a response that was framed outside this module.
     pub(crate) fn other(response: impl IntoResponse) -> Response<Self> {
         response.into_response().map(Self::from)
     }
 
-    /// Whether the body is a message that is complete, so that its call cannot fail any more.
+    /// Returns whether the body is a complete message, in which case the call can no longer fail.
     pub(crate) fn is_complete_message(&self) -> bool {
         matches!(self.0, BodyState::Message(_))
     }
 
-    /// The same body, if it is a stream or a message that is still being read. The call ends when
-    /// the body does.
+    /// Attaches `call` to a stream, or to a message that is still being read, so that the call ends
+    /// when the body does.
     pub(crate) fn with_call(self, call: ActiveCall<Arc<CallMetrics>>) -> Self {
         match self.0 {
             BodyState::Other(body) => Self(BodyState::Stream(body, call)),
@@ -130,7 +133,7 @@ impl GrpcBody {
         }
     }
 
-    /// The length of the message, if the body consists of one.
+    /// Returns the length of the message in a unary response, or 0 for any other body.
     #[must_use]
     pub fn message_bytes(&self) -> usize {
         match &self.0 {
@@ -224,7 +227,7 @@ impl HttpBody for GrpcBody {
     fn size_hint(&self) -> SizeHint {
         match &self.0 {
             BodyState::Other(body) | BodyState::Stream(body, _) => body.size_hint(),
-            // If the length were known, the server would send it in a header that etcd does not
+            // With an exact size, hyper would send a `content-length` header, which etcd does not
             // send.
             _ => SizeHint::default(),
         }
@@ -235,11 +238,11 @@ const STATUS_OK: HeaderValue = HeaderValue::from_static("0");
 const NO_MESSAGE: HeaderValue = HeaderValue::from_static("");
 pub(crate) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
-/// Refuses a request whose message [`read_message`] cannot read, because it is compressed.
+/// Checks that a request is not compressed, because [`read_message`] cannot decompress it.
 ///
 /// # Errors
 ///
-/// When the message is compressed.
+/// Returns an error if `grpc-encoding` is set to anything but `identity`.
 pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
     match metadata(headers, "grpc-encoding").filter(|encoding| *encoding != "identity") {
         None => Ok(()),
@@ -249,12 +252,13 @@ pub(crate) fn check_encoding(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// Reads the message of a request, and returns it with its memory. It may have at
-/// most `bytes_max` bytes. If it arrives in several pieces, waits for room in the connection.
+/// Reads the message of a unary request, and returns it with its memory grant. If the message spans
+/// several frames, waits for capacity in the connection's budget.
 ///
 /// # Errors
 ///
-/// etcd's status for a message that is too large or incomplete, or if there is no room.
+/// Returns etcd's status if the message is larger than `bytes_max` or is truncated, or if no memory
+/// is available for it.
 pub(crate) async fn read_message(
     body: impl HttpBody<Data = Bytes, Error: Into<axum::BoxError>>,
     bytes_max: usize,
@@ -263,8 +267,8 @@ pub(crate) async fn read_message(
     let mut body = pin!(body);
     let mut message = MessageAssembler::default();
     let (mut unfinished, mut grant) = (None, None);
-    // Some clients end a request with an empty frame of its own. This waits for that frame, because
-    // it would otherwise arrive for a stream that is closed.
+    // Some clients end a request with a separate, empty frame. Wait for that frame, because it
+    // would otherwise arrive on a closed stream.
     while !body.is_end_stream() {
         let data = match std::future::poll_fn(|context| body.as_mut().poll_frame(context)).await {
             Some(Ok(frame)) => frame.into_data(),
@@ -290,8 +294,8 @@ pub(crate) async fn read_message(
     Ok((message, grant))
 }
 
-/// The status of a call whose body has failed: the one in the error, or else that of a client that
-/// is gone.
+/// Converts an error from a request body to a status. If the error does not contain a status, the
+/// client is assumed to have disconnected.
 #[cold]
 pub(crate) fn body_error_status(error: impl Into<axum::BoxError>) -> Status {
     let error = error.into();
@@ -301,7 +305,7 @@ pub(crate) fn body_error_status(error: impl Into<axum::BoxError>) -> Status {
     status.cloned().unwrap_or_else(|| Status::cancelled("context canceled"))
 }
 
-/// Refuses a message of this length if it is too long.
+/// Returns an error if a request message of this length exceeds `bytes_max`.
 pub(crate) fn check_length(length: usize, bytes_max: usize) -> Result<(), Status> {
     if length <= bytes_max {
         return Ok(());
@@ -310,36 +314,36 @@ pub(crate) fn check_length(length: usize, bytes_max: usize) -> Result<(), Status
     Err(Status::resource_exhausted(text))
 }
 
-/// Decodes the message of a request.
+/// Decodes a request message.
 ///
 /// # Errors
 ///
-/// etcd's status for a malformed message.
+/// Returns etcd's status if the message is malformed.
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
     M::decode(message)
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
 }
 
-/// The answer of a successful call.
+/// Encodes the response to a successful call.
 ///
 /// # Errors
 ///
-/// etcd's status for a message that is too long.
+/// Returns etcd's status if the message is too large.
 pub(crate) fn response(message: &impl Message) -> Result<Response<GrpcBody>, Status> {
     let bytes = message.encoded_len();
     let prefix = prefix(bytes)?;
-    // Single bytes are appended faster to a vector than to a `BytesMut`.
+    // Appending single bytes is faster with a `Vec` than with a `BytesMut`.
     let mut buffer = Vec::with_capacity(PREFIX_BYTES + bytes);
     buffer.extend_from_slice(&prefix);
     message.encode_raw(&mut buffer);
     Ok(grpc_response(BodyState::Message(Bytes::from(buffer).into())))
 }
 
-/// The same for a range. The records of a long range are not copied.
+/// Like [`response`], for a range. The records of a large range are not copied.
 ///
 /// # Errors
 ///
-/// As [`response`].
+/// Returns etcd's status if the message is too large.
 pub(crate) fn range_response(range: RangeResponse) -> Result<Response<GrpcBody>, Status> {
     let bytes = range.encoded_len();
     if bytes <= COPIED_RANGE_BYTES_MAX {
@@ -349,11 +353,11 @@ pub(crate) fn range_response(range: RangeResponse) -> Result<Response<GrpcBody>,
     Ok(grpc_response(BodyState::Message(range.into_pieces(buffer).into())))
 }
 
-/// The same for a range of which only the beginning may be read.
+/// Like [`range_response`], for a range that may have been read only partially so far.
 ///
 /// # Errors
 ///
-/// As [`response`].
+/// Returns etcd's status if the message is too large.
 pub(crate) fn spliced_range(spliced: SplicedRange) -> Result<Response<GrpcBody>, Status> {
     let SplicedRange { first, rest, .. } = spliced;
     let Some(rest) = rest else { return range_response(first) };
@@ -366,11 +370,12 @@ pub(crate) fn spliced_range(spliced: SplicedRange) -> Result<Response<GrpcBody>,
     }))))
 }
 
-/// A buffer that begins with the prefix of a message of this length, and has `capacity` for more bytes.
+/// Returns a buffer that holds the prefix for a message of `length` bytes, and has spare capacity
+/// for `capacity` more bytes.
 ///
 /// # Errors
 ///
-/// etcd's status for a message that is too long.
+/// Returns etcd's status if the message is too large.
 pub fn buffer_with_prefix(length: usize, capacity: usize) -> Result<BytesMut, Status> {
     let prefix = prefix(length)?;
     let mut buffer = BytesMut::with_capacity(PREFIX_BYTES + capacity);
@@ -378,7 +383,8 @@ pub fn buffer_with_prefix(length: usize, capacity: usize) -> Result<BytesMut, St
     Ok(buffer)
 }
 
-/// The prefix of a message of this length, or etcd's status if it is too long.
+/// Returns the prefix for a message of `length` bytes, or etcd's status if the message is too
+/// large.
 pub(crate) fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let Some(length) = u32::try_from(length).ok().filter(|length| *length <= RESPONSE_BYTES_MAX)
     else {
@@ -397,23 +403,24 @@ fn grpc_response(message: BodyState) -> Response<GrpcBody> {
     response
 }
 
-/// The bytes of a message that have arrived.
+/// Assembles a request message from HTTP frames.
 #[derive(Default)]
 struct MessageAssembler {
-    /// They include the prefix. Usually this is a single frame, which is not copied.
+    /// The bytes received so far, including the prefix. Usually this is a single frame, which is
+    /// not copied.
     bytes: Bytes,
 }
 
 impl MessageAssembler {
     fn push(&mut self, data: Bytes, bytes_max: usize) -> Result<(), Status> {
-        // What follows the message is not stored. Otherwise a client could fill the memory with it.
+        // Discard any bytes after the message, so that a client cannot exhaust memory with them.
         if self.length().is_some_and(|length| self.bytes.len() >= PREFIX_BYTES + length) {
             return Ok(());
         }
         if self.bytes.is_empty() {
             self.bytes = data;
         } else {
-            // This copies the first frame at most. Later calls take over the joined buffer, because
+            // This copies at most the first frame. Later calls reuse the joined buffer, because
             // nothing else refers to it.
             let mut joined = BytesMut::from(std::mem::take(&mut self.bytes));
             joined.put(data);
@@ -422,14 +429,14 @@ impl MessageAssembler {
         self.length().map_or(Ok(()), |found| check_length(found, bytes_max))
     }
 
-    /// How long the message is, once that is known.
+    /// Returns the message length, if the prefix has arrived.
     fn length(&self) -> Option<usize> {
         let length = self.bytes.get(1..PREFIX_BYTES)?;
         let length: [u8; 4] = length.try_into().expect("four bytes were taken");
         Some(u32::from_be_bytes(length) as usize)
     }
 
-    /// How long the message is, if a part of it is still missing.
+    /// Returns the message length, if the prefix has arrived but the message is still incomplete.
     fn length_if_unfinished(&self) -> Option<usize> {
         self.length().filter(|length| self.bytes.len() < PREFIX_BYTES + length)
     }

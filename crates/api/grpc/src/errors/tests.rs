@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 
 use super::to_etcd_status;
 
-/// The status that the gRPC library itself gives for this body.
+/// Returns the error that tonic reports for a message with this body.
 async fn tonic_error(body: &'static [u8], limit: usize) -> Status {
     let mut framed = BytesMut::from(&[0][..]);
     framed.extend_from_slice(&u32::try_from(body.len()).expect("it is short").to_be_bytes());

@@ -19,7 +19,7 @@ use super::{
 
 const BYTES_MAX: usize = 100;
 
-/// A request in these frames.
+/// Returns a request body that yields these frames.
 fn body(frames: &[&[u8]]) -> Body {
     let frames: Vec<_> = frames.iter().map(|frame| Bytes::copy_from_slice(frame)).collect();
     Body::from_stream(stream::iter(frames.into_iter().map(Ok::<_, Infallible>)))
@@ -84,8 +84,8 @@ fn a_body_without_a_complete_message_is_rejected() {
     assert!(text.starts_with("grpc: error unmarshalling request: "), "{text}");
 }
 
-/// Decoding deep nesting would overflow the stack. Less deep transactions are accepted here; their
-/// operations are counted later.
+/// Decoding very deep nesting would overflow the stack. Shallower transactions are accepted here,
+/// and their operation count is checked later.
 #[test]
 fn a_too_deeply_nested_transaction_is_rejected() {
     let embed = |tag: u32, message: &Vec<u8>| {
@@ -146,7 +146,7 @@ fn a_chunked_range_has_the_same_encoding() {
     }
 }
 
-/// A message that is longer than an answer may be.
+/// A message that exceeds the response size limit.
 #[derive(Debug)]
 struct OversizedMessage;
 
