@@ -1,4 +1,4 @@
-//! Stores the answers to ranges, for serializable ranges that ask the same.
+//! A layer that caches range responses, and serves identical serializable requests from the cache.
 
 mod responses;
 
@@ -16,21 +16,21 @@ use crate::counters::Counters;
 use crate::keys::{KeyRange, written_ranges};
 use crate::upstream::check_read;
 
-/// Answers serializable ranges from a cache of 2,048 answers and 64 MiB.
+/// Serves serializable range requests from a cache of up to 2,048 responses and 64 MiB.
 ///
-/// Writes, revocations and compactions through this layer remove the answers that they can change.
-/// As in etcd's proxy, other writes do not, so an answer can be old until a linearizable range
-/// replaces it.
+/// Writes, lease revocations and compactions that pass through this layer invalidate the responses
+/// that they may affect. As in etcd's proxy, writes that bypass the layer do not, so a cached
+/// response can be stale until a linearizable read replaces it.
 ///
-/// Tokens expire, permissions change and authentication is enabled without a notice to this layer.
-/// So it asks the upstream before each hit whether the caller may read the range. A hit saves
-/// reading and transferring the keys, and not the round trip.
+/// The layer is not notified when a token expires, permissions change or authentication is enabled.
+/// So on every hit it checks with the upstream that the caller may read the range. A hit saves
+/// reading and transferring the keys, but not the round trip.
 #[must_use]
 pub fn cache(services: Services) -> Services {
     cache_counted(services, Arc::default())
 }
 
-/// The same as [`cache()`], and counts hits, misses and entries.
+/// Like [`cache()`], but also records hits, misses and the number of entries in `counters`.
 #[must_use]
 pub fn cache_counted(mut services: Services, counters: Arc<Counters>) -> Services {
     let responses = ResponseCache::new(Arc::clone(&counters));
@@ -69,6 +69,7 @@ impl Kv for CacheLayer {
         caller: &Caller,
         request: pb::RangeRequest,
     ) -> Result<SplicedRange, Status> {
+        // The cache key ignores the consistency level, so a linearizable read refreshes the entry.
         let serializable = pb::RangeRequest { serializable: true, ..request.clone() };
         let encoded = Bytes::from(serializable.encode_to_vec());
         if request.serializable {
@@ -78,11 +79,13 @@ impl Kv for CacheLayer {
                         self.counters.hits.add(1);
                         return Ok(Arc::unwrap_or_clone(response).into());
                     }
-                    // The range would wait for an unreachable cluster again.
+                    // Fail now: forwarding the request would wait for the unreachable cluster a
+                    // second time.
                     Err(status) if status.code() == services::Code::Unavailable => {
                         return Err(status);
                     }
-                    // The range itself gets the upstream's error.
+                    // Treat it as a miss, so that the caller gets the upstream's error for the real
+                    // request.
                     Err(_) => {}
                 }
             }
@@ -204,7 +207,7 @@ impl Lease for CacheLayer {
         caller: &Caller,
         request: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
-        // The lease can have any keys.
+        // Any key may be attached to the lease, so invalidate everything.
         let write = self.responses.begin_write(vec![KeyRange::all()]);
         self.upstream
             .lease

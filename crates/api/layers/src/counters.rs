@@ -1,8 +1,8 @@
-//! What the layers count, for the metrics of a proxy.
+//! Counters that the layers maintain for the proxy's metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The counts of the layers that were created with this value.
+/// Metrics of the layers that share this value.
 #[derive(Debug, Default)]
 pub struct Counters {
     pub(crate) hits: AtomicCount,
@@ -14,32 +14,34 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Serializable ranges that the cache has answered: `etcd_grpc_proxy_cache_hits_total`.
+    /// Returns the number of serializable reads served from the cache:
+    /// `etcd_grpc_proxy_cache_hits_total`.
     #[must_use]
     pub fn cache_hits(&self) -> u64 {
         self.hits.value()
     }
 
-    /// Serializable ranges that the upstream has answered: `etcd_grpc_proxy_cache_misses_total`.
+    /// Returns the number of serializable reads forwarded to the upstream:
+    /// `etcd_grpc_proxy_cache_misses_total`.
     #[must_use]
     pub fn cache_misses(&self) -> u64 {
         self.misses.value()
     }
 
-    /// The answers in the cache: the gauge `etcd_grpc_proxy_cache_keys_total`.
+    /// Returns the number of cached responses: the `etcd_grpc_proxy_cache_keys_total` gauge.
     #[must_use]
     pub fn cache_keys(&self) -> u64 {
         self.entries.value()
     }
 
-    /// The clients' watchers minus the upstream's: the gauge
-    /// `etcd_grpc_proxy_watchers_coalescing_total`.
+    /// Returns the number of client watchers minus the number of upstream watchers: the
+    /// `etcd_grpc_proxy_watchers_coalescing_total` gauge.
     #[must_use]
     pub fn watchers_coalescing(&self) -> u64 {
         self.watchers.value().saturating_sub(self.feeds.value())
     }
 
-    /// How often a response of the upstream was sent to a further watcher:
+    /// Returns how often an upstream response was reused for an additional watcher:
     /// `etcd_grpc_proxy_events_coalescing_total`.
     #[must_use]
     pub fn events_coalescing(&self) -> u64 {
@@ -47,7 +49,7 @@ impl Counters {
     }
 }
 
-/// A number that threads share.
+/// A counter or gauge that is shared between threads.
 #[derive(Debug, Default)]
 pub(crate) struct AtomicCount(AtomicU64);
 

@@ -1,4 +1,5 @@
-//! Sends the renewals of many clients on few streams, and merges those of one lease.
+//! A layer that multiplexes the lease keep-alives of many clients onto a few upstream streams, and
+//! coalesces renewals of the same lease.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -12,19 +13,22 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::upstream::{detached, retryable_status, stream_ended};
 
-/// Renewals of a client's stream that run at once, as on a member.
+/// The maximum number of concurrent renewals per client stream, the same as on a member.
 const RENEWALS_MAX: usize = 128;
 
-/// Renewals that wait for the task of a shared stream. It takes them without waiting for anything.
+/// The capacity of the queue to a shared stream's task, which drains it without waiting for the
+/// upstream.
 const QUEUED_MAX: usize = 1_024;
 
-/// Renewals that wait for an answer on a shared stream. They take a few MiB.
+/// The maximum number of renewals that wait for a response on a shared stream. This many use a few
+/// MiB.
 const WAITING_MAX: usize = 65_536;
 
-/// Sends the keep-alives of all callers with the same credentials on one stream.
+/// Multiplexes the keep-alives of all callers with the same credentials onto one upstream stream.
 ///
-/// At most one request for a lease is in flight. Renewals that arrive meanwhile share the next
-/// one. So the upstream has renewed the lease after the client has asked, and the TTL holds.
+/// At most one request per lease is in flight, and renewals that arrive in the meantime share the
+/// next request. So the upstream always renews the lease after the client sent its request, and the
+/// client can rely on the returned TTL.
 #[must_use]
 pub fn merge_keep_alives(mut services: Services) -> Services {
     services.lease = Arc::new(KeepAliveLayer { upstream: services.lease, shared: Arc::default() });
@@ -36,7 +40,8 @@ struct KeepAliveLayer {
     shared: Arc<Mutex<HashMap<StreamKey, SharedStream>>>,
 }
 
-/// The facts about a caller on which the upstream's answers depend.
+/// The properties of a caller that affect the upstream's responses. Callers with equal keys share a
+/// stream.
 #[derive(Clone, Eq, Hash, PartialEq)]
 struct StreamKey {
     token: Option<Arc<str>>,
@@ -44,21 +49,22 @@ struct StreamKey {
     requires_leader: bool,
 }
 
-/// The way to the task of a shared stream. The task ends when no client uses it.
+/// A handle to the task that drives a shared stream. The task exits when no client uses it.
 struct SharedStream {
     renewals: mpsc::WeakSender<Renewal>,
     failure: FailureReceiver,
 }
 
-/// The error of a shared stream. It is set before the renewals that wait are dropped.
+/// Receives the error of a shared stream. The error is set before the pending renewals are dropped.
 type FailureReceiver = watch::Receiver<Option<Status>>;
 
 type ReplySender = oneshot::Sender<Result<pb::LeaseKeepAliveResponse, Status>>;
 
-/// A lease, and the place for the answer.
+/// A lease ID, and the channel for the response.
 type Renewal = (i64, ReplySender);
 
 impl KeepAliveLayer {
+    /// Returns the shared stream for the caller's credentials, and starts one if none is running.
     fn join_stream(&self, caller: &Caller) -> (mpsc::Sender<Renewal>, FailureReceiver) {
         let credentials = StreamKey {
             token: caller.token.clone(),
@@ -136,7 +142,8 @@ async fn renew(
 
 type ClientStreamState = (Messages<pb::LeaseKeepAliveResponse>, FailureReceiver);
 
-/// The next answer for a client. The failure of the shared stream also ends a client that is idle.
+/// Returns the next response for a client. If the shared stream fails, this fails even when the
+/// client is idle.
 async fn next_response(
     (mut responses, mut failure): ClientStreamState,
 ) -> Result<Option<(pb::LeaseKeepAliveResponse, ClientStreamState)>, Status> {
@@ -153,19 +160,19 @@ async fn wait_for_failure(failure: &mut FailureReceiver) -> Status {
     status.unwrap_or_else(stream_ended)
 }
 
-/// The requests of a shared stream that have no answer yet.
+/// The requests on a shared stream that are waiting for a response.
 #[derive(Default)]
 struct InFlightRenewals {
-    /// The leases in the order of the requests, each with the clients that get the answer.
+    /// The lease IDs in request order, each with the clients that are waiting for that response.
     sent: VecDeque<(i64, Vec<ReplySender>)>,
-    /// For each lease in `sent`, the clients that have asked after the request.
+    /// For each lease in `sent`, the clients whose renewals arrived after its request was queued.
     next_batch: HashMap<i64, Vec<ReplySender>>,
-    /// The number of all these clients.
+    /// The total number of waiting clients in `sent` and `next_batch`.
     waiting: usize,
 }
 
 impl InFlightRenewals {
-    /// Serves the queue until no client uses it, or the upstream fails.
+    /// Serves `queue` until no client uses it, or the upstream fails.
     async fn run(
         &mut self,
         upstream: &Arc<dyn Lease>,
@@ -173,11 +180,11 @@ impl InFlightRenewals {
         queue: &mut mpsc::Receiver<Renewal>,
     ) -> Result<(), Status> {
         let (mut requests, mut responses) = open_upstream(upstream, caller);
-        // The requests in `sent` that the current stream has received.
+        // How many requests in `sent` have been written to the current upstream stream.
         let mut forwarded = 0;
         loop {
             for (id, _) in self.sent.range(forwarded..) {
-                // If the upstream has dropped the requests, its answers report the reason.
+                // If the upstream has dropped the request stream, its response stream reports why.
                 requests.send(*id).ok();
             }
             forwarded = self.sent.len();
@@ -192,7 +199,8 @@ impl InFlightRenewals {
                         forwarded -= 1;
                     }
                     Ok(_) => return Err(Status::unavailable("the cluster renewed another lease")),
-                    // The refusal is about the keys of one lease. The others need a new stream.
+                    // The error concerns only the keys of the oldest request's lease, but it ends
+                    // the stream. Resend the other requests on a new one.
                     Err(status) if status.code() == Code::PermissionDenied && forwarded > 0 => {
                         self.complete_oldest(&Err(status));
                         (requests, responses) = open_upstream(upstream, caller);
@@ -218,12 +226,13 @@ impl InFlightRenewals {
         }
     }
 
-    /// Answers the oldest request, and queues the next one for its lease.
+    /// Completes the oldest request, and queues another one if more clients are waiting to renew
+    /// that lease.
     fn complete_oldest(&mut self, response: &Result<pb::LeaseKeepAliveResponse, Status>) {
         let (id, replies) = self.sent.pop_front().expect("a request is in flight");
         self.waiting -= replies.len();
         for reply in replies {
-            // A client that has gone needs no answer.
+            // The client may have disconnected, which is fine.
             reply.send(response.clone()).ok();
         }
         if let Some(next_batch) =
@@ -235,8 +244,8 @@ impl InFlightRenewals {
     }
 }
 
-/// Opens a stream when its answers are first read, because etcd accepts the call only with its
-/// first answer. [`WAITING_MAX`] limits the requests.
+/// Opens an upstream stream lazily, when its responses are first polled, because etcd accepts the
+/// call only with its first response. [`WAITING_MAX`] bounds the request channel.
 fn open_upstream(
     upstream: &Arc<dyn Lease>,
     caller: &Caller,

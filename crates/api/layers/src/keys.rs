@@ -1,13 +1,13 @@
-//! Ranges of keys, in the form of etcd's requests.
+//! Key ranges, encoded as in etcd's requests.
 
 use bytes::Bytes;
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request;
 
-/// The lowest key. As the end of a range, it means that the range has no end.
+/// The lowest possible key. As a range end, it means that the range is unbounded.
 pub(crate) const LOWEST_KEY: Bytes = Bytes::from_static(&[0]);
 
-/// A key and a range end.
+/// The half-open range `[key, end)`. An empty `end` selects only `key`.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub(crate) struct KeyRange {
     pub(crate) key: Bytes,
@@ -15,7 +15,7 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
-    /// Copies the keys, so that they do not keep the buffer of a request.
+    /// Copies the keys, so that the range does not keep a request's buffer alive.
     pub(crate) fn new(key: &[u8], end: &[u8]) -> Self {
         Self { key: Bytes::copy_from_slice(key), end: Bytes::copy_from_slice(end) }
     }
@@ -24,7 +24,7 @@ impl KeyRange {
         Self { key: Bytes::new(), end: LOWEST_KEY }
     }
 
-    /// The keys that begin with `prefix`.
+    /// Returns the range of all keys that start with `prefix`.
     pub(crate) fn with_prefix(prefix: &[u8]) -> Self {
         Self { key: Bytes::copy_from_slice(prefix), end: proto::prefix_end(prefix) }
     }
@@ -46,7 +46,8 @@ impl KeyRange {
     }
 }
 
-/// The keys that any branch of a transaction writes.
+/// Returns the key ranges that a transaction may write, in either branch and in nested
+/// transactions.
 pub(crate) fn written_ranges(txn: &TxnRequest) -> Vec<KeyRange> {
     let mut ranges = Vec::new();
     for operation in txn.success.iter().chain(&txn.failure) {

@@ -1,16 +1,18 @@
-//! Answers reads of keys that this layer owns from memory, by etcd's protocol for leasing keys.
+//! A layer that serves linearizable reads from memory for keys that it owns. It implements the
+//! protocol of the `leasing` package in etcd's Go client.
 //!
-//! The *leasing key* of a key is a prefix and that key. The participant that has created it, with
-//! the lease of its session, owns the key. A writer sets the leasing key to `REVOKE`, and waits
-//! until the owner deletes it or the lease expires.
+//! The *leasing key* of a key is that key with a configured prefix. The participant that creates
+//! the leasing key, attached to its session's lease, owns the key. A writer sets the leasing key to
+//! `REVOKE`, and waits until the owner deletes it or the lease expires.
 //!
 //! # Invariants
 //!
-//! - A write is applied only while none of its keys has a leasing key, not even one of this layer.
-//!   The cluster compares that in the same transaction. So a write that is canceled or delayed
-//!   cannot change an owned key, and no record in memory is ever updated.
-//! - A record leaves the memory before its leasing key is deleted or can expire.
-//! - A key with a lease is never owned, because its expiry does not wait for an owner.
+//! - A write is applied only if none of its keys has a leasing key, not even one that this layer
+//!   created. The cluster checks this in the same transaction as the write. So a canceled or
+//!   delayed write cannot change an owned key, and a cached record never needs updating.
+//! - A record is evicted before its leasing key is deleted or can expire.
+//! - A key that is attached to a lease is never owned, because lease expiry does not wait for the
+//!   owner.
 
 mod owned;
 mod requests;
@@ -32,19 +34,20 @@ use self::writes::GuardedWrites;
 use crate::keys::{KeyRange, written_ranges};
 use crate::namespace::KeyPrefix;
 
-/// Keys that wait to be acquired. A key that finds no room is queued by its next read.
+/// The maximum number of keys queued for acquisition. If the queue is full, the key's next read
+/// tries again.
 const ACQUIRE_QUEUE_MAX: usize = 256;
 
-/// Answers linearizable reads of single keys from memory, while the returned [`KeyOwner`] runs a
-/// session. Writes wait until the owners of their keys have given them up.
+/// Serves linearizable single-key reads from memory while the returned [`KeyOwner`] runs a session.
+/// Writes wait until the owners of their keys have released them.
 ///
-/// All writers of these keys must use this layer or etcd's package `leasing`, with the same prefix.
-/// That includes the services for locks and elections, which this layer does not replace. Reads of
+/// Every writer of these keys must use this layer or etcd's `leasing` package, with the same
+/// prefix. That includes the lock and election services, which this layer does not wrap. Reads by
 /// callers with a token or a certificate always go to the upstream.
 ///
 /// # Panics
 ///
-/// When the prefix is empty.
+/// Panics if `prefix` is empty.
 #[must_use]
 pub fn leasing(mut services: Services, prefix: &[u8]) -> (Services, KeyOwner) {
     assert!(!prefix.is_empty(), "leasing keys need a prefix");
@@ -159,8 +162,8 @@ impl Kv for LeasingKv {
     }
 }
 
-/// Whether a caller without credentials asks for the newest record of one key. A limit does not
-/// change that answer.
+/// Returns whether this is an anonymous read of the current value of a single key. `limit` is
+/// ignored, because it does not affect the response.
 fn is_plain_get(caller: &Caller, request: &pb::RangeRequest) -> bool {
     let (key, limit) = (request.key.clone(), request.limit);
     caller.token.is_none()

@@ -1,29 +1,32 @@
-//! Layers around any implementation of etcd's client API.
+//! Middleware for any implementation of etcd's client API: the layers that make up the gRPC proxy.
 //!
 //! ```text
 //!   clients ─► merge_keep_alives ─► merge_watches ─► cache ─► leasing ─► namespace ─► upstream
 //! ```
 //!
-//! Each function takes [`ServiceCodegen`](services::ServiceCodegen), called the upstream, and returns services
-//! that call it. Any order is correct. The one above costs least, because [`namespace()`] decodes
-//! each record that passes it. Only the prefix of [`leasing()`] depends on the order: it is inside
-//! the namespaces that follow it.
+//! Each function wraps a [`ServiceCodegen`](services::ServiceCodegen) value, called the upstream, and returns
+//! services that call it. The layers are correct in any order. The order above is the cheapest,
+//! because [`namespace()`] decodes every record that passes through it. Only the prefix of
+//! [`leasing()`] depends on the order: any namespace between that layer and the upstream also
+//! applies to the prefix.
 //!
 //! # Invariants
 //!
-//! - The upstream decides every permission. A layer asks it with the caller's own credentials
-//!   before it returns data that it has received for another caller. [`leasing()`] answers only
-//!   callers without credentials, and asks for all of them once a second.
-//! - A client that does not read delays no other client, and takes a limited amount of memory.
+//! - The upstream makes every permission decision. Before a layer returns data that it fetched for
+//!   another caller, it checks with the upstream, using the current caller's credentials.
+//!   [`leasing()`] serves only anonymous callers from memory, and checks anonymous access once a
+//!   second.
+//! - A client that stops reading delays no other client, and uses a bounded amount of memory.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Sockets, users and roles, and whether the upstream is etcdd or etcd.
+//! This crate knows nothing about sockets, users or roles, or whether the upstream is etcdd or
+//! etcd.
 //!
 //! # Where to start
 //!
 //! `upstream.rs` has the permission check. `watches.rs` explains how watchers are merged, and
-//! `leasing.rs` how keys are owned.
+//! `leasing.rs` explains key ownership.
 
 mod cache;
 mod counters;

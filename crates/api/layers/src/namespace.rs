@@ -1,4 +1,4 @@
-//! Confines clients to the keys with one prefix.
+//! A layer that confines clients to the keys under one prefix.
 
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ use services::{
 
 use crate::keys::{KeyRange, LOWEST_KEY};
 
-/// Adds `prefix` to each key of a request, and removes it from each key of an answer. This covers
-/// ranges, transactions, watches, the keys of leases, locks, elections, `Inspect`, and the prefixes
-/// of quotas.
+/// Adds `prefix` to every key in a request, and strips it from every key in a response. This covers
+/// ranges, transactions, watches, the keys attached to leases, locks, elections, `Inspect`, and
+/// prefix quotas.
 ///
-/// As in etcd, all namespaces share the rest: revisions and compaction, leases, users with their
-/// roles and limits, members, and maintenance. So a client that revokes a lease deletes its keys in
-/// all namespaces, permissions and errors name keys with their prefix, and a snapshot contains all
+/// As in etcd, all namespaces share everything else: revisions and compaction, leases, users with
+/// their roles and limits, members, and maintenance. So revoking a lease deletes its keys in all
+/// namespaces, permissions and errors show keys with their prefix, and a snapshot contains all
 /// keys.
 #[must_use]
 pub fn namespace(mut services: Services, prefix: Bytes) -> Services {
@@ -49,8 +49,8 @@ struct NamespaceLayer {
     prefix: KeyPrefix,
 }
 
-/// The range of all keys with the prefix. Its first key is the prefix, and does not belong to the
-/// namespace, because a key is never empty.
+/// A key prefix, stored as the range of all keys that start with it. The prefix itself is not a key
+/// of the namespace, because it would map to the empty key.
 #[derive(Clone)]
 pub(crate) struct KeyPrefix(pub(crate) KeyRange);
 
@@ -82,7 +82,8 @@ impl KeyPrefix {
 
     fn add_to_txn(&self, txn: &mut pb::TxnRequest) -> Result<(), Status> {
         for compare in &mut txn.compare {
-            // etcd's proxy accepts an empty key here, and backups detect a namespace by that.
+            // etcd's proxy accepts an empty key in a comparison, and the backup tool relies on that
+            // to detect a namespace.
             self.add(&mut compare.key);
             self.add_to_end(&mut compare.range_end);
         }
@@ -149,7 +150,7 @@ impl KeyPrefix {
         })
     }
 
-    /// Changes each message of a stream. The stream ends after its first error.
+    /// Applies `change` to each message of a stream. The stream ends after its first error.
     fn map_stream<T: Send + 'static>(
         &self,
         messages: Messages<T>,
@@ -368,7 +369,8 @@ impl Maintenance for NamespaceLayer {
         move_leader(pb::MoveLeaderRequest) -> pb::MoveLeaderResponse;
     }
 
-    /// Released clients list and change limits by this call.
+    /// Applies the prefix to quotas, because existing client releases list and change limits
+    /// through the `Downgrade` RPC.
     async fn downgrade(
         &self,
         caller: &Caller,
@@ -392,7 +394,7 @@ impl Maintenance for NamespaceLayer {
     }
 }
 
-/// Lists and changes only the quotas within the namespace. The empty prefix stands for all of it.
+/// Marks the response as coming from a namespace.
 #[async_trait]
 impl History for NamespaceLayer {
     async fn revision_times(
@@ -406,6 +408,8 @@ impl History for NamespaceLayer {
     }
 }
 
+/// Lists and changes only the quotas within the namespace. The empty prefix means the whole
+/// namespace.
 #[async_trait]
 impl Limits for NamespaceLayer {
     async fn limits_list(
@@ -441,14 +445,16 @@ impl Inspect for NamespaceLayer {
         self.upstream.inspect.usage(caller, request).await
     }
 
-    /// Reports no clients, because their traffic includes that of other namespaces.
+    /// Reports only the prefixes within the namespace. Clients are omitted, because their traffic
+    /// includes other namespaces.
     async fn top(
         &self,
         caller: &Caller,
         mut request: inspectpb::TopRequest,
     ) -> Result<Messages<inspectpb::TopResponse>, Status> {
         if let (&[separator], 1..) = (&request.separator[..], request.depth) {
-            // A separator at the beginning of a key does not end a level.
+            // Increase the depth by the number of levels in the prefix. A leading separator does
+            // not count as one.
             let levels = self.prefix.0.key.iter().skip(1).filter(|byte| **byte == separator);
             request.depth = levels.fold(request.depth, |depth, _| depth.saturating_add(1));
         }

@@ -1,4 +1,4 @@
-//! An upstream whose answers a test gives.
+//! A mock upstream for tests. The test accepts each call and supplies its responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -9,10 +9,10 @@ use proto::{Reason, etcdserverpb as pb};
 use services::{Caller, Kv, Lease, Messages, Services, Status, Watch, async_trait, status};
 use tokio::sync::{Mutex, mpsc};
 
-/// Sends the messages of a stream.
+/// The sending half of a message stream.
 pub(crate) type StreamSender<T> = mpsc::UnboundedSender<Result<T, Status>>;
 
-/// The test's end of a call. A call with a single answer has a stream of one.
+/// The test's side of a call. A unary call is a stream with one response.
 pub(crate) struct ScriptedCall<Req, Resp> {
     requests: Messages<Req>,
     responses: StreamSender<Resp>,
@@ -32,7 +32,7 @@ impl<Req, Resp> ScriptedCall<Req, Resp> {
     }
 }
 
-/// The calls of one method.
+/// The calls to one method that the test has not accepted yet.
 pub(crate) struct CallQueue<Req, Resp> {
     sender: mpsc::UnboundedSender<ScriptedCall<Req, Resp>>,
     receiver: Mutex<mpsc::UnboundedReceiver<ScriptedCall<Req, Resp>>>,
@@ -68,7 +68,7 @@ impl<Req: Send + 'static, Resp: Send + 'static> CallQueue<Req, Resp> {
 
 #[derive(Default)]
 pub(crate) struct ScriptedUpstream {
-    /// The revision with which permission checks are answered.
+    /// The revision that permission checks return.
     pub(crate) revision: AtomicI64,
     pub(crate) denies_access: AtomicBool,
     /// Whether the next permission check times out.

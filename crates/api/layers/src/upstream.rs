@@ -1,4 +1,5 @@
-//! The calls that layers make on their own.
+//! The permission check and other support for the calls that a layer makes to its upstream on its
+//! own behalf.
 
 use std::sync::Arc;
 
@@ -6,18 +7,19 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use services::{Caller, Code, Connection, Kv, Status};
 
-/// Asks whether the caller may read this range at its revision, and returns the upstream's header.
-/// The header has the cluster's revision, unless the request is serializable.
+/// Checks that the caller may read `range` at its revision, and returns the upstream's response
+/// header. Unless the request is serializable, the header has the cluster's current revision.
 ///
-/// The range is in the branch of a transaction that is not executed. The upstream checks the
-/// permissions of both branches, so the cost does not depend on the number of keys.
+/// The range goes into the transaction branch that is not executed. The upstream checks permissions
+/// for both branches, so the cost does not depend on the number of keys.
 pub(crate) async fn check_read(
     kv: &dyn Kv,
     caller: &Caller,
     range: RangeRequest,
 ) -> Result<ResponseHeader, Status> {
     let operation = |range| RequestOp { request: Some(Request::RequestRange(range)) };
-    // Only an executed range fails if its revision is compacted.
+    // A compacted revision is detected only by a range that is executed, so also count the first
+    // key.
     let first_key = (range.revision > 0).then(|| RangeRequest {
         key: range.key.clone(),
         revision: range.revision,
@@ -34,8 +36,8 @@ pub(crate) async fn check_read(
     header.ok_or_else(|| Status::internal("the cluster's answer has no header"))
 }
 
-/// A caller with the same credentials, for a call that serves several clients. It has neither the
-/// deadline nor the memory budget of one of them.
+/// Returns a caller with the same credentials, for a call that serves several clients. It does not
+/// inherit the original caller's deadline or memory budget.
 pub(crate) fn detached(caller: &Caller) -> Caller {
     let mut connection = Connection::default();
     connection.address = caller.connection.address;
@@ -51,8 +53,8 @@ pub(crate) fn detached(caller: &Caller) -> Caller {
     detached_caller
 }
 
-/// The status for clients whose shared call has failed. They resume after `Unavailable`, which is
-/// useless only if the upstream does not have the call.
+/// Converts the error of a shared upstream call to `Unavailable`, which makes clients retry.
+/// `Unimplemented` is passed through, because a retry cannot help.
 pub(crate) fn retryable_status(status: Status) -> Status {
     match status.code() {
         Code::Unavailable | Code::Unimplemented => status,
@@ -60,7 +62,7 @@ pub(crate) fn retryable_status(status: Status) -> Status {
     }
 }
 
-/// The status if the upstream ends a stream without an error.
+/// Returns the status to report when the upstream closes a stream without an error.
 pub(crate) fn stream_ended() -> Status {
     Status::unavailable("the cluster has ended the stream")
 }

@@ -1,21 +1,25 @@
-//! Serves all watchers of a range from one watcher of the upstream.
+//! A layer that coalesces watches: all client watchers of a key range share one upstream watcher.
 //!
 //! ```text
-//!   upstream watcher ─► Feed (a task) ─► ring ─┬─► ClientStream ─► its watchers
-//!                                              └─► ClientStream ─► its watchers
+//!   upstream watcher ─► WatchFeed (a task) ─► ring ─┬─► ClientWatchStream ─► its watchers
+//!                                                   └─► ClientWatchStream ─► its watchers
 //! ```
 //!
-//! - A feed (`feed.rs`) is one upstream watcher, on a stream of its own. Its task encodes each
-//!   event once (`batch.rs`), adds it to a ring, and wakes the streams that have read all before.
-//! - The ring (`ring.rs`) has all events after its floor, and knows how far each stream has read.
-//! - A client's stream (`stream.rs`) has no task. It reads the rings when its client has room.
-//! - A watcher knows the next revision that it needs, so it can move between the feeds of its range
-//!   (`subscriptions.rs`). It gets a further feed if that revision is not in a ring, and returns to
-//!   the oldest feed when it has caught up.
+//! - A *feed* (`feed.rs`) is one upstream watcher, on its own stream. Its task encodes each event
+//!   once (`batch.rs`), appends it to a ring buffer, and wakes the client streams that are waiting
+//!   for events.
+//! - The *ring* (`ring.rs`) holds all events after a revision called its *floor*, and tracks how
+//!   far each client stream has read.
+//! - A client stream (`stream.rs`) has no task. It reads the rings when it is polled, so it follows
+//!   the client's flow control.
+//! - Each client watcher tracks the next revision that it needs, so it can move between the feeds
+//!   of its range (`subscriptions.rs`). If no ring has that revision, the watcher gets an
+//!   additional feed, and moves back to the oldest feed once it has caught up.
 //!
-//! In etcd before 3.5.8, the answer to a progress request can overtake events. These versions also
-//! answer on a stream without watchers, so a feed recognizes them. Their answers move no watcher:
-//! it returns to the oldest feed with the next event or periodic progress response.
+//! In etcd before 3.5.8, the response to a progress request can overtake events. Those versions
+//! also respond on a stream without watchers, which is how a feed detects them. Their progress
+//! responses never move a watcher to the oldest feed; it moves with the next event or periodic
+//! progress notification instead.
 
 mod batch;
 mod feed;
@@ -36,19 +40,19 @@ use self::stream::ClientWatchStream;
 use crate::counters::Counters;
 use crate::upstream::detached;
 
-/// Serves all watchers of a range from one watcher of the upstream. Callers that require a leader
-/// share one, and the others share a second one.
+/// Serves all watchers of a range from one upstream watcher. Callers that require a leader share
+/// one upstream watcher, and the other callers share a second one.
 ///
-/// The upstream checks the permission of each new watcher, in a linearizable read. A progress
-/// request takes such a read, too, and is answered when all watchers of its stream have all events
-/// up to that revision. If an upstream watcher loses its member, it resumes without its clients
-/// noticing. If it cannot resume, the streams that use it end with `Unavailable`.
+/// The upstream checks each new watcher's permission with a linearizable read. A progress request
+/// also costs one such read, and completes when all watchers on its stream have received all events
+/// up to that read's revision. If an upstream watcher loses its member, it resumes transparently.
+/// If it cannot resume, the client streams that use it end with `Unavailable`.
 #[must_use]
 pub fn merge_watches(services: Services) -> Services {
     merge_watches_counted(services, Arc::default())
 }
 
-/// The same as [`merge_watches`], and counts the watchers and responses that it saves.
+/// Like [`merge_watches`], but also records the coalesced watchers and responses in `counters`.
 #[must_use]
 pub fn merge_watches_counted(mut services: Services, counters: Arc<Counters>) -> Services {
     services.watch = Arc::new(MergedWatches(Arc::new(FeedTable::new(services.clone(), counters))));

@@ -1,4 +1,5 @@
-//! The stored answers, and the reads and writes in progress.
+//! The LRU cache of range responses. It also tracks in-flight reads and writes, so that a read that
+//! races with a write is never cached.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,30 +13,32 @@ use proto::spliced::{RangeResponse, Records};
 use crate::counters::Counters;
 use crate::keys::KeyRange;
 
-/// The number of answers in etcd's cache.
+/// The maximum number of cached responses, the same as in etcd's proxy.
 pub(super) const ENTRIES_MAX: usize = 2_048;
 
-/// All entries together. It allows 32 KiB for each, which is more than most objects of Kubernetes.
+/// The maximum total size of the cache. It allows 32 KiB per entry, which is more than most
+/// Kubernetes objects need.
 const BYTES_MAX: usize = 64 << 20;
 
-/// A longer entry is not stored, because it would replace too many others.
+/// A larger entry is not cached, because it would evict too many others.
 const ENTRY_BYTES_MAX: usize = BYTES_MAX / 16;
 
-/// Answers by their encoded request. The one that was used least recently is removed first.
+/// Range responses, keyed by their encoded request. The least recently used one is evicted first.
 pub(super) struct ResponseCache(Mutex<CacheTable>);
 
 #[derive(Default)]
 struct CacheTable {
     entries: HashMap<Bytes, CacheEntry>,
-    /// The requests by the number of their last use.
+    /// The cached requests, keyed by the ID of their last use.
     lru_order: BTreeMap<u64, Bytes>,
     bytes: usize,
-    /// The reads in progress that no write has overlapped.
+    /// The in-flight reads that have not overlapped a write, and may therefore be cached.
     reads: HashMap<u64, KeyRange>,
     writes: HashMap<u64, Vec<KeyRange>>,
-    /// The newest revision of a write. An older answer comes from a member that is behind.
+    /// The revision of the latest write. An older response comes from a lagging member, and is not
+    /// cached.
     last_write_revision: i64,
-    /// Numbers uses, reads and writes.
+    /// The last ID assigned to a cache use, a read or a write.
     last_id: u64,
     counters: Arc<Counters>,
 }
@@ -47,10 +50,11 @@ struct CacheEntry {
     bytes: usize,
 }
 
-/// A read in progress.
+/// A guard for an in-flight read, with its ID.
 pub(super) struct PendingRead<'a>(&'a ResponseCache, u64);
 
-/// A write in progress. No answer about its keys is stored until this is dropped.
+/// A guard for an in-flight write, with its ID. No response that covers the written keys is cached
+/// until the guard is dropped.
 pub(super) struct PendingWrite<'a>(&'a ResponseCache, u64);
 
 impl ResponseCache {
@@ -78,7 +82,7 @@ impl ResponseCache {
         PendingRead(self, id)
     }
 
-    /// Removes the answers about these keys.
+    /// Invalidates the cached responses and the in-flight reads that overlap `ranges`.
     pub(super) fn begin_write(&self, ranges: Vec<KeyRange>) -> PendingWrite<'_> {
         let mut table = self.0.lock();
         let id = table.next_id();
@@ -110,9 +114,10 @@ impl CacheTable {
 }
 
 impl PendingRead<'_> {
-    /// Replaces the stored answer. `None` stands for an answer that is not in memory as a whole.
+    /// Replaces the cached response to `request`. Pass `None` for a response that is not entirely
+    /// in memory, which only removes the old entry.
     pub(super) fn finish(self, request: Bytes, response: Option<&RangeResponse>) {
-        // The entry contains the keys of the request twice.
+        // The entry stores the request's keys twice: encoded, and as a `KeyRange`.
         let bytes = 2 * request.len() + response.map_or(0, Message::encoded_len);
         let response = response.filter(|_| bytes <= ENTRY_BYTES_MAX).map(deep_copy);
         let mut table = self.0.0.lock();
@@ -149,7 +154,7 @@ impl Drop for PendingRead<'_> {
 }
 
 impl PendingWrite<'_> {
-    /// Records the revision of a write that has succeeded.
+    /// Records the revision of a successful write.
     pub(super) fn finish(self, header: Option<ResponseHeader>) {
         let mut table = self.0.0.lock();
         if table.writes.contains_key(&self.1) {
@@ -168,7 +173,7 @@ fn revision(header: Option<ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// Copies the records, because they can be small parts of large buffers.
+/// Copies the records, because they may be small slices that keep large buffers alive.
 fn deep_copy(response: &RangeResponse) -> RangeResponse {
     let mut kvs = Records::default();
     response.kvs.iter().for_each(|record| kvs.push(record));

@@ -44,7 +44,7 @@ async fn a_read_is_cached_only_if_it_follows_the_last_write() {
     }
     write_call.respond(Ok(PutResponse { header: header(2), prev_kv: None }));
     soon(write).await.unwrap();
-    // The first answer comes from a member that has not applied the write.
+    // The first response comes from a member that has not applied the write.
     for (revision, stored) in [(1, 0), (2, 1)] {
         let reading = spawn_read(&services);
         upstream.ranges.accept().await.respond(Ok(response(revision)));

@@ -8,7 +8,8 @@ use tokio::task::JoinHandle;
 use super::merge_keep_alives;
 use crate::scripted::scripted;
 
-/// A client that renews these leases, and returns the TTL or the error of each answer.
+/// Spawns a client that renews the leases `ids`, and collects the TTL or error code of each
+/// response.
 fn spawn_client(
     services: &Services,
     token: &str,

@@ -1,4 +1,5 @@
-//! The records of the owned keys, and how long they can be trusted.
+//! The leasing layer's cache: the records of the keys that it owns. They are served only while the
+//! session's lease has been renewed recently.
 
 use std::collections::HashMap;
 use std::mem;
@@ -11,24 +12,26 @@ use proto::etcdserverpb::{RangeResponse, ResponseHeader};
 use proto::mvccpb::KeyValue;
 use tokio::time::Instant;
 
-/// A longer key is not owned. This limits the memory of queues and lists of keys.
+/// Longer keys are never acquired. This bounds the memory of the queues and lists that hold keys.
 pub(super) const KEY_BYTES_MAX: usize = 1_024;
 
-/// The most owned keys. The cluster deletes all their leasing keys in one step.
+/// The maximum number of owned keys. When the session's lease ends, the cluster deletes all their
+/// leasing keys at once.
 pub(super) const KEYS_MAX: usize = 10_000;
 
-/// No key is acquired while the values have this size. The cache of ranges has the same limit.
+/// No more keys are acquired once the cached values reach this size. The range cache has the same
+/// limit.
 const BYTES_MAX: usize = 64 << 20;
 
-/// How long records are answered after a successful renewal was sent. It is a third of the
-/// session's TTL, so clocks may differ much in their speed.
+/// How long cached records may be served after a successful renewal was sent. This is a third of
+/// the session's TTL, which tolerates a large clock drift.
 pub(super) const RENEWAL_VALIDITY: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct OwnedKeys {
     table: Mutex<OwnedTable>,
-    /// Each write that waits for an owner holds a clone. No key is acquired meanwhile, because a
-    /// write of many keys might never find all of them free.
+    /// Each write that is waiting for an owner holds a clone of this `Arc`. No key is acquired in
+    /// the meantime, because a write to many keys might otherwise starve.
     pub(super) waiting_writes: Arc<()>,
 }
 
@@ -38,20 +41,21 @@ struct OwnedTable {
     bytes: usize,
     /// When the last successful renewal was sent.
     renewed: Option<ClockReading>,
-    /// The newest header from the cluster. An owned record is the same at its revision. An older
-    /// revision might be compacted, and a client could never watch from it.
+    /// The newest header received from the cluster. Responses from memory use it, since owned
+    /// records are unchanged at its revision. An older revision might be compacted, and then a
+    /// client could not watch from it.
     header: ResponseHeader,
 }
 
 struct OwnedKey {
     record: KeyValue,
-    /// The revision that has created the leasing key.
+    /// The revision at which the leasing key was created.
     acquired_revision: i64,
     was_read: bool,
 }
 
-/// A time on two clocks. The monotonic one stops while the machine is suspended, and the other one
-/// can be set back.
+/// A timestamp from both the monotonic clock and the wall clock. Neither is enough alone: the
+/// monotonic clock stops while the machine is suspended, and the wall clock can be set back.
 #[derive(Clone, Copy)]
 pub(super) struct ClockReading(Instant, SystemTime);
 
@@ -83,7 +87,7 @@ impl OwnedKeys {
             && Arc::strong_count(&self.waiting_writes) == 1
     }
 
-    /// Stores a copy of the record, because it can be a small part of a large buffer.
+    /// Stores a copy of the record, because the original may keep a large buffer alive.
     pub(super) fn insert(&self, record: &KeyValue, header: ResponseHeader) {
         self.advance_header(Some(header));
         let key = Bytes::copy_from_slice(&record.key);
@@ -96,7 +100,7 @@ impl OwnedKeys {
             .insert(key, OwnedKey { record, acquired_revision: header.revision, was_read: true });
     }
 
-    /// Removes a key that was acquired before this revision, and returns whether there was one.
+    /// Removes `key` if it was acquired before `revision`, and returns whether it was removed.
     pub(super) fn remove(&self, key: &[u8], revision: i64) -> bool {
         let mut table = self.table.lock();
         let is_older = table.keys.get(key).is_some_and(|owned| owned.acquired_revision < revision);

@@ -1,4 +1,4 @@
-//! The requests that both owners and writers send.
+//! Builders for the requests that both key owners and writers send in the leasing protocol.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -10,13 +10,15 @@ use services::{Caller, Messages, Services, Status};
 
 use crate::keys::KeyRange;
 
-/// The value of a leasing key that asks its owner to delete it.
+/// The value that a writer stores in a leasing key to make its owner delete it.
 pub(super) const REVOKE: Bytes = Bytes::from_static(b"REVOKE");
 
-/// The leasing keys that one transaction changes. Members allow 128 operations by default.
+/// The maximum number of leasing keys that one transaction changes. By default, members allow 128
+/// operations per transaction.
 pub(super) const BATCH_MAX: usize = 32;
 
-/// Holds if all keys of the range have this value. A key that does not exist has zeros.
+/// Builds a comparison that succeeds if all keys in `range` match `value`. The revisions, version
+/// and lease of a missing key compare as zero.
 pub(super) fn equals(range: KeyRange, value: TargetUnion) -> pb::Compare {
     let target = match value {
         TargetUnion::Version(_) => CompareTarget::Version,
@@ -42,7 +44,7 @@ pub(super) fn delete(key: Bytes) -> Request {
     Request::RequestDeleteRange(pb::DeleteRangeRequest { key, ..Default::default() })
 }
 
-/// An operation that executes the request if the key has this value.
+/// Builds an operation that executes `request` only if `key` matches `value`.
 pub(super) fn only_if(key: &[u8], value: TargetUnion, request: Request) -> pb::RequestOp {
     operation(Request::RequestTxn(pb::TxnRequest {
         compare: vec![equals(KeyRange::new(key, &[]), value)],
@@ -51,7 +53,7 @@ pub(super) fn only_if(key: &[u8], value: TargetUnion, request: Request) -> pb::R
     }))
 }
 
-/// Watches the changes of a range after this revision.
+/// Watches `range` for changes after `revision`.
 pub(super) async fn watch_after(
     upstream: &Services,
     caller: &Caller,

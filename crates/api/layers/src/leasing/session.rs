@@ -1,7 +1,8 @@
-//! Holds a lease, and acquires and gives up keys with it.
+//! The leasing layer's session: it keeps a lease alive, and acquires and releases keys by creating
+//! and deleting their leasing keys under that lease.
 //!
-//! One loop makes all changes of leasing keys and reads their events, so these cannot overtake each
-//! other. Any failure ends the session, because its outcome in the cluster is unknown.
+//! A single loop both changes the leasing keys and handles their watch events, so the two cannot be
+//! reordered. Any failed call ends the session, because its effect on the cluster is unknown.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -25,19 +26,21 @@ use crate::keys::KeyRange;
 use crate::namespace::KeyPrefix;
 use crate::upstream::{check_read, stream_ended};
 
-/// The TTL of a session. Writes of its keys wait so long after the owner has crashed.
+/// The TTL of the session's lease. If the owner crashes, writes to its keys block for this long.
 const TTL_S: i64 = 3 * RENEWAL_VALIDITY.as_secs() as i64;
 
-/// The pause between renewals. Each one also notices that authentication has been enabled.
+/// The pause between renewals. Each renewal also detects whether authentication has been enabled.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a key is not acquired after a writer or another owner has needed it. etcd's value.
+/// How long to avoid acquiring a key after a conflict with a writer or another owner. etcd uses the
+/// same value.
 const BACKOFF: Duration = Duration::from_secs(2);
 
-/// A key that is not read for so long makes room for others.
+/// How often unread keys are released. A key that is not read for a whole interval frees its slot
+/// for another.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Acquires the keys that are read through [`leasing()`](crate::leasing()), and gives them up.
+/// Acquires and releases the keys that are read through [`leasing()`](crate::leasing()).
 pub struct KeyOwner {
     session: LeasingSession,
     acquire_queue: mpsc::Receiver<Bytes>,
@@ -51,21 +54,22 @@ impl KeyOwner {
         acquire_queue: mpsc::Receiver<Bytes>,
     ) -> Self {
         let mut caller = Caller::default();
-        // A member without a leader would not send the requests of writers.
+        // A member without a leader would silently deliver no revocation requests from writers.
         caller.requires_leader = true;
         Self { session: LeasingSession { upstream, prefix, owned, caller }, acquire_queue }
     }
 
-    /// Owns keys until `stop` completes, and then gives all of them up. It has no credentials.
+    /// Owns keys until `stop` completes, and then releases them all. The session's calls carry no
+    /// credentials.
     ///
     /// # Errors
     ///
-    /// When a call fails or the watcher of the leasing keys is lost. All reads then go to the
-    /// upstream, until this function is called again.
+    /// Fails if a call fails or the watch on the leasing keys is lost. All reads then go to the
+    /// upstream until this function is called again.
     pub async fn run_session(&mut self, stop: impl Future<Output = ()>) -> Result<(), Status> {
         let session = &self.session;
         let mut stop = pin!(stop);
-        // The future of a former session may have been dropped.
+        // The previous session's future may have been dropped before it could clean up.
         session.owned.clear();
         let (id, revision) = tokio::select! {
             granted = with_timeout(session.grant_lease()) => granted?,
@@ -84,7 +88,7 @@ impl KeyOwner {
     }
 }
 
-/// What the calls of a session share.
+/// The state that all calls of a session share.
 struct LeasingSession {
     upstream: Services,
     prefix: KeyPrefix,
@@ -93,14 +97,15 @@ struct LeasingSession {
 }
 
 impl LeasingSession {
-    /// Returns a new lease, and a revision before its first leasing key.
+    /// Grants the session's lease. Returns its ID, and a revision that precedes all its leasing
+    /// keys.
     async fn grant_lease(&self) -> Result<(i64, i64), Status> {
         let revision = self.check_access().await?.revision;
         let request = pb::LeaseGrantRequest { ttl: TTL_S, id: 0 };
         Ok((self.upstream.lease.lease_grant(&self.caller, request).await?.id, revision))
     }
 
-    /// Fails if callers without credentials cannot read.
+    /// Fails if anonymous callers are not allowed to read.
     async fn check_access(&self) -> Result<pb::ResponseHeader, Status> {
         let range = pb::RangeRequest { key: self.prefix.0.key.clone(), ..Default::default() };
         check_read(&*self.upstream.kv, &self.caller, range).await
@@ -153,7 +158,7 @@ impl LeasingSession {
         }
     }
 
-    /// Removes and returns the owned keys whose leasing keys have changed in any way.
+    /// Evicts and returns the owned keys whose leasing keys have changed in any way.
     fn remove_changed(
         &self,
         response: pb::WatchResponse,
@@ -178,8 +183,8 @@ impl LeasingSession {
         Ok(removed)
     }
 
-    /// Reads a key and creates its leasing key in one step. Returns false if the key has an owner
-    /// or a lease, or is a leasing key, or does not exist.
+    /// Reads a key and creates its leasing key in one transaction. Returns `false` if the key
+    /// already has an owner, is attached to a lease, is itself a leasing key, or does not exist.
     async fn acquire(&self, id: i64, key: &Bytes) -> Result<bool, Status> {
         if key.starts_with(&self.prefix.0.key) {
             return Ok(false);
@@ -209,7 +214,7 @@ impl LeasingSession {
         Ok(response.succeeded)
     }
 
-    /// Deletes the leasing keys of these keys, unless they belong to another session.
+    /// Deletes the leasing keys for `keys`, except those that belong to another session.
     async fn release(&self, id: i64, keys: &[Bytes]) -> Result<(), Status> {
         let mut request = pb::TxnRequest::default();
         for key in keys {
@@ -226,7 +231,7 @@ impl LeasingSession {
     }
 }
 
-/// The keys that are not acquired at present, each with the end of its [`BACKOFF`].
+/// The keys that must not be acquired for now, each with the time at which its [`BACKOFF`] ends.
 #[derive(Default)]
 struct ContendedKeys(HashMap<Bytes, Instant>);
 
@@ -245,7 +250,7 @@ impl ContendedKeys {
     }
 }
 
-/// Fails a call that takes longer than a renewal is trusted.
+/// Fails `call` if it takes longer than [`RENEWAL_VALIDITY`].
 async fn with_timeout<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let timed_out =
         |_| Status::unavailable("the cluster has not answered the leasing session in time");

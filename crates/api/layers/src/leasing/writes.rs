@@ -1,4 +1,5 @@
-//! Applies a write when none of its keys has an owner.
+//! The write path of the leasing layer. A write runs in a transaction that succeeds only if none of
+//! its keys has an owner. Otherwise the writer revokes the ownership and retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,11 +21,11 @@ use crate::keys::KeyRange;
 use crate::namespace::KeyPrefix;
 use crate::upstream::stream_ended;
 
-/// How long a write waits for owners. The session of a crashed proxy of etcd lasts for 60 seconds.
+/// How long a write waits for owners. The session of a crashed etcd proxy lasts for 60 seconds.
 const OWNER_WAIT_MAX: Duration = Duration::from_secs(90);
 
-/// When a write asks an owner again. An owner of etcd misses a request if it acquires the key a
-/// second time meanwhile.
+/// How long a write waits before it repeats a revocation. etcd's implementation misses a revocation
+/// if it reacquires the key in the meantime.
 const REVOKE_RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct GuardedWrites {
@@ -34,8 +35,8 @@ pub(super) struct GuardedWrites {
 }
 
 impl GuardedWrites {
-    /// Executes a request that changes at most the keys in `written`. All calls are made for the
-    /// caller. So a write that the cluster refuses disturbs no owner.
+    /// Executes `request`, which must change only keys in `written`. All calls use the caller's
+    /// credentials, so a write that the cluster rejects does not disturb any owner.
     pub(super) async fn apply(
         &self,
         caller: &Caller,
@@ -48,7 +49,8 @@ impl GuardedWrites {
         while Instant::now() < deadline {
             let response = match self.upstream.kv.txn(caller, guarded_txn(&request, &guards)).await
             {
-                // The guards count as operations. A single one for all keys may still fit.
+                // Each guard counts towards the operation limit. A single guard that covers all
+                // leasing keys may still fit.
                 Err(status)
                     if guards.len() > 1
                         && Reason::of(status.message()) == Reason::TooManyOperations =>
@@ -69,7 +71,7 @@ impl GuardedWrites {
         Err(Status::unavailable("the owner of a leasing key has not given it up"))
     }
 
-    /// The leasing keys that must not exist when these keys are written.
+    /// Returns the range of leasing keys that must not exist when `written` is written.
     fn leasing_keys(&self, written: &KeyRange) -> Result<KeyRange, Status> {
         let mut range = written.clone();
         self.prefix.add_to_range(&mut range.key, &mut range.end)?;
@@ -78,12 +80,14 @@ impl GuardedWrites {
         } else if written.end.is_empty() {
             Err(Status::invalid_argument("keys with the leasing prefix cannot be written"))
         } else {
-            // An owner would learn too late that the write has deleted its leasing key.
+            // The range may delete other leasing keys, and their owners would notice too late. So
+            // require that there are none at all.
             Ok(self.prefix.0.clone())
         }
     }
 
-    /// Asks for some of the leasing keys that a failed attempt has read, and waits for the last.
+    /// Revokes up to [`BATCH_MAX`] of the leasing keys that a failed attempt returned, and waits
+    /// briefly for the last one to be deleted.
     async fn revoke(&self, caller: &Caller, attempt: pb::TxnResponse) -> Result<(), Status> {
         let mut leasing_keys = BTreeMap::new();
         for operation in attempt.responses {
@@ -103,7 +107,7 @@ impl GuardedWrites {
         timeout(REVOKE_RETRY, deleted).await.unwrap_or(Ok(()))
     }
 
-    /// Waits until a key is deleted after this revision, or the revision is compacted.
+    /// Waits until `key` is deleted after `revision`, or that revision is compacted.
     async fn wait_for_deletion(
         &self,
         caller: &Caller,
@@ -121,7 +125,8 @@ impl GuardedWrites {
     }
 }
 
-/// Executes the request if no key exists in the ranges. Otherwise reads some of those that exist.
+/// Builds a transaction that executes `request` if no key exists in `guards`, and otherwise reads
+/// some of the keys that do.
 fn guarded_txn(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
     let is_free = |range: &KeyRange| equals(range.clone(), TargetUnion::CreateRevision(0));
     let read = |range: &KeyRange| {
@@ -139,8 +144,8 @@ fn guarded_txn(request: &Request, guards: &[KeyRange]) -> pb::TxnRequest {
     }
 }
 
-/// Asks the owner of a leasing key to delete it. One without a lease, such as a mirror's copy, has
-/// no owner.
+/// Builds an operation that asks the owner of a leasing key to delete it. A leasing key without a
+/// lease, such as a mirrored copy, has no owner and is deleted directly.
 fn revoke_operation(leasing_key: &KeyValue) -> pb::RequestOp {
     let key = leasing_key.key.clone();
     let request = if leasing_key.lease == 0 {

@@ -1,4 +1,5 @@
-//! The events of one upstream response, and the responses that a watcher gets of them.
+//! Encodes the events of an upstream watch response once, and builds each client watcher's
+//! responses from them.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,17 +14,17 @@ use proto::mvccpb::{self, event::EventType};
 use proto::spliced::{Records, WatchResponse};
 use tokio::time::Instant;
 
-/// A fragment is smaller than this, unless it has one event. It is etcd's default.
+/// The size limit of a fragment, unless it holds a single event. This is etcd's default.
 const FRAGMENT_BYTES_MAX: usize = 2 << 20;
 
-/// About the memory that an event takes besides its encoding.
+/// The approximate memory that an event uses in addition to its encoding.
 const EVENT_OVERHEAD_BYTES: usize = 256;
 
-/// The upstream reports progress only while a range has no events. A watcher whose filters drop
-/// all events gets a report after this time, which is etcd's default.
+/// The upstream sends progress notifications only while a range has no events. So a watcher whose
+/// filters drop every event gets one from this layer instead, at etcd's default interval.
 const FILTERED_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The events of one or more whole revisions.
+/// The encoded events of one or more complete revisions.
 pub(super) struct EventBatch {
     header: ResponseHeader,
     events: Vec<EncodedEvent>,
@@ -37,7 +38,7 @@ struct EncodedEvent {
     revision: i64,
     is_put: bool,
     with_prev_kv: Bytes,
-    /// The beginning of `with_prev_kv`, because `prev_kv` is the last field of an event.
+    /// A prefix of `with_prev_kv`, which works because `prev_kv` is the last field of an event.
     without_prev_kv: Bytes,
 }
 
@@ -67,17 +68,18 @@ impl EventBatch {
         })
     }
 
-    /// Records that a watcher gets this batch, and returns whether another one has got it before.
+    /// Marks this batch as sent to a watcher, and returns whether it was already sent to another.
     pub(super) fn mark_sent(&self) -> bool {
         self.is_sent.load(Ordering::Relaxed) || self.is_sent.swap(true, Ordering::Relaxed)
     }
 }
 
-/// A watcher of a client.
+/// A client's watcher: its position and the options from its create request.
 pub(super) struct ClientWatcher {
-    /// The watcher needs no event before this revision.
+    /// The first revision that the watcher still needs.
     pub(super) next_revision: i64,
-    /// The revision in its request. As in etcd, it gets no progress before that one.
+    /// The requested start revision. As in etcd, the watcher gets no progress notification before
+    /// it.
     pub(super) start_revision: i64,
     wants_puts: bool,
     wants_deletes: bool,
@@ -102,7 +104,7 @@ impl ClientWatcher {
         }
     }
 
-    /// Queues the events that this watcher needs, and returns whether there are any.
+    /// Queues the events in `batch` that this watcher needs, and returns whether there were any.
     pub(super) fn queue_events(
         &mut self,
         id: i64,
@@ -152,7 +154,8 @@ impl ClientWatcher {
         has_events
     }
 
-    /// Queues a progress response if the watcher wants one, and has begun by that revision.
+    /// Queues a progress notification if the watcher requested them, unless the revision in
+    /// `header` is before the watcher's start or current position.
     pub(super) fn queue_progress(
         &mut self,
         id: i64,
@@ -168,7 +171,7 @@ impl ClientWatcher {
     }
 }
 
-/// A response without events.
+/// Returns a watch response without events.
 pub(super) fn empty_response(watch_id: i64, header: ResponseHeader) -> WatchResponse {
     WatchResponse { header: Some(header), watch_id, ..WatchResponse::default() }
 }

@@ -1,4 +1,8 @@
-//! The watchers of the upstream.
+//! Feeds, and the table through which client watchers share them.
+//!
+//! A feed is one upstream watcher together with a ring buffer of its recent events. The ring holds
+//! every event after a revision called its floor, so any client watcher of the same range that
+//! starts after the floor can join the feed.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,59 +19,60 @@ use super::ring::EventRing;
 use crate::counters::Counters;
 use crate::keys::KeyRange;
 
-/// All feeds of a layer.
+/// All feeds of a watch layer.
 pub(super) struct FeedTable {
     pub(super) upstream: Services,
     pub(super) counters: Arc<Counters>,
-    /// The feeds of each topic, the oldest first. Lock this before a ring.
+    /// The feeds of each topic, oldest first. Lock order: take this lock before a ring's.
     by_topic: Mutex<HashMap<FeedTopic, Vec<FeedEntry>>>,
-    /// Numbers feeds and streams.
+    /// The next ID for a feed or a client stream.
     next_id: AtomicU64,
-    /// The size of all rings.
+    /// The total size of all rings.
     ring_bytes: Arc<AtomicUsize>,
 }
 
-/// What the watchers of a feed have in common.
+/// The properties that client watchers must have in common to share a feed.
 #[derive(Clone, Eq, Hash, PartialEq)]
 struct FeedTopic {
     range: KeyRange,
     requires_leader: bool,
-    /// Whether the upstream watcher leaves a member that cannot serve. Its token may have expired
-    /// by then, which would end the streams of all its clients.
+    /// Whether the upstream watcher has an auth token and fails over when its member cannot serve.
+    /// The token may have expired by then, which would end the streams of all the feed's clients.
     moves_with_token: bool,
-    /// Whether the watchers start at compacted revisions, and only wait to be canceled.
+    /// Whether the watchers start at compacted revisions, and are only waiting to be canceled.
     is_compacted: bool,
 }
 
-/// The ring can be examined without the feed, which must not be dropped while the list is locked.
+/// A feed in the table. It references the ring directly, so that a lookup need not upgrade `feed`:
+/// dropping a `WatchFeed` while the table is locked would deadlock.
 struct FeedEntry {
     id: u64,
     ring: Arc<Mutex<EventRing>>,
     feed: Weak<WatchFeed>,
 }
 
-/// Where a watcher starts.
+/// The revision at which a client watcher starts.
 #[derive(Clone, Copy)]
 pub(super) enum WatchStart {
-    /// After this revision of the cluster, or after any later one.
+    /// After this cluster revision, or after any later one.
     After(i64),
-    /// At revision `next`. The cluster has reached revision `known`.
+    /// At revision `next`. The cluster is known to have reached `cluster_revision`.
     At { next: i64, cluster_revision: i64 },
-    /// At a revision that is compacted. A ring may have it, but the watcher must be canceled.
+    /// At a compacted revision. A ring may still have it, but the watcher must be canceled.
     Compacted(i64),
 }
 
-/// One watcher of the upstream. Dropping it cancels the watcher.
+/// One upstream watcher and its ring. Dropping the feed cancels the watcher.
 pub(super) struct WatchFeed {
     pub(super) id: u64,
     pub(super) ring: Arc<Mutex<EventRing>>,
     feeds: Arc<FeedTable>,
     topic: FeedTopic,
-    /// Makes the task send a progress request.
+    /// Signals the feed's task to send a progress request.
     progress_requested: Arc<Notify>,
-    /// Its sender is dropped when the upstream has created the watcher, or has failed.
+    /// Closes when the upstream has created the watcher, or has failed to.
     opening: watch::Receiver<()>,
-    /// Whether the topic may have an older feed. It saves locking the list for each event.
+    /// Whether the topic may have an older feed. This avoids locking the table for every event.
     has_older: AtomicBool,
     task: AbortHandle,
 }
@@ -87,8 +92,8 @@ impl FeedTable {
         self.next_id.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Finds or opens a feed, and returns it with the first revision of the watcher. The caller
-    /// must be permitted to read the range.
+    /// Finds or opens a feed for a client watcher, and returns it with the watcher's first
+    /// revision. The caller's permission to read `range` must already have been checked.
     pub(super) fn find_or_open(
         self: &Arc<Self>,
         caller: &Caller,
@@ -133,7 +138,8 @@ impl FeedTable {
         let create = WatchCreateRequest {
             key: range.key.clone(),
             range_end: range.end.clone(),
-            // A watcher that names the next revision gets no progress until the cluster has it.
+            // Prefer 0 ("now"): a watcher with a future start revision gets no progress responses
+            // until the cluster reaches that revision.
             start_revision: if floor == cluster_revision { 0 } else { floor + 1 },
             prev_kv: true,
             progress_notify: true,
@@ -157,7 +163,8 @@ impl FeedTable {
 }
 
 impl FeedEntry {
-    /// The floor of the ring; `None` if the feed does not admit the watcher.
+    /// Returns the ring's floor, or `None` if the watcher cannot join this feed. `is_live` means
+    /// that the watcher needs no past events.
     fn floor_if_joinable(&self, is_live: bool) -> Option<i64> {
         let ring = self.ring.lock();
         ring.can_join(is_live).then_some(ring.floor)
@@ -169,13 +176,14 @@ impl WatchFeed {
         &self.topic.range
     }
 
-    /// Waits until the upstream has created the watcher, or has failed.
+    /// Waits until the upstream has created the watcher, or has failed to.
     pub(super) async fn wait_until_open(&self) {
         let mut opening = self.opening.clone();
         while opening.changed().await.is_ok() {}
     }
 
-    /// Wakes a stream, and again until the ring has all events up to this revision.
+    /// Wakes `stream` now, and on every progress response until the ring has reached `revision`.
+    /// Sends a progress request if necessary. Does not block.
     pub(super) fn notify_until(&self, stream: u64, revision: i64) {
         if self.ring.lock().notify_until(stream, revision) {
             self.progress_requested.notify_one();
@@ -186,8 +194,8 @@ impl WatchFeed {
         self.progress_requested.notify_one();
     }
 
-    /// An older feed of the topic that has all events after this revision. This feed must have
-    /// received all events up to it.
+    /// Returns an older feed of the same topic that has all events after `revision`. This feed must
+    /// have received all events up to `revision`.
     pub(super) fn find_older(&self, revision: i64) -> Option<Arc<Self>> {
         if !self.has_older.load(Ordering::Relaxed) {
             return None;
@@ -204,8 +212,8 @@ impl WatchFeed {
             if !ring.can_join(is_live) || ring.floor > revision {
                 return None;
             }
-            // The range has no event from `newest` to the floor, so watchers that start there need
-            // no feed of their own.
+            // The range has no events between `newest` and the older feed's floor. Lower the floor,
+            // so that watchers that start in this gap need no feed of their own.
             ring.floor = ring.floor.min(newest);
             other.feed.upgrade()
         })

@@ -1,4 +1,5 @@
-//! The task that keeps one upstream watcher open, and reads its events.
+//! The background task of a feed. It keeps one upstream watcher open, and copies its events into
+//! the ring buffer that client streams read.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -23,29 +24,31 @@ use super::batch::EventBatch;
 use super::ring::{EventRing, FeedEnd};
 use crate::upstream::{check_read, retryable_status, stream_ended};
 
-/// etcd ignores a progress request while a watcher catches up, which it does at this interval.
+/// How often a progress request is retried. etcd ignores the request while a watcher is catching
+/// up, and syncs such watchers at this interval.
 const PROGRESS_RETRY: Duration = Duration::from_millis(100);
 
-/// The pause before a feed resumes. It is the longest pause of Go's client.
+/// The delay before a feed reconnects. It equals the Go client's maximum watch backoff.
 pub(super) const RESUME_PAUSE: Duration = Duration::from_millis(100);
 
-/// Reads an upstream watcher into a ring. It never waits for a client.
+/// Copies an upstream watcher's events into a ring. It never waits for a client.
 pub(super) struct FeedTask {
     pub(super) ring: Arc<Mutex<EventRing>>,
     pub(super) progress_requested: Arc<Notify>,
     pub(super) opened: Option<watch::Sender<()>>,
-    /// The ring needs no event up to this revision.
+    /// The ring needs no more events at or before this revision.
     pub(super) last_revision: i64,
-    /// Whether the upstream's answers to progress requests can overtake events.
+    /// Whether the upstream's responses to progress requests can overtake events, as in etcd before
+    /// 3.5.8.
     pub(super) progress_can_overtake: bool,
 }
 
-/// The sender of a stream's progress requests, and its responses.
+/// An open upstream watch stream: a sender that triggers progress requests, and the responses.
 type UpstreamWatcher = (mpsc::Sender<()>, Messages<WatchResponse>);
 
-/// Why an upstream watcher has ended.
+/// The reason why an upstream watcher ended.
 enum FeedInterruption {
-    /// Its member or its connection is gone, so it can resume.
+    /// The member or the connection was lost, so the watcher can resume.
     Unavailable(Status),
     Fatal(FeedEnd),
 }
@@ -57,8 +60,8 @@ impl From<FeedEnd> for FeedInterruption {
 }
 
 impl FeedTask {
-    /// Resumes the watcher after each lost stream. If the clients had to do that, they would resume
-    /// at their last events, which may be compacted.
+    /// Runs the watcher, and resumes it whenever its stream is lost. If the clients had to resume
+    /// instead, they would start from their last events, whose revisions may be compacted.
     pub(super) async fn run(
         mut self,
         upstream: Services,
@@ -95,19 +98,21 @@ impl FeedTask {
         caller: &Caller,
         mut create: WatchCreateRequest,
     ) -> Result<UpstreamWatcher, FeedInterruption> {
-        // A client that requires a leader wants to know if no member can be reached.
+        // A client that requires a leader wants to fail fast if no member is reachable.
         let connect_error = |status| match caller.requires_leader {
             true => FeedEnd::Broken(retryable_status(status)).into(),
             false => classify_error(status),
         };
-        // A second attempt names its revision, and is the last one.
+        // The first attempt may watch from "now". If that would skip revisions, a second and final
+        // attempt sets an explicit start revision.
         loop {
             let (progress_sender, requests) = request_stream(create.clone());
             let mut responses =
                 upstream.watch.watch(caller, requests).await.map_err(connect_error)?;
             let header = self.wait_for_creation(&mut responses).await?;
             if self.opened.is_none() && !self.ring.lock().can_resume_from(header) {
-                // The member may only be behind, which a linearizable read shows.
+                // The member may just be lagging. A linearizable read tells that apart from a
+                // restored or replaced cluster.
                 let (key, range_end) = (create.key.clone(), create.range_end.clone());
                 let range = RangeRequest { key, range_end, ..RangeRequest::default() };
                 let newest =
@@ -140,11 +145,11 @@ impl FeedTask {
             if let Some(response) = response {
                 let response = Self::check_response(response)?;
                 self.receive(response)?;
-                // The streams must get a turn before a burst fills the ring.
+                // Let the client streams run before a burst of events fills the ring.
                 yield_now().await;
             } else {
                 // If the channel is full, a request is about to be sent. If it is closed, the
-                // responses report the reason.
+                // response stream reports why.
                 progress_sender.try_send(()).ok();
                 retry = Instant::now() + PROGRESS_RETRY;
             }
@@ -169,7 +174,7 @@ impl FeedTask {
         Ok(response.header.unwrap_or_default())
     }
 
-    /// The response, unless it ends the feed.
+    /// Returns the response, or an error if it ends the upstream watcher.
     fn check_response(
         response: Option<Result<WatchResponse, Status>>,
     ) -> Result<WatchResponse, FeedInterruption> {
@@ -187,7 +192,7 @@ impl FeedTask {
     fn receive(&mut self, response: WatchResponse) -> Result<(), FeedEnd> {
         let (header, mut events) = (response.header.unwrap_or_default(), response.events);
         let is_progress = events.is_empty();
-        // A member that is behind begins with earlier events.
+        // A lagging member starts with events that the ring does not need.
         events.retain(|event| {
             event.kv.as_ref().is_some_and(|kv| kv.mod_revision > self.last_revision)
         });
@@ -221,8 +226,9 @@ fn classify_error(status: Status) -> FeedInterruption {
     }
 }
 
-/// The requests of a feed: a progress request that only an upstream whose answers overtake events
-/// answers, the request that creates the watcher, and a progress request for each message.
+/// Builds a feed's request stream. It starts with a probe: a progress request that only an upstream
+/// whose progress can overtake events responds to. Then it creates the watcher, and sends a
+/// progress request for each message on the returned channel.
 fn request_stream(create: WatchCreateRequest) -> (mpsc::Sender<()>, Messages<WatchRequest>) {
     let (progress_sender, mut progress_requested) = mpsc::channel(1);
     let progress = || RequestUnion::ProgressRequest(WatchProgressRequest {});

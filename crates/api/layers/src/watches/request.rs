@@ -1,4 +1,5 @@
-//! The part of a client's request that needs the upstream.
+//! The asynchronous first step of handling a client's watch request: checking permissions with the
+//! upstream, and finding the feed (shared upstream watcher) that will serve it.
 
 use std::mem;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::feed_task::RESUME_PAUSE;
 use crate::keys::KeyRange;
 use crate::upstream::{check_read, retryable_status};
 
-/// A request that a stream can execute without waiting.
+/// A watch request that the client stream can execute without waiting.
 pub(super) enum PreparedRequest {
     Create { id: i64, watcher: ClientWatcher, feed: Arc<WatchFeed>, header: ResponseHeader },
     Reject { reason: String, header: Option<ResponseHeader> },
@@ -40,7 +41,8 @@ pub(super) async fn prepare(
     }
 }
 
-/// Checks that the caller may read a range at a revision, and returns the cluster's revision.
+/// Checks that the caller may read `range` at `revision`, and returns a header with the cluster's
+/// current revision.
 pub(super) async fn check_access(
     feeds: &FeedTable,
     caller: &Caller,
@@ -52,7 +54,7 @@ pub(super) async fn check_access(
     let mut is_first = true;
     loop {
         match check_read(&*feeds.upstream.kv, caller, request.clone()).await {
-            // An error would end the stream, and with it the client's other watchers.
+            // Retry, because an error would end the stream and all of the client's other watchers.
             Err(status) if status.code() == Code::Unavailable && !caller.requires_leader => {
                 if mem::take(&mut is_first) {
                     warn!("error" = status.message(), "a watch request waits for the cluster");
@@ -64,13 +66,13 @@ pub(super) async fn check_access(
     }
 }
 
-/// Makes the checks in the order of etcd's members.
+/// Validates a create request, in the same order as an etcd member, and finds a feed for it.
 async fn prepare_create(
     feeds: &Arc<FeedTable>,
     caller: &Caller,
     request: WatchCreateRequest,
 ) -> Result<PreparedRequest, Status> {
-    // An empty key stands for the lowest one.
+    // An empty key means the lowest possible key.
     let key = if request.key.is_empty() { &[0][..] } else { &request.key[..] };
     let range = KeyRange::new(key, &request.range_end);
     let checked = check_access(feeds, caller, &range, 0).await;
@@ -102,13 +104,15 @@ async fn prepare_create(
     if request.start_revision == 0 {
         header.revision = next - 1;
     }
-    // Otherwise a compaction after the client's next writes could cancel the watcher.
+    // Wait for the upstream watcher before confirming. Otherwise a compaction after the client's
+    // next writes could cancel the watcher.
     feed.wait_until_open().await;
     let watcher = ClientWatcher::new(&request, next);
     Ok(PreparedRequest::Create { id: request.watch_id, watcher, feed, header })
 }
 
-/// An error about the caller refuses one watcher. Any other error ends the stream.
+/// Rejects only this watcher for an authentication or permission error. Any other error ends the
+/// stream.
 fn reject_or_fail(status: Status) -> Result<PreparedRequest, Status> {
     match Reason::of(status.message()) {
         Reason::AuthOldRevision

@@ -1,4 +1,5 @@
-//! The recent events of one upstream watcher, and how far each stream has read them.
+//! The ring buffer of a feed (an upstream watcher that several clients share). It holds the feed's
+//! recent events, and tracks how far each client stream has read.
 
 use std::collections::{HashMap, VecDeque};
 use std::mem;
@@ -12,27 +13,29 @@ use services::Status;
 
 use super::batch::EventBatch;
 
-/// Above this size, a ring drops events that slow streams have not read. A stream that reads
-/// is behind by much less, because each event wakes it.
+/// Above this size, a ring drops events that slow streams have not read yet. A stream that keeps
+/// reading lags by much less, because every event wakes it.
 pub(super) const RING_BYTES_MAX: usize = 8 << 20;
 
-/// While all rings of a layer together are larger, a ring that gets events treats
-/// [`RETAINED_BYTES_MAX`] as its limit. Its slow streams then get their events from the upstream again.
+/// The memory budget for all rings of a layer. Above it, a ring that receives events shrinks to
+/// [`RETAINED_BYTES_MAX`], and its slow streams fetch their events from the upstream again.
 pub(super) const ALL_RINGS_BYTES_MAX: usize = 256 << 20;
 
-/// A ring keeps this much of the events that all streams have read, for watchers that start a
-/// moment ago. It is little, because each of many thousand ranges has a ring.
+/// How much a ring retains of the events that all streams have read, for new watchers that start at
+/// a recent revision. It is small, because there can be many thousands of rings, one per range.
 const RETAINED_BYTES_MAX: usize = 32 << 10;
 
-/// A stream takes no further batch at once beyond this size. A slow client keeps these batches.
+/// A stream takes no more batches in one update after this size. A slow client keeps these batches
+/// in memory.
 const UPDATE_BYTES_MAX: usize = 16 << 10;
 
-/// The feeds that have news for a stream, each at most once.
+/// The IDs of the feeds that have an update for a client stream, each at most once, and the
+/// stream's waker.
 #[derive(Default)]
 pub(super) struct FeedInbox(Mutex<(VecDeque<u64>, Option<Waker>)>);
 
 impl FeedInbox {
-    /// The next feed. If there is none, the next one wakes the stream.
+    /// Pops the next feed ID. If there is none, registers `waker` to be woken when one arrives.
     pub(super) fn pop(&self, waker: &Waker) -> Option<u64> {
         let mut inbox = self.0.lock();
         let feed = inbox.0.pop_front();
@@ -53,25 +56,26 @@ impl FeedInbox {
     }
 }
 
-/// Why a stream gets no more events from a feed.
+/// The reason why a stream gets no more events from a feed.
 #[derive(Clone)]
 pub(super) enum FeedEnd {
-    /// The stream reads too slowly. Its watchers have all events before this revision.
+    /// The stream fell too far behind. Its watchers have received all events before this revision.
     Behind(i64),
-    /// The upstream has canceled its watcher with this compact revision. A member also does that
-    /// when its history is replaced, and the responses look alike. So no watcher may resume.
+    /// The upstream canceled its watcher with this compact revision. A member sends the same
+    /// response when its history is replaced, so no watcher may resume.
     Compacted(i64),
     Broken(Status),
 }
 
-/// What a stream takes from a ring.
+/// The events and progress that a stream takes from a ring in one step.
 pub(super) struct FeedUpdate {
     pub(super) batches: Vec<Arc<EventBatch>>,
-    /// With these batches, the stream has all events up to the revision in this header.
+    /// After `batches`, the stream has all events up to this header's revision.
     pub(super) reached: ResponseHeader,
-    /// The ring has all events up to this revision, also if the upstream's answers overtake events.
+    /// The ring has all events up to this revision, even if the upstream's progress responses can
+    /// overtake events.
     pub(super) confirmed: i64,
-    /// Whether watchers with `progress_notify` get a response after the batches.
+    /// Whether watchers with `progress_notify` get a progress notification after the batches.
     pub(super) has_progress_notify: bool,
     pub(super) end: Option<FeedEnd>,
 }
@@ -80,27 +84,29 @@ pub(super) struct EventRing {
     feed: u64,
     batches: VecDeque<Arc<EventBatch>>,
     bytes: usize,
-    /// The bytes of all rings of the layer.
+    /// The total size of all rings of the layer.
     total_bytes: Arc<AtomicUsize>,
-    /// The ring has all events after this revision. The cluster has reached it.
+    /// The ring has all events after this revision. The floor never exceeds the cluster's revision.
     pub(super) floor: i64,
-    /// The upstream has sent all events up to the revision in this header.
+    /// The upstream has reported that it sent all events up to this header's revision.
     position: ResponseHeader,
-    /// The position without answers that can overtake events.
+    /// Like the revision of `position`, but ignores progress responses that can overtake events.
     pub(super) confirmed: i64,
-    /// The cluster's revision when the feed began. The feed catches up until it is confirmed.
+    /// The cluster's revision when the upstream watcher was opened. The feed is catching up until
+    /// `confirmed` reaches it.
     catch_up_revision: i64,
+    /// Whether the feed started before the cluster's revision, and so had to replay past events.
     pub(super) started_in_past: bool,
-    /// The highest revision that a stream needs for a progress request.
+    /// The highest revision that any stream needs in order to complete a progress request.
     awaited_revision: i64,
     pub(super) end: Option<FeedEnd>,
     readers: HashMap<u64, RingReader>,
 }
 
-/// A stream that reads a ring.
+/// The read position of one client stream in a ring.
 struct RingReader {
     inbox: Arc<FeedInbox>,
-    /// The watchers of the stream have all events before this revision. `None` if they have all.
+    /// The stream's watchers have all events before this revision. `None` if they are up to date.
     first_unread: Option<i64>,
     awaited_revision: i64,
     has_progress_notify: bool,
@@ -138,8 +144,9 @@ impl EventRing {
         }
     }
 
-    /// Adds events. The error means that the ring is full of events that no stream has read. The
-    /// feed must end then: an upstream stream that is not read would block its whole connection.
+    /// Appends a batch, wakes the readers, and evicts old batches. Fails if the ring is full of
+    /// events that no stream has read. The feed must then end, because an unread upstream stream
+    /// would block its whole connection.
     pub(super) fn publish(&mut self, batch: EventBatch) -> Result<(), FeedEnd> {
         let (mut slowest, mut fastest) = (batch.first_revision, 0_i64);
         for reader in self.readers.values_mut() {
@@ -147,7 +154,8 @@ impl EventRing {
             (slowest, fastest) = (slowest.min(first_unread), fastest.max(first_unread));
             reader.wake(self.feed);
         }
-        // Without a reader, the first watcher has not joined yet, and needs everything.
+        // With no readers, `fastest` is 0 and every event counts as unread: the first watcher has
+        // not joined yet, and needs them all.
         let slowest = slowest.min(fastest);
         let next = batch.last_revision + 1;
         self.position.revision = self.position.revision.max(batch.last_revision);
@@ -173,31 +181,32 @@ impl EventRing {
         Ok(())
     }
 
-    /// The revision up to which a stream has taken all events.
+    /// Returns the revision up to which `stream` has taken all events.
     pub(super) fn delivered_revision(&self, stream: u64) -> i64 {
         self.readers[&stream]
             .first_unread
             .map_or(self.confirmed, |next| self.confirmed.min(next - 1))
     }
 
-    /// Records the cluster, the member and the term of the upstream.
+    /// Records the upstream's cluster ID, member ID and Raft term, but not its revision.
     pub(super) fn update_header(&mut self, header: ResponseHeader) {
         self.position = ResponseHeader { revision: self.position.revision, ..header };
     }
 
-    /// Whether an upstream with this header can have all events that the ring has received.
+    /// Returns whether an upstream with this header is the same cluster, and has reached every
+    /// revision that the ring has confirmed.
     pub(super) fn can_resume_from(&self, header: ResponseHeader) -> bool {
         header.cluster_id == self.position.cluster_id && header.revision >= self.confirmed
     }
 
-    /// Records the response with which the upstream has created its watcher.
+    /// Records the header of the response that confirms the upstream watcher's creation.
     pub(super) fn record_created(&mut self, header: ResponseHeader) {
         self.update_header(header);
         self.catch_up_revision = self.catch_up_revision.max(header.revision);
     }
 
-    /// Records that no event up to this revision follows. Streams learn when the feed has caught
-    /// up, so that they can leave it for an older one.
+    /// Records that no more events at or before `revision` will arrive. Wakes the streams when the
+    /// feed has caught up, so that they can move to an older feed.
     pub(super) fn confirm(&mut self, revision: i64) {
         if self.confirmed < self.catch_up_revision && self.catch_up_revision <= revision {
             self.readers.values_mut().for_each(|reader| reader.wake(self.feed));
@@ -205,19 +214,19 @@ impl EventRing {
         self.confirmed = self.confirmed.max(revision);
     }
 
-    /// Whether a watcher may join. One that needs no past events (`is_live`) stays away from a feed
-    /// that still reads the past, because a compaction can end that feed.
+    /// Returns whether a watcher may join. A watcher that needs no past events (`is_live`) may not
+    /// join a feed that is still replaying past events, because a compaction can end that feed.
     pub(super) fn can_join(&self, is_live: bool) -> bool {
         let is_catching_up = self.started_in_past && self.confirmed < self.catch_up_revision;
         self.end.is_none() && !(is_live && is_catching_up)
     }
 
-    /// The range has no known event after this revision.
+    /// Returns the revision of the newest event, or the floor if the ring is empty.
     pub(super) fn last_event_revision(&self) -> i64 {
         self.batches.back().map_or(self.floor, |batch| batch.last_revision)
     }
 
-    /// Records the answer to a progress request.
+    /// Records the response to a progress request, and wakes the streams that are waiting for it.
     pub(super) fn record_progress_response(&mut self, revision: i64) {
         let before = self.position.revision;
         self.position.revision = before.max(revision);
@@ -226,7 +235,7 @@ impl EventRing {
         }
     }
 
-    /// Passes a periodic progress response on.
+    /// Records a periodic progress notification, and passes it on to all streams.
     pub(super) fn record_progress_notify(&mut self, revision: i64) {
         self.position.revision = self.position.revision.max(revision);
         self.confirm(revision);
@@ -243,12 +252,14 @@ impl EventRing {
         }
     }
 
-    /// Whether the feed or a stream waits for a revision that the upstream has not reported.
+    /// Returns whether the feed or a stream is waiting for a revision that the upstream has not
+    /// reported yet.
     pub(super) fn needs_progress(&self) -> bool {
         self.awaited_revision.max(self.catch_up_revision) > self.position.revision
     }
 
-    /// Lets a stream read from revision `next` on, besides what it reads already.
+    /// Registers `stream` as a reader from revision `next`. For an existing reader, the position
+    /// only moves back.
     pub(super) fn join(&mut self, stream: u64, inbox: &Arc<FeedInbox>, next: i64) {
         let (newest, is_new) = (self.last_event_revision(), !self.readers.contains_key(&stream));
         let reader = self.readers.entry(stream).or_insert_with(|| RingReader {
@@ -262,7 +273,7 @@ impl EventRing {
             reader.first_unread =
                 Some(reader.first_unread.map_or(next, |first_unread| first_unread.min(next)));
         }
-        // The feed may have caught up or ended before the stream joins.
+        // Always wake a new reader, because the feed may already have caught up or ended.
         if is_new || reader.first_unread.is_some() {
             reader.wake(self.feed);
         }
@@ -272,8 +283,8 @@ impl EventRing {
         self.readers.remove(&stream);
     }
 
-    /// Wakes a stream, and again with each progress up to this revision. Returns whether the
-    /// upstream must be asked for that.
+    /// Wakes `stream` now, and on every progress response up to `revision`. Returns whether a
+    /// progress request must be sent to the upstream.
     pub(super) fn notify_until(&mut self, stream: u64, revision: i64) -> bool {
         if let Some(reader) = self.readers.get_mut(&stream) {
             reader.awaited_revision = revision;
@@ -284,7 +295,7 @@ impl EventRing {
         is_new && self.needs_progress()
     }
 
-    /// Takes the next batches of a stream that begin at revision `limit` or before.
+    /// Takes the stream's next unread batches that start at or before revision `limit`.
     pub(super) fn take(&mut self, stream: u64, limit: i64) -> FeedUpdate {
         let reader = self.readers.get_mut(&stream).expect("the stream has joined");
         reader.is_woken = false;

@@ -1,4 +1,9 @@
-//! The stream of one client: its requests, and the answers to its progress requests.
+//! One client's watch stream: executes its create, cancel and progress requests, and yields its
+//! responses.
+//!
+//! Events come from feeds, which are upstream watchers shared between clients. The stream
+//! alternates between executing requests and running a *round*, which delivers one feed's new
+//! events to the stream's watchers on that feed.
 
 use std::mem;
 use std::pin::Pin;
@@ -22,42 +27,47 @@ use super::request::{PreparedRequest, check_access, prepare};
 use super::subscriptions::{RESPONSES_MAX, StreamSubscriptions};
 use crate::upstream::{retryable_status, stream_ended};
 
-/// Requests of a stream that are prepared at once, and executed between two rounds. A client that
-/// reconnects asks for all of its watchers. Further requests wait in its flow control.
+/// The maximum number of requests that are prepared concurrently, and executed between two rounds.
+/// A reconnecting client recreates all its watchers at once; flow control holds back the excess.
 const REQUESTS_MAX: usize = 128;
 
-/// After so many steps without a response, other tasks get a turn. Each can visit all watchers.
+/// The stream yields to other tasks after this many steps without a response. Each step can visit
+/// all watchers.
 const STEPS_MAX: usize = 16;
 
-/// How long a progress request holds events back for a watcher that is behind. Events then pass
-/// for the same time, before the next attempt. It allows for several retries of a feed.
+/// How long a progress request holds back newer events while it waits for a lagging watcher. Events
+/// then flow for the same duration before the next attempt. This allows a feed several retries.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A stream that has no watchers for this time gets an upstream stream, if its client requires a
-/// leader. Most streams get a watcher at once, and members take longer to report a lost leader.
+/// If a stream that requires a leader has no watchers for this long, it opens an upstream stream
+/// just to detect leader loss. Most streams create a watcher immediately, and members take longer
+/// than this to report a lost leader.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The responses for one client.
+/// The response stream of one client's `Watch` call.
 pub(super) struct ClientWatchStream {
-    /// `None` when the client sends no more, which does not end the stream.
+    /// `None` once the client has closed its sending side, which does not end the stream.
     requests: Option<Messages<PreparedRequest>>,
     watchers: StreamSubscriptions,
     progress: ProgressState,
-    /// The progress requests that `progress` answers, and those that have arrived later.
+    /// The number of progress requests that `progress` is serving.
     active_progress_requests: usize,
+    /// The number of progress requests that arrived since then.
     queued_progress_requests: usize,
-    /// Reports the loss of the leader while no feed does.
+    /// Detects leader loss while the stream has no feed that would report it.
     leader_loss: Option<BoxFuture<'static, Status>>,
-    /// The error that follows the queued responses.
+    /// The error to return after the queued responses.
     error: Option<Status>,
     has_ended: bool,
 }
 
 enum ProgressState {
     Idle,
-    /// Reads the cluster's revision.
+    /// Reading the cluster's current revision.
     ReadingRevision(BoxFuture<'static, Result<ResponseHeader, Status>>),
+    /// Holding back newer events until all watchers have reached that revision.
     AtBarrier(Pin<Box<Sleep>>),
+    /// The barrier timed out, and events flow again until the next attempt.
     BackingOff(Pin<Box<Sleep>>),
 }
 
@@ -68,7 +78,7 @@ impl ClientWatchStream {
         requests: Messages<WatchRequest>,
     ) -> Self {
         let watchers = StreamSubscriptions::new(Arc::clone(&feeds), caller.clone());
-        // Boxed, because the queue of a stream keeps room for one such future.
+        // Box the future, because otherwise every stream's queue would reserve space for one.
         let prepared = requests
             .map_ok(move |request| Box::pin(prepare(Arc::clone(&feeds), caller.clone(), request)));
         Self {
@@ -83,7 +93,8 @@ impl ClientWatchStream {
         }
     }
 
-    /// Does some work, and returns whether there may be more. If not, the task is woken later.
+    /// Does a bounded amount of work, and returns whether more may be ready. If it returns `false`,
+    /// the task is woken when there is more.
     fn step(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
         let mut is_busy = true;
         if !self.watchers.is_in_round() {
@@ -128,7 +139,8 @@ impl ClientWatchStream {
                 WatchResponse { canceled: true, ..empty_response(id, watchers.header) }
             }
             PreparedRequest::Progress => {
-                // etcd also drops progress responses for which its queue has no room.
+                // Excess requests are dropped. etcd also drops progress responses when its queue is
+                // full.
                 self.queued_progress_requests =
                     RESPONSES_MAX.min(self.queued_progress_requests + 1);
                 return;
@@ -151,7 +163,7 @@ impl ClientWatchStream {
         }
     }
 
-    /// Takes one step towards the answer to progress requests, and returns whether it could.
+    /// Advances the progress request state machine by one step, and returns whether it advanced.
     fn poll_progress(&mut self, context: &mut Context<'_>) -> Result<bool, Status> {
         let watchers = &mut self.watchers;
         self.progress = match &mut self.progress {
@@ -168,7 +180,7 @@ impl ClientWatchStream {
                 let Poll::Ready(header) = read.poll_unpin(context) else { return Ok(false) };
                 match header {
                     Ok(header) => watchers.advance_header(header),
-                    // A member also answers without a leader or a valid token.
+                    // Respond anyway, as a member does even without a leader or a valid token.
                     Err(status) => {
                         debug!("error" = status.message(), "reporting the last known progress");
                         watchers.advance_header_from_feeds();
@@ -178,7 +190,7 @@ impl ClientWatchStream {
             }
             ProgressState::AtBarrier(timer) => {
                 if watchers.hold_at_barrier() {
-                    // As in etcd, there is no answer while a watcher starts in the future.
+                    // As in etcd, send no response while any watcher has a future start revision.
                     let count =
                         if watchers.have_all_started() { self.active_progress_requests } else { 0 };
                     let response = empty_response(NO_WATCHER, watchers.header);

@@ -1,4 +1,8 @@
-//! The watchers of one client's stream, by the feeds that they read.
+//! The watchers of one client stream, grouped by the feed (shared upstream watcher) that serves
+//! them.
+//!
+//! Events are delivered in *rounds*. A round takes one update from one feed, and queues it for each
+//! watcher of that feed. It pauses while the response queue is full.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Bound;
@@ -15,25 +19,25 @@ use super::feed::{FeedTable, WatchFeed, WatchStart};
 use super::ring::{FeedEnd, FeedInbox, FeedUpdate};
 use crate::keys::KeyRange;
 
-/// No further watcher gets its responses while so many wait for the client. More would save
-/// nothing, because a step costs as much as one response.
+/// A round pauses while this many responses are queued for the client. A larger queue would gain
+/// nothing, because resuming the round costs about as much as one response.
 pub(super) const RESPONSES_MAX: usize = 64;
 
 pub(super) struct StreamSubscriptions {
     pub(super) feeds: Arc<FeedTable>,
     pub(super) caller: Caller,
-    /// The responses that wait for the client.
+    /// The responses that are queued for the client.
     pub(super) out: VecDeque<WatchResponse>,
-    /// The newest revision that the stream has learned or sent.
+    /// The header with the newest revision that the stream has observed or sent.
     pub(super) header: ResponseHeader,
     stream_id: u64,
     inbox: Arc<FeedInbox>,
     by_feed: HashMap<u64, FeedSubscription>,
-    /// The feed of each id in use. As in etcd, a compacted watcher keeps its id until the client
-    /// cancels it.
+    /// The feed ID for each watch ID in use. As in etcd, a compacted watcher keeps its ID until the
+    /// client cancels it; its feed is `None`.
     ids: HashMap<i64, Option<u64>>,
     next_id: i64,
-    /// While it exists, no watcher is added or removed.
+    /// The round in progress. No watcher is added or removed during a round.
     round: Option<DeliveryRound>,
     barrier: Option<ProgressBarrier>,
 }
@@ -43,20 +47,21 @@ struct FeedSubscription {
     watchers: BTreeMap<i64, ClientWatcher>,
 }
 
-/// The delivery of news to all watchers of one feed.
+/// The delivery of one update to all watchers of one feed.
 struct DeliveryRound {
     feed: u64,
     update: FeedUpdate,
-    /// The watchers that have not got the news.
+    /// The lower bound of the watch IDs that have not received the update yet.
     next_watcher: Bound<i64>,
     started_at: Instant,
 }
 
-/// Holds later events back until all watchers have those up to one revision. A client resumes from
-/// the revision of a progress response, so it must not be older than an event that was sent.
+/// Holds back newer events until all watchers have received the events up to `revision`. A client
+/// resumes from the revision of a progress response, so that revision must not be older than any
+/// event already sent.
 struct ProgressBarrier {
     revision: i64,
-    /// The feeds that have not reached the revision.
+    /// The IDs of the feeds that have not reached `revision`.
     lagging_feeds: HashSet<u64>,
 }
 
@@ -83,7 +88,8 @@ impl StreamSubscriptions {
         }
     }
 
-    /// Learns the newest revision of the feeds, and asks them for a newer one for the next time.
+    /// Advances the header to the newest revision that any feed has confirmed, and requests fresh
+    /// progress for the next call.
     pub(super) fn advance_header_from_feeds(&mut self) {
         for FeedSubscription { feed, .. } in self.by_feed.values() {
             self.header.revision = self.header.revision.max(feed.ring.lock().confirmed);
@@ -91,7 +97,8 @@ impl StreamSubscriptions {
         }
     }
 
-    /// Adds a watcher with this id, or with a free one for 0. Returns `None` if the id is in use.
+    /// Adds a watcher under `id`, or under an unused ID if `id` is 0. Returns the ID, or `None` if
+    /// it is already in use.
     pub(super) fn add(
         &mut self,
         id: i64,
@@ -112,7 +119,7 @@ impl StreamSubscriptions {
         Some(id)
     }
 
-    /// Removes a watcher, and returns whether the id was in use.
+    /// Removes a watcher, and returns whether `id` was in use.
     pub(super) fn remove(&mut self, id: i64) -> bool {
         let Some(feed) = self.ids.remove(&id) else { return false };
         if let Some(feed) = feed {
@@ -126,7 +133,7 @@ impl StreamSubscriptions {
         true
     }
 
-    /// The range of any watcher.
+    /// Returns the key range of an arbitrary watcher.
     pub(super) fn any_range(&self) -> Option<KeyRange> {
         self.by_feed.values().next().map(|subscription| subscription.feed.range().clone())
     }
@@ -135,14 +142,14 @@ impl StreamSubscriptions {
         self.by_feed.is_empty()
     }
 
-    /// Whether there are watchers, and none of them starts in the future.
+    /// Returns whether the stream has watchers, and none of them has a future start revision.
     pub(super) fn have_all_started(&self) -> bool {
         let mut watchers = self.by_feed.values().flat_map(|it| it.watchers.values());
         !self.is_empty() && watchers.all(|it| it.start_revision <= self.header.revision)
     }
 
-    /// Holds back the events after the revision of the stream, and returns whether all watchers
-    /// have the events up to it.
+    /// Holds back the events after the stream's current revision, and returns whether all watchers
+    /// have reached that revision.
     pub(super) fn hold_at_barrier(&mut self) -> bool {
         let revision = self.header.revision;
         if self.barrier.as_ref().is_none_or(|barrier| barrier.revision < revision) {
@@ -153,13 +160,14 @@ impl StreamSubscriptions {
         self.barrier.as_ref().is_some_and(|barrier| barrier.lagging_feeds.is_empty())
     }
 
-    /// Lets the events pass that were held back.
+    /// Removes the barrier, and wakes the stream to deliver the events that were held back.
     pub(super) fn release_barrier(&mut self) {
         self.barrier = None;
         self.by_feed.values().for_each(|it| it.feed.notify_until(self.stream_id, 0));
     }
 
-    /// Tells each watcher where it can resume, if the client wants that. No round may be open.
+    /// Queues, for each watcher, the revision from which it can resume on another stream, if the
+    /// caller needs that. Must not be called during a round.
     pub(super) fn queue_resume_points(&mut self) {
         if !self.caller.wants_resume_points && !self.caller.moves_streams {
             return;
@@ -178,7 +186,8 @@ impl StreamSubscriptions {
         self.round.is_some()
     }
 
-    /// Takes the news of one feed. Returns `false` if there are none; the next ones wake the task.
+    /// Starts a round with the next feed that has an update. Returns `false` if there is none; the
+    /// next update then wakes `waker`.
     pub(super) fn begin_round(&mut self, waker: &Waker) -> bool {
         let limit = self.barrier.as_ref().map_or(i64::MAX, |barrier| barrier.revision);
         while let Some(feed) = self.inbox.pop(waker) {
@@ -198,11 +207,11 @@ impl StreamSubscriptions {
         false
     }
 
-    /// Queues the responses of some watchers.
+    /// Continues the current round until it completes or the response queue is full.
     ///
     /// # Errors
     ///
-    /// When the feed is broken. The queued responses precede the error.
+    /// Fails if the feed has failed. The responses already queued must be sent before the error.
     pub(super) fn continue_round(&mut self) -> Result<(), Status> {
         let Some(mut round) = self.round.take() else { return Ok(()) };
         let subscription = self.by_feed.get_mut(&round.feed).expect("no watcher was removed");
@@ -265,12 +274,14 @@ impl StreamSubscriptions {
         }
     }
 
-    /// Moves the watchers of a feed to other feeds. They have all events before revision `next`.
+    /// Moves the watchers of `feed`, which have received all events before revision `next`, to
+    /// other feeds.
     fn resume(&mut self, feed: u64, next: i64) {
         let FeedSubscription { feed, watchers } = self.detach(feed);
         let cluster_revision = feed.ring.lock().confirmed.max(self.header.revision).max(next - 1);
         let mut watchers: Vec<_> = watchers.into_iter().collect();
-        // The feed of the first watcher then serves all others.
+        // Start with the watcher that is furthest behind, so that its feed can serve all the
+        // others.
         watchers.sort_by_key(|(_, watcher)| watcher.next_revision);
         for (id, mut watcher) in watchers {
             watcher.next_revision = watcher.next_revision.max(next);

@@ -45,13 +45,13 @@ impl WatchClient {
         self.next().await.events.iter().map(|it| it.kv.as_ref().unwrap().mod_revision).collect()
     }
 
-    /// Creates a watcher that joins a feed.
+    /// Creates a watcher that joins an existing feed.
     async fn join_feed(&mut self, request: WatchCreateRequest) -> WatchResponse {
         self.send(RequestUnion::CreateRequest(request));
         self.next().await
     }
 
-    /// Creates a watcher that needs a new feed.
+    /// Creates a watcher that needs a new feed, and returns the upstream's side of that feed.
     async fn open_feed(
         &mut self,
         upstream: &ScriptedUpstream,
@@ -64,7 +64,8 @@ impl WatchClient {
     }
 }
 
-/// Receives the requests with which a feed begins.
+/// Accepts a feed's upstream call, and checks its initial requests: the progress probe, and a
+/// create request at revision `start`.
 async fn expect_feed(upstream: &ScriptedUpstream, start: i64) -> FeedCall {
     let mut call = upstream.watches.accept().await;
     expect_progress_request(&mut call).await;
@@ -98,7 +99,7 @@ fn compacted(compact_revision: i64) -> WatchResponse {
     WatchResponse { canceled: true, compact_revision, ..WatchResponse::default() }
 }
 
-/// A layer over a cluster at revision 10.
+/// Returns a mock cluster at revision 10, and the watch layer on top of it.
 fn merged_upstream() -> (Arc<ScriptedUpstream>, Services) {
     let (upstream, services) = scripted();
     upstream.revision.store(10, Ordering::Relaxed);
@@ -199,7 +200,7 @@ async fn historical_watchers_of_an_idle_range_share_one_feed() {
         response = client.next() => panic!("{response:?} is not expected"),
         () = catch_up.wait_until_dropped() => {}
     }
-    // The layer has learned that the range has no event from 8 to 10.
+    // The layer now knows that the range has no events from revision 8 to 10.
     assert!(client.join_feed(watch_from(8)).await.created);
     feed.respond(events(&[11], 1));
     for _ in 0..3 {
@@ -359,7 +360,7 @@ async fn a_feed_that_no_client_reads_ends_and_is_resumed() {
     feed.wait_until_dropped().await;
     assert_eq!(slow.revisions().await, [11]);
     assert_eq!(slow.revisions().await, [12]);
-    // The cluster has moved on, so the feed must name its revision.
+    // The cluster has advanced, so the feed must retry with an explicit start revision.
     let too_late = expect_feed(&upstream, 0).await;
     too_late.respond(Ok(created(14)));
     accept_feed(&upstream, 13).await.respond(events(&[13], 1));

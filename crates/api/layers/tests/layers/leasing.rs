@@ -1,4 +1,4 @@
-//! Layers that own keys of one member.
+//! Tests of the leasing layer against a single member.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, yield_now};
 
 use super::{add_user, grant, keys, put, with_member};
 
-/// Counts the ranges that reach the member.
+/// Counts the range requests that reach the member.
 struct CountedKv(Arc<dyn Kv>, AtomicUsize);
 
 #[async_trait]
@@ -37,7 +37,7 @@ impl Kv for CountedKv {
     }
 }
 
-/// A layer with the prefix `owners/`, and its sessions.
+/// A leasing layer with the prefix `owners/`, and the task that runs its sessions.
 struct Participant {
     services: Services,
     counted: Arc<CountedKv>,
@@ -64,7 +64,7 @@ impl Participant {
         response.is_ok() && self.counted.1.load(Ordering::Relaxed) == before
     }
 
-    /// Reads a key until the member is not asked.
+    /// Reads `key` repeatedly until the layer serves it from memory.
     async fn acquire(&self, key: &'static str) {
         while !self.is_served_from_memory(&Caller::default(), key).await {
             yield_now().await;

@@ -1,4 +1,4 @@
-//! The layers over a running member.
+//! Integration tests that run the layers on top of a real member.
 
 mod leasing;
 
@@ -15,12 +15,12 @@ use proto::{Reason, authpb, etcdserverpb as pb, inspectpb, v3electionpb as elect
 use server::{Config, Member};
 use services::{Caller, Services, Status, suite};
 
-/// Runs a test on the services of a new member.
+/// Starts a member, and runs `test` against its services.
 async fn with_member(test: impl AsyncFnOnce(Services)) {
     with_member_and_url(async move |member: Services, _: String| test(member).await).await;
 }
 
-/// Runs a test on the services and the client URL of a new member.
+/// Starts a member, and runs `test` with its services and its client URL.
 async fn with_member_and_url(test: impl AsyncFnOnce(Services, String)) {
     let setup = MemberSetup::new("one");
     let flags = setup.flags(&setup.initial_cluster_entry());
@@ -117,7 +117,7 @@ async fn locks_and_elections_are_inside_the_namespace() {
     .await;
 }
 
-/// Sends a request about limits. Returns the prefixes of the quotas in its answer.
+/// Sends a limits request, and returns the prefixes of the quotas in the response.
 async fn quotas(services: &Services, request: pb::DowngradeRequest) -> Vec<Bytes> {
     let response = services.maintenance.downgrade(&Caller::default(), request).await;
     let list = LimitList::from_answer(&response.expect("the request is valid").version);
@@ -131,7 +131,7 @@ async fn quotas_are_inside_the_namespace() {
         let set = |prefix: &'static str| {
             LimitChange::SetQuota(PrefixQuota::new(prefix, None, Some(5))).request()
         };
-        // A new cluster refuses quotas until it has raised its level.
+        // A new cluster rejects quotas until it has raised its command level.
         while member.maintenance.downgrade(&Caller::default(), set("b/")).await.is_err() {
             put(&member, b"k", 0).await;
         }
