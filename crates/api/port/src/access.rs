@@ -1,4 +1,5 @@
-//! Who may use HTTP pages and the JSON gateway. These rules do not apply to gRPC calls.
+//! CORS and host checks for the HTTP endpoints and the JSON gateway. They do not apply to gRPC
+//! calls.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +11,20 @@ use services::Connection;
 
 use crate::responses::text_response;
 
-/// Restricts HTTP requests of clients. The default allows all.
+/// The origins and host names that HTTP requests may use. The default allows all.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct HttpAccessPolicy {
-    /// The origins whose web pages can read the answers: `--cors`.
+    /// The origins whose web pages may read responses (`--cors`).
     pub origins: AllowList,
-    /// The host names with which clients can address this member, if they do not use TLS:
-    /// `--host-whitelist`.
+    /// The host names that clients may use to reach this member without TLS (`--host-whitelist`).
     pub hosts: AllowList,
-    /// Whether web pages of other origins are refused, unless `origins` names them. A browser
-    /// presents its client certificate for any page.
+    /// Whether to reject cross-origin requests, unless `origins` lists the origin. This matters
+    /// because a browser presents its client certificate on behalf of any web page.
     pub refuses_other_origins: bool,
 }
 
-/// A list of allowed values. An empty list, and one with `*`, allows all.
+/// A list of allowed values. A list that is empty or contains `*` allows everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowList(BTreeSet<String>);
 
@@ -44,7 +44,7 @@ impl AllowList {
     }
 }
 
-/// The headers that let the web pages of an origin use an answer, beside the one that names it.
+/// The CORS headers that are sent together with `Access-Control-Allow-Origin`.
 const CORS_HEADERS: [(HeaderName, HeaderValue); 2] = [
     (
         header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -63,15 +63,16 @@ impl HttpAccessPolicy {
         Self { origins, hosts, refuses_other_origins: false }
     }
 
-    /// The refusal of a cross-origin request, or of one without TLS whose host name is not
-    /// allowed. Otherwise a web page could make its own name refer to the member's address, and the
-    /// browser would let the page read the answers.
+    /// Returns an error response for a forbidden cross-origin request, or for a request without TLS
+    /// whose host name is not allowed. The host check prevents DNS rebinding, in which a web page
+    /// points its own name at the member's address so that the browser lets it read the responses.
     pub(crate) fn rejection(
         &self,
         connection: &Connection,
         request: &Request<Body>,
     ) -> Option<Response> {
-        // A link has no origin. It can neither change data, nor let its page read the response.
+        // Following a link sends no `Origin` header. Such a request is harmless: it cannot change
+        // data, and the linking page cannot read the response.
         if let Some(origin) = request.headers().get(header::ORIGIN)
             && self.refuses_other_origins
             && !is_same_origin(request)
@@ -85,7 +86,7 @@ impl HttpAccessPolicy {
             return None;
         }
         tracing::warn!("host" = host, "rejecting HTTP request to prevent DNS rebinding attacks");
-        // The text is etcd's.
+        // The message is the same as in etcd.
         let text = format!(
             "\netcd received your request, but the Host header was unrecognized.\n\n\
              To fix this, choose one of the following options:\n\
@@ -98,15 +99,15 @@ impl HttpAccessPolicy {
         Some(text_response(StatusCode::MISDIRECTED_REQUEST, text))
     }
 
-    /// Whether `origins` exempts this one from the refusal. The flag needs a port, and browsers
-    /// omit the default one.
+    /// Returns whether `origins` exempts `origin` from the cross-origin check. `--cors` requires a
+    /// port, whereas browsers omit the default port.
     fn is_exempt_origin(&self, origin: &str) -> bool {
         let port = if origin.starts_with("https:") { ":443" } else { ":80" };
         self.refuses_other_origins
             && ["", port].iter().any(|it| self.origins.0.contains(&format!("{origin}{it}")))
     }
 
-    /// The headers of each answer to a request with these headers.
+    /// Returns the CORS headers for the response to a request with these headers.
     pub(crate) fn cors_headers(&self, headers: &HeaderMap) -> HeaderMap {
         let origin = if self.origins.allows_all() {
             Some(HeaderValue::from_static("*"))
@@ -123,16 +124,17 @@ impl HttpAccessPolicy {
     }
 }
 
-/// The host and the port with which a request addresses the server.
+/// Returns the host and port that a request is addressed to, from its URI or its `Host` header.
 pub fn authority<B>(request: &Request<B>) -> Option<&str> {
     let host_header = || request.headers().get(header::HOST)?.to_str().ok();
     request.uri().authority().map(Authority::as_str).or_else(host_header)
 }
 
-/// Whether a request is not from a web page of another origin.
+/// Returns `false` if a request comes from a web page with a different origin.
 ///
-/// `Sec-Fetch-Site` decides, because it is also right behind a proxy that changes the host.
-/// Browsers omit it for sites without TLS. A request without both headers is not a browser's.
+/// `Sec-Fetch-Site` takes precedence, because it stays correct behind a proxy that rewrites the
+/// host. Browsers omit it for sites without TLS, so `Origin` is the fallback. A request with
+/// neither header does not come from a browser.
 pub fn is_same_origin<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     match (headers.get("sec-fetch-site"), headers.get(header::ORIGIN)) {
@@ -145,7 +147,7 @@ pub fn is_same_origin<B>(request: &Request<B>) -> bool {
     }
 }
 
-/// The host name with which a request addresses the member, without the port.
+/// Returns the host name that a request is addressed to, without the port.
 fn host(request: &Request<Body>) -> &str {
     let host = authority(request).unwrap_or_default();
     match host.rsplit_once(':') {

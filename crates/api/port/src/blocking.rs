@@ -1,4 +1,4 @@
-//! Keeps the work for long answers away from the threads of connections.
+//! Moves the encoding of large responses off the threads that serve connections.
 
 use std::panic::resume_unwind;
 
@@ -7,17 +7,17 @@ use services::status;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-/// Longer answers are encoded on a thread for blocking calls. An answer of this size takes a tenth
-/// of a millisecond, in which other requests on the connection's thread wait.
+/// Larger responses are encoded on the blocking pool. Encoding this many bytes takes about 0.1 ms,
+/// during which the other requests on the connection's thread wait.
 const INLINE_BYTES_MAX: usize = 512 << 10;
 
-/// Does the work for an answer of this size, on a thread for blocking calls if it is long. This
-/// does not count as a long read. Long reads are refused when too many wait, but the request may
-/// have been applied already.
+/// Runs `work` for a response of `response_bytes`: inline if the response is small, and otherwise
+/// on the blocking pool. The work bypasses admission control for long reads, which rejects reads
+/// when too many are waiting, because the request may already have been applied.
 ///
 /// # Errors
 ///
-/// Those of `work`, and when the runtime shuts down.
+/// Returns the error from `work`, or an error if the runtime is shutting down.
 pub async fn offload_if_large<T: Send + 'static>(
     response_bytes: usize,
     work: impl FnOnce() -> Result<T, Status> + Send + 'static,

@@ -1,10 +1,11 @@
-//! Recognizes gRPC calls, and has the words of Go's gRPC library for codes and unknown methods.
+//! Recognizes gRPC requests, and reproduces grpc-go's status code names and its errors for unknown
+//! methods.
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use proto::Method;
 use tonic::Status;
 
-/// The codes of gRPC, by their numbers, with the names that Go gives them.
+/// grpc-go's names for the gRPC status codes, indexed by code.
 pub const CODE_NAMES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -33,8 +34,8 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.starts_with(GRPC_CONTENT_TYPE.as_bytes()))
 }
 
-/// The status for an unknown path. If the port has the API (`has_api`), the service may be known
-/// although the method is not.
+/// Returns the status for a call to an unknown path. If the port serves the API (`has_api`), the
+/// message distinguishes an unknown method from an unknown service.
 #[must_use]
 pub(crate) fn unknown_method(path: &str, has_api: bool) -> Status {
     let names = path.strip_prefix('/').and_then(|path| path.rsplit_once('/'));
@@ -47,7 +48,7 @@ pub(crate) fn unknown_method(path: &str, has_api: bool) -> Status {
     })
 }
 
-/// Whether this is one of etcd's services.
+/// Returns whether `service` is one of the services in [`Method`].
 fn is_known_service(service: &str) -> bool {
     let mut known = Method::all().filter_map(|method| method.path()[1..].split_once('/'));
     known.any(|(known, _)| known == service)

@@ -1,21 +1,22 @@
-//! The HTTP service of a client port, to which front ends are added.
+//! The HTTP service on a client port. It routes each request to a front end, which implements one
+//! client protocol such as gRPC or JSON.
 //!
 //! ```text
-//!   request ──► Port ─┬─ a gRPC call of etcd's API ───────────────► Calls
+//!   request ──► Port ─┬─ a gRPC call of etcd's API ───────────────► GrpcFrontEnd
 //!                     ├─ another gRPC call ───────────────────────► routers
 //!                     └─ host check, CORS, redirects ─┬─ its path ► a FrontEnd
 //!                                                     └───────────► routers, or 404
 //! ```
 //!
-//! This crate also has what front ends share: their [`Options`], and pages in the form of Go's HTTP
-//! server.
+//! This crate also contains what the front ends share: their [`Options`], and helpers that build
+//! responses in the format of Go's HTTP server.
 //!
 //! # Invariants
 //!
-//! - Each request that is not a gRPC call passes the checks of [`HttpAccessPolicy`] first.
-//! - A path that nothing answers gets etcd's answer: a gRPC status, or Go's page.
+//! - Every request that is not a gRPC call must first pass the checks of [`HttpAccessPolicy`].
+//! - An unknown path gets the same response as in etcd: a gRPC status, or Go's 404 page.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
 //! Sockets, which front ends exist, and which implementation of the API they serve.
 //!

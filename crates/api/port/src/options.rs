@@ -1,4 +1,4 @@
-//! What the program that owns a port tells its front ends.
+//! The settings and hooks that the owner of a port passes to its front ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use services::{Caller, Connection, Tracer};
 use tokio::sync::watch;
 use tonic::Status;
 
-/// etcd's default of `--warning-unary-request-duration`.
+/// etcd's default for `--warning-unary-request-duration`.
 const SLOW_REQUEST: Duration = Duration::from_millis(300);
 
 /// The limits and observers that all front ends of a port share.
@@ -18,23 +18,24 @@ const SLOW_REQUEST: Duration = Duration::from_millis(300);
 pub struct Options {
     /// The largest message that is accepted, in bytes.
     pub message_bytes_max: usize,
-    /// Becomes true when the program stops. Websockets that wait for their request end then.
+    /// Becomes true when the server shuts down. WebSockets that are still waiting for their request
+    /// are then closed.
     pub stopping: watch::Receiver<bool>,
-    /// Calls that take longer are logged.
+    /// Calls that take longer than this are logged.
     pub slow_request: Duration,
-    /// Whether the timeout of a gRPC call is read into [`Caller::timeout`]. An implementation that
-    /// does not use it saves that work.
+    /// Whether to parse the `grpc-timeout` header into [`Caller::timeout`]. An implementation that
+    /// ignores the timeout can turn this off to save the work.
     pub reads_timeouts: bool,
-    /// Which figures about calls are collected.
+    /// Which call metrics are collected.
     pub metrics: MetricsLevel,
-    /// Each call is reported to these.
+    /// The tracers to which every call is reported.
     pub tracers: Vec<Arc<dyn Tracer>>,
-    /// What the implementation of the API knows or counts beside its calls.
+    /// Callbacks into the API implementation, for early checks and traffic accounting.
     pub hooks: Arc<dyn Hooks>,
 }
 
 impl Options {
-    /// Options with etcd's defaults, without tracers and hooks.
+    /// Creates options with etcd's defaults, and without tracers or hooks.
     #[must_use]
     pub fn new(message_bytes_max: usize, stopping: watch::Receiver<bool>) -> Self {
         Self {
@@ -49,25 +50,25 @@ impl Options {
     }
 }
 
-/// Which figures are shown: `--metrics`.
+/// Which metrics are exported (`--metrics`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MetricsLevel {
-    /// All except those of [`Extensive`](Self::Extensive).
+    /// All metrics except those that [`Extensive`](Self::Extensive) adds.
     #[default]
     Basic,
-    /// Also how long calls take. That needs a histogram for each method.
+    /// Adds call latencies, which need one histogram per method.
     Extensive,
 }
 
-/// What an implementation of the API knows or counts beside its calls. No permission depends on
-/// these methods, and they must not block.
+/// Callbacks from the front ends into the API implementation, for early checks and traffic
+/// accounting. Access control never depends on these methods, and they must not block.
 pub trait Hooks: Send + Sync {
-    /// Refuses a call before its message is read.
+    /// Gives the implementation a chance to reject a call before its message is read.
     ///
     /// # Errors
     ///
-    /// When the implementation would refuse the call with any message.
+    /// Returns an error if the implementation would reject the call regardless of its message.
     fn precheck(
         &self,
         _method: Method,
@@ -77,13 +78,13 @@ pub trait Hooks: Send + Sync {
         Ok(())
     }
 
-    /// Counts a message of a client.
+    /// Records a message received from a client.
     fn received(&self, _connection: &Connection, _bytes: usize) {}
 
-    /// Counts a message for a client.
+    /// Records a message sent to a client.
     fn sent(&self, _connection: &Connection, _bytes: usize) {}
 
-    /// Whether the name in a client's certificate is its user at present.
+    /// Returns whether the common name in a client certificate currently identifies the user.
     fn identifies_by_certificate(&self) -> bool {
         false
     }

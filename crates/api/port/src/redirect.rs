@@ -1,15 +1,15 @@
-//! Redirects requests whose paths have empty segments or dots, as Go's router does. A client sends
-//! `//health` if its base URL ends with a slash.
+//! Redirects requests whose paths contain empty, `.` or `..` segments, as Go's router does. For
+//! example, a client sends `//health` if its base URL ends with a slash.
 
 use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, Version, header};
 use axum::response::{IntoResponse, Response};
 
-/// The most bytes that are read of a body that no page needs, as in Go.
+/// The maximum number of bytes to drain from an unused request body, as in Go.
 const DRAINED_BYTES_MAX: usize = 256 << 10;
 
-/// The clean form of a path, if it is another one.
+/// Returns the normalized form of `path`, or `None` if it is already normalized.
 pub(crate) fn normalized_path(path: &str) -> Option<String> {
     let mut segments = Vec::new();
     for segment in path.strip_prefix('/')?.split('/') {
@@ -23,7 +23,7 @@ pub(crate) fn normalized_path(path: &str) -> Option<String> {
     Some(format!("/{}{end}", segments.join("/"))).filter(|clean| clean != path)
 }
 
-/// Tells the client to repeat its request, with the same method, query and body, at this path.
+/// Redirects the client to `path`, preserving the method, query and body of its request.
 pub async fn redirect(request: Request, path: &str) -> Response {
     // A browser would read `/\name` as the address of another host.
     let mut location = path.replace('\\', "%5C");
@@ -40,7 +40,7 @@ pub async fn redirect(request: Request, path: &str) -> Response {
         .into_response()
 }
 
-/// Reads the body of a request that is refused. Otherwise `hyper` would close an HTTP/1.1
+/// Reads and discards the body of a rejected request. Otherwise `hyper` would close an HTTP/1.1
 /// connection that the client may already be reusing, or reset an HTTP/2 stream, which curl reports
 /// as an error.
 pub async fn drain_body(request: Request) {

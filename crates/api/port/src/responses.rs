@@ -1,4 +1,5 @@
-//! Pages and refusals with the codes, headers and texts of Go's HTTP server.
+//! Helpers for plain HTTP endpoints. Their error responses have the same status codes, headers and
+//! bodies as those of Go's HTTP server.
 
 use axum::extract::Request;
 use axum::handler::Handler;
@@ -10,21 +11,21 @@ use crate::grpc_go::{is_grpc, unknown_method};
 use crate::redirect::{drain_body, normalized_path, redirect};
 use crate::status::status_response;
 
-/// The content type of a text page.
+/// The content type of a plain-text response.
 pub const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// The content type of a JSON page.
+/// The content type of a JSON response.
 pub const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 const NOSNIFF: HeaderValue = HeaderValue::from_static("nosniff");
 
-/// A page that accepts only the method GET.
+/// Routes GET requests to `handler`, and rejects all other methods.
 pub fn get_only<T, S>(handler: impl Handler<T, S>) -> MethodRouter<S>
 where
     T: 'static,
     S: Clone + Send + Sync + 'static,
 {
-    // `get` alone would also answer HEAD, but etcd refuses it.
+    // axum's `get` also serves HEAD, which etcd rejects.
     get(handler).head(not_allowed).fallback(not_allowed)
 }
 
@@ -36,8 +37,8 @@ async fn not_allowed(request: Request) -> Response {
     response
 }
 
-/// Answers a request for an unknown path on a port with the API: a gRPC call with a status, and any
-/// other request with a page.
+/// Responds to an unknown path on a port that serves the API: with a gRPC status for a gRPC call,
+/// and otherwise as [`not_found`] does.
 pub(crate) async fn unknown_path(request: Request) -> Response {
     if is_grpc(request.headers()) {
         return status_response(unknown_method(request.uri().path(), true));
@@ -45,7 +46,7 @@ pub(crate) async fn unknown_path(request: Request) -> Response {
     not_found(request).await
 }
 
-/// Answers a request for an unknown path on a port that has only pages.
+/// Responds to an unknown path on a port that serves only plain HTTP endpoints.
 pub async fn not_found(request: Request) -> Response {
     if is_grpc(request.headers()) {
         return status_response(unknown_method(request.uri().path(), false));
@@ -57,24 +58,24 @@ pub async fn not_found(request: Request) -> Response {
     text_response(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())
 }
 
-/// A text page with the headers of Go's `http.Error`.
+/// Builds a plain-text response with the headers of Go's `http.Error`.
 pub fn text_response(code: StatusCode, text: String) -> Response {
     let headers = [(header::CONTENT_TYPE, TEXT), (header::X_CONTENT_TYPE_OPTIONS, NOSNIFF)];
     (code, headers, text).into_response()
 }
 
-/// The query of a URL, for names and values that need no decoding.
+/// The query string of a URL. Names and values are not percent-decoded.
 #[derive(Clone, Debug)]
 pub struct QueryString(pub String);
 
 impl QueryString {
-    /// All values of a name.
+    /// Returns all values of the parameter `name`.
     pub fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)
     }
 
-    /// Whether the query has this name, with or without a value.
+    /// Returns whether the parameter `name` is present, with or without a value.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.values(name).next().is_some()

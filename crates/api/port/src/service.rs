@@ -1,4 +1,5 @@
-//! Passes each request of a client to the front end or the router that answers it.
+//! Routes each client request to the gRPC front end, to a front end for another protocol, or to an
+//! axum router.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -22,9 +23,9 @@ use crate::redirect::{drain_body, normalized_path, redirect};
 use crate::responses::{not_found, unknown_path};
 use crate::status::status_response;
 
-/// Serves gRPC over HTTP/2, and pages over HTTP of any version. Cheap to clone.
+/// Serves gRPC over HTTP/2, and the other endpoints over any HTTP version. Cheap to clone.
 ///
-/// The gRPC front end is a type parameter, so that its requests and answers need no boxes.
+/// The gRPC front end is a type parameter, so that its requests and responses need no boxing.
 #[derive(Clone)]
 pub struct Port<C> {
     routes: Arc<PortRoutes<C>>,
@@ -32,7 +33,7 @@ pub struct Port<C> {
     connection: Arc<Connection>,
 }
 
-/// Which requests are answered at an address.
+/// The kinds of requests that a listen address serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ServedRequests {
@@ -45,15 +46,15 @@ pub enum ServedRequests {
     Http,
 }
 
-/// The future answer to a request.
+/// A future that resolves to the response to a request.
 pub type ResponseFuture<B> = Pin<Box<dyn Future<Output = Result<Response<B>, Infallible>> + Send>>;
 
 /// The front end for the gRPC calls of etcd's services.
 pub trait GrpcFrontEnd: Clone + Send + Sync + 'static {
-    /// The body of all answers of the port.
+    /// The body type of all responses on the port.
     type Body: From<Body> + 'static;
 
-    /// Answers a call. A refusal is a response with a status.
+    /// Serves a call. An error is returned as a response that carries a gRPC status.
     fn serve<B>(
         &self,
         method: Method,
@@ -64,7 +65,8 @@ pub trait GrpcFrontEnd: Clone + Send + Sync + 'static {
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>;
 
-    /// Answers a call of one of etcdd's later services. By default, the service is unknown.
+    /// Serves a call to one of etcdd's extension services. The default reports the service as
+    /// unknown.
     fn serve_extension(
         &self,
         method: OwnMethod,
@@ -76,7 +78,7 @@ pub trait GrpcFrontEnd: Clone + Send + Sync + 'static {
     }
 }
 
-/// Refuses all gRPC calls of etcd's services, as a server does that does not have them.
+/// Rejects all gRPC calls to etcd's services as unimplemented.
 #[derive(Clone, Copy, Debug)]
 pub struct NoGrpc;
 
@@ -95,16 +97,17 @@ impl GrpcFrontEnd for NoGrpc {
 /// A front end for HTTP requests that are not gRPC calls.
 #[async_trait]
 pub trait FrontEnd: Send + Sync {
-    /// Whether this front end answers a path. The path has no empty segments and no dots.
+    /// Returns whether this front end serves `path`. A path with empty, `.` or `..` segments is
+    /// redirected, and never reaches [`serve`](Self::serve).
     fn serves_path(&self, path: &str) -> bool;
 
-    /// Whether the port adds the headers of CORS to the answers for these paths. Without them, a
-    /// browser lets no page of another origin read an answer, or send a header of its own.
+    /// Returns whether the port adds CORS headers to this front end's responses. Without them, a
+    /// browser does not let a page from another origin read a response or send custom headers.
     fn allows_other_origins(&self) -> bool {
         true
     }
 
-    /// Answers a request for such a path.
+    /// Serves a request for one of this front end's paths.
     async fn serve(&self, connection: &Arc<Connection>, request: Request<Body>) -> Response<Body>;
 }
 
@@ -113,12 +116,12 @@ struct PortRoutes<C> {
     calls: C,
     access: HttpAccessPolicy,
     front_ends: Vec<Arc<dyn FrontEnd>>,
-    /// Answers all requests that no front end answers.
+    /// Serves all requests that no front end claims.
     router: Router,
 }
 
 impl<C: GrpcFrontEnd> Port<C> {
-    /// A port that has only this front end for gRPC calls.
+    /// Creates a port with only a gRPC front end.
     #[must_use]
     pub fn new(calls: C, access: HttpAccessPolicy) -> Self {
         let router = Router::new().fallback(unknown_path);
@@ -133,11 +136,11 @@ impl<C: GrpcFrontEnd> Port<C> {
         self
     }
 
-    /// Adds pages, or gRPC services that etcd does not have.
+    /// Adds HTTP endpoints, or gRPC services that etcd does not have.
     ///
     /// # Panics
     ///
-    /// When the router has a fallback, or the same path as an earlier router.
+    /// Panics if the router has a fallback, or a path that an earlier router also has.
     #[must_use]
     pub fn with_router(mut self, router: Router) -> Self {
         let routes = Arc::make_mut(&mut self.routes);
@@ -145,13 +148,13 @@ impl<C: GrpcFrontEnd> Port<C> {
         self
     }
 
-    /// The same service for an address with other requests.
+    /// Returns a copy of this service that serves only the given kinds of requests.
     #[must_use]
     pub fn serving_only(&self, served: ServedRequests) -> Self {
         Self { served, ..self.clone() }
     }
 
-    /// The same service for one connection.
+    /// Returns a copy of this service that is bound to one connection.
     #[must_use]
     pub fn for_connection(&self, connection: Connection) -> Self {
         Self { connection: Arc::new(connection), ..self.clone() }
@@ -181,7 +184,7 @@ where
         else {
             return self.route(ServedRequests::Http, request);
         };
-        // grpc-go repeats the request's subtype, such as `+proto`.
+        // Like grpc-go, echo the content subtype of the request, such as `+proto`.
         let future = self.route(ServedRequests::Grpc, request);
         Box::pin(future.map_ok(|mut response| {
             if content_type.as_bytes().get(GRPC_CONTENT_TYPE.len()) == Some(&b'+') {
@@ -230,7 +233,7 @@ impl<C: GrpcFrontEnd> Port<C> {
 }
 
 impl<C: GrpcFrontEnd> PortRoutes<C> {
-    /// Answers a request that is not a gRPC call.
+    /// Serves a request that is not a gRPC call.
     async fn serve_http(
         &self,
         connection: &Arc<Connection>,
@@ -243,8 +246,8 @@ impl<C: GrpcFrontEnd> PortRoutes<C> {
         let cors = self.access.cors_headers(request.headers());
         let front_end = self.front_end(request.uri().path());
         let mut response = if request.method() == Verb::OPTIONS {
-            // Browsers send this request first, to learn the headers below. As in etcd, its path
-            // does not matter.
+            // This is a CORS preflight request, which needs only the headers added below. As in
+            // etcd, the path is ignored.
             drain_body(request).await;
             StatusCode::OK.into_response()
         } else if let Some(path) = normalized_path(request.uri().path()) {
@@ -264,7 +267,7 @@ impl<C: GrpcFrontEnd> PortRoutes<C> {
         self.front_ends.iter().find(|front_end| front_end.serves_path(path))
     }
 
-    /// Answers a request that no front end answers.
+    /// Serves a request that no front end claims.
     async fn serve_with_router(&self, request: Request<Body>) -> Response<Body> {
         self.router.clone().call(request).await.unwrap_or_else(|never| match never {})
     }

@@ -9,7 +9,7 @@ use tonic::Status;
 /// The ASCII bytes that grpc-go escapes. tonic also escapes spaces, quotes and braces.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-/// The response to a call that fails before its first message.
+/// Builds the trailers-only response for a call that fails before its first message.
 #[must_use]
 pub fn status_response(status: Status) -> Response<Body> {
     let mut response = status.into_http();
@@ -17,7 +17,8 @@ pub fn status_response(status: Status) -> Response<Body> {
     response
 }
 
-/// Rewrites the `grpc-message` that tonic has added. grpc-go sends it even if it is empty.
+/// Re-encodes the `grpc-message` header that tonic wrote, using grpc-go's escaping. Like grpc-go,
+/// adds the header even if the message is empty.
 pub fn reencode_status(headers: &mut HeaderMap) {
     let encoded = headers.get(Status::GRPC_MESSAGE).map_or(&[][..], HeaderValue::as_bytes);
     let message: Vec<u8> = percent_decode(encoded).collect();

@@ -1,4 +1,4 @@
-//! The header `Grpc-Timeout`, with which a client limits the time of its call.
+//! Parses the `Grpc-Timeout` header, with which a client sets the deadline of its call.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use axum::http::HeaderMap;
 use services::metadata;
 use tonic::Status;
 
-/// The longest duration of Go, about 292 years. Longer ones could overflow a timer.
+/// The maximum of Go's `time.Duration`, about 292 years. A longer timeout could overflow a timer.
 const TIMEOUT_MAX: Duration = Duration::from_nanos(i64::MAX.unsigned_abs());
 
-/// The timeout of a request with these headers. As in etcd's gateway, a timeout of 0 means none,
-/// and a negative one has expired.
+/// Returns the timeout in a request's headers. As in etcd's gateway, 0 means no timeout, and a
+/// negative timeout has already expired.
 ///
 /// # Errors
 ///
-/// When the header is not an integer with a unit.
+/// Returns an error if the header is not an integer followed by a unit.
 pub fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
     let Some(value) = metadata(headers, "grpc-timeout").filter(|value| !value.is_empty()) else {
         return Ok(None);
