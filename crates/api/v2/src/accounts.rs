@@ -1,4 +1,5 @@
-//! `/v2/auth`: users, roles, and whether they are checked. The texts of errors are etcd's.
+//! The `/v2/auth` endpoints: users, roles, and enabling authentication. Error messages match
+//! etcd's.
 
 mod records;
 
@@ -17,7 +18,7 @@ use self::records::{AuthRecords, VersionedRecord, enabled_path};
 use crate::call::V2Call;
 use crate::response::{HttpError, json_line, json_response};
 
-/// A user with the records of its roles.
+/// A user with its roles expanded, as it appears in responses.
 #[derive(Serialize)]
 struct UserView {
     user: String,
@@ -35,7 +36,7 @@ struct RoleListView {
     roles: Vec<Role>,
 }
 
-/// Shows, enables or disables authentication.
+/// Reports, enables or disables authentication.
 pub(crate) async fn serve_enable(call: &V2Call) -> Result<Response, HttpError> {
     if call.verb == Verb::GET {
         let enabled = is_enabled(&AuthRecords::open(call).await?).await?;
@@ -47,7 +48,7 @@ pub(crate) async fn serve_enable(call: &V2Call) -> Result<Response, HttpError> {
         return Err(conflict(if should_enable { "already enabled" } else { "already disabled" }));
     }
     let no_root = || conflict("No root user available, please create one");
-    // The first user creates the record.
+    // The record is created with the first user, so there is no root user without it.
     let existing = existing.ok_or_else(no_root)?;
     if should_enable {
         records.get::<User>(User::path(ROOT)).await?.ok_or_else(no_root)?;
@@ -75,7 +76,7 @@ pub(crate) async fn users(call: &V2Call) -> Result<Response, HttpError> {
     Ok(json_response(StatusCode::OK, json_line(&UserListView { users })))
 }
 
-/// Shows, creates, changes or deletes a user.
+/// Reads, creates, updates or deletes a user.
 pub(crate) async fn user(call: &V2Call, name: &str) -> Result<Response, HttpError> {
     let records = AuthRecords::open_as_root(call).await?;
     if call.verb == Verb::PUT {
@@ -112,7 +113,7 @@ pub(crate) async fn roles(call: &V2Call) -> Result<Response, HttpError> {
     Ok(json_response(StatusCode::OK, json_line(&RoleListView { roles })))
 }
 
-/// Shows, creates, changes or deletes a role.
+/// Reads, creates, updates or deletes a role.
 pub(crate) async fn role(call: &V2Call, name: &str) -> Result<Response, HttpError> {
     let records = AuthRecords::open_as_root(call).await?;
     if call.verb == Verb::PUT {
@@ -145,7 +146,7 @@ async fn put_user(
         if changes_roles {
             return Err(HttpError::bad_request("User JSON contains both roles and grant/revoke"));
         }
-        // etcd does not report this creation in the status.
+        // etcd returns 200 rather than 201 when it creates a user with roles.
         return Ok((StatusCode::OK, create_user(records, requested).await?));
     }
     match records.get::<User>(User::path(name)).await? {
@@ -234,7 +235,8 @@ async fn put_role(
     Ok((StatusCode::OK, role))
 }
 
-/// Grants first, and revokes then. Revoking a pattern that the role does not have is no error.
+/// Applies the grants in `requested`, and then its revocations. Revoking a pattern that the role
+/// does not have is not an error.
 fn apply_grant_and_revoke(mut patterns: Patterns, requested: &Role) -> Result<Patterns, HttpError> {
     if let Some(Permissions { kv }) = &requested.grant {
         let grant = |current: &Names, added: &Names, kind: &str| {
@@ -257,7 +259,7 @@ fn apply_grant_and_revoke(mut patterns: Patterns, requested: &Role) -> Result<Pa
 /// A role or a key pattern that is granted a second time.
 struct AlreadyGranted(String);
 
-/// The sorted names of both lists. The error is a name that is added twice.
+/// Returns the sorted union of both lists, or the first duplicate name as the error.
 fn add_names(current: &Names, added: &[String]) -> Result<Vec<String>, AlreadyGranted> {
     let mut names: BTreeSet<&String> = current.iter().flatten().collect();
     for name in added {
@@ -268,7 +270,7 @@ fn add_names(current: &Names, added: &[String]) -> Result<Vec<String>, AlreadyGr
     Ok(names.into_iter().cloned().collect())
 }
 
-/// The sorted names that remain.
+/// Returns the sorted names in `current` that are not in `removed`.
 fn remove_names(current: &Names, removed: &Names) -> Vec<String> {
     let current: BTreeSet<&String> = current.iter().flatten().collect();
     let removed: BTreeSet<&String> = removed.iter().flatten().collect();
@@ -283,14 +285,15 @@ async fn find_role(records: &AuthRecords, name: &str) -> Result<Option<Role>, Ht
     if name == ROOT {
         return Ok(Some(full_access_role(ROOT)));
     }
-    // A user's list can have any text. One with a slash or with dots names another node.
+    // A user's role list is not validated. A name that is empty, is a dot segment or contains a
+    // slash would resolve to a different node.
     if ["", ".", ".."].contains(&name) || name.contains('/') {
         return Ok(None);
     }
     Ok(records.get::<Role>(Role::path(name)).await?.map(|found| found.record))
 }
 
-/// A role for all keys.
+/// Returns a role that can read and write all keys.
 fn full_access_role(name: &str) -> Role {
     let all = Some(vec!["/*".to_owned()]);
     let permissions = Permissions { kv: Patterns { read: all.clone(), write: all } };

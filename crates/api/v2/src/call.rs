@@ -1,4 +1,4 @@
-//! A request that has arrived completely, and its credentials.
+//! A fully read v2 HTTP request, with its credentials.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(crate) enum BodyError {
     NoMemory(services::Status),
 }
 
-/// A request, and the store that answers it.
+/// A request, and the store that serves it.
 pub(crate) struct V2Call {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) caller: Caller,
@@ -31,12 +31,13 @@ pub(crate) struct V2Call {
     pub(crate) query: String,
     /// The content type in lower case and without parameters; empty if there is none.
     pub(crate) media_type: String,
-    /// The body, or the reason why it cannot be used.
+    /// The body, or the reason why it could not be read.
     body: Result<Vec<u8>, BodyError>,
 }
 
 impl V2Call {
-    /// Reads a request whose body may have `bytes_max` bytes. Also returns the memory of the body.
+    /// Reads a request with a body of at most `bytes_max` bytes. Also returns the body's
+    /// reservation in the memory budget.
     pub(crate) async fn read<'a>(
         store: &Arc<dyn Store>,
         connection: &'a Arc<Connection>,
@@ -64,19 +65,19 @@ impl V2Call {
         (call, grant)
     }
 
-    /// The body, or the reason why it cannot be used.
+    /// Returns the body, or the reason why it could not be read.
     pub(crate) fn body(&self) -> Result<&[u8], BodyError> {
         self.body.as_deref().map_err(Clone::clone)
     }
 
-    /// Passes the credentials to the store.
+    /// Opens a session on the store with the request's credentials.
     pub(crate) async fn log_in(&self) -> Result<Box<dyn Session>, Failure> {
         self.store.log_in(&self.caller, self.basic.as_ref()).await
     }
 }
 
-/// Removes the credentials of Basic authentication from the headers. Any other authorization stays
-/// there, and counts as a token.
+/// Removes Basic credentials from the headers, and returns them. Any other `Authorization` value
+/// stays, and is treated as a token.
 fn take_basic(headers: &mut HeaderMap) -> Option<Basic> {
     let value = headers.get(header::AUTHORIZATION)?.as_bytes();
     let basic = parse_basic(value);
@@ -94,8 +95,8 @@ pub(crate) fn parse_basic(value: &[u8]) -> Option<Basic> {
     Some(Basic { name, password: decoded[colon + 1..].to_vec() })
 }
 
-/// Reads a body, and takes its memory. One that arrives in several pieces also takes room in the
-/// connection's budget.
+/// Reads a body, and reserves memory for it. A body that arrives in several chunks also counts
+/// against the connection's budget while it is incomplete.
 async fn read_body(
     body: Body,
     bytes_max: usize,
@@ -104,7 +105,8 @@ async fn read_body(
     let budget = &connection.budget;
     let content_length = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let expected = content_length.unwrap_or(bytes_max).min(bytes_max);
-    // A client that is still sending would miss its answer, so the rest of a long body is skipped.
+    // Drain an oversized body up to this size, because a client that is still sending would miss
+    // the error response.
     let drain_max = bytes_max.saturating_mul(2);
     let mut chunks = body.into_data_stream();
     let (mut buffer, mut length, mut reservation) = (Vec::new(), 0, None);

@@ -1,4 +1,4 @@
-//! The JSON of nodes and their changes.
+//! The JSON encoding of v2 nodes and events.
 
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -8,7 +8,7 @@ use services::v2::{Event, Listing, Node};
 
 use crate::response::{format_time, json_line};
 
-/// About the length of a node's JSON without its key and its value.
+/// The approximate length of a node's JSON, excluding its key and value.
 const NODE_BYTES: usize = 64;
 
 #[derive(Serialize)]
@@ -42,13 +42,13 @@ struct NodeView<'a> {
     created_index: u64,
 }
 
-/// The time in nanoseconds since 1970.
+/// Returns the current Unix time in nanoseconds.
 pub(crate) fn now_ns() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// The line for a change.
+/// Encodes an event as a line of JSON.
 pub(crate) fn event_line(event: &Event) -> String {
     let now_ns = now_ns();
     json_line(&EventView {
@@ -58,18 +58,18 @@ pub(crate) fn event_line(event: &Event) -> String {
     })
 }
 
-/// The line for a change, without its nodes.
+/// Encodes only an event's action, for `noValueOnSuccess`.
 pub(crate) fn action_line(event: &Event) -> String {
     json_line(&EventView { action: event.action().name(), node: None, prev_node: None })
 }
 
-/// The line for a read.
+/// Encodes the result of a read as a line of JSON.
 pub(crate) fn listing_line(listing: &Listing) -> String {
     let node = Some(node_view(&listing.node, &listing.children, now_ns()));
     json_line(&EventView { action: "get", node, prev_node: None })
 }
 
-/// About the length of [`listing_line`].
+/// Estimates the length of the output of [`listing_line`].
 pub(crate) fn listing_bytes(Listing { node, children, .. }: &Listing) -> usize {
     let own = NODE_BYTES + node.key().len() + node.value.as_ref().map_or(0, |value| value.len());
     own + children.iter().map(listing_bytes).sum::<usize>()

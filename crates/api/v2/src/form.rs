@@ -1,4 +1,5 @@
-//! The fields of a request, from its body and its query, by the rules of Go's HTTP server.
+//! Parses form fields from a request's body and query string, following the rules of Go's
+//! `net/http`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use percent_encoding::percent_decode;
 
 use crate::call::BodyError;
 
-/// The fields that are kept. Others are checked and dropped.
+/// The fields that the v2 API uses. Other fields are validated and then discarded.
 const KNOWN_FIELDS: [&str; 14] = [
     "dir",
     "noValueOnSuccess",
@@ -43,7 +44,8 @@ pub(crate) enum FormError {
 pub(crate) struct FormFields(BTreeMap<&'static str, Bytes>);
 
 impl FormFields {
-    /// Adds the fields of a query or a body. Earlier values take precedence. The error is Go's.
+    /// Adds the fields of a query string or body. Earlier values take precedence. Error messages
+    /// match Go's.
     pub(crate) fn add(&mut self, text: &[u8]) -> Result<(), FormError> {
         for pair in text.split(|byte| *byte == b'&') {
             if pair.contains(&b';') {
@@ -61,18 +63,18 @@ impl FormFields {
         Ok(())
     }
 
-    /// The value of a field, if it is given.
+    /// Returns the value of a field, if it is present.
     pub(crate) fn get(&self, name: &str) -> Option<&Bytes> {
         self.0.get(name)
     }
 
-    /// The value of a field; empty if it is not given.
+    /// Returns the value of a field, or an empty value if it is absent.
     pub(crate) fn value(&self, name: &str) -> Bytes {
         self.get(name).cloned().unwrap_or_default()
     }
 }
 
-/// Whether a body of this media type is a form. The error is Go's.
+/// Returns whether `media_type` is that of a URL-encoded form. Error messages match Go's.
 pub(crate) fn is_form(media_type: &str) -> Result<bool, FormError> {
     let is_token = |c: char| c.is_ascii_graphic() && !"()<>@,;:\\\"/[]?=".contains(c);
     let rest = media_type.trim_start_matches(is_token);
@@ -87,7 +89,7 @@ pub(crate) fn is_form(media_type: &str) -> Result<bool, FormError> {
     Err(FormError::MediaType(reason))
 }
 
-/// Decodes the escapes of a URL. The error is Go's.
+/// Decodes percent escapes, and rejects malformed ones with Go's error message.
 pub(crate) fn percent_unescape(text: &[u8]) -> Result<Vec<u8>, FormError> {
     for at in (0..text.len()).filter(|at| text[*at] == b'%') {
         let escape = &text[at..text.len().min(at + 3)];

@@ -1,4 +1,4 @@
-//! The parsers of this crate, for fuzzing.
+//! Entry points for fuzzing this crate's parsers.
 
 use axum::http::Method as Verb;
 
@@ -6,7 +6,8 @@ use crate::call::parse_basic;
 use crate::form::{FormFields, is_form, percent_unescape};
 use crate::keys::KeyRequest;
 
-/// The field `value`, if a path and a form are a valid request for a key with some verb.
+/// Returns the `value` field if `path` and the form in `text` are a valid key request for at least
+/// one HTTP method.
 pub fn value(path: &[u8], text: &[u8]) -> Option<Vec<u8>> {
     let (key, mut form) = (percent_unescape(path).ok()?, FormFields::default());
     form.add(text).ok()?;
@@ -15,7 +16,7 @@ pub fn value(path: &[u8], text: &[u8]) -> Option<Vec<u8>> {
     are_valid.contains(&true).then(|| form.value("value").to_vec())
 }
 
-/// Whether a header contains credentials or the media type of forms.
+/// Returns whether a header value parses as Basic credentials or as the form media type.
 pub fn is_known_header(value: &[u8]) -> bool {
     parse_basic(value).is_some() || is_form(&String::from_utf8_lossy(value)).unwrap_or(false)
 }

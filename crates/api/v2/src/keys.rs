@@ -1,4 +1,4 @@
-//! `/v2/keys`: reads, writes and watches.
+//! The `/v2/keys` endpoint: reads, writes and watches.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -38,7 +38,7 @@ const REFRESH_WITH_VALUE: i32 = 211;
 const REFRESH_WITHOUT_TTL: i32 = 212;
 const INTERNAL: i32 = 300;
 
-/// An error with one of etcd's codes.
+/// An error response from `/v2/keys`, with one of etcd's v2 error codes.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct KeyErrorBody {
@@ -51,7 +51,7 @@ pub(crate) struct KeyErrorBody {
     index: u64,
 }
 
-/// The checked fields of a request.
+/// The validated parameters of a `/v2/keys` request.
 #[derive(Debug)]
 pub(crate) struct KeyRequest {
     query: Query,
@@ -63,13 +63,13 @@ pub(crate) struct KeyRequest {
     omits_nodes: bool,
 }
 
-/// A text that counts against the budget of its connection until it is sent.
+/// A response body that counts against its connection's memory budget until it is sent.
 struct BudgetedText {
     text: String,
     _unsent: Option<Unsent>,
 }
 
-/// Answers a request for a key.
+/// Serves a request for `key`.
 pub(crate) async fn serve(call: &V2Call, key: &[u8]) -> Response {
     try_serve(call, key).await.unwrap_or_else(|error| {
         let mut response = json_response(error.status, json_line(&error));
@@ -97,7 +97,7 @@ async fn try_serve(call: &V2Call, key: &[u8]) -> Result<Response, KeyErrorBody> 
     Ok(response)
 }
 
-/// The status and the body of an answer, and the index of the store.
+/// A response's status and body, and the store index for the `X-Etcd-Index` header.
 type KeyResponse = (StatusCode, Body, u64);
 
 async fn write(
@@ -122,8 +122,8 @@ async fn read(call: &V2Call, session: &dyn Session, query: &Query) -> Result<Key
     Ok((StatusCode::OK, budgeted_body(&call.caller.connection, text).into(), index))
 }
 
-/// The headers are sent at once. If the watch fails afterwards, the body ends without an event, and
-/// the client repeats its request.
+/// Starts a watch. The headers are sent immediately, so if the watch fails later, the body ends
+/// without an event and the client retries.
 async fn watch(
     call: &V2Call,
     session: &dyn Session,
@@ -159,13 +159,14 @@ fn parse_form(call: &V2Call) -> Result<FormFields, FormError> {
 }
 
 impl KeyRequest {
-    /// Checks the fields in etcd's order, which decides the error if several are wrong.
+    /// Validates the fields in the same order as etcd, so that a request with several invalid
+    /// fields gets the same error.
     pub(crate) fn parse(form: &FormFields, verb: &Verb, key: &[u8]) -> Result<Self, KeyErrorBody> {
         let prev_index = parse_number(form, "prevIndex", INDEX_NOT_A_NUMBER)?;
         let wait_index = parse_number(form, "waitIndex", INDEX_NOT_A_NUMBER)?;
         let is_set = |name: &str| parse_flag(form, name).map(|value| value == Some(true));
         let is_recursive = is_set("recursive")?;
-        // Listings are always sorted.
+        // Only validate `sorted`, because listings are always sorted.
         is_set("sorted")?;
         let (waits, is_directory) = (is_set("wait")?, is_set("dir")?);
         let (is_linearizable, is_stream) = (is_set("quorum")?, is_set("stream")?);
@@ -200,7 +201,7 @@ impl KeyRequest {
             (request.is_refresh, request.expiry_ns) = (is_refresh, ttl_s.map_or(0, expiry_ns));
             request
         });
-        // As in etcd, a linearizable read does not wait.
+        // As in etcd, `quorum=true` overrides `wait=true`.
         let wait_index = (waits && !is_linearizable).then_some(wait_index);
         Ok(Self { query, write, wait_index, is_stream, omits_nodes })
     }
@@ -219,7 +220,7 @@ fn expiry_ns(ttl_s: u64) -> i64 {
     now_ns().saturating_add(i64::try_from(ttl_s).unwrap_or(i64::MAX).saturating_mul(SECOND_NS))
 }
 
-/// The value of a field; 0 if it is not given.
+/// Parses an integer field. An absent field is 0.
 fn parse_number(form: &FormFields, name: &str, code: i32) -> Result<u64, KeyErrorBody> {
     let Some(value) = form.get(name) else { return Ok(0) };
     go::parse_uint(&String::from_utf8_lossy(value), NumberBase::Ten)
@@ -231,7 +232,7 @@ fn parse_flag(form: &FormFields, name: &str) -> Result<Option<bool>, KeyErrorBod
     parsed.transpose().map_err(|_| invalid(INVALID_FIELD, name))
 }
 
-/// etcd quotes the names of all fields but two.
+/// Builds the error for an invalid field. etcd quotes every field name except these two.
 fn invalid(code: i32, name: &str) -> KeyErrorBody {
     let quote = if ["prevExist", "refresh"].contains(&name) { "" } else { "\"" };
     KeyErrorBody::new(code, format!("invalid value for {quote}{name}{quote}"))
@@ -263,7 +264,7 @@ impl AsRef<[u8]> for BudgetedText {
     }
 }
 
-/// etcd's status and message for an error code.
+/// Returns etcd's HTTP status and message for an error code.
 fn status_and_message(code: i32) -> (StatusCode, &'static str) {
     let invalid = StatusCode::BAD_REQUEST;
     match code {

@@ -1,4 +1,4 @@
-//! The front end for etcd's v2 API, with the answers of etcd 3.4.
+//! The HTTP front end for etcd's v2 API. Its responses match those of etcd 3.4.
 //!
 //! ```text
 //!   /v2/keys                 ──► keys     ─┐
@@ -9,22 +9,23 @@
 //!
 //! # The path of a request
 //!
-//! 1. This crate parses the path and the form. `api` checks the request against the users of both
-//!    APIs.
-//! 2. A write takes the path of a v3 put, and `v2store` applies it. A watch is a position in the
-//!    replicated history.
+//! 1. This crate parses the path and the form. The `api` crate authorizes the request against the
+//!    users of both the v2 and the v3 API.
+//! 2. A write is replicated like a v3 put, and `v2store` applies it. A watch is a cursor into the
+//!    replicated event history.
 //! 3. On the leader, `host` proposes the removal of expired keys.
 //!
 //! # Invariants
 //!
-//! - This crate decides no permission. It passes the credentials of each request to the store.
-//! - A request is read completely before its caller logs in, so a slow client cannot keep rights
-//!   that it has lost. A request that is malformed, too long or cut off changes nothing.
-//! - Passwords are stored only as hashes, and no answer contains a hash.
+//! - This crate makes no permission decisions. It passes each request's credentials to the store.
+//! - A request is read completely before it is authenticated, so a slow client cannot keep
+//!   permissions that have since been revoked. A malformed, oversized or truncated request changes
+//!   nothing.
+//! - Passwords are stored only as hashes, and no response contains a hash.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Sockets, raft, and how the store keeps its nodes.
+//! This crate knows nothing about sockets, Raft, or how the store represents its nodes.
 //!
 //! # Where to start
 //!

@@ -1,8 +1,8 @@
-//! `/v2/members` and `/v2/machines`.
+//! The `/v2/members` and `/v2/machines` endpoints.
 //!
-//! The v2 session lists the members, because users of the v2 API have no identity in the v3 API,
-//! and their clients need the list to find the endpoints. Changes go through the service `Cluster`,
-//! which checks them again.
+//! Members are listed through the v2 session, because v2 users have no identity in the v3 API, and
+//! their clients need the list to discover endpoints. Membership changes go through the v3
+//! `Cluster` service, which checks them again.
 
 use axum::http::{Method as Verb, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -33,7 +33,8 @@ struct MemberListJson<'a> {
     members: Vec<MemberJson<'a>>,
 }
 
-/// The body of a request that adds or updates a member. Go ignores the case of names.
+/// The body of a request that adds or updates a member. The aliases exist because Go matches field
+/// names case-insensitively.
 #[derive(Deserialize)]
 struct PeerUrlsBody {
     #[serde(rename = "peerURLs", alias = "peerUrls", alias = "peerurls", alias = "PeerURLs")]
@@ -41,7 +42,7 @@ struct PeerUrlsBody {
     peer_urls: Names,
 }
 
-/// Answers a request for `/v2/members`. `name` is the rest of its path.
+/// Serves a request for `/v2/members`. `name` is the rest of the path.
 pub(crate) async fn serve(
     call: &V2Call,
     services: &Services,
@@ -114,7 +115,7 @@ fn member_json(member: &Member) -> MemberJson<'_> {
     MemberJson { id: format!("{id:x}"), name, peer_urls, client_urls }
 }
 
-/// The checked URLs in the body of a request.
+/// Parses and validates the peer URLs in the request body.
 fn peer_urls(call: &V2Call) -> Result<Vec<String>, HttpError> {
     if call.media_type != "application/json" {
         let message = format!("Bad Content-Type {}, accept application/json", call.media_type);
@@ -127,7 +128,7 @@ fn peer_urls(call: &V2Call) -> Result<Vec<String>, HttpError> {
     Ok(urls.map_err(|error| HttpError::bad_request(error.to_string()))?.to_strings())
 }
 
-/// The error for a change of members that has failed.
+/// Converts the status of a failed membership change to a v2 error.
 fn membership_error(status: Status) -> HttpError {
     match Reason::of(status.message()) {
         Reason::MemberExists => HttpError::new(StatusCode::CONFLICT, "membership: ID exists"),

@@ -1,4 +1,4 @@
-//! Answers in JSON, and the errors of all paths except those of keys.
+//! JSON responses, and the error type of all v2 endpoints except `/v2/keys`.
 
 use std::time::SystemTime;
 
@@ -12,7 +12,7 @@ use serde_json::json;
 use services::Code;
 use services::v2::Failure;
 
-/// An error that is sent as `{"message":…}`.
+/// An error with an HTTP status, sent as `{"message":…}`.
 #[derive(Debug)]
 pub(crate) struct HttpError {
     status: StatusCode,
@@ -43,8 +43,9 @@ impl From<Failure> for HttpError {
     }
 }
 
-/// The status for a failure of the member. Clients report status 500 as "no leader" and drop its
-/// body, so a refusal whose text names a remedy, like that of an open cluster, gets 403.
+/// Returns the HTTP status for an error from the member. Clients report status 500 as "no leader"
+/// and discard the body. So an error whose message tells the operator what to do, such as the one
+/// from a mixed cluster, gets 403 instead.
 pub(crate) fn member_error_status(failure: &Failure) -> StatusCode {
     match failure {
         Failure::Member(status)
@@ -57,7 +58,7 @@ pub(crate) fn member_error_status(failure: &Failure) -> StatusCode {
     }
 }
 
-/// The JSON of a value. Like Go, this escapes the characters that have a meaning in HTML.
+/// Serializes `value` as JSON. Like Go, it escapes `<`, `>` and `&`.
 pub(crate) fn to_json(value: &impl Serialize) -> String {
     let json = serde_json::to_string(value).expect("the keys of all maps are strings");
     if !json.contains(['<', '>', '&']) {
@@ -66,22 +67,22 @@ pub(crate) fn to_json(value: &impl Serialize) -> String {
     json.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
-/// The JSON of a value, and a newline.
+/// Serializes `value` as JSON, followed by a newline.
 pub(crate) fn json_line(value: &impl Serialize) -> String {
     to_json(value) + "\n"
 }
 
-/// An answer with the content type of JSON.
+/// Builds a response with the JSON content type.
 pub(crate) fn json_response(status: StatusCode, body: impl IntoResponse) -> Response {
     (status, [(header::CONTENT_TYPE, JSON)], body).into_response()
 }
 
-/// The answer to a method that a path does not have.
+/// Builds the response for a method that the path does not support.
 pub(crate) fn method_not_allowed() -> Response {
     text_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned())
 }
 
-/// A time as in RFC 3339. An unknown one is Go's zero time.
+/// Formats `time` as RFC 3339. `None` becomes Go's zero time.
 pub(crate) fn format_time(time: Option<SystemTime>) -> String {
     let time = time.and_then(|time| Timestamp::try_from(time).ok());
     time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| time.to_string())

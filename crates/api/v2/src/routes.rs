@@ -1,4 +1,4 @@
-//! The paths below `/v2/`, and their methods.
+//! The v2 front end: routes each request under `/v2/` by its path and method.
 
 use std::sync::Arc;
 
@@ -16,17 +16,17 @@ use crate::{accounts, keys, members, stats};
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// The length of the escape for one byte in a form.
+/// The length of one percent-encoded byte in a form.
 const ESCAPE_BYTES: usize = 3;
 
-/// The front end for the paths below `/v2/`.
+/// The front end for etcd's v2 API, which serves the paths under `/v2/`.
 pub struct V2 {
     store: Arc<dyn Store>,
     services: Services,
     body_bytes_max: usize,
 }
 
-/// What a path names. Texts are the rest of the path.
+/// The endpoint that a path refers to. A variant's field holds the rest of the path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum V2Route<'a> {
     Keys(&'a [u8]),
@@ -40,7 +40,7 @@ enum V2Route<'a> {
     User(&'a str),
     Roles,
     Role(&'a str),
-    /// A user or a role whose name is not valid.
+    /// A user or role with an invalid name.
     Invalid,
 }
 
@@ -81,7 +81,7 @@ impl FrontEnd for V2 {
 }
 
 impl V2 {
-    /// A front end for this store. It changes members through `services`.
+    /// Creates a front end for `store`. Membership changes go through `services`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, services: Services, options: &Options) -> Self {
         let body_bytes_max = options.message_bytes_max.saturating_mul(ESCAPE_BYTES);
@@ -107,7 +107,7 @@ impl V2 {
 }
 
 impl<'a> V2Route<'a> {
-    /// The route of a decoded path.
+    /// Returns the route for a percent-decoded path.
     fn parse(path: &'a [u8]) -> Option<Self> {
         if let Some(key) = path.strip_prefix(b"/v2/keys") {
             return (key.is_empty() || key.starts_with(b"/")).then_some(Self::Keys(key));
@@ -133,7 +133,8 @@ impl<'a> V2Route<'a> {
         }
     }
 
-    /// The route of all users or roles, or that of one. A name must not lead to another record.
+    /// Returns `all` if `name` is empty, and otherwise the route for that user or role. Rejects
+    /// names that could traverse to another record.
     fn account(name: &'a str, all: Self, one: impl FnOnce(&'a str) -> Self) -> Self {
         match name.trim_end_matches('/') {
             "" => all,
@@ -143,7 +144,7 @@ impl<'a> V2Route<'a> {
         }
     }
 
-    /// The value of the header `Allow`.
+    /// Returns the value of the `Allow` header.
     fn allowed_methods(self) -> &'static str {
         match self {
             Self::Keys(_) => "HEAD,GET,PUT,POST,DELETE",
@@ -156,7 +157,7 @@ impl<'a> V2Route<'a> {
         }
     }
 
-    /// Whether etcd's answer has the id of the cluster.
+    /// Returns whether etcd's response includes the `X-Etcd-Cluster-Id` header.
     fn has_cluster_id_header(self, status: StatusCode) -> bool {
         match self {
             Self::Keys(_) => true,

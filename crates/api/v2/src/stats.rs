@@ -1,4 +1,4 @@
-//! `/v2/stats`: figures about the member, its followers and its store.
+//! The `/v2/stats` endpoints: statistics about the member, its followers and its store.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -8,7 +8,7 @@ use services::v2::{Action, Probes};
 use crate::call::V2Call;
 use crate::response::{HttpError, format_time, json_response, to_json};
 
-/// The kinds of writes, and the beginning of the names of their counters.
+/// Each kind of write, and the prefix of its counter names.
 const WRITES: [(Action, &str); 6] = [
     (Action::Set, "sets"),
     (Action::Delete, "delete"),
@@ -33,7 +33,8 @@ pub(crate) async fn member_stats(call: &V2Call) -> Result<Response, HttpError> {
             "uptime": go::format_duration(uptime),
             "startTime": format_time(stats.elected),
         },
-        // These count the messages of etcd's transport. Monitors expect the fields.
+        // These fields count the messages of etcd's transport. They are always zero here, but
+        // monitoring tools expect them.
         "recvAppendRequestCnt": 0,
         "sendAppendRequestCnt": 0,
     })))

@@ -1,4 +1,4 @@
-//! Reads and writes the JSON records of users and roles.
+//! Reads and writes the JSON records of v2 users and roles, which are nodes in the v2 store.
 
 use axum::http::StatusCode;
 use serde::Serialize;
@@ -11,14 +11,14 @@ use services::v2::{
 use crate::call::V2Call;
 use crate::response::{HttpError, to_json};
 
-/// The records as one request sees them.
+/// Access to the user and role records, on behalf of one request.
 pub(super) struct AuthRecords {
     pub(super) session: Box<dyn Session>,
-    /// A request that changes records must read the newest ones.
+    /// Set for a request that changes records, which must read their latest versions.
     is_linearizable: bool,
 }
 
-/// A record, and the index of its last change.
+/// A record and its modification index, for compare-and-swap.
 pub(super) struct VersionedRecord<T> {
     pub(super) record: T,
     index: u64,
@@ -29,7 +29,7 @@ impl AuthRecords {
         Ok(Self { session: call.log_in().await?, is_linearizable: !call.verb.is_safe() })
     }
 
-    /// The same for a request that only an administrator may make.
+    /// Like `open`, but fails unless the caller has the root role.
     pub(super) async fn open_as_root(call: &V2Call) -> Result<Self, HttpError> {
         let records = Self::open(call).await?;
         records.session.check_root()?;
@@ -43,7 +43,7 @@ impl AuthRecords {
         self.list(path).await?.map(|found| parse_record(&found.node)).transpose()
     }
 
-    /// The records in a directory, sorted by name.
+    /// Returns the records in a directory, sorted by name.
     pub(super) async fn all<T: DeserializeOwned>(
         &self,
         directory: &str,
@@ -53,7 +53,7 @@ impl AuthRecords {
         children.iter().map(|child| parse_record::<T>(&child.node).map(|one| one.record)).collect()
     }
 
-    /// Stores a new record. Returns `false` if it exists.
+    /// Stores a new record. Returns `false` if it already exists.
     pub(super) async fn create<T: Serialize + Sync>(
         &self,
         path: &Path,
@@ -86,7 +86,8 @@ impl AuthRecords {
         self.apply_unless(&Request::new(Method::Delete, path), Code::KeyNotFound).await
     }
 
-    /// Makes the writes with which etcd begins, so that the index of the store is the same.
+    /// Creates the auth directories and the `enabled` record on first use. The writes are the same
+    /// as etcd's, so that the store's index matches too.
     async fn create_directories(&self) -> Result<(), HttpError> {
         if self.list(enabled_path()).await?.is_some() {
             return Ok(());
@@ -108,13 +109,13 @@ impl AuthRecords {
         Ok(found.map(|(listing, _)| listing))
     }
 
-    /// Returns `false` if the store rejects the request with this code.
+    /// Applies `request`. Returns `false` if the store rejects it with `code`.
     async fn apply_unless(&self, request: &Request, code: Code) -> Result<bool, HttpError> {
         Ok(ignore_code(self.session.apply(request, Suffix::Name).await, code)?.is_some())
     }
 }
 
-/// The path of the record that tells whether authentication is enabled.
+/// Returns the path of the record that says whether authentication is enabled.
 pub(super) fn enabled_path() -> Path {
     Path::auth(ENABLED.as_bytes())
 }
@@ -125,7 +126,7 @@ fn create_request(path: &Path) -> Request {
     request
 }
 
-/// Turns a rejection with this code into `None`.
+/// Turns a rejection with `code` into `None`.
 fn ignore_code<T>(result: Result<T, Failure>, code: Code) -> Result<Option<T>, Failure> {
     match result {
         Err(Failure::Rejected(rejection)) if rejection.code() == code => Ok(None),
@@ -134,7 +135,7 @@ fn ignore_code<T>(result: Result<T, Failure>, code: Code) -> Result<Option<T>, F
 }
 
 fn parse_record<T: DeserializeOwned>(node: &Node) -> Result<VersionedRecord<T>, HttpError> {
-    // The parser's error could quote a hash.
+    // Discard the parser's error, which could quote a password hash.
     let record =
         serde_json::from_slice(node.value.as_deref().unwrap_or_default()).map_err(|_| {
             let message = format!("auth: the record {} is malformed", go::quote(node.key()));
