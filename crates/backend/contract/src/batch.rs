@@ -1,30 +1,32 @@
-//! Batches: changes that are written atomically.
+//! Write batches: puts and deletes that a storage engine applies atomically.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-/// An ordered table. The owner of the data defines its tables as constants. Engines store the
-/// number, so a number must never be reused for another table.
+/// A named, ordered keyspace within an engine, like a bucket in bbolt. The crate that owns the data
+/// defines its tables as constants. Engines persist the ID, so an ID must never be reused for
+/// another table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Table {
-    /// The number that engines store.
+    /// The ID that engines store on disk.
     pub id: u8,
-    /// The name, for messages.
+    /// The name shown in error messages.
     pub name: &'static str,
 }
 
-/// Changes that become visible and durable together. They take effect in the order in which they
-/// were added.
+/// Operations that become visible and durable atomically. They take effect in the order in which
+/// they were added.
 ///
-/// Small keys and values may share a buffer, so an engine should copy those that it keeps.
+/// Small keys and values may be slices of one shared buffer, so an engine should copy any that it
+/// retains.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     operations: Vec<(Table, Operation)>,
     bytes: usize,
 }
 
-/// A change of one table.
+/// A single write to one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Deletes a key. It is not an error if the key does not exist.
@@ -34,9 +36,9 @@ pub enum Operation {
     },
     /// Deletes all keys with `start <= key < end`.
     DeleteRange {
-        /// The lower bound, included.
+        /// The inclusive lower bound.
         start: Bytes,
-        /// The upper bound, excluded. `None` means the end of the table.
+        /// The exclusive upper bound. `None` means the end of the table.
         end: Option<Bytes>,
     },
     /// Sets the value of a key.
@@ -55,7 +57,7 @@ impl Batch {
         Self::default()
     }
 
-    /// Creates an empty batch with room for so many changes.
+    /// Creates an empty batch with space for `capacity` operations.
     #[must_use]
     pub fn with_capacity(capacity: usize) -> Self {
         Self { operations: Vec::with_capacity(capacity), bytes: 0 }
@@ -72,31 +74,31 @@ impl Batch {
         self.push(table, Operation::Delete { key: key.into() });
     }
 
-    /// Deletes all keys with `start <= key < end`. Without an end, deletes all keys from `start`
-    /// on.
+    /// Deletes all keys with `start <= key < end`. If `end` is `None`, the range extends to the end
+    /// of the table.
     pub fn delete_range(&mut self, table: Table, start: impl Into<Bytes>, end: Option<Bytes>) {
         self.push(table, Operation::DeleteRange { start: start.into(), end });
     }
 
-    /// The changes, in order.
+    /// Returns the operations, in order.
     #[must_use]
     pub fn operations(&self) -> &[(Table, Operation)] {
         &self.operations
     }
 
-    /// Converts the batch into its changes, in order.
+    /// Consumes the batch and returns its operations, in order.
     #[must_use]
     pub fn into_operations(self) -> Vec<(Table, Operation)> {
         self.operations
     }
 
-    /// Whether the batch contains no changes.
+    /// Returns whether the batch contains no operations.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
     }
 
-    /// The total size of all keys and values, in bytes.
+    /// Returns the total size of all keys and values, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes

@@ -1,4 +1,5 @@
-//! The traits of an engine, of its views, and of a source of records.
+//! The storage engine interface: [`Backend`] for writes, [`View`] for consistent reads, and
+//! [`Records`] for bulk loads.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -10,41 +11,43 @@ use scheduler::Pacer;
 
 use crate::{Batch, Fault, ImageReader, ImageWriter, Table};
 
-/// The longest key that every engine accepts. Key lengths fit into 16 bits, and an engine may add a
-/// prefix that identifies the table. A longer key in a batch is a bug.
+/// The maximum key length that every engine accepts. It leaves space for a table prefix within a
+/// 16-bit length. A longer key in a batch is a bug.
 pub const KEY_BYTES_MAX: usize = 65_000;
 
-/// An ordered storage engine. One thread writes. Meanwhile, any thread may take views or sync.
+/// An ordered key-value storage engine. Only one thread writes, but any thread may take views or
+/// sync concurrently.
 pub trait Backend: Send + Sync {
-    /// Returns a cheap view of everything written so far. The view does not change while it is
-    /// held.
+    /// Returns a consistent view of everything written so far. This is cheap, and later writes do
+    /// not affect the view.
     fn view(&self) -> Arc<dyn View>;
 
-    /// Makes the batch visible to later views, atomically. The batch becomes durable with the next
-    /// `sync`, or earlier if the engine writes it by itself. Batches become visible and durable in
-    /// their order.
+    /// Applies the batch atomically, making it visible to later views. The batch is durable after
+    /// the next `sync`, or earlier if the engine flushes on its own. Batches become visible and
+    /// durable in write order.
     ///
     /// # Errors
     ///
-    /// A fault. It is then unknown whether the batch was written.
+    /// Returns a fault if the write fails. The batch may or may not have been applied.
     fn write(&self, batch: Batch) -> Result<(), Fault>;
 
-    /// Makes everything durable whose `write` returned before this call. Runs concurrently with
-    /// writes and does not delay them.
+    /// Makes every batch durable whose `write` returned before this call. Runs concurrently with
+    /// writes, and does not block them.
     ///
     /// # Errors
     ///
-    /// A fault. It is then unknown which data is durable, and another sync cannot clarify it.
-    /// [`Fault::Full`] is the exception: the caller may sync again once the disk has room.
+    /// Returns a fault if the sync fails. It is then unknown which data is durable, and a retry
+    /// cannot establish it. The exception is [`Fault::Full`]: the caller may retry once the disk
+    /// has free space.
     fn sync(&self) -> Result<(), Fault>;
 
     /// Like [`sync`](Self::sync), but cheaper for a few small batches. The engine may store them in
-    /// a form that older releases ignore, and may drop them if that form is damaged. So the caller
-    /// must keep its own copy until the next `sync`.
+    /// a format that older releases ignore, and may discard them if they are corrupt. The caller
+    /// must therefore keep its own copy until the next `sync`.
     ///
     /// # Errors
     ///
-    /// As [`sync`](Self::sync).
+    /// See [`sync`](Self::sync).
     fn sync_incrementally(&self) -> Result<(), Fault> {
         self.sync()
     }
@@ -54,96 +57,98 @@ pub trait Backend: Send + Sync {
     ///
     /// # Errors
     ///
-    /// A fault of the engine or of the source. The engine keeps the old content if the source
+    /// Returns a fault if the engine or `records` fails. The old content is intact if `records`
     /// failed, or if the fault is [`Fault::Full`].
     fn replace(&self, records: &mut dyn Records) -> Result<(), Fault>;
 
-    /// Names the format of this engine's [images](ImageReader). An engine with a format implements
-    /// [`write_image`](Self::write_image) and [`View::read_image`].
+    /// Returns the format name of this engine's [images](ImageReader), or `None` if it does not
+    /// support images. An engine that returns a name implements [`write_image`](Self::write_image)
+    /// and [`View::read_image`].
     fn image_format(&self) -> Option<&'static str> {
         None
     }
 
-    /// Begins to store an image that may contain these tables. All other calls continue meanwhile.
+    /// Starts receiving an image that may contain only the given tables. The engine stays fully
+    /// usable in the meantime.
     ///
     /// # Errors
     ///
-    /// A fault of the disk, or of an engine without images.
+    /// Returns a fault on a disk error, or if the engine does not support images.
     fn write_image(&self, _tables: &'static [Table]) -> Result<Box<dyn ImageWriter>, Fault> {
         Err(Fault::Io { doing: "storing an image".into(), error: "the engine has none".into() })
     }
 
-    /// Returns the space of deleted and superseded records to the file system. The call blocks
-    /// until that is done, which can take as long as reading and writing all records. Writes, views
-    /// and syncs continue meanwhile, unless the engine's documentation says that they wait.
+    /// Reclaims the disk space of deleted and overwritten records. Blocks until that is done, which
+    /// can take as long as rewriting all records. Writes, views and syncs continue meanwhile,
+    /// unless the engine documents otherwise.
     ///
-    /// The default is for engines that keep no such records, or that return their space by
-    /// themselves.
+    /// The default does nothing, which suits engines that do not retain such records or that
+    /// reclaim their space automatically.
     ///
     /// # Errors
     ///
-    /// [`Fault::Full`] if the disk lacks the room that this needs. No record is changed then, and
-    /// the call may be repeated once there is room. After any other fault, the engine accepts no
-    /// writes.
+    /// Returns [`Fault::Full`] if there is not enough free disk space. No record has changed in
+    /// that case, and the call may be retried. After any other fault, the engine rejects writes.
     fn defragment(&self) -> Result<(), Fault> {
         Ok(())
     }
 
-    /// Tells the engine that many records were deleted or superseded, for example because a
-    /// compaction of history finished. The engine then returns their space in the background, even
-    /// if no further write follows. The call itself returns immediately.
+    /// Hints that many records were deleted or overwritten, for example by an MVCC compaction.
+    /// Returns immediately. The engine reclaims the space in the background, even if no further
+    /// write follows.
     ///
-    /// The default is for engines that keep no such records, or that return their space by
-    /// themselves.
+    /// The default does nothing, as for [`defragment`](Self::defragment).
     fn merge_soon(&self) {}
 
-    /// Tells the engine that it will be closed soon and that no more writes follow. A running call
-    /// of [`defragment`](Self::defragment) then ends early, with any result, because closing waits
-    /// for it. Views stay usable.
+    /// Signals that the engine is about to be closed, and that no more writes follow. A
+    /// [`defragment`](Self::defragment) in progress returns early with an unspecified result, so
+    /// that it does not delay the shutdown. Views stay usable.
     ///
-    /// The default does nothing, so closing waits for the whole defragmentation.
+    /// The default does nothing, so closing waits for the defragmentation to finish.
     fn close_soon(&self) {}
 
-    /// Gives the engine the scheduler of its member, which then decides when flushes and merges
-    /// run. A member calls this once, when it starts.
+    /// Sets the member's scheduler for background work, which throttles flushes and merges to
+    /// protect request latency. A member calls this once, at startup.
     ///
-    /// The default is for engines that have no background work, or cannot pause it.
+    /// The default does nothing, which suits engines that have no background work or cannot pause
+    /// it.
     fn set_pacer(&self, _pacer: Arc<dyn Pacer>) {}
 
-    /// Returns the engine's sizes, for metrics and quotas. An engine may have to look at all its
-    /// files, so callers must not call this for each write.
+    /// Returns the engine's disk and memory usage, for metrics and quotas. This may inspect every
+    /// file, so do not call it on each write.
     fn stats(&self) -> Stats;
 }
 
-/// A source of records for [`Backend::replace`]. It yields table by table in the order of their
-/// IDs, and each table's records in ascending order of their keys.
+/// A source of records for [`Backend::replace`]. It yields them sorted by table ID, and then by
+/// key.
 pub trait Records {
     /// Returns the next record, or `None` after the last one.
     ///
     /// # Errors
     ///
-    /// A fault if the source cannot continue. The engine then keeps its content.
+    /// Returns a fault if the source cannot continue. The engine then keeps its old content.
     fn next(&mut self) -> Result<Option<(Table, Bytes, Bytes)>, Fault>;
 }
 
-/// A consistent state of all tables. Keys that are looked up may be longer than [`KEY_BYTES_MAX`]:
-/// no record has such a key, and as a bound or as the target of a seek it is compared like any
-/// other key.
+/// A consistent, read-only snapshot of all tables.
+///
+/// A key passed to a read may be longer than [`KEY_BYTES_MAX`]. It matches no record, and compares
+/// like any other key when used as a bound or a seek target.
 pub trait View: Send + Sync {
     /// Returns the key's value.
     ///
     /// # Errors
     ///
-    /// A fault if the record is damaged or cannot be read.
+    /// Returns a fault if the record is corrupt or cannot be read.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Fault>;
 
-    /// Calls the visitor with each record within the bounds, in the given direction, until the
-    /// visitor stops the scan. With [`Projection::Keys`], the values are empty, and an engine may
-    /// read less.
+    /// Calls `visit` with each record within the bounds, in the given direction, until it returns
+    /// [`Step::Stop`]. With [`Projection::Keys`], the values are empty, and the engine may skip
+    /// reading them.
     ///
     /// # Errors
     ///
-    /// A fault if a record is damaged or cannot be read.
+    /// Returns a fault if a record is corrupt or cannot be read.
     fn scan(
         &self,
         table: Table,
@@ -153,11 +158,12 @@ pub trait View: Send + Sync {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> Step,
     ) -> Result<(), Fault>;
 
-    /// Like [`scan`](Self::scan), for records that are not worth caching, as in a hash.
+    /// Like [`scan`](Self::scan), but hints that the records should not be cached. Use it for
+    /// one-off scans, such as computing a hash.
     ///
     /// # Errors
     ///
-    /// As [`scan`](Self::scan).
+    /// See [`scan`](Self::scan).
     fn scan_once(
         &self,
         table: Table,
@@ -169,14 +175,15 @@ pub trait View: Send + Sync {
         self.scan(table, bounds, direction, projection, visit)
     }
 
-    /// Returns the view's image, if the engine has a [format](Backend::image_format) for that.
+    /// Returns a reader for the view's image, or `None` if the engine has no [image
+    /// format](Backend::image_format).
     fn read_image(&self) -> Option<Box<dyn ImageReader>> {
         None
     }
 }
 
-/// The lower and the upper bound of a scan. If the lower one is above the upper one, the scan finds
-/// nothing.
+/// The lower and upper bounds of a scan. The scan is empty if the lower bound exceeds the upper
+/// one.
 pub type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// The direction of a scan.
@@ -188,7 +195,7 @@ pub enum Direction {
     Descending,
 }
 
-/// Which data of each record a scan returns.
+/// Selects whether a scan returns values or only keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Projection {
     /// Keys only; the values are empty.
@@ -209,17 +216,16 @@ pub enum Step {
     Stop,
 }
 
-/// The sizes of an engine.
+/// An engine's disk and memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// The size of all files, in bytes.
     pub disk_bytes: u64,
-    /// The bytes of `disk_bytes` that live records need, as far as the engine knows. Never above
-    /// `disk_bytes`.
+    /// An estimate of how much of `disk_bytes` holds live records. Never exceeds `disk_bytes`.
     pub live_bytes: u64,
-    /// The memory used by caches and by unwritten tables, in bytes.
+    /// The memory used by caches and unflushed data, in bytes.
     pub memory_bytes: u64,
-    /// Whether the engine lacks the disk space that it needs for its work. It then keeps new data
-    /// in memory until it finds space, so the member should reject requests that take space.
+    /// Whether the engine has run out of disk space. It then buffers new data in memory until space
+    /// is freed, so the member should reject requests that add data.
     pub cramped: bool,
 }

@@ -1,30 +1,29 @@
-//! The errors of an engine.
+//! The error type of storage engines.
 
 use alloc::string::String;
 
-/// The engine cannot be trusted, and the member must stop. Operations are not retried,
-/// because after a failed write the state of the disk is unknown. [`Full`](Self::Full) is the
-/// exception.
+/// A disk or data failure after which the engine cannot be trusted, so the member must stop. Except
+/// after [`Full`](Self::Full), operations are not retried, because a failed write leaves the disk
+/// in an unknown state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
     /// The data that was read is not the data that was written.
     #[error("{file} is damaged: {what}")]
     Corrupt {
-        /// The damaged file, or the directory if the file is unknown.
+        /// The corrupt file, or the directory if the file is unknown.
         file: String,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: String,
     },
-    /// The disk has no room. Only [`sync`](crate::Backend::sync),
-    /// [`replace`](crate::Backend::replace) and [`defragment`](crate::Backend::defragment) return
-    /// this, and only if no data was lost. Everything is as visible and as durable as before, and
-    /// the call may be repeated.
+    /// The disk is full. Only [`sync`](crate::Backend::sync), [`replace`](crate::Backend::replace)
+    /// and [`defragment`](crate::Backend::defragment) return this, and only if no data was lost.
+    /// All data is as visible and as durable as before, and the call may be retried.
     #[error("{doing}: there is no room on the disk")]
     Full {
         /// The operation that failed, with its path.
         doing: String,
     },
-    /// The directory is already open.
+    /// The directory is locked by another open engine.
     #[error("{directory} is in use by another process")]
     Locked {
         /// The directory.
@@ -38,7 +37,8 @@ pub enum Fault {
         /// The operating system's error.
         error: String,
     },
-    /// The directory contains something else, or a format that this build does not know.
+    /// The directory does not belong to this kind of engine, or has a format that this build does
+    /// not support.
     #[error("{directory} does not hold an engine of this kind: {what}")]
     Foreign {
         /// The directory.

@@ -1,6 +1,7 @@
-//! Maps all tables to one ordered map, for engines whose store has no tables. The key of a record
-//! in the map consists of a prefix, the table's number and the record's own key. The prefix
-//! separates records from other data in the same map.
+//! Emulates tables on a store that has a single ordered keyspace.
+//!
+//! Each record is stored under a *flat key*: a fixed prefix, the table ID, and then the record's
+//! own key. The prefix separates the records from other data in the same keyspace.
 
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -11,29 +12,29 @@ use bytes::Bytes;
 
 use crate::{Batch, Bounds, Direction, Fault, KEY_BYTES_MAX, Operation, Records, Table};
 
-/// The mapping from tables to keys of the map.
+/// Converts a table and a key into a flat key.
 #[derive(Clone, Copy, Debug)]
 pub struct Flat {
     prefix: &'static [u8],
 }
 
-/// The result of a batch for each key: the new value, or `None` if the key is deleted.
+/// The net effect of a batch on each flat key: the new value, or `None` for a delete.
 pub type Changes = BTreeMap<Vec<u8>, Option<Bytes>>;
 
 impl Flat {
-    /// Records have keys that begin with these bytes.
+    /// Creates a mapping whose flat keys all start with `prefix`.
     #[must_use]
     pub const fn behind(prefix: &'static [u8]) -> Self {
         Self { prefix }
     }
 
-    /// The number of bytes before a record's own key.
+    /// Returns the number of bytes that precede a record's own key: the prefix and the table ID.
     #[must_use]
     pub const fn prefix_bytes(self) -> usize {
         self.prefix.len() + 1
     }
 
-    /// The key of a record in the map.
+    /// Returns the flat key under which a record is stored.
     #[must_use]
     pub fn key(self, table: Table, key: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.prefix_bytes() + key.len());
@@ -43,14 +44,14 @@ impl Flat {
         bytes
     }
 
-    /// The key to look up in the map. It is truncated if it is longer than any key in the map. That
-    /// does not change the result of a comparison with those keys.
+    /// Returns the flat key for a lookup or a seek. An oversized key is truncated to one byte more
+    /// than [`KEY_BYTES_MAX`], which does not change how it compares with stored keys.
     #[must_use]
     pub fn target(self, table: Table, key: &[u8]) -> Vec<u8> {
         self.key(table, &key[..key.len().min(KEY_BYTES_MAX + 1)])
     }
 
-    /// The bounds in the map for bounds in a table, or `None` if no key can lie between them.
+    /// Converts bounds in a table into a range of flat keys. Returns `None` if the range is empty.
     #[must_use]
     pub fn within(self, table: Table, (low, high): Bounds<'_>) -> Option<Within> {
         let bound = |bound: Bound<&[u8]>| bound.map(|key| self.target(table, key));
@@ -66,19 +67,19 @@ impl Flat {
         (!within.is_empty()).then_some(within)
     }
 
-    /// The bounds in the map for the deletion of a range of keys, or `None` if the range is empty.
+    /// Returns the flat keys that a range delete covers, or `None` if the range is empty.
     #[must_use]
     pub fn range(self, table: Table, start: &[u8], end: Option<&[u8]>) -> Option<Within> {
         let high = end.map_or(Bound::Unbounded, Bound::Excluded);
         self.within(table, (Bound::Included(start), high))
     }
 
-    /// The result of a batch for each key, for stores that cannot delete ranges. `existing_keys` returns the
-    /// existing keys within the bounds of a range.
+    /// Reduces a batch to one put or delete per key, for stores that have no range deletes.
+    /// `existing_keys` must return the stored keys in the given range.
     ///
     /// # Errors
     ///
-    /// The errors of `existing_keys`.
+    /// Returns the first error from `existing_keys`.
     pub fn changes<F>(
         self,
         batch: Batch,
@@ -95,8 +96,8 @@ impl Flat {
                 }
                 Operation::DeleteRange { start, end } => {
                     let Some(within) = self.range(table, &start, end.as_deref()) else { continue };
-                    // `existing_keys` knows only the store, so keys that this batch has put are deleted
-                    // here.
+                    // `existing_keys` only sees the store, so also delete the keys that earlier
+                    // operations in this batch have put.
                     let batch_changes = changes.range_mut::<[u8], _>(within.range());
                     batch_changes.for_each(|(_, value)| *value = None);
                     changes.extend(existing_keys(&within)?.into_iter().map(|key| (key, None)));
@@ -106,13 +107,13 @@ impl Flat {
         Ok(changes)
     }
 
-    /// Converts the records of a source into records of the map.
+    /// Wraps `records` so that it yields flat keys, and checks that they are sorted.
     pub fn ascending(self, records: &mut dyn Records) -> Ascending<'_> {
         Ascending { flat: self, records, last_key: Vec::new() }
     }
 }
 
-/// Records of the map in ascending order, for filling an empty map.
+/// A stream of records with flat keys in ascending order, for bulk loading an empty store.
 pub struct Ascending<'a> {
     flat: Flat,
     records: &'a mut dyn Records,
@@ -124,7 +125,7 @@ impl Ascending<'_> {
     ///
     /// # Errors
     ///
-    /// A fault of the source, or [`Fault::Corrupt`] if its records are not in ascending order.
+    /// Returns the source's fault, or [`Fault::Corrupt`] if its records are out of order.
     #[expect(clippy::should_implement_trait, reason = "what it shows ends with the next call")]
     pub fn next(&mut self) -> Result<Option<(&[u8], Bytes)>, Fault> {
         let Some((table, key, value)) = self.records.next()? else { return Ok(None) };
@@ -138,7 +139,7 @@ impl Ascending<'_> {
     }
 }
 
-/// Bounds in the map. At least one key can lie between them.
+/// A non-empty range of flat keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Within {
     low: Bound<Vec<u8>>,
@@ -146,8 +147,8 @@ pub struct Within {
 }
 
 impl Within {
-    /// The bounds for the rest of a scan, or `None` if no key can lie between them. `start` replaces
-    /// the lower bound of an ascending scan, or the upper bound of a descending one.
+    /// Returns the remainder of a scan that resumes at `start`, or `None` if it is empty. `start`
+    /// replaces the lower bound of an ascending scan, or the upper bound of a descending one.
     #[must_use]
     pub fn from(mut self, start: Bound<Vec<u8>>, direction: Direction) -> Option<Self> {
         match direction {
@@ -157,13 +158,13 @@ impl Within {
         (!self.is_empty()).then_some(self)
     }
 
-    /// The bounds as a range for maps.
+    /// Returns the bounds as borrowed slices, as `BTreeMap::range` takes them.
     #[must_use]
     pub fn range(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (self.low.as_ref().map(Vec::as_slice), self.high.as_ref().map(Vec::as_slice))
     }
 
-    /// The lower and the upper bound.
+    /// Returns the lower and upper bounds.
     #[must_use]
     pub fn into_bounds(self) -> (Bound<Vec<u8>>, Bound<Vec<u8>>) {
         (self.low, self.high)
@@ -181,7 +182,7 @@ impl Within {
     }
 }
 
-/// Whether a scan at `key` has to move on to reach the key `target`.
+/// Returns whether `target` comes after `key` in the direction of the scan.
 #[must_use]
 pub fn is_beyond(target: &[u8], key: &[u8], direction: Direction) -> bool {
     match direction {
@@ -190,7 +191,7 @@ pub fn is_beyond(target: &[u8], key: &[u8], direction: Direction) -> bool {
     }
 }
 
-/// The upper bound that excludes exactly the keys after all those that begin with these bytes.
+/// Returns the tightest upper bound that includes every key with the prefix `bytes`.
 fn prefix_end(mut bytes: Vec<u8>) -> Bound<Vec<u8>> {
     while let Some(last_byte) = bytes.pop() {
         if let Some(next) = last_byte.checked_add(1) {

@@ -1,5 +1,7 @@
-//! An *image* is the content of a view in its engine's own format. Copying one to an engine of the
-//! same format costs far less than reading and writing each record.
+//! Physical copies of an engine's data.
+//!
+//! An *image* is the content of a view in the engine's own on-disk format. Copying an image to an
+//! engine with the same format is much cheaper than reading and writing each record.
 
 use alloc::boxed::Box;
 
@@ -7,35 +9,37 @@ use bytes::Bytes;
 
 use crate::Fault;
 
-/// Reads the image of a view.
+/// Reads the image of a view, one chunk at a time.
 pub trait ImageReader: Send {
-    /// The disk space that the image takes in another engine, approximately.
+    /// Returns the approximate disk space that the image needs in the receiving engine.
     fn bytes(&self) -> u64;
 
     /// Returns the next chunk, or `None` after the last one.
     ///
     /// # Errors
     ///
-    /// A fault if the engine's files cannot be read.
+    /// Returns a fault if the engine's files cannot be read.
     fn next(&mut self) -> Result<Option<Bytes>, Fault>;
 }
 
-/// Stores an image next to an engine's content. Dropping it removes the image, and so does a crash.
-/// It must be dropped after any fault, and before its engine.
+/// Stages an image on disk without affecting the engine's current content. The staged image is
+/// discarded on drop or after a crash. The writer must be dropped after any fault, and before its
+/// engine.
 pub trait ImageWriter: Send {
-    /// Verifies and stores the next chunk. The caller must pass all chunks of an [`ImageReader`] in
-    /// their order.
+    /// Verifies and stores the next chunk. The caller must pass all chunks from an [`ImageReader`],
+    /// in order.
     ///
     /// # Errors
     ///
-    /// [`Fault::Corrupt`] if the image is damaged, or a fault of the disk. The engine is unchanged.
+    /// Returns [`Fault::Corrupt`] if the image is corrupt, or another fault on a disk error. The
+    /// engine's content is unchanged.
     fn write(&mut self, chunk: Bytes) -> Result<(), Fault>;
 
-    /// Makes the image durable after its last chunk.
+    /// Makes the image durable. Call this after the last chunk.
     ///
     /// # Errors
     ///
-    /// As [`write`](Self::write).
+    /// See [`write`](Self::write).
     fn finish(&mut self) -> Result<(), Fault>;
 
     /// Replaces the engine's content with the finished image, with the guarantees of
@@ -43,6 +47,6 @@ pub trait ImageWriter: Send {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Returns a fault if the engine fails to switch to the image.
     fn install(self: Box<Self>) -> Result<(), Fault>;
 }

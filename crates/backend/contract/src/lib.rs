@@ -1,32 +1,33 @@
-//! The contract for an ordered storage engine.
+//! The [`Backend`] trait, which every storage engine implements: an ordered key-value store with
+//! atomic batches and consistent read views.
 //!
 //! ```text
 //!   Batch ──► write ──► visible to later views ──► sync ──► durable
 //!   view ──► View: get, scan            not changed by later writes
 //! ```
 //!
-//! The engine receives batches and provides consistent views. The raft log is the authoritative
-//! record, and it is trimmed only up to the point that the engine holds durably. So an engine may
-//! lose its unsynced tail in a crash.
+//! The Raft log is the source of truth, and is trimmed only up to the last entry that the engine
+//! has stored durably. An engine may therefore lose its unsynced batches in a crash.
 //!
 //! # Invariants
 //!
-//! - A batch is atomic over all tables: views and reopened engines contain either the whole batch
-//!   or nothing of it.
-//! - Batches become durable in the order in which they were written. A reopened engine contains a
-//!   prefix of them, and this prefix includes everything that the last successful `sync` covered.
+//! - A batch is atomic across all tables: a view or a reopened engine contains either all of it or
+//!   none of it.
+//! - Batches become durable in write order. A reopened engine contains a prefix of them, which
+//!   includes everything that the last successful `sync` covered.
 //! - A view never changes.
-//! - Damage is detected by checksums and reported as a [`Fault`]. Damaged data is never returned.
+//! - Corruption is detected by checksums and reported as a [`Fault`]. Corrupt data is never
+//!   returned.
 //!
 //! # What it does not know
 //!
-//! What keys and values mean, and which implementations exist.
+//! The meaning of keys and values, and which implementations exist.
 //!
 //! # Where to start
 //!
-//! [`Backend`]. [`flat`] helps engines whose store has no tables. `MemBackend` (feature `memory`)
-//! is the simplest implementation, and `suite` (feature `suite`) contains the tests that every
-//! implementation must pass.
+//! [`Backend`]. [`flat`] emulates tables on stores that have a single keyspace. `MemBackend`
+//! (feature `memory`) is the simplest implementation, and `suite` (feature `suite`) contains the
+//! tests that every implementation must pass.
 
 #![no_std]
 
@@ -45,7 +46,7 @@ mod memory;
 pub mod suite;
 
 pub use batch::{Batch, Operation, Table};
-/// Another name for [`Projection`].
+/// An alias for [`Projection`].
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use contract::Projection as Part;
 pub use contract::{

@@ -1,7 +1,7 @@
-//! An engine in memory, over a simulated disk that records what a crash would leave.
+//! An in-memory storage engine, on a simulated disk that tracks which batches are durable.
 //!
-//! It serves tests, which choose what a crash loses, and members that are measured or embedded
-//! without files. All data is kept in memory and lost when the process exits.
+//! Tests use it to control what a crash loses. It also backs members that run without files, for
+//! benchmarks or embedding. All data is lost when the process exits.
 
 #[cfg(test)]
 mod tests;
@@ -23,9 +23,8 @@ use crate::{
 };
 use tree::CowTree;
 
-/// The number of unsynced batches that a disk keeps apart. Beyond it, the oldest one becomes
-/// durable. The states share equal data, so the limit bounds memory only in long runs without a
-/// sync.
+/// The maximum number of unsynced batches that a disk tracks. Beyond that, the oldest one becomes
+/// durable. States share unchanged data, so the limit only matters in long runs without a sync.
 const UNSYNCED_MAX: usize = 1024;
 
 /// A simulated disk that is used by at most one [`MemBackend`] at a time. Clones refer to the same
@@ -33,24 +32,23 @@ const UNSYNCED_MAX: usize = 1024;
 ///
 /// # Invariants
 ///
-/// - `states` is never empty. The first state is durable. The others are the results of the batches
-///   since then, oldest first. Views show the last one.
+/// - `states` is never empty. The first state is durable, and each unsynced batch adds another. A
+///   new view reads the last one.
 #[derive(Clone, Debug, Default)]
 pub struct MemDisk(Arc<AssertUnwindSafe<Mutex<MemDiskState>>>);
 
 #[derive(Debug)]
 struct MemDiskState {
     states: VecDeque<MemView>,
-    /// The number of the current opening. Engines of earlier openings get faults.
+    /// Incremented on every open and crash. An engine from an older generation gets faults.
     generation: u64,
     in_use: bool,
-    /// Whether the disk is full.
     full: bool,
     /// The fault that every write and sync returns, if [`MemDisk::fail`] was called.
     injected_fault: Option<Fault>,
 }
 
-/// The content of all tables at one moment. Cheap to clone.
+/// An immutable snapshot of all tables. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 struct MemView {
     tables: BTreeMap<u8, CowTree>,
@@ -75,14 +73,14 @@ impl MemDisk {
         Self::default()
     }
 
-    /// The number of batches that a crash at this moment could lose.
+    /// Returns the number of batches that a crash could lose right now.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.lock().states.len() - 1
     }
 
-    /// Simulates a crash. The first `survivors` of the unsynced batches survive, and the others are
-    /// lost. The engine that was open returns faults from then on.
+    /// Simulates a crash that keeps the first `survivors` unsynced batches and loses the rest. The
+    /// engine that was open returns faults from then on.
     pub fn crash(&self, survivors: usize) {
         let mut disk = self.lock();
         disk.states.truncate(survivors.saturating_add(1));
@@ -97,18 +95,19 @@ impl MemDisk {
         self.lock().injected_fault = Some(fault);
     }
 
-    /// Makes the disk full, also beyond crashes, until [`Self::make_room`].
+    /// Simulates a full disk until [`Self::make_room`] is called, even across crashes.
     pub fn fill(&self) {
         self.lock().full = true;
     }
 
-    /// Ends the effect of [`Self::fill`].
+    /// Undoes [`Self::fill`].
     pub fn make_room(&self) {
         self.lock().full = false;
     }
 
     fn lock(&self) -> MutexGuard<'_, MemDiskState> {
-        // A thread that panicked while it held the lock has changed a whole state or nothing.
+        // Poisoning is not a concern: states are replaced atomically, so a panic cannot leave a
+        // partial update.
         self.0.lock()
     }
 }
@@ -118,7 +117,7 @@ impl MemDiskState {
         self.states.back().expect("a disk always has a state")
     }
 
-    /// Makes everything durable that was written.
+    /// Makes all written batches durable.
     fn sync_all(&mut self) {
         let durable = self.states.len() - 1;
         self.states.drain(..durable);
@@ -144,7 +143,7 @@ impl MemDiskState {
     }
 }
 
-/// An engine over a [`MemDisk`].
+/// A storage engine that keeps its data on a [`MemDisk`].
 #[derive(Debug)]
 pub struct MemBackend {
     disk: MemDisk,
@@ -152,11 +151,11 @@ pub struct MemBackend {
 }
 
 impl MemBackend {
-    /// Opens the disk with the content that its last engine left.
+    /// Opens an engine on `disk`, with the data that the previous engine left there.
     ///
     /// # Errors
     ///
-    /// [`Fault::Locked`] while another engine uses the disk.
+    /// Returns [`Fault::Locked`] if another engine is using the disk.
     pub fn open(disk: &MemDisk) -> Result<Self, Fault> {
         let mut state = disk.lock();
         if state.in_use {
@@ -169,7 +168,7 @@ impl MemBackend {
 }
 
 impl Drop for MemBackend {
-    /// Keeps the unsynced batches on the disk, because only a crash loses them.
+    /// Unlocks the disk. Unsynced batches stay on it, because only a crash loses them.
     fn drop(&mut self) {
         let mut disk = self.disk.lock();
         // After a crash, another engine may already use the disk.
@@ -196,14 +195,14 @@ impl Backend for MemBackend {
             match operation {
                 Operation::Delete { key } => tree.remove(&key),
                 Operation::DeleteRange { start, end } => tree.remove_range(&start, end.as_deref()),
-                // They may be slices of a larger buffer, which must not stay in memory.
+                // Copy the key and value, so that they do not keep a larger buffer alive.
                 Operation::Put { key, value } => {
                     tree.insert(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
                 }
             }
         }
         disk.states.push_back(next);
-        // A full disk makes nothing durable, so it keeps all states apart.
+        // Nothing becomes durable on a full disk, so the limit does not apply there.
         if disk.states.len() > UNSYNCED_MAX + 1 && !disk.full {
             disk.states.pop_front();
         }

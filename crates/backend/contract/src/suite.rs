@@ -1,4 +1,5 @@
-//! The tests that every engine must pass. An engine's own crate runs them with a few lines:
+//! The conformance tests that every storage engine must pass. An engine's crate runs them like
+//! this:
 //!
 //! ```text
 //! struct Subject(TempDir);
@@ -7,8 +8,8 @@
 //! backend::returns_space!(Subject::new());   // if it implements `defragment` and `merge_soon`
 //! ```
 //!
-//! The engine under test should have small limits, so that the tests reach events that are rare in
-//! use.
+//! Configure the engine under test with small limits, so that the tests trigger events that are
+//! rare in production, such as flushes and merges.
 
 mod batches;
 mod crashes;
@@ -44,27 +45,29 @@ pub use records::{
 };
 pub use space::{defragmenting_returns_space_beside_writes, merging_soon_needs_no_further_write};
 
-/// One engine under test, and the place where it stores its data.
+/// A test fixture that opens and crashes the engine under test, and owns its storage.
 pub trait Subject {
-    /// Opens the engine over the data that the previous one left.
+    /// Opens the engine with the data that the previous instance left.
     ///
     /// # Errors
     ///
-    /// The engine's error.
+    /// Returns the fault with which the engine failed to open.
     fn open(&self) -> Result<Box<dyn Backend>, Fault>;
 
-    /// Ends the engine as a crash does: unsynced data may be lost.
+    /// Stops the engine as a crash would: unsynced data may be lost.
     fn crash(&self, engine: Box<dyn Backend>);
 
-    /// The directory that contains the engine's files, if there is one.
+    /// Returns the directory that contains the engine's files, if it has one.
     fn directory(&self) -> Option<&Path> {
         None
     }
 }
 
-/// Runs every test of the suite. The expression creates a new, empty [`Subject`] for each test.
-/// `suite!(without_directory: …)` leaves out the tests that need [`Subject::directory`].
-/// In the other form, those tests check nothing if the subject has no directory.
+/// Generates a `#[test]` for every test in the suite. The expression must create a new, empty
+/// [`Subject`], and is evaluated once per test.
+///
+/// `suite!(without_directory: …)` omits the tests that need [`Subject::directory`]. Otherwise those
+/// tests pass trivially if the subject has no directory.
 #[macro_export]
 macro_rules! suite {
     (without_directory: $subject:expr) => {
@@ -106,7 +109,8 @@ macro_rules! suite {
     };
 }
 
-/// Runs the tests of engines that implement [`Backend::defragment`] and [`Backend::merge_soon`].
+/// Generates the space reclamation tests, for engines that implement [`Backend::defragment`] and
+/// [`Backend::merge_soon`].
 #[macro_export]
 macro_rules! returns_space {
     ($subject:expr) => {
@@ -150,13 +154,13 @@ fn all_records(engine: &dyn Backend, table: Table) -> Vec<KeyValuePair> {
     scan_records(&*engine.view(), table, ALL, Direction::Ascending)
 }
 
-/// Reads a number in big-endian order. A missing record counts as zero.
+/// Reads a value as a big-endian `u32`. A missing record counts as zero.
 fn read_u32(view: &dyn View, table: Table, key: &[u8]) -> u32 {
     let decode = |bytes: Bytes| u32::from_be_bytes((*bytes).try_into().expect("it has four bytes"));
     get(view, table, key).map_or(0, decode)
 }
 
-/// About 100 bytes that depend on the seed. They make an engine with small limits write files.
+/// Returns 100 pseudo-random bytes, enough to make an engine with small limits flush often.
 fn filler_value(seed: u32) -> Vec<u8> {
     let mut random = fastrand::Rng::with_seed(u64::from(seed));
     format!("{seed:08} ").into_bytes().into_iter().chain((0..91).map(|_| random.u8(..))).collect()

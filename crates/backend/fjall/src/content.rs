@@ -1,4 +1,5 @@
-//! A content of the engine: a database with one keyspace, and the number of its last batch.
+//! Opens, writes and syncs the `fjall` database in one content directory. `home::Engine` builds the
+//! `Backend` on top of it, and switches to a new directory to replace or defragment the data.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,47 +17,46 @@ use crate::fault;
 use crate::view::FjallView;
 
 const DATABASE_DIR: &str = "fjall";
-/// The name of the keyspace.
+/// The name of the `fjall` keyspace that holds all tables.
 const KEYSPACE: &str = "records";
-/// The maximum size of journals whose batches are not in files yet. `fjall` requires at least 64
-/// MiB.
+/// The maximum size of the WAL, which `fjall` calls the journal. `fjall` requires at least 64 MiB.
 const JOURNAL_BYTES_MAX: u64 = 128 << 20;
-/// The number of threads that write and merge files. One of them must always be free to write.
+/// The number of threads for flushes and merges. One of them must always be free to flush.
 const WORKER_THREADS: usize = 2;
-/// The number of memtables waiting to be written at which a batch waits. `fjall` itself starts to
-/// wait at one more, but it does not check whether the thread that writes them has failed.
+/// Writes stall when this many memtables are waiting to be flushed. `fjall`'s own stall starts at
+/// one more, but does not notice if the flush thread has failed.
 const SEALED_MEMTABLES_MAX: usize = 3;
-/// The number of files in level 0 at which a batch waits.
+/// Writes stall when level 0 has this many files.
 const LEVEL_0_FILES_MAX: usize = 28;
-/// The time between two checks.
+/// How often a stalled write checks whether it can proceed.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// An ordered storage engine based on `fjall`, in a directory of its own.
+/// A storage engine based on `fjall`. It needs a directory to itself.
 pub type FjallBackend = home::Engine<FjallContentStore>;
 
-/// Limits for the engine's memory.
+/// Memory limits for the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the cache for blocks of files, in bytes.
+    /// The size of the block cache, in bytes.
     pub cache_bytes: u64,
-    /// The size of the changes that are gathered before they are written to a file, in bytes. Up to
-    /// four such memtables are in memory if the disk cannot keep up.
+    /// The size at which a memtable is flushed, in bytes. Up to four memtables are in memory if the
+    /// disk cannot keep up.
     pub memtable_bytes: u64,
 }
 
 impl Options {
-    /// The options that members use, the same as for `backend-lsm`.
+    /// The default options, which match those of `backend-lsm`.
     pub const DEFAULT: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
 }
 
-/// A database in a directory of its own. Views keep it alive, and with it its lock.
+/// An open `fjall` database. Views keep it alive, and so keep its directory locked.
 ///
 /// # Invariants
 ///
-/// - Batches are numbered without gaps, and the tree contains the number of the last one.
-/// - The published snapshot was taken between two batches. `fjall` makes newer sequence numbers
-///   visible whenever it adds a file to the tree, even while a batch is being written. So a
-///   snapshot that is taken at another moment can contain half a batch.
+/// - Batches are numbered consecutively, and the keyspace stores the number of the last one.
+/// - The published snapshot was taken between two batches. `fjall` advances its visible sequence
+///   number whenever it adds a file to the tree, even in the middle of a batch. A snapshot taken at
+///   any other moment could therefore see half a batch.
 pub struct FjallContentStore {
     /// The snapshot for new views.
     published: Mutex<Snapshot>,
@@ -93,12 +93,12 @@ impl home::ContentStore for FjallContentStore {
     fn open(dir: ContentDir, options: &Options) -> Result<Self, Fault> {
         let db_path = dir.path().join(DATABASE_DIR);
         let mut batch_counter = BatchCounter::open(&dir)?;
-        // Tree 0 is `fjall`'s own list of keyspaces. Tree 1 is the only keyspace in that list.
+        // Tree 0 is `fjall`'s internal catalog of keyspaces, and tree 1 is this engine's keyspace.
         for tree in 0..=1 {
             verify_manifest(&db_path.join(format!("keyspaces/{tree}")))?;
         }
-        // The last process may have ended before its list of files was durable. It must be, before
-        // `fjall` removes the files of an older one.
+        // The previous process may have exited before its manifest was durable. Sync it before
+        // `fjall` deletes the files of an older manifest.
         sync_recursively(&db_path)?;
         let (database, keyspace) = open(&db_path, options)?;
         let count = catch_damage(&db_path, || {
@@ -132,15 +132,14 @@ impl home::ContentStore for FjallContentStore {
         writes.commit().map_err(|error| fault::from_fjall("writing", &self.db_path, &error))?;
         self.batch_counter.record_write();
         let previous = mem::replace(&mut *self.published.lock(), self.database.snapshot());
-        // Dropped after the lock is released, because the last snapshot of its kind takes longer to
-        // drop.
+        // Drop the old snapshot outside the lock, because releasing the last reference to it is
+        // slow.
         drop(previous);
         Ok(())
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        // The number is read before the sync, which may not cover batches that are written
-        // meanwhile.
+        // Read the counter first, because the sync may not cover concurrent writes.
         let written = self.batch_counter.written();
         let synced = self.database.persist(PersistMode::SyncAll);
         synced.map_err(|error| fault::from_fjall("syncing", &self.db_path, &error))?;
@@ -151,10 +150,10 @@ impl home::ContentStore for FjallContentStore {
         let (disk_bytes, unflushed) = (self.dir.disk_bytes(), self.database.write_buffer_size());
         Stats {
             disk_bytes,
-            // The files that the tree reads, and the data that is not in files yet.
+            // The current SST files, plus the unflushed data.
             live_bytes: (self.keyspace.disk_space() + unflushed).min(disk_bytes),
             memory_bytes: self.database.cache_size() + unflushed,
-            // The engine stops if a write finds no disk space.
+            // This engine stops on a full disk instead of buffering writes.
             cramped: false,
         }
     }
@@ -177,7 +176,7 @@ impl FjallContentStore {
         })
     }
 
-    /// Waits while batches arrive faster than files can be written.
+    /// Blocks while flushes or merges lag too far behind the writes.
     fn apply_backpressure(&self) -> Result<(), Fault> {
         while self.keyspace.sealed_memtable_count() >= SEALED_MEMTABLES_MAX
             || self.keyspace.l0_table_count() >= LEVEL_0_FILES_MAX
@@ -197,7 +196,7 @@ fn open(db_path: &Path, options: &Options) -> Result<(Database, Keyspace), Fault
             .cache_size(options.cache_bytes)
             .worker_threads(WORKER_THREADS)
             .max_journaling_size(JOURNAL_BYTES_MAX)
-            // Unsynced data may be lost, so a system call for each batch would have no benefit.
+            // Unsynced batches may be lost anyway, so skip the system call after each one.
             .manual_journal_persist(true)
             .open();
         let database = database.map_err(|error| fault::from_fjall("opening", db_path, &error))?;
@@ -208,7 +207,7 @@ fn open(db_path: &Path, options: &Options) -> Result<(Database, Keyspace), Fault
     })
 }
 
-/// Writes records in ascending order to files of an empty tree.
+/// Writes sorted records directly to the SST files of an empty keyspace.
 fn bulk_load(
     db_path: &Path,
     keyspace: &Keyspace,
@@ -216,7 +215,7 @@ fn bulk_load(
 ) -> Result<(), backend::Fault> {
     let failed = |error| fault::from_fjall("writing", db_path, &error);
     let mut ingestion = keyspace.start_ingestion().map_err(failed)?;
-    // An ingestion needs ascending keys, and this one sorts before all records.
+    // Ingestion requires sorted keys, and the counter's key sorts before all records.
     ingestion.write(BatchCounter::COUNT_KEY, BatchCounter::FIRST.to_be_bytes()).map_err(failed)?;
     let mut records = BatchCounter::RECORD_KEYS.ascending(records);
     while let Some((key, value)) = records.next()? {
@@ -225,7 +224,7 @@ fn bulk_load(
     Ok(ingestion.finish().map_err(failed)?)
 }
 
-/// Verifies the checksum of the list of a tree's files.
+/// Verifies the checksum of a tree's manifest, the list of its SST files.
 fn verify_manifest(tree: &Path) -> Result<(), Fault> {
     let read = |path: &Path| fs::read(path).map_err(|error| Fault::reading(path, &error));
     let current = tree.join("current");

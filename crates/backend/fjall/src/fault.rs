@@ -1,11 +1,11 @@
-//! Converts errors of `fjall` into faults.
+//! Converts `fjall` errors into storage faults.
 
 use std::path::Path;
 
 use fjall::{Error, LsmError};
 use home::{Fault, is_damage};
 
-/// Converts an error of `fjall` about the files in a directory.
+/// Converts an error that `fjall` returned for the database in `directory`.
 pub(crate) fn from_fjall(operation: &str, directory: &Path, error: &Error) -> Fault {
     let path = || directory.display().to_string();
     match error {
@@ -29,7 +29,7 @@ pub(crate) fn from_fjall(operation: &str, directory: &Path, error: &Error) -> Fa
     }
 }
 
-/// Describes an error of a tree, with the file as its subject.
+/// Describes an LSM tree error, worded to follow "FILE is damaged:".
 fn describe(error: &LsmError) -> String {
     match error {
         LsmError::ChecksumMismatch { .. } => "a checksum in it is wrong".to_string(),

@@ -1,4 +1,4 @@
-//! Views: the tree up to a sequence number.
+//! Read views of the `fjall` engine, backed by `fjall` snapshots.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use home::{BatchCounter, catch_damage};
 use crate::content::FjallContentStore;
 use crate::fault;
 
-/// The tree up to a sequence number.
+/// A consistent snapshot of all tables.
 pub(crate) struct FjallView {
     snapshot: Snapshot,
     /// Declared last, so that it is dropped after the snapshot.
@@ -24,6 +24,7 @@ impl FjallView {
         Self { snapshot, store }
     }
 
+    /// Runs a read, and converts its error or panic into a fault.
     fn guarded_read<T>(&self, read: impl FnOnce() -> fjall::Result<T>) -> Result<T, Fault> {
         let db_path = &self.store.db_path;
         catch_damage(db_path, || {

@@ -1,27 +1,27 @@
-//! Bounds of a scan in the tree, together with its direction.
+//! The key range and direction of a scan in the LSM tree.
 
 use std::ops::Bound;
 
 use backend::flat::Flat;
 use backend::{Bounds, Direction, Table};
 
-/// The mapping of tables to keys of the tree.
+/// The tree's key layout: the table ID, followed by the record's own key.
 pub(crate) const FLAT: Flat = Flat::behind(b"");
 
-/// The bounds and the direction of a scan.
+/// The remaining key range of a scan, and its direction. The keys include the table ID.
 #[derive(Clone, Debug)]
 pub(crate) struct ScanBounds {
-    /// The number of the table.
+    /// The ID of the scanned table.
     pub(crate) table: u8,
     pub(crate) direction: Direction,
-    /// The bound at which the scan begins: the lower one if it ascends, the upper one if it
+    /// The bound at which the scan starts: the lower one if it ascends, the upper one if it
     /// descends.
     pub(crate) start: Bound<Vec<u8>>,
     end: Bound<Vec<u8>>,
 }
 
 impl ScanBounds {
-    /// Converts the bounds in a table, or returns `None` if no key can lie between them.
+    /// Converts bounds in a table into bounds in the tree. Returns `None` if the range is empty.
     pub(crate) fn new(table: Table, bounds: Bounds<'_>, direction: Direction) -> Option<Self> {
         let (low, high) = FLAT.within(table, bounds)?.into_bounds();
         let (start, end) = match direction {
@@ -31,13 +31,13 @@ impl ScanBounds {
         Some(Self { table: table.id, direction, start, end })
     }
 
-    /// Moves the beginning to this key, which must not lie before the current beginning.
+    /// Moves the start of the scan to `key`, which must not come before the current start.
     pub(crate) fn advance_start(&mut self, key: Vec<u8>) {
         assert!(!self.is_before_start(&key), "a seek must not go back");
         self.start = Bound::Included(key);
     }
 
-    /// Whether no key can lie within the bounds.
+    /// Returns whether the range is empty.
     pub(crate) fn is_empty(&self) -> bool {
         match (self.low(), self.high()) {
             (Bound::Included(low), Bound::Included(high)) => low > high,
@@ -49,8 +49,8 @@ impl ScanBounds {
         }
     }
 
-    /// One of the bounds, for a search among the keys of the table alone. The upper bound may
-    /// belong to the next table.
+    /// Returns `bound` for a search that covers only this table's keys. An upper bound that belongs
+    /// to the next table becomes unbounded.
     pub(crate) fn clamp_to_table<'a>(&self, bound: &'a Bound<Vec<u8>>) -> Bound<&'a [u8]> {
         match bound {
             Bound::Included(key) | Bound::Excluded(key) if key[0] != self.table => Bound::Unbounded,
@@ -58,7 +58,7 @@ impl ScanBounds {
         }
     }
 
-    /// The key at which the scan begins.
+    /// Returns the key of the start bound, or `None` if it is unbounded.
     pub(crate) fn start_key(&self) -> Option<&[u8]> {
         match &self.start {
             Bound::Included(key) | Bound::Excluded(key) => Some(key),
@@ -66,7 +66,7 @@ impl ScanBounds {
         }
     }
 
-    /// Whether the key comes before the beginning, in the direction of the scan.
+    /// Returns whether `key` comes before the start, in the direction of the scan.
     pub(crate) fn is_before_start(&self, key: &[u8]) -> bool {
         match self.direction {
             Direction::Ascending => is_below(key, &self.start),
@@ -74,7 +74,7 @@ impl ScanBounds {
         }
     }
 
-    /// Whether the key comes after the end, in the direction of the scan.
+    /// Returns whether `key` comes after the end, in the direction of the scan.
     pub(crate) fn is_past_end(&self, key: &[u8]) -> bool {
         match self.direction {
             Direction::Ascending => is_above(key, &self.end),

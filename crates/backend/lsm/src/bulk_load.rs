@@ -1,4 +1,4 @@
-//! Writes the first files of a tree, from records in ascending order.
+//! Bulk loads sorted records into the SST files of an empty tree, for `Backend::replace`.
 
 use std::sync::{Arc, mpsc};
 use std::{mem, panic, thread};
@@ -10,15 +10,16 @@ use parking_lot::Mutex;
 use crate::file::{SstFile, TreeDir};
 use crate::sst_writer::SstWriter;
 
-/// One thread writes a file while the others wait for the syncs of previous files.
+/// The number of writer threads. One fills a file while the others wait for the fsync of theirs.
 const WRITER_THREADS: usize = 4;
-/// The size of the records that are passed to a writer at once. Waking a thread costs much less
-/// than writing them.
+/// Records are sent to the writers in chunks of this size, which makes the cost of waking a thread
+/// negligible.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The chunks that wait for a writer.
+/// The capacity of the channel to the writers.
 const QUEUED_CHUNKS_MAX: usize = 16;
 
-/// Writes the files on this thread, and syncs them in pieces, because the disk serves requests.
+/// Writes the files on the calling thread, and syncs them incrementally. For a running member,
+/// whose requests share the disk.
 pub(crate) fn write_serially(
     dir: &Arc<TreeDir>,
     file_bytes: u64,
@@ -29,8 +30,8 @@ pub(crate) fn write_serially(
     output.finish()
 }
 
-/// Writes the files as fast as the disk allows, while this thread reads the records. The files are
-/// returned in no particular order.
+/// Writes the files as fast as the disk allows, while the calling thread reads the records. For use
+/// when no member is running. The files are returned in no particular order.
 pub(crate) fn write_in_parallel(
     dir: &Arc<TreeDir>,
     file_bytes: u64,
@@ -57,7 +58,7 @@ pub(crate) fn write_in_parallel(
     })
 }
 
-/// Drops the receiver when a writer ends, so that the other threads do not continue after a fault.
+/// Drops the receiver when a writer exits, so that the other threads stop after a fault.
 struct CloseOnDrop<'a, R>(&'a Mutex<Option<R>>);
 
 impl<R> Drop for CloseOnDrop<'_, R> {
@@ -66,7 +67,8 @@ impl<R> Drop for CloseOnDrop<'_, R> {
     }
 }
 
-/// Sends all records. Ends early if a writer has failed; that writer returns the fault.
+/// Sends all records to the writers. Stops early if a writer has failed; that writer returns the
+/// fault.
 fn send_records(
     records: impl Iterator<Item = Result<InternalValue, Fault>>,
     sender: mpsc::SyncSender<Vec<InternalValue>>,
@@ -87,7 +89,8 @@ fn send_records(
     Ok(())
 }
 
-/// Holds the lock for all records of a file, so that files do not overlap, but not for its sync.
+/// Writes files until the records run out. Holds the `records` lock while it fills a file, so that
+/// key ranges do not overlap, but releases it for the fsync.
 fn run_writer(
     dir: &Arc<TreeDir>,
     file_bytes: u64,
@@ -124,7 +127,7 @@ mod tests {
 
     const FILE_BYTES: u64 = 64 << 10;
 
-    /// Records without an end, 1,000 for each of the first tables.
+    /// Returns an endless stream of sorted records, 1,000 for each of the first tables.
     fn records() -> impl Iterator<Item = Result<InternalValue, Fault>> {
         (0..u64::MAX).map(|number| {
             let key = [&[(number / 1_000).min(9) as u8][..], &number.to_be_bytes()].concat();

@@ -1,4 +1,4 @@
-//! Converts a batch into the changes that a memtable stores.
+//! Converts a batch into single-key puts and deletes, because memtables have no range tombstones.
 
 use std::ops::{Bound, RangeBounds};
 
@@ -7,7 +7,8 @@ use bytes::Bytes;
 
 use crate::memtable::KeyWrite;
 
-/// The changes of single keys. `view` must show everything before the batch.
+/// Returns the batch's operations, with each range delete expanded into one delete per existing
+/// key. `view` must include all earlier batches.
 pub(crate) fn from_batch(batch: Batch, view: &dyn View) -> Result<Vec<KeyWrite>, Fault> {
     let mut changes: Vec<KeyWrite> = Vec::with_capacity(batch.operations().len());
     for (table, operation) in batch.into_operations() {
@@ -17,7 +18,7 @@ pub(crate) fn from_batch(batch: Batch, view: &dyn View) -> Result<Vec<KeyWrite>,
             Operation::DeleteRange { start, end } => {
                 let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
                 let bounds = (Bound::Included(&start[..]), end);
-                // The view does not contain the earlier changes of this batch.
+                // The view does not see this batch, so also delete the keys that it has put so far.
                 for (other_table, key, value) in &mut changes {
                     if *other_table == table && RangeBounds::<[u8]>::contains(&bounds, &key[..]) {
                         *value = None;

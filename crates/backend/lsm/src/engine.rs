@@ -1,4 +1,9 @@
-//! The engine: the current tree, and the threads that write and merge its files.
+//! The `Backend` implementation of the LSM engine.
+//!
+//! The engine owns the current tree and two worker threads. The *flusher* writes memtables to
+//! sorted files, and the *compactor* merges those files. If either falls behind, the engine first
+//! delays writes and then stalls them. The flusher's lag is the *backlog* of unflushed data. The
+//! compactor's lag is the number of sorted runs (see `runs.rs`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,110 +27,113 @@ use crate::plan::GarbageLimit;
 use crate::runs::FileStats;
 use crate::tree::{LsmTree, MergeOutcome};
 
-/// The names in the engine's directory.
+/// The marker file and directory names that identify this engine on disk.
 const HOME_KIND: HomeKind =
     HomeKind { owner: "backend-lsm", format: 1, marker: "engine", content: "tree" };
-/// From this many memtables' worth of unwritten changes on, writes are delayed.
+/// The backlog, in full memtables, at which writes are delayed.
 const BACKLOG_SLOWDOWN: u64 = 2;
-/// From this many memtables' worth of unwritten changes on, writes wait for the flusher. This
-/// bounds memory; the flusher may hold as much again.
+/// The backlog, in full memtables, at which writes stall until the flusher catches up. This bounds
+/// memory use, although the flush in progress may hold as much again.
 const BACKLOG_STALL: u64 = 4;
-/// Up to this many runs, flushes and merges may take their time. This is one and a half
-/// times the number that triggers a merge.
+/// Up to this many runs, flushes and merges can run at background priority. It is 1.5 times the
+/// number that triggers a merge.
 const BACKGROUND_RUNS_MAX: u64 = 12;
-/// From this many runs on, writes are delayed, because a read may have to search a file
-/// of each run.
+/// The number of runs at which writes are delayed, because a read may have to search a file in each
+/// run.
 const RUNS_SLOWDOWN: u64 = 20;
-/// From this many runs on, writes wait for the compactor. The tree's list of files has
-/// room for 255.
+/// The number of runs at which writes stall until the compactor catches up. The manifest can hold
+/// 255.
 const RUNS_STALL: u64 = 64;
-/// The delay for each byte of a batch, for each step that the threads are behind. One step limits
-/// writes to 100 MB/s, which a single member hardly reaches. Ten steps limit them to 10 MB/s.
+/// The write delay per byte, for each memtable or run by which the workers exceed their slowdown
+/// thresholds. One such step limits writes to 100 MB/s, which a single member rarely reaches. Ten
+/// steps limit them to 10 MB/s.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(10);
-/// Shorter delays are accumulated until they are worth a sleep.
+/// Shorter delays accumulate until they are worth a sleep.
 const DELAY_MIN: Duration = Duration::from_millis(1);
-/// The longest delay of one batch, so that writes slow down but do not stop.
+/// The maximum delay for one batch, so that writes slow down but do not stop.
 const DELAY_MAX: Duration = Duration::from_millis(20);
-/// Files have the size of a memtable, but at least this size, because each one costs syncs.
+/// The minimum target file size. Files normally match the memtable size, but each one costs several
+/// fsyncs.
 const FILE_BYTES_MIN: u64 = 64 << 10;
-/// How often a thread that lacks disk space checks for it again.
+/// How often a worker that ran out of disk space retries.
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a waiting compactor checks whether views have released files and memtables.
+/// How often an idle compactor checks whether views have released old files and memtables.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
-/// The index of the flusher in lists of threads.
+/// The flusher's index in the per-worker arrays.
 const FLUSHER: usize = 0;
-/// The index of the thread that merges files.
+/// The compactor's index in the per-worker arrays.
 const COMPACTOR: usize = 1;
-/// The niceness of the flusher. It lets threads run first that requests wait for, if there is more
-/// work than processors. The flusher has a lower niceness than the compactor, because it frees
-/// memory. Neither value is so high that a thread starves, because it may hold a lock of the
-/// allocator that all threads need.
+/// The flusher's nice value, which lets threads that serve requests run first when the CPUs are
+/// saturated. The flusher has a higher priority than the compactor, because it frees memory.
+/// Neither value is high enough to starve a worker, which might be holding an allocator lock that
+/// all threads need.
 const FLUSH_NICE: i32 = 4;
-/// The niceness of the compactor, see [`FLUSH_NICE`].
+/// The compactor's nice value; see [`FLUSH_NICE`].
 const COMPACT_NICE: i32 = 8;
 
-/// Limits for the engine's memory.
+/// Memory limits for the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the cache for blocks of files, in bytes.
+    /// The size of the block cache, in bytes.
     pub cache_bytes: u64,
-    /// The size of the changes that are gathered before they are written to a file, in bytes. Under
-    /// load, about two memtables are in memory, and up to eight if the disk cannot keep up.
+    /// The size at which a memtable is flushed, in bytes. Under load, the engine uses about twice
+    /// this much memory, and up to eight times if the disk cannot keep up.
     pub memtable_bytes: u64,
 }
 
 impl Options {
-    /// The default options. The operating system caches files too, so this cache only has
-    /// to save the decompression of frequently used blocks. After a crash, the content of the
-    /// memtables is applied again from the log, so a large memtable makes starts slow.
+    /// The default options. The OS page cache holds the files too, so the block cache only has to
+    /// avoid decompressing hot blocks. After a crash, unflushed writes are replayed from the Raft
+    /// log, so a larger memtable would slow down restarts.
     pub const DEFAULT: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
 }
 
-/// An engine with its files in a directory.
+/// An LSM tree storage engine. It needs a directory to itself.
 pub struct LsmBackend {
     shared: Arc<LsmShared>,
     threads: Vec<JoinHandle<()>>,
 }
 
+/// The state that the engine shares with its worker threads.
 struct LsmShared {
     options: Options,
     cache: Arc<Cache>,
-    /// Locked by the thread that writes a batch or replaces the content.
+    /// The engine's directory. This mutex also serializes writes and tree replacements.
     home: Mutex<Home>,
-    /// The tree with the current content.
+    /// The current tree.
     tree: Mutex<Arc<LsmTree>>,
     workers: Mutex<WorkerState>,
-    /// Notified when a thread gets something to do.
+    /// Notified when a worker has new work.
     work_ready: Condvar,
-    /// Notified when a thread has finished something.
+    /// Notified when a flush or merge finishes, or the engine fails.
     work_done: Condvar,
     merge_context: MergeContext,
-    /// Locked by the `defragment` call that currently merges.
+    /// Serializes concurrent `defragment` calls.
     defragment_lock: Mutex<()>,
 }
 
+/// The state through which the writer and the workers coordinate.
 struct WorkerState {
-    /// For each thread, whether it has something to do.
+    /// Whether each worker has pending work.
     has_work: [bool; 2],
-    /// For each thread, whether its last attempt failed for lack of disk space. The writer does not
-    /// wait for such a thread.
+    /// Whether each worker's last attempt ran out of disk space. The writer does not wait for such
+    /// a worker.
     out_of_space: [bool; 2],
-    /// The remaining work for `merge_soon`.
     reclaim: ReclaimRequest,
-    /// Whether a call of `defragment` waits for a merge.
+    /// Whether a `defragment` call is waiting for merges.
     is_defragmenting: bool,
-    /// The accumulated delay that the writer still has to wait.
+    /// The accumulated write delay that the writer has not slept yet.
     delay: Duration,
-    /// The fault that broke the engine, if there was one.
+    /// The first fatal fault. Once set, all writes fail.
     fault: Option<Fault>,
 }
 
-/// The remaining work for a call of `merge_soon`.
+/// The steps that are still pending after a `merge_soon` call.
 #[derive(Clone, Copy, Debug, Default)]
 struct ReclaimRequest {
-    /// Whether the memtable must be written to a file, because it may contain deletions.
+    /// Whether to flush the memtable even if it is not full, because it may contain tombstones.
     flush: bool,
-    /// Whether files must be merged afterwards, even if they contain fewer deletions than usual.
+    /// Whether to merge with a lower garbage threshold than usual. Set after the flush.
     merge: bool,
 }
 
@@ -134,9 +142,9 @@ impl LsmBackend {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory contains something else, in which case it is not
-    /// changed; [`Fault::Locked`] if it is in use; [`Fault::Corrupt`] if it is damaged;
-    /// [`Fault::Io`].
+    /// Returns [`Fault::Foreign`] if the directory contains something else, in which case it is not
+    /// modified. Returns [`Fault::Locked`] if it is in use, [`Fault::Corrupt`] if it is corrupt,
+    /// and [`Fault::Io`] on other I/O errors.
     pub fn open(directory: &Path, options: Options) -> Result<Self, Fault> {
         assert!(options.memtable_bytes > 0, "`memtable_bytes` must not be zero");
         let space = Arc::new(MergeSpace::for_path(directory.to_path_buf()));
@@ -161,7 +169,7 @@ impl LsmBackend {
             cache,
             home: Mutex::new(home),
             tree: Mutex::new(Arc::new(tree)),
-            // The previous run may have left files to merge, so the compactor starts at once.
+            // The previous process may have left files to merge, so wake the compactor at once.
             workers: Mutex::new(WorkerState {
                 has_work: [false, true],
                 out_of_space: [false; 2],
@@ -175,7 +183,8 @@ impl LsmBackend {
             merge_context,
             defragment_lock: Mutex::default(),
         });
-        // If the member then refuses a stale log, an older release must see the same data, too.
+        // Flush any data recovered from the redo file, which older releases ignore. If the member
+        // then rejects its Raft log as stale, an older release must see the same data.
         if shared.tree().active_bytes() > 0 {
             match shared.flush() {
                 Ok(()) | Err(Fault::Full { .. }) => {}
@@ -183,7 +192,7 @@ impl LsmBackend {
             }
         }
         let mut this = Self { shared, threads: Vec::new() };
-        // If a thread cannot be started, dropping `this` ends the others.
+        // If a thread fails to start, dropping `this` stops the other one.
         for place in [FLUSHER, COMPACTOR] {
             this.spawn(place)?;
         }
@@ -218,8 +227,8 @@ impl Drop for LsmBackend {
     /// Closes the engine without a sync. The raft log contains the unsynced batches.
     fn drop(&mut self) {
         self.shared.merge_context.stop.stop();
-        // Once this lock was free, each thread either waits for the notification or has yet to
-        // check `stop`.
+        // Taking the lock prevents a lost wakeup: afterwards, each worker is either already waiting
+        // or has yet to check `stop`.
         drop(self.shared.workers.lock());
         self.shared.work_ready.notify_all();
         for thread in self.threads.drain(..) {
@@ -253,7 +262,8 @@ impl Backend for LsmBackend {
         self.shared.check_not_failed()?;
         match self.shared.tree().append_to_redo() {
             Ok(true) => Ok(()),
-            // A flush that lacks disk space is retried in the background.
+            // Fall back to a full flush. If the disk is full, the flusher retries it in the
+            // background.
             Ok(false) | Err(Fault::Full { .. }) => self.shared.flush(),
             Err(fault) => Err(self.shared.fail(fault)),
         }
@@ -265,7 +275,8 @@ impl Backend for LsmBackend {
         let (tree_number, directory) = home.create_candidate()?;
         let dir = TreeDir::new(directory, self.shared.cache.clone());
         let next = LsmTree::create(dir, self.shared.merge_context.clone())?;
-        // From here on, the tree's directory is removed if this function fails.
+        // Mark the new tree as obsolete for now, so that its directory is removed if this function
+        // fails.
         next.mark_obsolete();
         next.bulk_load(records)?;
         self.shared.switch_to(&mut home, tree_number, Arc::new(next))
@@ -318,7 +329,7 @@ impl Backend for LsmBackend {
     }
 }
 
-/// An image in the directory with this number.
+/// An incoming image, staged in the directory `tree-N`, where `N` is `tree_number`.
 struct StagedImage {
     image: IncomingImage,
     tree_number: u64,
@@ -342,15 +353,15 @@ impl ImageWriter for StagedImage {
 }
 
 impl LsmShared {
-    /// Makes a durable tree the current one.
+    /// Makes `next`, which must be durable, the current tree.
     fn switch_to(
         &self,
         home: &mut Home,
         tree_number: u64,
         next: Arc<LsmTree>,
     ) -> Result<(), Fault> {
-        // The directory must be kept before the marker can name it. If a crash prevents that, the
-        // next opening removes the directory.
+        // Cancel the directory's removal before the marker file points to it. If the process
+        // crashes in between, the next open removes the directory.
         next.keep();
         home.advance_to(tree_number).map_err(|fault| self.fail(fault.into()))?;
         let previous = std::mem::replace(&mut *self.tree.lock(), next);
@@ -367,11 +378,11 @@ impl LsmShared {
         self.workers.lock().fault.clone().map_or(Ok(()), Err)
     }
 
-    /// Records the first fault. Nothing is written afterwards, because the state of the files is
-    /// unknown.
+    /// Puts the engine into the failed state, and returns the fault to report. No writes follow,
+    /// because the state of the files is unknown.
     fn fail(&self, fault: Fault) -> Fault {
         let fault = match fault {
-            // The caller of a write would take `Full` for a fault after which it can try again.
+            // `Full` would tell the caller that it can retry, but this failure is permanent.
             Fault::Full { doing } => {
                 Fault::Io { doing, error: "there is no room on the disk".to_string() }
             }
@@ -382,8 +393,8 @@ impl LsmShared {
         fault
     }
 
-    /// Runs the body of a thread. If it panics, the engine is broken: calls that write return the
-    /// fault, and no writer waits for the thread.
+    /// Runs the body of a worker thread. A panic fails the engine, so that writes return a fault
+    /// instead of waiting for the worker forever.
     fn run_worker(&self, thread: &str, run: impl FnOnce()) {
         if let Err(panic) = fault::catch_panic(run) {
             let doing = format!("running the thread {thread}");
@@ -391,7 +402,8 @@ impl LsmShared {
         }
     }
 
-    /// Requests a flush if enough is written, and delays the writer if the threads cannot keep up.
+    /// Wakes the flusher if the memtable is full, and delays or stalls the writer if the workers
+    /// cannot keep up.
     fn apply_backpressure(&self, tree: &LsmTree, batch_bytes: u64) -> Result<(), Fault> {
         let (backlog, runs) = self.backlog_and_runs(tree);
         if backlog == 0 && runs < RUNS_SLOWDOWN {
@@ -409,8 +421,7 @@ impl LsmShared {
         workers.delay = DELAY_MAX.min(workers.delay + DELAY_PER_BYTE * bytes);
         if workers.delay >= DELAY_MIN {
             let delay = std::mem::take(&mut workers.delay);
-            // The delay ends early if a thread finishes something, because the writer may go on
-            // then.
+            // The delay ends early if a worker finishes a job, because the lag may be gone.
             self.work_done.wait_for(&mut workers, delay);
         }
         loop {
@@ -425,17 +436,17 @@ impl LsmShared {
         }
     }
 
-    /// The number of memtables' worth of unwritten changes, and the number of runs.
+    /// Returns the unflushed backlog in full memtables, and the number of runs.
     fn backlog_and_runs(&self, tree: &LsmTree) -> (u64, u64) {
         let backlog = tree.active_bytes() / self.options.memtable_bytes;
         (backlog, tree.state().runs.len() as u64)
     }
 
-    /// Writes all changes in memory to files.
+    /// Flushes all in-memory data to files.
     fn flush(&self) -> Result<(), Fault> {
         let tree = self.tree();
         let (_, runs) = self.backlog_and_runs(&tree);
-        // A flush adds a run, and their number must not grow while merges lack disk space.
+        // A flush can add a run, and runs must not pile up while merges lack disk space.
         let flushed = if runs >= RUNS_STALL && self.workers.lock().merges_lack_space() {
             Err(Fault::Full { doing: "merging files".to_string() })
         } else {
@@ -455,16 +466,16 @@ impl LsmShared {
         }
     }
 
-    /// Records whether a thread found enough disk space for its work.
+    /// Records whether a worker had enough disk space for its last job.
     fn record_space(&self, worker: usize, had_space: bool) {
-        // A writer that has read the old state under this lock waits by now, so it gets the
+        // A stalled writer reads this state under the same lock, so it cannot miss the
         // notification.
         let mut workers = self.workers.lock();
         workers.out_of_space[worker] = !had_space;
         self.update_throttle(&workers);
         if !had_space {
-            // A caller of `sync` may have failed instead of the thread. The thread then tries again
-            // until there is room.
+            // The failed flush may have been a `sync` on another thread. Wake the worker, so that
+            // it retries until there is space.
             workers.has_work[worker] = true;
             self.work_ready.notify_all();
         }
@@ -478,9 +489,10 @@ impl LsmShared {
         self.work_done.notify_all();
     }
 
-    /// Waits until the thread has something to do. Returns `false` once the engine is closed or
-    /// broken. A thread that lacked disk space checks again after a while. The compactor also frees
-    /// the files and memtables that views have released.
+    /// Blocks until the worker has work. Returns `false` once the engine is closed or has failed.
+    ///
+    /// A worker that ran out of disk space wakes up after [`SPACE_RETRY_INTERVAL`]. While the
+    /// compactor waits, it also frees the files and memtables that views have released.
     fn wait_for_work(&self, worker: usize) -> bool {
         let mut workers = self.workers.lock();
         let retry_at = workers.out_of_space[worker].then(|| Instant::now() + SPACE_RETRY_INTERVAL);
@@ -490,8 +502,8 @@ impl LsmShared {
                 return false;
             }
             let now = Instant::now();
-            // A thread that lacked disk space ignores requests for a while, because it would fail
-            // again.
+            // A worker that ran out of disk space ignores wakeups until its retry is due, because
+            // it would fail again.
             if retry_at.map_or(workers.has_work[worker], |at| at <= now) {
                 workers.has_work[worker] = false;
                 return true;
@@ -503,20 +515,19 @@ impl LsmShared {
             }
             if has_pinned_states {
                 drop(workers);
-                // The lock is released meanwhile, because freeing takes long and writers need the
-                // lock.
+                // Do this without the lock, because freeing is slow and writers need the lock.
                 has_pinned_states = self.tree().free_old_states();
                 workers = self.workers.lock();
             }
         }
     }
 
-    /// Merges all deleted and superseded records away.
+    /// Merges files to remove deleted and overwritten records.
     fn defragment(&self) -> Result<(), Fault> {
-        // Merges concern only files, so deletions in memory must be written first.
+        // Merges only see files, so flush the tombstones that are in memory first.
         self.flush()?;
-        // Only one call merges at a time. A call that waited here finds nothing to merge if no
-        // batch was written since.
+        // Only one call merges at a time. A call that waited here finds nothing to merge, unless
+        // new batches were written.
         let _guard = self.defragment_lock.lock();
         self.set_defragmenting(true);
         let merged = self.tree().defragment();
@@ -535,7 +546,7 @@ impl LsmShared {
         }
     }
 
-    /// Records whether a call of `defragment` waits for a merge.
+    /// Records whether a `defragment` call is waiting for merges, which raises their priority.
     fn set_defragmenting(&self, is_defragmenting: bool) {
         let mut workers = self.workers.lock();
         workers.is_defragmenting = is_defragmenting;
@@ -550,10 +561,10 @@ impl LsmShared {
     fn run_flusher(&self) {
         while self.wait_for_work(FLUSHER) {
             let is_requested = std::mem::take(&mut self.workers.lock().reclaim.flush);
-            // Since the writer's request, another flush may have replaced the full memtable.
+            // Check again, because a `sync` may have flushed the memtable since the wakeup.
             let (backlog, _) = self.backlog_and_runs(&self.tree());
             if is_requested || backlog > 0 || self.workers.lock().out_of_space[FLUSHER] {
-                // The next write returns the fault, if there is one.
+                // A fatal fault is recorded, and the next write returns it.
                 drop(self.flush());
             }
             if is_requested {
@@ -576,12 +587,12 @@ impl LsmShared {
                         break;
                     }
                     Ok(MergeOutcome::OutOfSpace) => {
-                        // The next attempt must know that `merge_soon` has asked for it.
+                        // Keep the `merge_soon` request pending for the next attempt.
                         self.workers.lock().reclaim.merge |= waste_limit != GarbageLimit::Normal;
                         self.record_space(COMPACTOR, false);
                         break;
                     }
-                    // Closing the engine ends a running merge with an error.
+                    // Closing the engine aborts a running merge with an error.
                     Err(_) if self.merge_context.stop.is_stopped() => return,
                     Err(fault) => {
                         self.fail(fault);
@@ -598,13 +609,13 @@ impl WorkerState {
         self.out_of_space[COMPACTOR]
     }
 
-    /// Whether the lack of disk space concerns writers.
+    /// Returns whether the lack of disk space affects writes.
     fn is_short_of_space(&self, runs: u64) -> bool {
         self.out_of_space[FLUSHER] || self.merges_lack_space() && runs >= RUNS_SLOWDOWN
     }
 
-    /// Flushes and merges may take their time if there is little to merge, no call waits for a
-    /// merge, and no thread lacks the disk space that merges free.
+    /// Returns the scheduling priority of flushes and merges. They are urgent if runs pile up, or
+    /// if a worker needs the disk space that merges free.
     fn priority(&self, runs: u64) -> Priority {
         if runs > BACKGROUND_RUNS_MAX || self.out_of_space.contains(&true) {
             Priority::Urgent
@@ -615,9 +626,8 @@ impl WorkerState {
         }
     }
 
-    /// The backlog and the number of runs that the writer may have to wait for. A thread
-    /// without disk space makes no progress, so the writer does not wait for it, and the changes
-    /// stay in memory.
+    /// Returns the backlog and run count that count towards backpressure. A worker that is out of
+    /// disk space makes no progress, so its lag counts as zero, and new writes stay in memory.
     fn blocking_lag(&self, (backlog, runs): (u64, u64)) -> (u64, u64) {
         let backlog = if self.out_of_space[FLUSHER] { 0 } else { backlog };
         (backlog, if self.merges_lack_space() { 0 } else { runs })

@@ -1,4 +1,4 @@
-//! Converts errors of the tree into faults, and finds the file that an error concerns.
+//! Converts `lsm-tree` errors into storage faults, and identifies the corrupt file.
 
 use std::fmt::Display;
 use std::fs;
@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::file::SstFile;
 
-/// Bytes read at once when a file's checksum is computed.
+/// The read buffer size for computing a file's checksum.
 const CHUNK_BYTES: usize = 256 << 10;
 
 pub(crate) fn io(operation: &str, path: &Path, error: &io::Error) -> Fault {
@@ -23,7 +23,7 @@ pub(crate) fn corrupt(file: &Path, what: impl Display) -> Fault {
     home::Fault::corrupt(file, what).into()
 }
 
-/// Describes an error of the tree, with the file as its subject.
+/// Describes an `lsm-tree` error, worded to follow "FILE is damaged:".
 pub(crate) fn describe(error: &Error) -> String {
     match error {
         Error::ChecksumMismatch { .. } => "its checksum is wrong".to_string(),
@@ -39,15 +39,16 @@ pub(crate) fn describe(error: &Error) -> String {
     }
 }
 
-/// Converts an error into a fault that names the damaged file. This may read all files, which is
-/// acceptable because the member stops afterwards.
+/// Converts an `lsm-tree` error into a fault. For corruption, it verifies the checksums of `files`
+/// to name the corrupt one. That may read all of them, which is acceptable because the member stops
+/// afterwards.
 pub(crate) fn from_tree_error(
     operation: &str,
     directory: &Path,
     files: &[SstFile],
     error: &Error,
 ) -> Fault {
-    // A file that ends too early is damaged, although the tree reports it as an I/O error.
+    // A truncated file is corruption, although `lsm-tree` reports it as an I/O error.
     if let Error::Io(error) = error
         && error.kind() != io::ErrorKind::UnexpectedEof
     {
@@ -65,7 +66,8 @@ pub(crate) fn from_tree_error(
 #[error("{0}")]
 pub(crate) struct TreePanic(String);
 
-/// Runs a function that may panic because of damaged files, and returns the text of the panic.
+/// Runs `run`, and returns the panic message as an error if it panics. `lsm-tree` can panic on
+/// corrupt files.
 pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, TreePanic> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -74,8 +76,7 @@ pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, TreePanic> {
     })
 }
 
-/// Computes the checksum of a file in the way the tree does. Returns `None` if the file cannot be
-/// read.
+/// Computes a file's checksum as `lsm-tree` does. Returns `None` if the file cannot be read.
 pub(crate) fn file_checksum(path: &Path) -> Option<u128> {
     let mut file = fs::File::open(path).ok()?;
     let mut hasher = Xxh3Default::new();

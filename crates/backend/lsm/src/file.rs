@@ -1,4 +1,5 @@
-//! Sorted files: opening them, and removing them once they are unused.
+//! The LSM tree's sorted (SST) files: allocates their IDs, opens them, and deletes them once
+//! neither the manifest nor a reader needs them. `lsm-tree` calls such a file a `Table`.
 
 use std::collections::HashSet;
 use std::fs;
@@ -18,36 +19,37 @@ use crate::manifest::ManifestEntry;
 use crate::placeholders::{EmptyPlaceholders, unlink_and_free};
 use crate::runs::{FileStats, FileSummary};
 
-/// The files that stay open for gets. Others are opened for each block that is not cached.
+/// The number of file descriptors that stay open for point lookups. Other files are reopened on
+/// each block cache miss.
 const OPEN_FILES_MAX: usize = 256;
 
-/// The source of numbers that tell the blocks of different trees apart in a cache.
+/// Allocates tree IDs, which keep the blocks of different trees apart in a shared cache.
 static NEXT_TREE_ID: AtomicU64 = AtomicU64::new(0);
 
-/// The directory of a tree, and what its files share.
+/// A tree's directory, with the caches and counters that its files share.
 pub(crate) struct TreeDir {
     pub(crate) tree_id: TreeId,
     cache: Arc<Cache>,
     descriptors: Arc<DescriptorTable>,
     next_file_id: AtomicU64,
-    /// The disk space of all complete files.
+    /// The disk usage of all finished SST files.
     files_bytes: AtomicU64,
     placeholders: Mutex<EmptyPlaceholders>,
     /// Declared last, so that the directory is removed after all files are closed.
     pub(crate) content_dir: ContentDir,
 }
 
-/// A file of records in ascending order. It never changes, and is cheap to clone.
+/// An open, immutable file of sorted records. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct SstFile(Arc<(Table, FileGuard)>);
 
-/// The name of a file. Dropping it frees the file, unless the manifest lists it.
+/// Owns an SST file's path. Dropping the guard deletes the file, unless the manifest lists it.
 pub(crate) struct FileGuard {
     pub(crate) id: TableId,
     is_in_manifest: AtomicBool,
-    /// Whether an earlier manifest has listed it.
+    /// Whether a merge has removed the file from the manifest.
     is_obsolete: AtomicBool,
-    /// The disk space of the file, once it is complete.
+    /// The file's disk usage, or 0 while it is being written.
     disk_bytes: u64,
     dir: Arc<TreeDir>,
 }
@@ -70,33 +72,35 @@ impl TreeDir {
         })
     }
 
-    /// The disk space of the tree. It takes no longer to find out with thousands of files.
+    /// Returns the tree's disk usage. SST files are tracked by a counter, so this stays cheap with
+    /// thousands of them.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        // An entry that cannot be read has just been removed.
+        // Ignore unreadable entries, which were deleted concurrently.
         let entries = fs::read_dir(self.content_dir.path()).into_iter().flatten().flatten();
         let others = entries.flat_map(|entry| entry.metadata()).filter(fs::Metadata::is_file);
         self.files_bytes.load(Ordering::Relaxed)
             + others.map(|it| allocated_bytes(&it)).sum::<u64>()
     }
 
-    /// The directory of the sorted files.
+    /// Returns the directory that holds the SST files.
     pub(crate) fn sst_dir(&self) -> PathBuf {
         self.content_dir.path().join("tables")
     }
 
-    /// A name for a new file.
+    /// Allocates an ID for a new file. The caller creates the file.
     pub(crate) fn new_file(self: &Arc<Self>) -> FileGuard {
         self.new_file_with_id(self.next_file_id.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A name for a new file with this ID. Later names have higher ones.
+    /// Reserves the given file ID. IDs that are allocated later are higher.
     pub(crate) fn new_file_with_id(self: &Arc<Self>, id: TableId) -> FileGuard {
         self.next_file_id.fetch_max(id.saturating_add(1), Ordering::Relaxed);
         let (is_in_manifest, is_obsolete) = Default::default();
         FileGuard { id, is_in_manifest, is_obsolete, disk_bytes: 0, dir: Arc::clone(self) }
     }
 
-    /// Opens the files of the manifest. Then removes all others, which a crash has left.
+    /// Opens the files that the manifest lists, and then deletes all others, which a crash left
+    /// behind.
     pub(crate) fn open_files(
         self: &Arc<Self>,
         listed: &[ManifestEntry],
@@ -127,11 +131,12 @@ impl FileGuard {
         self.dir.sst_dir().join(self.id.to_string())
     }
 
-    /// Opens the complete file. `base_seqno` is added to the sequence numbers of its records.
+    /// Opens the finished file for reading. `base_seqno` is added to the sequence numbers of its
+    /// records.
     pub(crate) fn open(mut self, checksum: Checksum, base_seqno: u64) -> Result<SstFile, Fault> {
         let (path, TreeDir { tree_id, cache, descriptors, .. }) = (self.path(), &*self.dir);
         let (cache, descriptors) = (Arc::clone(cache), Some(Arc::clone(descriptors)));
-        // Neither filter nor index stays in memory. The cache holds the sections that are used.
+        // Do not pin the filter or the index in memory. The block cache holds their hot partitions.
         let recover = || {
             Table::recover(
                 path.clone(),
@@ -154,7 +159,8 @@ impl FileGuard {
                 Ok(SstFile(Arc::new((table, self))))
             }
             Ok(Ok(table)) => Err(fault::corrupt(&path, format!("it is the file {}", table.id()))),
-            // The tree seeks to the trailer, which lies before the beginning of such a file.
+            // `lsm-tree` seeks backwards to the trailer, which fails if the file is shorter than
+            // that.
             Ok(Err(lsm_tree::Error::Io(error))) if error.kind() == ErrorKind::InvalidInput => {
                 Err(fault::corrupt(&path, "it is too short"))
             }
@@ -174,7 +180,7 @@ impl Drop for FileGuard {
         if *self.is_obsolete.get_mut() {
             self.dir.placeholders.lock().replace_with_empty(&path);
         } else if !*self.is_in_manifest.get_mut() {
-            // If this fails, the next opening of the tree removes the file.
+            // If this fails, the file is deleted the next time the tree is opened.
             unlink_and_free(&path, || drop(fs::remove_file(&path)));
         }
         self.dir.files_bytes.fetch_sub(self.disk_bytes, Ordering::Relaxed);
@@ -182,17 +188,17 @@ impl Drop for FileGuard {
 }
 
 impl SstFile {
-    /// The file's entry in a manifest.
+    /// Returns the file's manifest entry.
     pub(crate) fn manifest_entry(&self) -> ManifestEntry {
         ManifestEntry { id: self.id(), checksum: self.checksum(), base_seqno: self.global_seqno() }
     }
 
-    /// Keeps the file on the disk, because a manifest lists it.
+    /// Marks the file as listed in the manifest, so that dropping it does not delete it.
     pub(crate) fn keep(&self) {
         self.0.1.is_in_manifest.store(true, Ordering::Release);
     }
 
-    /// Lets the file be removed with its last reader.
+    /// Marks the file for deletion once its last reader drops it.
     pub(crate) fn mark_obsolete(&self) {
         self.0.1.is_obsolete.store(true, Ordering::Release);
         self.0.1.is_in_manifest.store(false, Ordering::Release);

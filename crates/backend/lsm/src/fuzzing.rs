@@ -1,19 +1,18 @@
-//! Opens the parser of the redo file to the `fuzz` crate.
+//! Exposes the redo file's codec to the `fuzz` crate.
 
 use bytes::Bytes;
 
 use crate::memtable::RecordRef;
 use crate::redo::{decode, encode, next_record};
 
-/// Encodes one change of a redo record. The first byte of the key is its table.
+/// Encodes one change as the payload of a redo record. The first byte of `key` is the table ID.
 #[must_use]
 pub fn encode_change(key: &[u8], value: Option<&[u8]>) -> Bytes {
     let record = encode(&[RecordRef { key, seqno: 0, value }], &mut 0);
     next_record(&mut record.into(), &mut 0).expect("a new record is valid")
 }
 
-/// Decodes the changes of a redo record, and encodes them again. Returns `None` if they are
-/// malformed.
+/// Decodes the payload of a redo record, and encodes it again. Returns `None` if it is malformed.
 #[must_use]
 pub fn reencode_changes(input: &[u8]) -> Option<Vec<u8>> {
     let changes = decode(Bytes::copy_from_slice(input))?.into_iter();

@@ -1,4 +1,6 @@
-//! Images: a view's files as they are, followed by the changes that are only in its memtables.
+//! Streams a view as an *image*: a physical copy that another LSM engine can install without
+//! rewriting each record. It consists of the view's SST files, byte for byte, followed by the
+//! changes that are only in memtables.
 //!
 //! ```text
 //!   file      0 · id u64 · XXH3 of the file u128 · base u64 · length u64
@@ -6,8 +8,9 @@
 //!   changes   2 · a record as in the redo file
 //! ```
 //!
-//! Each line is one chunk, and numbers are little-endian. Files and changes go from old to new. A
-//! file's checksum dates from its creation, and both sides verify it.
+//! Each line is one kind of chunk, starting with its tag byte. Integers are little-endian. Files
+//! and changes are ordered from oldest to newest. A file's checksum was computed when the file was
+//! written, and both sender and receiver verify it.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -23,26 +26,27 @@ use crate::memtable::Memtable;
 use crate::runs::FileStats;
 use crate::{fault, redo};
 
-/// Changes whenever the chunks or the format of the files change.
+/// The image format's name. It must change whenever the chunk format or the file format does.
 pub(crate) const FORMAT: &str = "lsm/1";
 
 pub(crate) const FILE_TAG: u8 = 0;
 pub(crate) const DATA_TAG: u8 = 1;
 pub(crate) const CHANGES_TAG: u8 = 2;
 
-/// A chunk of this size stays in the processor's cache while it is checked and sent.
+/// A chunk of this size stays in the CPU cache while it is checksummed and sent.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Reads the image of a view. It releases each file once that is read.
+/// Reads the image of a view. It releases each file as soon as it has been read.
 pub(crate) struct OutgoingImage {
     bytes: u64,
     files: vec::IntoIter<SstFile>,
     current_file: Option<(SstFile, io::Take<fs::File>, Box<Xxh3Default>)>,
-    /// The oldest one is last.
+    /// The memtables that remain to be sent, newest first.
     memtables: Vec<Arc<Memtable>>,
-    /// The number of the oldest memtable's next version.
+    /// The index of the next version to send from the oldest memtable.
     next_version: usize,
-    /// The first sequence number that the view does not see. Its files have only lower ones.
+    /// The view sees only sequence numbers below this one. Its files contain no others, so only the
+    /// memtables need filtering.
     seqno: SeqNo,
 }
 

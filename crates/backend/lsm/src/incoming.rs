@@ -1,4 +1,5 @@
-//! Verifies and stores an [image](crate::image).
+//! Receives an [image](crate::image), a physical copy of another engine's files, and builds a new
+//! tree from it. Each chunk is validated, because it comes from outside.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -18,14 +19,15 @@ use crate::sst_writer::start_writeback;
 use crate::tree::LsmTree;
 use crate::{fault, redo};
 
-/// Twice the runs at which a sender's writes wait. The manifest has room for 255.
+/// The most sorted runs that an image may have: twice the number at which the sender's writes
+/// stall. The manifest can hold 255.
 const RUNS_MAX: usize = 128;
 
 /// Builds a tree from an image.
 pub(crate) struct IncomingImage {
     current_file: Option<IncomingFile>,
     files: Vec<SstFile>,
-    /// Exists once all files have arrived.
+    /// Created once all files have arrived.
     ensure_tree: Option<Arc<LsmTree>>,
     tables: &'static [Table],
     merge_context: MergeContext,
@@ -42,7 +44,8 @@ struct IncomingFile {
 }
 
 impl IncomingImage {
-    /// `dir` is a new directory. It is removed unless the caller keeps the finished tree.
+    /// Starts an image in the new directory `dir`, which is removed on drop unless the caller calls
+    /// `keep` on the finished tree.
     pub(crate) fn new(
         dir: Arc<TreeDir>,
         merge_context: MergeContext,
@@ -70,7 +73,7 @@ impl IncomingImage {
         }
     }
 
-    /// Returns the tree, which is durable.
+    /// Makes the tree durable, and returns it.
     pub(crate) fn finish(&mut self) -> Result<Arc<LsmTree>, Fault> {
         if self.current_file.is_some() {
             return Err(corrupt_image("its last file is incomplete"));
@@ -85,7 +88,7 @@ impl IncomingImage {
         }
         let (id, checksum) = (chunk.get_u64_le(), Checksum::from_raw(chunk.get_u128_le()));
         let entry = ManifestEntry { id, checksum, base_seqno: chunk.get_u64_le() };
-        // A file contains its own ID, so it keeps the sender's name.
+        // An SST file embeds its ID, so it must keep the ID that it had on the sender.
         let guard = self.dir.new_file_with_id(id);
         let handle = fs::File::create_new(guard.path());
         let handle = handle.map_err(|error| fault::io("creating", &guard.path(), &error))?;
@@ -137,6 +140,7 @@ impl IncomingImage {
         check_run_count(&tree.state().runs)
     }
 
+    /// Returns the tree. The first call builds it from the files received so far.
     fn ensure_tree(&mut self) -> Result<Arc<LsmTree>, Fault> {
         if let Some(tree) = &self.ensure_tree {
             return Ok(Arc::clone(tree));

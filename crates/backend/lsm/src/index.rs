@@ -1,22 +1,22 @@
-//! The order of one table's keys in a memtable: a sorted list of small sorted leaves.
+//! The sorted index over one table's keys in a memtable: a two-level tree with small leaves.
 //!
-//! A search mostly waits for memory, so it reads as few places as possible. The bounds of all
-//! leaves share one buffer. A leaf stores eight bytes of each key, taken after the beginning that
-//! its keys have in common. A whole key is read only if these bytes are equal.
+//! Searches are dominated by cache misses, so the layout minimizes them. The lower bounds of all
+//! leaves share one buffer. For each key, a leaf stores an *abbreviation*: the eight bytes that
+//! follow the leaf's common prefix. The full key is read only when abbreviations are equal.
 
 use std::ops::{Bound, Range};
 
 use backend::Direction;
 
-/// The keys of a full leaf, which takes six lines of the processor's cache.
+/// The capacity of a leaf. This many keys take six cache lines.
 const LEAF_KEYS: usize = 32;
 
-/// Maps keys to numbers. The caller stores the keys: each method gets a function `key_of` that
-/// returns the key for a number. All keys begin with the same byte.
+/// Maps keys to `u32` IDs. The caller stores the keys, and passes each method a function `key_of`
+/// that returns the key for an ID. All keys start with the same byte, the table ID.
 #[derive(Default)]
 pub(crate) struct MemtableIndex {
-    /// The leaves in ascending order, each with the place of its lower bound in `bounds`. The first
-    /// bound is empty. No leaf is empty.
+    /// The leaves in key order, each with the range of `bounds` that holds its lower bound. The
+    /// first lower bound is empty. No leaf is empty.
     leaves: Vec<(Range<usize>, Box<IndexLeaf>)>,
     bounds: Vec<u8>,
 }
@@ -24,21 +24,22 @@ pub(crate) struct MemtableIndex {
 #[derive(Clone)]
 struct IndexLeaf {
     len: usize,
-    /// All possible keys within the leaf's bounds agree in so many first bytes.
+    /// The length of a prefix that all possible keys in the leaf's range share.
     prefix_len: usize,
-    /// The [`abbreviate`] of each key after these bytes.
+    /// The result of [`abbreviate`] for each key, starting at `prefix_len`.
     abbreviations: [u64; LEAF_KEYS],
     ids: [u32; LEAF_KEYS],
 }
 
 impl MemtableIndex {
-    /// The number of a key.
+    /// Returns the ID stored for `key`.
     pub(crate) fn get<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Option<u32> {
         let (_, leaf) = self.leaves.get(self.find_leaf(key))?;
         leaf.search(key, key_of).ok().map(|at| leaf.ids[at])
     }
 
-    /// Sets the number of a key to the result of `update`, which receives the previous one.
+    /// Inserts or updates `key`. `update` receives the previous ID, if any, and returns the new
+    /// one.
     pub(crate) fn set<'a>(
         &mut self,
         key: &[u8],
@@ -61,7 +62,8 @@ impl MemtableIndex {
                     (abbreviate(key, leaf.prefix_len), update(None));
                 leaf.len += 1;
                 if leaf.len == LEAF_KEYS {
-                    // A table that grows at its end would leave each lower half unfilled.
+                    // For an append, move only the new key. An even split would leave every leaf of
+                    // an append-only table half empty.
                     let is_last = at + 1 == LEAF_KEYS && leaf_index + 1 == self.leaves.len();
                     self.split(leaf_index, if is_last { at } else { LEAF_KEYS / 2 }, key_of);
                 }
@@ -69,8 +71,8 @@ impl MemtableIndex {
         }
     }
 
-    /// The numbers of the next few keys from a bound on, in ascending order of keys. The result is
-    /// empty only if no key follows in this direction.
+    /// Returns the IDs of the next few keys from `bound` in `direction`, at most one leaf's worth.
+    /// The slice is always in ascending key order, and is empty only if no key follows.
     pub(crate) fn ids_from<'a>(
         &self,
         bound: Bound<&[u8]>,
@@ -97,18 +99,18 @@ impl MemtableIndex {
         }
     }
 
-    /// The place of the leaf whose bounds contain the key; 0 if there is no leaf.
+    /// Returns the index of the leaf whose range contains `key`, or 0 if there are no leaves.
     fn find_leaf(&self, key: &[u8]) -> usize {
         let starts_at_or_before =
             |(bound, _): &(Range<usize>, _)| self.bounds[bound.clone()] <= *key;
-        // Many tables grow at their end.
+        // Fast path for appends, which are common.
         if self.leaves.len() < 2 || self.leaves.last().is_some_and(starts_at_or_before) {
             return self.leaves.len().saturating_sub(1);
         }
         self.leaves.partition_point(starts_at_or_before) - 1
     }
 
-    /// Moves the keys of a full leaf from position `split_at` on to a new one.
+    /// Splits a full leaf, moving the keys from position `split_at` onwards into a new leaf.
     fn split<'a>(&mut self, leaf_index: usize, split_at: usize, key_of: impl Fn(u32) -> &'a [u8]) {
         assert!(
             0 < split_at && split_at < LEAF_KEYS,
@@ -136,24 +138,25 @@ impl MemtableIndex {
 }
 
 impl IndexLeaf {
-    /// The position of a key that lies within the leaf's bounds, or where it would be inserted.
+    /// Returns the position of `key`, or the position at which to insert it, like `binary_search`.
+    /// The key must be in the leaf's range.
     fn search<'a>(&self, key: &[u8], key_of: impl Fn(u32) -> &'a [u8]) -> Result<usize, usize> {
         let (target, abbreviations) =
             (abbreviate(key, self.prefix_len), &self.abbreviations[..self.len]);
-        // Many tables grow at their end.
+        // Fast path for appends, which are common.
         let is_below =
             |last: &u64| *last < target || *last == target && key_of(self.ids[self.len - 1]) < key;
         if abbreviations.last().is_some_and(is_below) {
             return Err(self.len);
         }
-        // Unlike a binary search, counting lets the processor load all lines at once.
+        // Unlike a binary search, a linear count lets the CPU load all cache lines in parallel.
         let start = abbreviations.iter().filter(|other| **other < target).count();
         let equal = abbreviations[start..].iter().take_while(|other| **other == target).count();
         let found = self.ids[start..start + equal].binary_search_by(|at| key_of(*at).cmp(key));
         found.map(|at| start + at).map_err(|at| start + at)
     }
 
-    /// Takes the excerpts after a longer common beginning, if they do not tell all keys apart.
+    /// Recomputes the abbreviations after a longer common prefix, if the current ones collide.
     fn extend_prefix<'a>(&mut self, prefix_len: usize, key_of: impl Fn(u32) -> &'a [u8]) {
         let abbreviations = &mut self.abbreviations[..self.len];
         if prefix_len > self.prefix_len && abbreviations.windows(2).any(|pair| pair[0] == pair[1]) {
@@ -165,8 +168,8 @@ impl IndexLeaf {
     }
 }
 
-/// Eight bytes of a key from `start` on. If keys agree before `start`, their excerpts sort like
-/// them, or are equal.
+/// Returns eight bytes of `key` from `start`, zero-padded, as a big-endian integer. For keys that
+/// share their first `start` bytes, the results are either equal or ordered like the keys.
 pub(crate) fn abbreviate(key: &[u8], start: usize) -> u64 {
     let rest = &key[start..];
     u64::from_be_bytes(match rest.first_chunk() {
@@ -186,7 +189,8 @@ mod tests {
 
     use super::*;
 
-    /// Keys with long common beginnings, with zeros at their end, and beginnings of other keys.
+    /// Returns a random key. Keys often share long prefixes, end in zeros, or are prefixes of each
+    /// other.
     fn key(rng: &mut fastrand::Rng) -> Vec<u8> {
         const SEGMENTS: [&[u8]; 5] = [b"\0", b"a", b"\xff", b"/registry/", &[0; 9]];
         let segments = (0..rng.usize(..7)).flat_map(|_| SEGMENTS[rng.usize(..SEGMENTS.len())]);

@@ -1,14 +1,15 @@
-//! The list of a tree's files. It has the format of `lsm-tree`, so all released versions read it.
+//! The manifest, which lists a tree's SST files. It uses `lsm-tree`'s format, so that every etcdd
+//! release can read it. Each update writes a new version, and then points `current` at it.
 //!
 //! ```text
-//!   current   number u64 · XXH3 of the list u128 · 0
+//!   current   version u64 · XXH3 of that version's file u128 · 0
 //!   vNUMBER   an `sfa` archive. Its section "tables" has levels of runs of files, newest first:
 //!             levels u8 · (runs u8 · (files u32 · (id u64 · 0 · XXH3 u128 · base u64)…)…)…
 //! ```
 //!
-//! Numbers are little-endian. Run 0 is stored as the last level, and all others as level 0.
-//! The section "flush_id" has a u64 that ties the redo file to these files. Releases up to 0.1.3
-//! drop it when they write a list.
+//! Integers are little-endian. Run 0 is stored as the last level, and all other runs as level 0.
+//! The section "flush_id" holds a u64 that ties the redo file to these files. Releases up to 0.1.3
+//! drop that section when they write a manifest.
 
 use std::fs;
 use std::io::{self, Cursor, Write};
@@ -24,15 +25,15 @@ use crate::fault::{self, corrupt};
 use crate::file::SstFile;
 use crate::placeholders::EmptyPlaceholders;
 
-/// The name of `current` while it is written.
+/// The temporary file that is renamed to `current`.
 const TEMP_NAME: &str = "next";
-/// The number of levels that the format demands.
+/// The number of levels that the format requires.
 const LEVELS: u8 = 7;
-/// The mark of a checksum by XXH3.
+/// The tag that identifies an XXH3 checksum.
 const XXH3: u8 = 0;
-/// The sections that tell the format.
+/// The sections that identify the format. They are checked on open.
 const FORMAT_SECTIONS: [(&str, &[u8]); 2] = [("format_version", &[3]), ("tree_type", &[0])];
-/// The other sections that never change. The engine uses no blob files.
+/// The other constant sections. The engine uses no blob files.
 const FIXED_SECTIONS: [(&str, &[u8]); 4] = [
     ("level_count", &[LEVELS]),
     ("filter_hash_type", &[XXH3]),
@@ -40,26 +41,26 @@ const FIXED_SECTIONS: [(&str, &[u8]); 4] = [
     ("blob_gc_stats", &[0; 4]),
 ];
 
-/// A file in the list.
+/// The manifest's record of one SST file.
 pub(crate) struct ManifestEntry {
     pub(crate) id: TableId,
     pub(crate) checksum: Checksum,
-    /// Added to the sequence numbers in the file.
+    /// An offset that is added to the sequence numbers in the file.
     pub(crate) base_seqno: SeqNo,
 }
 
-/// The list on the disk.
+/// Reads and updates a tree's manifest.
 pub(crate) struct TreeManifest {
     tree_dir: PathBuf,
-    /// The number that `current` names; `None` before the first list.
+    /// The version that `current` points to, or `None` before the first write.
     version: Option<u64>,
-    /// Identifies the content of the files. A flush changes it, and a merge does not.
+    /// Identifies the logical content of the files. A flush changes it, and a merge does not.
     pub(crate) flush_id: Option<u64>,
     placeholders: EmptyPlaceholders,
 }
 
 impl TreeManifest {
-    /// A manifest that is not written yet.
+    /// Creates a manifest in memory, without writing it.
     pub(crate) fn new(tree_dir: &Path) -> Self {
         Self {
             tree_dir: tree_dir.to_path_buf(),
@@ -69,7 +70,7 @@ impl TreeManifest {
         }
     }
 
-    /// Reads the list. Returns the files from old to new.
+    /// Reads the manifest, and returns it with its entries, oldest file first.
     pub(crate) fn open(tree_dir: &Path) -> Result<(Self, Vec<ManifestEntry>), Fault> {
         let read = |path: &Path| fs::read(path).map_err(|error| home::Fault::reading(path, &error));
         let current = tree_dir.join("current");
@@ -88,23 +89,26 @@ impl TreeManifest {
         let unknown = || corrupt(&this.version_path(version), "its format is unknown");
         let files;
         (files, this.flush_id) = decode(&encoded).ok_or_else(unknown)?;
-        // The last process may have ended before this list was durable. It must be, before the
-        // files of an older one are removed.
+        // The previous process may have exited before this version was durable. Sync it before the
+        // files of an older version are deleted.
         sync_directory(tree_dir)?;
         this.remove_other_versions(version)
             .map_err(|error| fault::io("cleaning", tree_dir, &error))?;
         Ok((this, files))
     }
 
-    /// Replaces the list atomically and durably, and keeps its files. After [`Fault::Full`], the
-    /// old list is valid. After any other fault, it is unknown which of them is.
+    /// Writes a new version atomically and durably, and protects its files from deletion. After
+    /// [`Fault::Full`], the old version is still current. After any other fault, either version may
+    /// be.
     pub(crate) fn write(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
         self.write_with(runs, self.flush_id)
     }
 
-    /// Like [`write`](Self::write), for files with new content.
+    /// Like [`write`](Self::write), but also assigns a new flush ID, because the files contain new
+    /// data.
     pub(crate) fn write_flushed(&mut self, runs: &[Vec<SstFile>]) -> Result<(), Fault> {
-        // The number alone would repeat if an older copy of the directory were restored over it.
+        // Hash the file checksums too, because the version alone would repeat if an older copy of
+        // the directory were restored over this one.
         let checksums =
             runs.iter().flatten().flat_map(|file| file.checksum().into_u128().to_le_bytes());
         let id = xxh3_64_with_seed(&Vec::from_iter(checksums), self.version.unwrap_or_default());
@@ -128,8 +132,8 @@ impl TreeManifest {
         if let Err(full @ home::Fault::Full { .. }) = renamed {
             return Err(full.into());
         }
-        // A program that copies the directory may have listed this name, and fails if it is gone.
-        // The engine does not need the empty file, so an error does not matter.
+        // Recreate the temporary file, because a concurrent `cp -r` fails if a name that it has
+        // listed disappears. The engine does not need the file, so ignore errors.
         let _ = fs::File::create(&next);
         runs.iter().flatten().for_each(SstFile::keep);
         let previous = self.version.replace(version);
@@ -152,7 +156,8 @@ impl TreeManifest {
             let name = entry?.file_name();
             let version =
                 name.to_str().and_then(|name| name.strip_prefix('v')?.parse::<u64>().ok());
-            // In a copy of hard links, `next` may be the file that the original uses as `current`.
+            // In a copy made with hard links, the temporary file may share its inode with the
+            // original's `current`, so it must not be reused.
             if name == TEMP_NAME || version.is_some_and(|version| version != current_version) {
                 fs::remove_file(self.tree_dir.join(name))?;
             }
@@ -163,7 +168,7 @@ impl TreeManifest {
 
 impl Drop for TreeManifest {
     fn drop(&mut self) {
-        // If this fails, the next opening removes the file.
+        // If this fails, the next open removes the file.
         let _ = fs::remove_file(self.tree_dir.join(TEMP_NAME));
     }
 }
@@ -200,7 +205,7 @@ fn encode(runs: &[Vec<SstFile>], flush_id: Option<u64>) -> Result<Vec<u8>, sfa::
     Ok(archive.into_inner()?.into_inner())
 }
 
-/// Returns the files, and the ID of the last flush.
+/// Parses a manifest into its entries and its flush ID. Returns `None` if the format is unknown.
 fn decode(encoded: &[u8]) -> Option<(Vec<ManifestEntry>, Option<u64>)> {
     let archive = sfa::Reader::from_reader(&mut Cursor::new(encoded)).ok()?;
     let section = |name: &str| {

@@ -1,13 +1,15 @@
-//! Memtables: the changes that are gathered before they are written to files.
+//! The memtable: a sorted, multi-version buffer that holds recent writes until they are flushed to
+//! SST files.
 //!
 //! ```text
-//!   a table's Index ──► newest Version of a key ──► older Version
-//!                              ├──► key and small value, in a shared chunk
-//!                              └──► large value, which is a chunk
+//!   a table's MemtableIndex ──► newest KeyVersion of a key ──► older KeyVersion
+//!                                      ├──► key and small value, in a shared chunk
+//!                                      └──► large value, in a chunk of its own
 //! ```
 //!
-//! Chunks and versions are only appended, so readers need no lock for them. An index is locked for
-//! one search or a few insertions at a time.
+//! Chunks and versions are append-only, so readers access them without a lock. A version's ID is
+//! its position in the list of versions. An index is locked only for one search or a few inserts at
+//! a time.
 
 use std::hint::black_box;
 use std::iter::successors;
@@ -23,61 +25,63 @@ use crate::bounds::ScanBounds;
 use crate::index::{MemtableIndex, abbreviate};
 use crate::value::{COPIED_BYTES_MAX, copy_value};
 
-/// The number of possible table numbers.
+/// The number of possible table IDs.
 const TABLE_COUNT: usize = 1 << u8::BITS;
-/// The most changes in a chunk. Inserting them locks an index for some ten microseconds.
+/// The maximum number of changes per chunk. Inserting them locks an index for about ten
+/// microseconds.
 const CHUNK_CHANGES_MAX: usize = 48;
-/// The memory for a change besides its key and value: its version, and its share of an index.
+/// The memory per change in addition to its key and value: its version, and its share of an index.
 const CHANGE_OVERHEAD_BYTES: usize = size_of::<KeyVersion>() + 24;
-/// The size of a line in the processor's cache.
+/// The size of a CPU cache line.
 pub(crate) const CACHE_LINE_BYTES: usize = 64;
-/// The lines of a change that are loaded in advance. The processor foresees the others.
+/// The maximum number of cache lines to prefetch per record. The hardware prefetcher loads the
+/// rest.
 const PREFETCH_LINES_MAX: usize = 8;
 
-/// A key of a table with its new value; `None` deletes it.
+/// A write to one key: the table, the key, and the new value, or `None` for a delete.
 pub(crate) type KeyWrite = (Table, Bytes, Option<Bytes>);
 
-/// Changes in the order of their keys.
+/// An in-memory write buffer with one writer and concurrent readers.
 pub(crate) struct Memtable {
     chunks: boxcar::Vec<Bytes>,
     versions: boxcar::Vec<KeyVersion>,
-    /// The keys, by table number. The span saves the search for keys outside of it, which are
-    /// common in tables that grow at one end.
+    /// The index of each table, by table ID. The span avoids searching for keys outside the table's
+    /// range, which are common in append-only tables.
     tables: Box<[(KeySpan, RwLock<MemtableIndex>)]>,
     bytes: AtomicU64,
 }
 
-/// A value of a key, or its deletion.
+/// One version of a key: a value or a tombstone.
 pub(crate) struct KeyVersion {
     seqno: SeqNo,
     chunk: u32,
-    /// Where the key begins in the chunk, and where it ends.
+    /// The start and end offsets of the key in the chunk.
     key: [u32; 2],
     value: ValueLocation,
-    /// The key's previous version, or this one if there is none.
+    /// The ID of the key's previous version, or this version's own ID if there is none.
     older: u32,
 }
 
-/// The place of a value.
+/// Where a version's value is stored.
 #[derive(Clone, Copy)]
 enum ValueLocation {
     Deleted,
-    /// It follows the key, and ends here.
+    /// The value follows the key in the same chunk, and ends at this offset.
     InlineUntil(u32),
-    /// It is the chunk with this number. Readers keep it without a copy.
+    /// The value is the whole chunk with this index, which readers share without copying.
     Chunk(u32),
 }
 
-/// A version of a key.
+/// A borrowed version of a key, from a memtable or a file.
 #[derive(Clone, Copy)]
 pub(crate) struct RecordRef<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) seqno: SeqNo,
-    /// `None` for a deletion.
+    /// `None` for a tombstone.
     pub(crate) value: Option<&'a [u8]>,
 }
 
-/// The lowest and the highest beginning of a table's keys.
+/// The range of a table's keys, as the lowest and highest [`key_prefix`].
 struct KeySpan {
     min: AtomicU64,
     max: AtomicU64,
@@ -94,8 +98,8 @@ impl Memtable {
         }
     }
 
-    /// Inserts the changes of a batch. The last change of a key counts. Must not be called
-    /// concurrently.
+    /// Inserts the changes of a batch. If a key occurs more than once, its last change wins. Must
+    /// not be called concurrently.
     pub(crate) fn insert(&self, mut changes: Vec<KeyWrite>, seqno: SeqNo) {
         let mut locations = Vec::with_capacity(changes.len().min(CHUNK_CHANGES_MAX));
         for same_table in changes.chunk_by_mut(|one, next| one.0.id == next.0.id) {
@@ -105,7 +109,7 @@ impl Memtable {
         }
     }
 
-    /// Returns the newest version of the key below the sequence number.
+    /// Returns the newest version of `key` whose sequence number is below `seqno`.
     pub(crate) fn get(&self, key: &[u8], seqno: SeqNo) -> Option<&KeyVersion> {
         let prefix = key_prefix(key);
         if !self.tables[usize::from(key[0])].0.overlaps(prefix, prefix) {
@@ -115,7 +119,7 @@ impl Memtable {
         self.visible_version(newest, seqno)
     }
 
-    /// The value of a version, which may outlive the memtable. `None` for a deletion.
+    /// Returns a version's value as an owned buffer, or `None` for a tombstone.
     pub(crate) fn value(&self, version: &KeyVersion) -> Option<Bytes> {
         match version.value {
             ValueLocation::Chunk(value_chunk) => Some(self.chunks[value_chunk as usize].clone()),
@@ -125,7 +129,7 @@ impl Memtable {
         }
     }
 
-    /// Whether the memtable may contain records within the bounds.
+    /// Returns whether the memtable may contain records within the bounds.
     pub(crate) fn may_overlap(&self, within: &ScanBounds) -> bool {
         let prefix_of = |bound, unbounded| match within.clamp_to_table(bound) {
             Bound::Included(key) | Bound::Excluded(key) => key_prefix(key),
@@ -135,7 +139,8 @@ impl Memtable {
         span.overlaps(prefix_of(within.low(), 0), prefix_of(within.high(), u64::MAX))
     }
 
-    /// The numbers of the newest versions of the next few keys of a table, as [`MemtableIndex::ids_from`].
+    /// Returns the newest version IDs of the next few keys in a table; see
+    /// [`MemtableIndex::ids_from`].
     pub(crate) fn ids_from(
         &self,
         table: u8,
@@ -145,8 +150,8 @@ impl Memtable {
         self.index(table).ids_from(bound, direction, |id| self.key(id)).to_vec()
     }
 
-    /// Loads versions into the processor's cache. They are scattered, and the processor waits for
-    /// all of them at once here.
+    /// Prefetches these versions and their data into the CPU cache. They are scattered in memory,
+    /// and loading them together overlaps the cache misses.
     pub(crate) fn prefetch(&self, ids: &[u32]) {
         let versions = || ids.iter().map(|id| &self.versions[*id as usize]);
         black_box(versions().fold(0, |all, version| all | version.chunk));
@@ -160,7 +165,8 @@ impl Memtable {
         black_box(lines.fold(0, |all, byte| all | byte));
     }
 
-    /// The version with this number or the next older one that is below the sequence number.
+    /// Follows the version chain from `id`, and returns the first version whose sequence number is
+    /// below `seqno`.
     pub(crate) fn visible_version(&self, mut id: u32, seqno: SeqNo) -> Option<&KeyVersion> {
         loop {
             let version = &self.versions[id as usize];
@@ -171,7 +177,7 @@ impl Memtable {
         }
     }
 
-    /// The key of the version with this number.
+    /// Returns the key of the version with this ID.
     pub(crate) fn key(&self, id: u32) -> &[u8] {
         let KeyVersion { chunk, key: [start, end], .. } = self.versions[id as usize];
         &self.chunks[chunk as usize][start as usize..end as usize]
@@ -188,8 +194,8 @@ impl Memtable {
         RecordRef { key: &chunk[start..key_end], seqno: version.seqno, value }
     }
 
-    /// Returns the newest version of each key, to be written to a file. Views that need older
-    /// versions hold the memtable itself.
+    /// Returns the newest version of each key in key order, for a flush. Views that need older
+    /// versions keep the memtable itself alive.
     pub(crate) fn latest_records(&self) -> impl Iterator<Item = InternalValue> + '_ {
         let leaves = (0..=u8::MAX).flat_map(move |table| {
             let from = move |bound| Some(self.ids_from(table, bound, Direction::Ascending));
@@ -203,18 +209,18 @@ impl Memtable {
         })
     }
 
-    /// The versions from this number on, in the order of their insertion.
+    /// Returns the versions from ID `first` onwards, in insertion order.
     pub(crate) fn versions_from(&self, first: usize) -> impl Iterator<Item = RecordRef<'_>> {
         (first..).map_while(|id| Some(self.record(self.versions.get(id)?)))
     }
 
-    /// The memory that the memtable takes, in bytes; 0 if it is empty.
+    /// Returns the memtable's memory usage in bytes, or 0 if it is empty.
     pub(crate) fn size(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Inserts up to [`CHUNK_CHANGES_MAX`] changes of one table, and takes their values. `locations` is
-    /// an empty buffer.
+    /// Inserts up to [`CHUNK_CHANGES_MAX`] changes to one table, moving their values out.
+    /// `locations` is an empty scratch buffer.
     fn insert_chunk(
         &self,
         changes: &mut [KeyWrite],
@@ -262,7 +268,7 @@ impl Memtable {
         }
     }
 
-    /// Adds a chunk, and returns its number.
+    /// Appends a chunk, and returns its index.
     fn push_chunk(&self, chunk: Bytes) -> u32 {
         self.bytes.fetch_add((size_of::<Bytes>() + chunk.len()) as u64, Ordering::Relaxed);
         to_u32(self.chunks.push(chunk))
@@ -273,7 +279,7 @@ impl Memtable {
     }
 }
 
-/// The bytes of a change in its shared chunk.
+/// Returns the number of bytes that a change takes in a shared chunk.
 fn inline_len((_, key, value): &KeyWrite) -> usize {
     1 + key.len() + value.as_deref().filter(|value| !is_large(value)).map_or(0, <[u8]>::len)
 }
@@ -282,8 +288,8 @@ fn is_large(value: &[u8]) -> bool {
     value.len() > COPIED_BYTES_MAX
 }
 
-/// The value in a buffer of its own size, so that it keeps no other memory alive. It is not copied
-/// if it has such a buffer and does not share it.
+/// Returns the value in a buffer of exactly its size, so that it keeps no other memory alive.
+/// Avoids the copy if the value is already the sole owner of such a buffer.
 fn into_exact_buffer(value: Bytes) -> Bytes {
     Vec::from(value).into_boxed_slice().into()
 }
@@ -293,8 +299,8 @@ fn to_u32(number: usize) -> u32 {
 }
 
 impl KeySpan {
-    /// Relaxed ordering suffices: one thread writes, and a reader that may see the key has read a
-    /// sequence number that is published later.
+    /// Extends the span to cover `prefix`. Relaxed ordering suffices: there is one writer, and any
+    /// reader that may see the key has loaded a sequence number that was published after this call.
     fn include(&self, prefix: u64) {
         if !self.overlaps(prefix, prefix) {
             self.min.fetch_min(prefix, Ordering::Relaxed);
@@ -307,7 +313,7 @@ impl KeySpan {
     }
 }
 
-/// The first eight bytes of a key after its table's number.
+/// Returns the first eight bytes of a key after its table ID, as an integer.
 fn key_prefix(key: &[u8]) -> u64 {
     abbreviate(key, 1)
 }

@@ -1,4 +1,5 @@
-//! Merges files. A merge ends early if the engine is closed or the disk fills up.
+//! Executes a merge (an LSM compaction) that `plan.rs` has chosen, and tracks the disk space
+//! available to merges. A merge is aborted if the engine is closed or the disk fills up.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,28 +17,29 @@ use crate::pace::{IoThrottle, JobKind, JobPacer};
 use crate::plan::MergePlan;
 use crate::sst_writer::SstWriter;
 
-/// With more free space, the engine's size is not measured, because it hardly matters.
+/// With at least this much free space, the engine's size barely affects the limit, so it is not
+/// measured.
 const AMPLE_FREE_BYTES: u64 = 1 << 30;
-/// The number of bytes that a merge writes between two checks of the disk space.
+/// A merge checks the free disk space each time it has written this many bytes.
 const SPACE_CHECK_BYTES: usize = 4 << 20;
-/// A merge that lacked disk space is repeated once this much more is available. That is about the
-/// size of a removed file.
+/// A merge that ran out of disk space is retried once this much more is free. That is about the
+/// size of one deleted file.
 const RETRY_FREED_BYTES: u64 = 32 << 20;
-/// It is also repeated after this time, because there may be less to merge by then. The time is
-/// long because the merge may fail again.
+/// A merge that ran out of disk space is also retried after this time, because there may be less to
+/// merge by then. The delay is long because the merge may fail again.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// What all merges of an engine share.
+/// The settings and state that all merges of an engine share.
 #[derive(Clone)]
 pub(crate) struct MergeContext {
     pub(crate) stop: StopFlag,
     pub(crate) space: Arc<MergeSpace>,
     pub(crate) throttle: IoThrottle,
-    /// The size at which a file ends, in bytes.
+    /// The target size of an output file, in bytes.
     pub(crate) file_bytes: u64,
 }
 
-/// Whether the engine is being closed.
+/// Set when the engine is being closed, to abort merges.
 #[derive(Clone, Default)]
 pub(crate) struct StopFlag(Arc<AtomicBool>);
 
@@ -54,14 +56,14 @@ impl StopFlag {
 /// Returns how many bytes merges may write to the disk.
 pub(crate) type SpareBytesFn = dyn Fn() -> u64 + Send + Sync;
 
-/// The disk space that is available to merges.
+/// Decides whether there is enough disk space to start a merge, and backs off after a failure.
 pub(crate) struct MergeSpace {
     spare_bytes: Box<SpareBytesFn>,
-    /// The newest merge that failed for lack of disk space.
+    /// The last merge that ran out of disk space.
     last_failure: Mutex<Option<MergeAttempt>>,
 }
 
-/// The start of a merge: its time, and the disk space that was available then.
+/// A merge attempt: the disk space available when it started, and when it started or failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MergeAttempt {
     pub(crate) spare_bytes: u64,
@@ -69,7 +71,7 @@ pub(crate) struct MergeAttempt {
 }
 
 impl MergeSpace {
-    /// The space on the disk that contains the path.
+    /// Monitors the file system that contains `path`.
     pub(crate) fn for_path(path: PathBuf) -> Self {
         Self::new(Box::new(move || spare_bytes(&path)))
     }
@@ -78,14 +80,15 @@ impl MergeSpace {
         Self { spare_bytes, last_failure: Mutex::default() }
     }
 
-    /// Starts a merge that a user requested, if there is any disk space.
+    /// Admits a merge if there is any spare disk space, ignoring the backoff. For merges that a
+    /// user has requested.
     pub(crate) fn try_start_now(&self) -> Option<MergeAttempt> {
         let attempt = MergeAttempt { spare_bytes: (self.spare_bytes)(), at: Instant::now() };
         (attempt.spare_bytes > 0).then_some(attempt)
     }
 
-    /// Starts a merge, if there is disk space. Returns `None` shortly after a merge that ran out of
-    /// it.
+    /// Admits a background merge. Returns `None` if there is no spare disk space, or during the
+    /// backoff after a failure.
     pub(crate) fn try_start(&self) -> Option<MergeAttempt> {
         let attempt = MergeAttempt { spare_bytes: (self.spare_bytes)(), at: Instant::now() };
         let mut last_failure = self.last_failure.lock();
@@ -99,7 +102,7 @@ impl MergeSpace {
         (attempt.spare_bytes > 0).then_some(attempt)
     }
 
-    /// Records that a merge ran out of disk space.
+    /// Records that a merge ran out of disk space, which starts the backoff.
     pub(crate) fn record_failure(&self, attempt: MergeAttempt) {
         let failure = MergeAttempt { at: Instant::now(), ..attempt };
         self.last_failure.lock().replace(failure);
@@ -107,7 +110,7 @@ impl MergeSpace {
 }
 
 impl MergeContext {
-    /// Writes the newest record of each key in the plan's files to new files.
+    /// Merges the plan's input files into new files that hold the newest record of each key.
     pub(crate) fn run(
         &self,
         dir: &Arc<TreeDir>,
@@ -129,11 +132,13 @@ impl MergeContext {
             let bytes = record.key.user_key.len() + record.value.len();
             pace.account(bytes);
             output.syncs_often = pace.syncs_often();
-            // The newest version of a key comes first. Views that need an older one hold its file.
+            // The newest version of a key comes first. Skip older ones: a view that needs them pins
+            // the input files.
             if *record.key.user_key == *last_key {
                 continue;
             }
             last_key = record.key.user_key.clone();
+            // A tombstone can be dropped only in the lowest run, where it has nothing left to hide.
             if plan.target_run > 0 || !record.is_tombstone() {
                 output.push(record)?;
                 written += bytes;
@@ -149,7 +154,7 @@ impl MergeContext {
     }
 }
 
-/// Reads a file without the cache.
+/// Reads all records of a file, bypassing the block cache.
 fn scan_file(file: &SstFile) -> Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>>> {
     match file.scan() {
         Ok(scanner) => Box::new(scanner),
@@ -169,7 +174,7 @@ fn spare_bytes(path: &std::path::Path) -> u64 {
     free.saturating_sub(limits.merge_headroom)
 }
 
-/// The free space is unknown here, so merges rely on the write error of a full disk.
+/// The free space is unknown on this platform, so merges rely on the write error of a full disk.
 #[cfg(not(unix))]
 fn spare_bytes(_: &std::path::Path) -> u64 {
     u64::MAX

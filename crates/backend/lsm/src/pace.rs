@@ -1,7 +1,11 @@
-//! Tells the member's scheduler how urgent flushes and merges are.
+//! Throttles flushes and merges to protect request latency.
 //!
-//! A sync of the log waits for all data that the disk has accepted for other files. Work that has
-//! time therefore syncs in small pieces. It has time as long as it stays well ahead of the writer.
+//! These jobs run in time slices. After each slice, the member's scheduler (a [`Pacer`]) decides
+//! how long the job pauses, based on the priority that this module computes. A job keeps a low
+//! priority as long as it stays well ahead of incoming writes.
+//!
+//! A Raft log fsync also waits for all data that the disk has accepted for other files. A
+//! low-priority job therefore syncs its output in small increments.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,19 +13,21 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use scheduler::{Pacer, Priority, TimeSlicer};
 
-/// Work has time while it has processed this many times the bytes that were written meanwhile.
+/// A job becomes urgent unless it processes this many bytes for each byte that is written to the
+/// engine meanwhile.
 const LEAD_FACTOR: u64 = 4;
-/// The written bytes that do not count for that, so that work has time at its beginning.
+/// The amount of incoming writes that is exempt from [`LEAD_FACTOR`], so that a job does not start
+/// out as urgent.
 const GRACE_BYTES: u64 = 256 << 10;
 
-/// What the flushes and merges of an engine know about its writer and its member.
+/// The throttling state that the writer shares with all flushes and merges of an engine.
 #[derive(Clone)]
 pub(crate) struct IoThrottle {
-    /// Without it, there are no requests to protect, and work never rests.
+    /// The member's scheduler. Without one, there are no requests to protect, and jobs never pause.
     pacer: Arc<OnceLock<Arc<dyn Pacer>>>,
-    /// The least priority of all work. The engine decides this in `update_throttle`.
+    /// The minimum priority of all jobs. The engine sets it in `update_throttle`.
     min_priority: Arc<Mutex<Priority>>,
-    /// The bytes of all batches so far.
+    /// The total size of all batches written so far.
     written: Arc<AtomicU64>,
 }
 
@@ -33,12 +39,12 @@ impl Default for IoThrottle {
 }
 
 impl IoThrottle {
-    /// An engine serves one member, so only the first call has an effect.
+    /// Sets the scheduler. An engine serves one member, so only the first call has an effect.
     pub(crate) fn set_pacer(&self, pacer: Arc<dyn Pacer>) {
         self.pacer.get_or_init(|| pacer);
     }
 
-    /// Whether the engine belongs to a running member.
+    /// Returns whether the engine belongs to a running member.
     pub(crate) fn has_pacer(&self) -> bool {
         self.pacer.get().is_some()
     }
@@ -47,46 +53,47 @@ impl IoThrottle {
         *self.min_priority.lock() = priority;
     }
 
-    /// Counts a batch of this size.
+    /// Records that a batch of this size was written.
     pub(crate) fn record_write(&self, bytes: usize) {
         self.written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
-/// A piece of work that writes files.
+/// The kind of a background job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JobKind {
-    /// A caller may wait for it, so it takes its time only if there are writes to disturb.
+    /// A `sync` may be waiting for a flush, so it runs at background priority only if there are
+    /// concurrent writes to protect.
     Flush,
     Merge,
 }
 
-/// The pace of one piece of work.
+/// Throttles one flush or merge.
 pub(crate) struct JobPacer {
     progress: JobProgress,
     slicer: TimeSlicer,
     syncs_often: bool,
 }
 
-/// How far a piece of work is ahead of the writer.
+/// Tracks how far a job is ahead of incoming writes.
 struct JobProgress {
     kind: JobKind,
     throttle: IoThrottle,
-    /// The bytes of all batches before the work began.
+    /// The value of `IoThrottle::written` when the job started.
     written_before: u64,
-    /// The size of the records so far.
+    /// The total size of the records that the job has processed.
     processed_bytes: u64,
 }
 
 impl JobPacer {
-    /// Starts the first stretch.
+    /// Starts throttling a new job.
     pub(crate) fn new(kind: JobKind, throttle: IoThrottle) -> Self {
         let written_before = throttle.written.load(Ordering::Relaxed);
         let progress = JobProgress { kind, throttle, written_before, processed_bytes: 0 };
         Self { progress, slicer: TimeSlicer::default(), syncs_often: false }
     }
 
-    /// Counts a record of this size. Rests if the current stretch is over.
+    /// Accounts for a record of this size. Pauses if the current time slice is used up.
     pub(crate) fn account(&mut self, bytes: usize) {
         self.progress.processed_bytes += bytes as u64;
         let progress = &self.progress;
@@ -99,7 +106,8 @@ impl JobPacer {
         }
     }
 
-    /// Whether to sync in small pieces: the work has time, and there are writes to disturb.
+    /// Returns whether the job should sync in small increments: it has background priority, and
+    /// there are concurrent writes to protect.
     pub(crate) fn syncs_often(&self) -> bool {
         self.syncs_often
     }

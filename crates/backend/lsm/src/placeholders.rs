@@ -1,21 +1,23 @@
-//! Frees obsolete files at once, and removes their names much later.
+//! Replaces obsolete files with empty placeholders, which frees their space at once, and unlinks
+//! the placeholders much later.
 //!
-//! `kubeadm upgrade` copies the directory of a running member with `cp -r`, which fails if a name
-//! that it has listed is gone when it gets there. A busy engine replaces files every few seconds.
+//! `kubeadm upgrade` copies the directory of a running member with `cp -r`, which fails if a file
+//! disappears between being listed and being copied. A busy engine replaces files every few
+//! seconds.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use home::{SoleLink, free_gradually};
 
-/// The number of names that are removed together. With 1 MB of writes in a second, that happens
-/// about every half hour.
+/// Placeholders are unlinked in batches of this size. At 1 MB/s of writes, that happens about every
+/// half hour.
 const PLACEHOLDERS_MAX: usize = 400;
 
-/// The names of obsolete files, which refer to empty files. Dropping this value removes them.
-/// Errors are ignored, because the next opening of the tree removes all files that it does not use.
+/// The empty files that stand in for obsolete ones. Dropping this value unlinks them. Errors are
+/// ignored, because opening the tree removes all unused files.
 pub(crate) struct EmptyPlaceholders {
-    /// The temporary name of an empty file.
+    /// The path at which an empty file is created before it is renamed into place.
     temp_path: PathBuf,
     paths: Vec<PathBuf>,
 }
@@ -32,7 +34,7 @@ impl EmptyPlaceholders {
             {
                 self.paths.push(path.to_owned());
             } else {
-                // A full disk may have no room even for an empty file.
+                // A full disk may not even have space for an empty file.
                 let _ = fs::remove_file(path);
             }
         });
@@ -54,7 +56,8 @@ impl Drop for EmptyPlaceholders {
     }
 }
 
-/// Lets `unlink` take a file's name away, and then frees its space gradually.
+/// Calls `unlink` to remove a file's directory entry, and then frees the file's space gradually, so
+/// that the disk's discards do not stall Raft log fsyncs.
 pub(crate) fn unlink_and_free(path: &Path, unlink: impl FnOnce()) {
     let file = File::options().write(true).open(path).ok();
     let sole_link = file.as_ref().and_then(SoleLink::of);

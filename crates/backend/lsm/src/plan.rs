@@ -1,63 +1,69 @@
-//! Chooses the files to merge. Each table is merged by itself, for one of three reasons:
+//! The LSM compaction policy: chooses which files to merge next. *Garbage* means tombstones and the
+//! records that newer ones have deleted or overwritten. See `runs.rs` for how files form sorted
+//! runs.
+//!
+//! Each table is merged separately, for one of three reasons:
 //!
 //! - It has so many runs that reads become slow.
-//! - It has many small files side by side.
-//! - A large share of some of its files is deleted or superseded.
+//! - It has many adjacent small files.
+//! - A large share of some of its files is garbage.
 //!
-//! Files whose records are all live are left alone, however old they are.
+//! Otherwise, files without garbage are never rewritten, however old they are.
 
 use std::ops::Range;
 
 use crate::runs::{FileStats, FileSummary, overlapping, table_runs};
 
-/// The runs that a table may have. A get asks a filter of each, and a scan reads all of them. With
-/// fewer runs, records are written again more often.
+/// The number of runs that a table may have before a merge. A point lookup checks a filter in each
+/// run, and a scan reads them all. A lower limit would increase write amplification.
 pub(crate) const RUNS_MAX: usize = 7;
-/// A merge takes about this many whole files from each run. That limits its time and the disk space
-/// that it needs.
+/// A merge takes about this many full-size files from each run, which bounds its duration and its
+/// temporary disk space.
 const INPUT_FILES_PER_RUN: u64 = 4;
-/// This many neighbours are joined if they would fit into one file.
+/// This many adjacent files are merged if together they fit into one file.
 const SMALL_FILES_PER_MERGE: usize = 8;
-/// Files are merged without a request once this share of all bytes is waste.
+/// The garbage ratio of the whole tree that triggers a merge.
 const GARBAGE_TRIGGER: f64 = 1.0 / 4.0;
-/// The least share of waste for which files are written again.
+/// The minimum garbage ratio at which a set of files is worth rewriting.
 const GARBAGE_WORTHWHILE: f64 = 1.0 / 8.0;
-/// The share of superseded records that a defragmentation may leave.
+/// The garbage ratio that a defragmentation may leave.
 const GARBAGE_AFTER_DEFRAGMENT: f64 = 1.0 / 32.0;
 
-/// How much waste, which is deleted and superseded records, the files may keep.
+/// How much garbage the files may keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GarbageLimit {
+    /// The default for background merges.
     Normal,
-    /// Less, because `merge_soon` was called.
+    /// A lower limit, after a `merge_soon` call.
     Reduced,
-    /// Nearly none, during a defragmentation.
+    /// Almost none, during a defragmentation.
     Minimal,
 }
 
-/// A merge.
+/// The input files of a merge, and where its output goes.
 ///
 /// # Invariants
 ///
-/// - If a file is merged, so are all files that it overlaps from its own run down to `lowest`. The
-///   result can therefore take the place of the files in `lowest`.
+/// - If a file is an input, so is every file that it overlaps in the runs down to `target_run`. The
+///   output can therefore replace the inputs in `target_run`.
 #[derive(Debug)]
 pub(crate) struct MergePlan<'a, F> {
-    /// Neighbouring files of each run from `lowest` upwards.
+    /// The input files: one contiguous slice from each run, from `target_run` upwards.
     pub(crate) inputs: Vec<&'a [F]>,
-    /// The lowest run. If it is 0, no older record exists, and deletions can be dropped.
+    /// The lowest input run, which receives the output. If it is 0, no older records exist, and
+    /// tombstones can be dropped.
     pub(crate) target_run: usize,
-    /// The keys at which a new file must begin, in ascending order.
+    /// The keys at which a new output file must start, in ascending order.
     pub(crate) split_keys: Vec<&'a [u8]>,
 }
 
-/// The next merge. `file_bytes` is the size of a whole file.
+/// Returns the next merge, or `None` if none is due. `file_bytes` is the target file size.
 pub(crate) fn choose_merge<F: FileSummary>(
     runs: &[Vec<F>],
     file_bytes: u64,
     garbage_limit: GarbageLimit,
 ) -> Option<MergePlan<'_, F>> {
-    // Released versions wrote files with several tables. Writing such a file again splits it.
+    // Older releases wrote files that span several tables. Rewriting such a file splits it.
     for (target_run, run) in runs.iter().enumerate() {
         if let Some(at) = run.iter().position(spans_tables) {
             return Some(MergePlan {
@@ -79,7 +85,7 @@ pub(crate) fn choose_merge<F: FileSummary>(
     }
     let bytes: u64 = runs.iter().map(|run| FileStats::total(run).bytes).sum();
     let garbage_min = match garbage_limit {
-        // The files of a nearly empty tree are not worth a merge after each flush.
+        // A nearly empty tree is not worth a merge after each flush.
         GarbageLimit::Normal
             if bytes < file_bytes / 16 || garbage_ratio(runs) < GARBAGE_TRIGGER =>
         {
@@ -90,15 +96,16 @@ pub(crate) fn choose_merge<F: FileSummary>(
         GarbageLimit::Minimal if bytes <= input_bytes_max => f64::MIN_POSITIVE,
         GarbageLimit::Minimal => GARBAGE_AFTER_DEFRAGMENT,
     };
-    // The estimate misses a few large values among many small ones. A defragmentation must return
-    // their space, so it merges every deletion.
+    // The garbage estimate misses a few large values among many small ones. A defragmentation must
+    // reclaim their space, so it merges every tombstone.
     let is_thorough = garbage_limit == GarbageLimit::Minimal;
     best_garbage_merge(&tables, input_bytes_max, |plan| {
         plan.garbage_ratio() >= garbage_min || is_thorough && plan.has_tombstones()
     })
 }
 
-/// Replaces a merge for which the disk may lack space by one that frees space, if there is one.
+/// Returns `plan` if its inputs fit into `spare_bytes`. Otherwise prefers a merge that does fit and
+/// that frees space, if there is one.
 pub(crate) fn fit_to_free_space<'a, F: FileSummary>(
     plan: MergePlan<'a, F>,
     runs: &'a [Vec<F>],
@@ -115,7 +122,7 @@ pub(crate) fn fit_to_free_space<'a, F: FileSummary>(
     best_garbage_merge(&runs_by_table(runs), INPUT_FILES_PER_RUN * file_bytes, fits).unwrap_or(plan)
 }
 
-/// Estimates the share of waste in all files.
+/// Estimates the fraction of the tree's bytes that is garbage.
 fn garbage_ratio<F: FileSummary>(runs: &[Vec<F>]) -> f64 {
     let garbage: f64 = runs_by_table(runs).iter().map(|table| garbage_bytes(table)).sum();
     garbage / runs.iter().map(|run| FileStats::total(run).bytes).sum::<u64>().max(1) as f64
@@ -126,8 +133,8 @@ impl<F: FileSummary> MergePlan<'_, F> {
         self.inputs.iter().map(|input| FileStats::total(input).bytes)
     }
 
-    /// The share of bytes outside the largest part. It is highest for many runs of equal size,
-    /// whose merge achieves most for each byte that it writes.
+    /// Returns the fraction of input bytes outside the largest run. It is highest for many runs of
+    /// equal size, whose merge removes the most runs per byte written.
     fn balance(&self) -> f64 {
         1.0 - self.input_sizes().max().unwrap_or(0) as f64 / self.input_sizes().sum::<u64>() as f64
     }
@@ -140,8 +147,9 @@ impl<F: FileSummary> MergePlan<'_, F> {
         garbage_bytes(&self.inputs) / self.input_sizes().sum::<u64>() as f64
     }
 
-    /// If a part is too large, merges only the parts above it. The result is cut into files that
-    /// each overlap little of the large part, and can be merged with it one after the other.
+    /// Bounds the size of the merge. If the input from one run is too large, merges only the runs
+    /// above it. The output is split so that each file overlaps a limited amount of that large run,
+    /// and later merges can process it step by step.
     fn limit_inputs(mut self, input_bytes_max: u64) -> Self {
         let is_large =
             |input: &&[F]| input.len() > 1 && FileStats::total(input).bytes > input_bytes_max;
@@ -161,12 +169,13 @@ impl<F: FileSummary> MergePlan<'_, F> {
     }
 }
 
-/// Whether a file has records of several tables.
+/// Returns whether a file has records from more than one table.
 fn spans_tables(file: &impl FileSummary) -> bool {
     file.first_key()[0] != file.last_key()[0]
 }
 
-/// The wanted merge with the largest share of waste.
+/// Returns the merge into run 0 with the highest garbage ratio, among those that `is_wanted`
+/// accepts.
 fn best_garbage_merge<'a, F: FileSummary>(
     tables: &[Vec<&'a [F]>],
     input_bytes_max: u64,
@@ -180,7 +189,7 @@ fn best_garbage_merge<'a, F: FileSummary>(
     Some(plan.limit_inputs(input_bytes_max))
 }
 
-/// The runs of each table that has files.
+/// Returns the runs of each table that has files.
 fn runs_by_table<F: FileSummary>(runs: &[Vec<F>]) -> Vec<Vec<&[F]>> {
     (0..=u8::MAX).map(|table| table_runs(runs, table)).filter(|table| !table.is_empty()).collect()
 }
@@ -190,8 +199,8 @@ fn max_by_score<T>(plans: impl Iterator<Item = T>, score: impl Fn(&T) -> f64) ->
     scored.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, plan)| plan)
 }
 
-/// Estimates the bytes that a merge of these parts down to run 0 frees. It assumes that each record
-/// supersedes a value of average size further down, as long as there is one.
+/// Estimates how many bytes a merge of these inputs into run 0 would free. Assumes that each record
+/// overwrites one average-sized value in a lower run, as long as any are left.
 fn garbage_bytes<F: FileSummary>(inputs: &[&[F]]) -> f64 {
     let (mut garbage, mut newer_records) = (0.0, 0);
     for FileStats { bytes, records, tombstones } in
@@ -204,7 +213,7 @@ fn garbage_bytes<F: FileSummary>(inputs: &[&[F]]) -> f64 {
     garbage
 }
 
-/// All merges that take one file of a table down to some run.
+/// Returns a candidate merge for each file of a table, and each target run at or below that file.
 fn candidate_merges<'a, F: FileSummary>(
     table: &[&'a [F]],
     input_bytes_max: u64,
@@ -221,13 +230,14 @@ fn candidate_merges<'a, F: FileSummary>(
     })
 }
 
-/// The files of each run that must be merged with a file of the highest run.
+/// Returns, for each run, the range of files that must be merged with the file at index `at` of the
+/// top run.
 fn overlapped_files<F: FileSummary>(runs: &[&[F]], at: usize) -> Vec<Range<usize>> {
     let file = &runs[runs.len() - 1][at];
     let (mut first, mut last) = (file.first_key(), file.last_key());
     let mut ranges = vec![0..0; runs.len()];
     for (run, range) in runs.iter().zip(&mut ranges).rev() {
-        // The range is not empty, because each file lies directly on another one.
+        // The range is never empty, because each file overlaps one in the run directly below.
         *range = overlapping(run, first, last);
         (first, last) =
             (first.min(run[range.start].first_key()), last.max(run[range.end - 1].last_key()));
@@ -235,14 +245,14 @@ fn overlapped_files<F: FileSummary>(runs: &[&[F]], at: usize) -> Vec<Range<usize
     ranges
 }
 
-/// Adds the files that lie only on files which are merged anyway. Otherwise the lower files would
-/// be written again for each of them.
+/// Adds neighboring files that overlap only lower files which are inputs anyway. Otherwise those
+/// lower files would be rewritten again for each neighbor.
 fn expand_inputs<'a, F: FileSummary>(
     runs: &[&'a [F]],
     ranges: &[Range<usize>],
     input_bytes_max: u64,
 ) -> Vec<&'a [F]> {
-    // The nearest keys on both sides in lower files that are not merged.
+    // The nearest keys on either side that belong to lower files outside the merge.
     let (mut left, mut right): (Option<&[u8]>, Option<&[u8]>) = (None, None);
     let mut inputs = Vec::new();
     for (run, &Range { mut start, mut end }) in runs.iter().zip(ranges) {
@@ -264,7 +274,8 @@ fn expand_inputs<'a, F: FileSummary>(
     inputs
 }
 
-/// Joins small files of a run. A member with few writes adds one with each flush.
+/// Returns a merge of adjacent small files in one run. A member with few writes adds a small file
+/// with each flush.
 fn merge_small_files<'a, F: FileSummary>(
     table: &[&'a [F]],
     file_bytes: u64,
@@ -272,7 +283,7 @@ fn merge_small_files<'a, F: FileSummary>(
     table.iter().enumerate().find_map(|(target_run, run)| {
         let files = run.windows(SMALL_FILES_PER_MERGE).find(|files| {
             let bytes = FileStats::total(files).bytes;
-            // Files that `bounded` has cut apart must stay apart.
+            // Do not rejoin files that `limit_inputs` has split on purpose.
             let is_narrow = |run: &&[F]| {
                 let overlapped = &run[overlapping(
                     run,
@@ -282,7 +293,8 @@ fn merge_small_files<'a, F: FileSummary>(
                 overlapped.len() == 1
                     || FileStats::total(overlapped).bytes <= INPUT_FILES_PER_RUN * file_bytes
             };
-            // Each record gets into a file of at least twice the size, so it is joined few times.
+            // Each record ends up in a file at least twice as large, so it is rewritten only a few
+            // times.
             bytes <= file_bytes
                 && files.iter().all(|file| 2 * file.stats().bytes <= bytes)
                 && table[..target_run].last().is_none_or(is_narrow)

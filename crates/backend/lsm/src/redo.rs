@@ -1,14 +1,15 @@
-//! The redo file, which makes a small memtable durable with one append instead of a flush.
+//! The redo file: a small write-ahead log that makes a small memtable durable with one append
+//! instead of a flush. Only `sync_incrementally` writes it.
 //!
 //! ```text
 //!   record   length of the changes u32 · XXH3 of the changes u64 · change…
 //!   change   table u8 · key length u32 · key · value length + 1, or 0 for a deletion, u32 · value
 //! ```
 //!
-//! Numbers are little-endian. Each record holds whole batches. Its checksum is seeded with the
-//! previous checksum, and the first one with the manifest's ID of the last flush. So a flush
-//! invalidates all records, and so does a release that does not know this file. Reading ends at the
-//! first invalid record; the Raft log still has the rest.
+//! Integers are little-endian. Each record holds whole batches. Its checksum is seeded with the
+//! previous record's checksum, and the first one with the manifest's flush ID. A flush therefore
+//! invalidates all records, and so does any manifest update by a release that predates this file.
+//! Recovery stops at the first invalid record; the Raft log still has the rest.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -22,21 +23,22 @@ use crate::fault;
 use crate::memtable::{KeyWrite, RecordRef};
 
 const FILE_NAME: &str = "redo";
-/// The name while the first record is written.
+/// The temporary name of the file while its first record is written.
 const TEMP_NAME: &str = "redo-next";
 
-/// A redo file that this process has created. It never appends to an older one, which may have a
-/// torn end, or a hard link in another member's directory.
+/// A redo file that this process has created. An existing file is never appended to, because it may
+/// have a torn tail, or be hard-linked into another member's directory.
 pub(crate) struct RedoFile {
     file: File,
-    /// The checksum of the last record.
+    /// The checksum of the last record, which seeds the next one.
     seed: u64,
-    /// The number of the memtable's versions that the file contains.
+    /// How many of the memtable's versions the file contains.
     pub(crate) version_count: usize,
 }
 
 impl RedoFile {
-    /// Replaces the tree's redo file, atomically and durably.
+    /// Atomically and durably replaces the tree's redo file with one that contains the versions in
+    /// `first`.
     pub(crate) fn create(
         tree_dir: &Path,
         flush_id: u64,
@@ -51,7 +53,7 @@ impl RedoFile {
         Ok(this)
     }
 
-    /// Adds a record durably.
+    /// Appends the versions as one record, and syncs it.
     pub(crate) fn append(
         mut self,
         tree_dir: &Path,
@@ -65,7 +67,7 @@ impl RedoFile {
     }
 }
 
-/// The changes that follow the flush with this ID, in their order.
+/// Returns the changes that were logged after the flush with this ID, in order.
 pub(crate) fn read(tree_dir: &Path, flush_id: u64) -> Result<Vec<KeyWrite>, Fault> {
     let path = tree_dir.join(FILE_NAME);
     let bytes =
@@ -78,8 +80,9 @@ pub(crate) fn read(tree_dir: &Path, flush_id: u64) -> Result<Vec<KeyWrite>, Faul
     Ok(changes)
 }
 
-/// Creates an empty redo file if there is none. A copy of the directory then replaces the redo file
-/// of a later state, whose records would still be valid.
+/// Creates an empty redo file if there is none. If a copy of this directory is later restored over
+/// the original, the empty file overwrites the newer redo file, whose records would otherwise still
+/// be valid.
 pub(crate) fn ensure_exists(tree_dir: &Path) -> Result<(), Fault> {
     use io::ErrorKind::{
         AlreadyExists, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull,
@@ -88,19 +91,20 @@ pub(crate) fn ensure_exists(tree_dir: &Path) -> Result<(), Fault> {
     let path = tree_dir.join(FILE_NAME);
     File::create_new(&path).map(drop).or_else(|error| match error.kind() {
         AlreadyExists => Ok(()),
-        // The data must stay readable. Without the file, a member only refuses such a copy.
+        // The data must stay readable on a full or read-only disk. Without the file, the worst case
+        // is that a member refuses to start from such a restored copy.
         PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull => Ok(()),
         _ => Err(fault::io("creating", &path, &error)),
     })
 }
 
-/// Empties a redo file that a flush has made obsolete, so that deleted values do not stay in it.
-/// Other hard links keep their content.
+/// Empties a redo file that a flush has made obsolete, so that deleted values do not stay on disk.
+/// Other hard links to the file keep their content.
 pub(crate) fn discard(tree_dir: &Path) -> Result<(), Fault> {
     let (temp_path, path) = (tree_dir.join(TEMP_NAME), tree_dir.join(FILE_NAME));
     let failed = |error| fault::io("emptying", &path, &error);
     if default_if_missing(fs::metadata(&path).map(|file| file.len())).map_err(failed)? > 0 {
-        // A full disk may have no room even for an empty file.
+        // A full disk may not even have space for an empty file, so fall back to deleting it.
         let emptied = recreate(&temp_path).and_then(|_| move_into_place(&temp_path, &path));
         emptied.or_else(|_| fs::remove_file(&path)).map_err(failed)?;
     }
@@ -113,11 +117,13 @@ fn recreate(path: &Path) -> io::Result<File> {
 
 fn move_into_place(temp_path: &Path, path: &Path) -> io::Result<()> {
     fs::rename(temp_path, path)?;
-    // A program that copies the directory may have listed this name. The engine does not need it.
+    // Recreate the temporary file, because a concurrent `cp -r` fails if a name that it has listed
+    // disappears. The engine does not need the file, so ignore errors.
     let _ = File::create(temp_path);
     Ok(())
 }
 
+/// Encodes the versions as one record, and replaces `seed` with the record's checksum.
 pub(crate) fn encode(versions: &[RecordRef<'_>], seed: &mut u64) -> Vec<u8> {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("the memtable is small");
     let mut changes = Vec::new();
@@ -132,6 +138,8 @@ pub(crate) fn encode(versions: &[RecordRef<'_>], seed: &mut u64) -> Vec<u8> {
     [&length(&changes).to_le_bytes()[..], &seed.to_le_bytes(), &changes].concat()
 }
 
+/// Consumes one record and returns its payload, or `None` if it is truncated or has a wrong
+/// checksum.
 pub(crate) fn next_record(bytes: &mut Bytes, seed: &mut u64) -> Option<Bytes> {
     let (length, checksum) = (bytes.try_get_u32_le().ok()?, bytes.try_get_u64_le().ok()?);
     let record = take_bytes(bytes, length)?;

@@ -1,30 +1,33 @@
-//! The order of files. Each file lies directly on the older files whose keys it overlaps.
+//! Arranges SST files in *sorted runs*: lists of files whose key ranges do not overlap. Each file
+//! goes into the run directly above the highest older file that it overlaps, so higher runs hold
+//! newer data.
 //!
 //! ```text
-//!   run 2                          [──── newest heads ────]
-//!   run 1   [── deletions ──]      [─────── heads ────────]
-//!   run 0   [old][old][old][new]   [heads][heads][ heads  ]     keys ──►
+//!   run 2                          [─── newest updates ───]
+//!   run 1   [── tombstones ─]      [─────── updates ──────]
+//!   run 0   [old][old][old][new]   [ keys][ keys][  keys  ]     key order ──►
+//!           append-only table      table that is overwritten
 //! ```
 //!
-//! A file that overlaps no other one is in run 0 at once. A table that grows at its end, like the
-//! versions with their values, is therefore written only once.
+//! A file that overlaps no other goes straight into run 0. An append-only table, such as the MVCC
+//! table of revisions and their values, is therefore written only once.
 
 use std::ops::Range;
 
-/// What the choice of merges knows about a file.
+/// The facts about a file that the merge policy needs. Tests implement it for fake files.
 pub(crate) trait FileSummary: Clone {
-    /// The lowest key. Its first byte is the number of a table.
+    /// Returns the lowest key. Its first byte is the table ID.
     fn first_key(&self) -> &[u8];
-    /// The highest key.
+    /// Returns the highest key.
     fn last_key(&self) -> &[u8];
     fn stats(&self) -> FileStats;
 }
 
-/// The content of one or more files.
+/// The size and the record counts of one or more files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FileStats {
     pub(crate) bytes: u64,
-    /// The number of values and deletions.
+    /// The number of records, including tombstones.
     pub(crate) records: u64,
     pub(crate) tombstones: u64,
 }
@@ -39,8 +42,8 @@ impl FileStats {
     }
 }
 
-/// Arranges files in runs, the lowest run first. Of two files that overlap, the older one must come
-/// first. The files of each run ascend and do not overlap.
+/// Arranges files in runs, and returns the lowest run first. If two files overlap, the older one
+/// must come first in `files`. The files within each run are sorted and disjoint.
 pub(crate) fn build_runs<F: FileSummary>(files: impl IntoIterator<Item = F>) -> Vec<Vec<F>> {
     let mut runs: Vec<Vec<F>> = Vec::new();
     for file in files {
@@ -56,13 +59,14 @@ pub(crate) fn build_runs<F: FileSummary>(files: impl IntoIterator<Item = F>) -> 
     runs
 }
 
-/// The files of a run that may have keys from `first` to `last`.
+/// Returns the indexes of the files in `run` that overlap the given inclusive key range.
 pub(crate) fn overlapping(run: &[impl FileSummary], first: &[u8], last: &[u8]) -> Range<usize> {
     run.partition_point(|file| file.last_key() < first)
         ..run.partition_point(|file| file.first_key() <= last)
 }
 
-/// The runs of a table, the lowest first. A file counts for the table of its last key.
+/// Returns a table's files in each run that has any, lowest run first. A file that spans several
+/// tables belongs to the table of its last key.
 pub(crate) fn table_runs<F: FileSummary>(runs: &[Vec<F>], table: u8) -> Vec<&[F]> {
     let slices = runs.iter().map(|run| {
         let start = run.partition_point(|file| file.last_key()[0] < table);

@@ -1,16 +1,16 @@
-//! Scans merge the records of memtables and files into one order, and return the newest visible
-//! version of each key.
+//! Range scans over the LSM tree: a k-way merge of cursors over the memtables and the sorted runs,
+//! which returns the newest visible version of each key.
 //!
 //! ```text
-//!   memtables ── Memory ──┐
-//!   run n     ── Run  ────┼── Scan ──► visitor
-//!   run 0     ── Run  ────┘
-//!                 └── Blocks (of a file, by its index) ── Unpacked (a block)
+//!   memtables ── MemtableCursor ──┐
+//!   run n     ── RunCursor ───────┼── MergedScan ──► callback
+//!   run 0     ── RunCursor ───────┘
+//!                  └── BlockIter (one file) ── DecodedBlock (one block)
 //! ```
 //!
-//! Sources without records in the bounds are left out. The source with the next record leads. The
-//! other sources do not move meanwhile, so each step needs only one comparison, with the second
-//! source, or none if there is only one source.
+//! Memtables and runs outside the bounds get no cursor. Only the cursor with the next record moves,
+//! so each step needs just one comparison, against the runner-up, or none if there is only one
+//! cursor.
 
 mod block;
 mod file;
@@ -26,23 +26,24 @@ use crate::memtable::{Memtable, RecordRef};
 use memory::MemtableCursor;
 use run::RunCursor;
 
-/// After so many bytes, a scan upwards adds no more blocks to the cache. A read of all keys
-/// would otherwise replace the blocks that requests need. A range over 100,000 small
-/// values stays below this.
+/// An ascending scan stops adding blocks to the cache after this many bytes, so that a full scan
+/// does not evict the blocks that other requests need. A range over 100,000 small values stays
+/// below this.
 const CACHED_BYTES_MAX: usize = 36 << 20;
 
-/// Receives the keys, without the table's number, and the values.
+/// A scan callback. It receives each key, without the table ID, and its value.
 pub(crate) type VisitFn<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Step;
 
-/// A merged scan of several sources.
+/// A scan that merges several cursors into one key order.
 pub(crate) struct MergedScan<'a> {
     bounds: ScanBounds,
-    /// The first sequence number that is not visible.
+    /// Only sequence numbers below this one are visible.
     seqno: SeqNo,
-    /// Sources that have a next record.
+    /// The cursors that are not exhausted.
     cursors: Vec<ScanCursor<'a>>,
-    /// The source with the next record, and the source that would lead without it.
+    /// The index of the cursor with the next record.
     current: usize,
+    /// The index of the cursor that comes first among all the others.
     runner_up: Option<usize>,
 }
 
@@ -66,20 +67,20 @@ impl<'a> MergedScan<'a> {
         }
     }
 
-    /// Adds a run: files whose keys do not overlap.
+    /// Adds a cursor over a sorted run, if any of its files overlap the bounds.
     pub(crate) fn add_run(&mut self, files: &'a [SstFile], tree_id: TreeId) -> Result<()> {
         let run = RunCursor::open(files, tree_id, &self.bounds)?;
         self.cursors.extend(run.map(|run| ScanCursor::Run(Box::new(run))));
         Ok(())
     }
 
-    /// The same scan, which adds no further blocks to the cache.
+    /// Stops the scan from adding further blocks to the cache.
     pub(crate) fn without_caching(mut self) -> Self {
         self.cursors.iter_mut().for_each(ScanCursor::stop_caching);
         self
     }
 
-    /// Calls the visitor with each record until it stops the scan.
+    /// Calls `visit` with each record, until it stops the scan.
     pub(crate) fn run(mut self, projection: Projection, visit: VisitFn<'_>) -> Result<()> {
         self.select_current();
         let mut emit = |key: &[u8], value: &[u8]| match projection {
@@ -92,11 +93,10 @@ impl<'a> MergedScan<'a> {
         }
     }
 
-    /// Scans upwards. The newest version of a key comes first, so the first visible version is the
-    /// one to return.
+    /// Scans in ascending order. A key's versions arrive newest first, so the first visible one is
+    /// the one to return.
     fn scan_ascending(&mut self, emit: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
-        // `last_key` is empty at the beginning. No key in the tree is empty, because each begins with
-        // the table's number.
+        // The initial empty `last_key` matches no record, because every key starts with a table ID.
         let mut last_key = Vec::new();
         let mut cacheable = Some(CACHED_BYTES_MAX);
         while let Some(record) = self.record() {
@@ -124,8 +124,8 @@ impl<'a> MergedScan<'a> {
         Ok(())
     }
 
-    /// Scans downwards. The newest version of a key comes last, so a visible version is held until
-    /// the next key.
+    /// Scans in descending order. A key's versions arrive oldest first, so the latest visible one
+    /// is buffered until the key changes.
     fn scan_descending(&mut self, emit: &mut impl FnMut(&[u8], &[u8]) -> Step) -> Result<()> {
         let mut pending = PendingVersion::default();
         loop {
@@ -168,13 +168,14 @@ impl<'a> MergedScan<'a> {
         Ok(())
     }
 
-    /// Continues after the record that was just returned, where the leader still is.
+    /// Handles a seek in an ascending scan, where the current cursor is still on the record that
+    /// was just returned. A target that is not ahead moves one step.
     fn seek_or_advance(&mut self, last_key: &[u8], target: &[u8]) -> Result<()> {
         if target <= &last_key[1..] { self.advance() } else { self.seek(last_key, target) }
     }
 
-    /// Continues with the first record at or beyond a key, if that key is ahead of the last
-    /// returned record.
+    /// Moves all cursors to the first record at or beyond `target`. Cursors that are already past
+    /// it do not move.
     fn seek(&mut self, last_key: &[u8], target: &[u8]) -> Result<()> {
         let mut key = Vec::with_capacity(target.len() + 1);
         key.push(last_key[0]);
@@ -197,7 +198,7 @@ impl<'a> MergedScan<'a> {
         Ok(())
     }
 
-    /// Removes exhausted sources and determines the leader and the second source.
+    /// Removes exhausted cursors, and finds the current cursor and the runner-up.
     fn select_current(&mut self) {
         let direction = self.bounds.direction;
         self.cursors.retain(|cursor| cursor.position(direction).is_some());
@@ -212,6 +213,7 @@ impl<'a> MergedScan<'a> {
         }
     }
 
+    /// Returns whether cursor `one` has a record that comes before that of cursor `other`.
     fn precedes(&self, one: usize, other: usize) -> bool {
         let direction = self.bounds.direction;
         let position = |at: usize| self.cursors[at].position(direction);
@@ -227,17 +229,18 @@ impl<'a> MergedScan<'a> {
     }
 }
 
-/// The newest visible version of a key that a downward scan has found so far.
+/// The newest visible version of the current key that a descending scan has seen so far.
 #[derive(Default)]
 struct PendingVersion {
     key: Vec<u8>,
     value: Vec<u8>,
-    /// Whether the version is a value. Otherwise the key is deleted.
+    /// Whether there is a value to return. False for a tombstone.
     is_value: bool,
 }
 
 impl PendingVersion {
-    /// Replaces the held version. The record is newer if it has the same key.
+    /// Replaces the buffered version with `record`, which is either newer or belongs to the next
+    /// key.
     fn set(&mut self, record: RecordRef<'_>) {
         self.key.clear();
         self.key.extend_from_slice(record.key);
@@ -261,7 +264,7 @@ impl ScanCursor<'_> {
         }
     }
 
-    /// The key and the sequence number of the next record.
+    /// Returns the key and the sequence number of the cursor's record.
     fn position(&self, direction: Direction) -> Option<(&[u8], SeqNo)> {
         match self {
             Self::Memtable(memory) => memory.position(),

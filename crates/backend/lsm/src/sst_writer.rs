@@ -1,4 +1,5 @@
-//! Writes records in ascending order to new files.
+//! Writes sorted records to new SST files, for flushes, merges and bulk loads. Chooses each file's
+//! compression, and syncs incrementally so that Raft log fsyncs are not held up.
 
 use std::sync::Arc;
 use std::{fs, io};
@@ -10,48 +11,51 @@ use lsm_tree::{Checksum, CompressionType, InternalValue};
 use crate::fault;
 use crate::file::{FileGuard, SstFile, TreeDir};
 
-/// The size of the first records of a file, which decide whether it is compressed. The size of the
-/// file is also checked after so many bytes.
+/// The size of the sample at the start of a file that decides whether it is compressed. The file
+/// size is also checked at this interval.
 const SAMPLE_BYTES: usize = 64 << 10;
-/// The most records of that sample, because they are written without a rest.
+/// The maximum number of records in the sample, because they are written without a pause.
 const SAMPLE_RECORDS_MAX: usize = 512;
-/// A file is compressed if that saves one in this many bytes. Less is not worth the time of reads.
+/// A file is compressed if that saves more than a quarter of its size. Less is not worth the slower
+/// reads.
 const SAVINGS_DIVISOR: usize = 4;
-/// The size of a block, which a get reads as a whole.
+/// The data block size. A point lookup reads a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
-/// A file is synced after so many bytes. A sync of the raft log waits until the disk has written
-/// them.
+/// The default number of bytes between syncs of a file. A Raft log fsync has to wait until the disk
+/// has written them.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
-/// The same if there is time. Writing them takes less time than a request.
+/// The number of bytes between syncs for work that is not urgent. Writing them takes less time than
+/// a request.
 const UNSYNCED_BYTES_BACKGROUND: u64 = 32 << 10;
 
-/// New files. Each has records of one table. Dropping this value removes them.
+/// Writes a sequence of SST files, each with records from a single table. Dropping the writer
+/// deletes them.
 pub(crate) struct SstWriter<'a> {
     dir: &'a Arc<TreeDir>,
-    /// The size at which a file ends.
+    /// The size at which to start a new file.
     file_bytes: u64,
-    /// The keys at which a new file begins, in ascending order.
+    /// The remaining keys at which a new file must start, in ascending order.
     split_keys: &'a [&'a [u8]],
-    /// The table of the last record.
+    /// The table ID of the last record.
     table: u8,
-    /// The first records of a file that is not open yet.
+    /// The first records of the next file, buffered until its compression is chosen.
     sample: Vec<InternalValue>,
-    /// The size of the records since the file's size was checked.
+    /// The bytes added since the file size was last checked.
     unchecked_bytes: usize,
     current: Option<PartialFile>,
     finished_files: Vec<SstFile>,
-    /// Whether there is time to sync in small pieces.
+    /// Whether to sync every [`UNSYNCED_BYTES_BACKGROUND`], to minimize the impact on requests.
     pub(crate) syncs_often: bool,
-    /// The bytes after which a file is synced otherwise.
+    /// The number of bytes between syncs if `syncs_often` is false.
     pub(crate) unsynced_bytes_max: u64,
-    /// Whether the disk serves no requests, so that only the end of a file needs a sync.
+    /// Whether to sync only at the end of each file, because no requests share the disk.
     pub(crate) defers_sync: bool,
 }
 
 /// The file that is being written.
 struct PartialFile {
     writer: Writer,
-    /// The same file, because the writer does not offer its size or a sync.
+    /// A second handle to the file, because `writer` exposes neither its size nor a sync.
     file: fs::File,
     /// The size at the last check.
     bytes: u64,
@@ -77,7 +81,7 @@ impl<'a> SstWriter<'a> {
         }
     }
 
-    /// Adds a record, whose key must be above the previous one.
+    /// Adds a record, whose key must be greater than the previous one.
     pub(crate) fn push(&mut self, record: InternalValue) -> Result<(), Fault> {
         let key = &record.key.user_key[..];
         let passed = self.split_keys.iter().take_while(|split_key| **split_key <= key).count();
@@ -98,12 +102,12 @@ impl<'a> SstWriter<'a> {
         Ok(())
     }
 
-    /// The approximate size of the file that is being written.
+    /// Returns the approximate size of the file that is being written.
     pub(crate) fn current_file_bytes(&self) -> u64 {
         self.current.as_ref().map_or(0, |current| current.bytes)
     }
 
-    /// Returns the files, which are durable.
+    /// Finishes the last file, and returns all files. They are durable.
     pub(crate) fn finish(mut self) -> Result<Vec<SstFile>, Fault> {
         self.finish_file()?;
         Ok(self.finished_files)
@@ -122,7 +126,8 @@ impl<'a> SstWriter<'a> {
         Ok(())
     }
 
-    /// Writes the waiting records. Returns the size of the file so far.
+    /// Creates the file if necessary, writes the buffered sample, and syncs if that is due. Returns
+    /// the file's size so far.
     fn write_pending(&mut self) -> lsm_tree::Result<u64> {
         let current = match &mut self.current {
             Some(current) => current,
@@ -150,11 +155,11 @@ impl<'a> SstWriter<'a> {
     }
 }
 
-/// Lets the disk write the file from this offset on, without waiting for it.
+/// Asks the kernel to start writing back the file from offset `from`, without waiting for it.
 pub(crate) fn start_writeback(file: &fs::File, from: u64) {
     #[cfg(target_os = "linux")]
     {
-        // A file system may refuse this advice. The sync at the end reports failed writes.
+        // A file system may reject this advice. The final sync reports any failed writes.
         let _ = rustix::fs::fadvise(file, from, None, rustix::fs::Advice::DontNeed);
     }
     #[cfg(not(target_os = "linux"))]
@@ -187,8 +192,8 @@ fn finish_writer(writer: Writer, file: &fs::File, guard: &FileGuard) -> lsm_tree
     }
 }
 
-/// The size of the sections of index and filter. The last key of each section stays in memory, so a
-/// section must have many keys even if they are long.
+/// Returns the partition size for the index and the filter. The last key of each partition stays in
+/// memory, so a partition must cover many keys even if they are long.
 fn partition_bytes(sample: &[InternalValue]) -> u32 {
     const KEYS_MIN: usize = 32;
     let bytes: usize = sample.iter().map(|record| record.key.user_key.len()).sum();
@@ -196,8 +201,8 @@ fn partition_bytes(sample: &[InternalValue]) -> u32 {
     bytes.max(4 << 10)
 }
 
-/// Compresses the values block by block, to find out whether that is worth it. Keys are left out,
-/// because a block stores their common beginning only once anyway.
+/// Compresses the sample's values block by block, to find out whether compression pays off. Keys
+/// are left out, because blocks already prefix-compress them.
 fn choose_compression(sample: &[InternalValue]) -> CompressionType {
     let (mut block, mut bytes, mut saved) = (Vec::new(), 0, 0);
     let mut block_start = 0;

@@ -1,4 +1,7 @@
-//! A tree: its memtables, its files, and the state that views see.
+//! One LSM tree: its memtables and SST files, and the operations that write, flush and merge them.
+//!
+//! Each change to the set of memtables or files publishes a new immutable `TreeState`, which views
+//! read without waiting for the change.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,53 +28,55 @@ use crate::sst_writer::SstWriter;
 use crate::value::copy_value;
 use crate::view::{LsmView, TreeState};
 
-/// The number of merges in a defragmentation that are allowed for data written in the meantime.
+/// The number of additional merges that a defragmentation may run for data that is written
+/// meanwhile.
 const EXTRA_MERGES: usize = 16;
-/// A larger memtable is flushed, because the fixed cost of a flush matters little then.
+/// A larger memtable is flushed instead of appended to the redo file, because the fixed cost of a
+/// flush then matters little.
 const REDO_BYTES_MAX: u64 = 2 << 20;
 
-/// A flush that is in a hurry syncs at most this often within its files. With a sync per megabyte,
-/// a disk with slow syncs would never catch up with the writer.
+/// The maximum number of incremental syncs in an urgent flush. With a sync per megabyte, a disk
+/// with slow syncs would never catch up with the writer.
 const FLUSH_SYNCS_MAX: u64 = 8;
 
-/// The sequence number of the records with which a tree is filled. Batches have higher ones.
+/// The sequence number of bulk-loaded records. Batches have higher ones.
 const BULK_LOAD_SEQNO: SeqNo = 0;
 
-/// A tree and its published state.
+/// An LSM tree and its published state.
 ///
 /// # Invariants
 ///
-/// - `state` contains every memtable that has ever been `active` and is not in a file.
-/// - A batch is in a single memtable, has a single sequence number, and becomes visible after all
-///   of it is inserted.
+/// - `state` contains every memtable that has been `active` and is not yet flushed.
+/// - A batch goes into a single memtable under a single sequence number, and becomes visible only
+///   after all of it is inserted.
 pub(crate) struct LsmTree {
     dir: Arc<TreeDir>,
-    /// The first sequence number that views do not see.
+    /// The sequence number of the next batch. New views see all lower ones.
     next_seqno: AtomicU64,
     /// The memtable that receives new batches. Locked while a batch is inserted.
     active: Mutex<Arc<Memtable>>,
-    /// Locked while the next state is derived from the current one and published.
+    /// This mutex also serializes the publication of new states.
     manifest: Mutex<TreeManifest>,
     state: Mutex<Arc<TreeState>>,
-    /// Earlier states that views may still hold. Freeing a memtable or a file takes longer than a
-    /// read may take. This list keeps a reference to each state, so that one of the engine's
-    /// threads frees it.
+    /// Earlier states that views may still pin. Freeing a memtable or a file is too slow for the
+    /// read path, so this list holds the last reference, and one of the engine's threads drops it.
     old_states: Mutex<Vec<Arc<TreeState>>>,
-    /// Shared by the threads that free such states, so that another one can wait for them.
+    /// Read-locked while old states are freed, so that `free_and_wait` can wait for that to finish.
     free_lock: RwLock<()>,
-    /// The newest view, if it still exists. Locked while a view is created.
+    /// The newest view, which is reused until the next batch. Locked while a view is created.
     newest_view: Mutex<Weak<LsmView>>,
-    /// The redo file of the active memtable. Locked during a flush, too.
+    /// The redo file of the active memtable. This mutex also serializes flushes.
     redo_file: Mutex<Option<RedoFile>>,
-    /// Locked during a merge. A flush only adds files, so those of the merge stay in their runs.
+    /// Locked during a merge. A concurrent flush only adds files, so the merge's inputs stay in
+    /// their runs.
     merge_context: Mutex<MergeContext>,
     throttle: IoThrottle,
-    /// The size at which a file ends, in bytes.
+    /// The target file size, in bytes.
     file_bytes: u64,
     disk_bytes: AtomicU64,
 }
 
-/// The result of a search for files to merge.
+/// The result of an attempt to merge files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MergeOutcome {
     /// There was nothing worth merging.
@@ -83,7 +88,7 @@ pub(crate) enum MergeOutcome {
 }
 
 impl LsmTree {
-    /// Opens an existing tree.
+    /// Opens an existing tree, and replays its redo file into the memtable.
     pub(crate) fn open(dir: Arc<TreeDir>, merge_context: MergeContext) -> Result<Self, Fault> {
         let (manifest, entries) = TreeManifest::open(dir.content_dir.path())?;
         let runs = build_runs(dir.open_files(&entries)?);
@@ -102,7 +107,7 @@ impl LsmTree {
         Self::from_runs(dir, Vec::new(), merge_context)
     }
 
-    /// Creates a tree in a new directory that has these files, which must be durable.
+    /// Creates a tree from files that are already durable in a new directory.
     pub(crate) fn from_runs(
         dir: Arc<TreeDir>,
         runs: Vec<Vec<SstFile>>,
@@ -143,9 +148,9 @@ impl LsmTree {
     /// Returns a view of all visible data.
     pub(crate) fn view(&self) -> Arc<LsmView> {
         let mut newest = self.newest_view.lock();
-        // The state must be read before the number. Each state contains everything that was visible
-        // when it was published. A newer state may lack versions that only lower sequence numbers
-        // see.
+        // Load the state before the sequence number. A state contains everything that was visible
+        // when it was published, but a newer state may lack old versions that a lower sequence
+        // number needs.
         let state = self.state();
         let next_seqno = self.next_seqno.load(Ordering::Acquire);
         let reusable = newest.upgrade().filter(|view| view.is_at(next_seqno));
@@ -179,7 +184,8 @@ impl LsmTree {
         self.next_seqno.store(seqno + 1, Ordering::Release);
     }
 
-    /// Makes the data in memory durable in the redo file. Returns `false` if it needs a flush.
+    /// Makes the memtable durable by appending its new changes to the redo file. Returns `false` if
+    /// the caller must flush instead.
     pub(crate) fn append_to_redo(&self) -> Result<bool, Fault> {
         let mut redo = self.redo_file.lock();
         let (flush_id, state) = (self.manifest.lock().flush_id, self.state());
@@ -196,7 +202,7 @@ impl LsmTree {
             )
         };
         if !versions.is_empty() {
-            // After a failure, the next call starts a new file.
+            // A failure leaves `redo` empty, so the next call starts a new file.
             let tree_dir = self.dir.content_dir.path();
             *redo = Some(match redo.take() {
                 Some(file) => file.append(tree_dir, &versions)?,
@@ -206,36 +212,38 @@ impl LsmTree {
         Ok(true)
     }
 
-    /// Writes all data in memory to files and syncs them. If the disk lacks space, the data stays
-    /// in memory.
+    /// Writes all in-memory data to files, and syncs them. If the disk is full, the data stays in
+    /// memory.
     pub(crate) fn flush(&self) -> Result<(), Fault> {
         let mut redo = self.redo_file.lock();
         *redo = None;
-        // An earlier attempt may have sealed a memtable without finding disk space for it.
+        // An earlier flush may have sealed a memtable and then run out of disk space.
         self.flush_sealed()?;
         self.seal();
         self.flush_sealed()?;
         redo::discard(self.dir.content_dir.path())
     }
 
-    /// Replaces the active memtable, unless it is empty.
+    /// Makes the active memtable immutable and starts a new one, unless it is empty.
     fn seal(&self) {
         let (manifest, state) = self.lock_state();
         assert_eq!(state.memtables.len(), 1, "sealing would drop an unflushed memtable");
         if state.memtables[0].size() > 0 {
             let next = Arc::new(Memtable::new());
             let memtables = vec![next.clone(), state.memtables[0].clone()];
-            // The state must contain the new memtable before a batch is inserted into it.
+            // Publish the new memtable before any batch is inserted into it.
             self.publish(&manifest, memtables, state.runs.clone());
-            // This waits for the current batch, so the sealed memtable contains only whole batches.
+            // Taking the lock waits for the current batch, so the sealed memtable has only whole
+            // batches.
             *self.active.lock() = next;
         }
     }
 
-    /// Writes the sealed memtable, if there is one.
+    /// Writes the sealed memtable to files, if there is one.
     fn flush_sealed(&self) -> Result<(), Fault> {
         let Some(sealed) = self.state().memtables.get(1).cloned() else { return Ok(()) };
-        // Records beyond the end of a table get their own file, which then overlaps no other.
+        // Put appended records in a file of their own, which overlaps no other and so needs no
+        // merge.
         let ends = table_ends(&self.state().runs);
         let split_keys: Vec<&[u8]> = ends.iter().map(Vec::as_slice).collect();
         let mut output = SstWriter::new(&self.dir, self.file_bytes, &split_keys);
@@ -251,7 +259,7 @@ impl LsmTree {
         Ok(())
     }
 
-    /// Puts files on top of the others, in place of the sealed memtable.
+    /// Adds new files as the newest ones, and removes the sealed memtable from the state.
     fn install_flush(&self, files: Vec<SstFile>) -> Result<(), Fault> {
         let (mut manifest, state) = self.lock_state();
         let runs = build_runs(state.runs.iter().flatten().cloned().chain(files));
@@ -261,10 +269,10 @@ impl LsmTree {
         Ok(())
     }
 
-    /// Merges the few files that need it most.
+    /// Runs the most useful merge, if any is due.
     pub(crate) fn merge(&self, garbage_limit: GarbageLimit) -> Result<MergeOutcome, Fault> {
         let merge_context = self.merge_context.lock();
-        // The runs are copied, because the state would keep its memtables during the merge.
+        // Copy the runs, because holding the state would pin its memtables during the merge.
         let runs = self.state().runs.clone();
         let Some(plan) = choose_merge(&runs, self.file_bytes, garbage_limit) else {
             return Ok(MergeOutcome::NotNeeded);
@@ -292,7 +300,7 @@ impl LsmTree {
         Ok(MergeOutcome::Completed)
     }
 
-    /// Replaces the files of a merge with its result.
+    /// Replaces a merge's input files with its output files.
     fn install_merge(&self, plan: &MergePlan<SstFile>, files: Vec<SstFile>) -> Result<(), Fault> {
         let (mut manifest, state) = self.lock_state();
         let merged = plan.inputs.concat();
@@ -310,9 +318,9 @@ impl LsmTree {
         Ok(())
     }
 
-    /// Merges files until they contain few deleted and superseded records.
+    /// Merges files until they contain few deleted or overwritten records.
     pub(crate) fn defragment(&self) -> Result<MergeOutcome, Fault> {
-        // The limit ends the loop even if records are written faster than files are merged.
+        // The limit ends the loop even if writes outpace the merges.
         let files: usize = self.state().runs.iter().map(Vec::len).sum();
         for _ in 0..EXTRA_MERGES + 2 * files {
             match self.merge(GarbageLimit::Minimal)? {
@@ -323,7 +331,7 @@ impl LsmTree {
         Ok(MergeOutcome::Completed)
     }
 
-    /// Fills an empty tree with records in ascending order and makes them durable.
+    /// Loads sorted records into an empty tree, and makes them durable.
     pub(crate) fn bulk_load(&self, records: &mut dyn backend::Records) -> Result<(), Fault> {
         assert!(self.state().runs.is_empty(), "only an empty tree can be filled");
         assert_eq!(self.active_bytes(), 0, "the memtable would hide bulk-loaded records");
@@ -346,7 +354,7 @@ impl LsmTree {
         self.install_flush(write(&self.dir, self.file_bytes, records)?)
     }
 
-    /// Lets the tree's directory be removed when its last view is dropped.
+    /// Marks the tree's directory for removal once its last view is dropped.
     pub(crate) fn mark_obsolete(&self) {
         self.dir.content_dir.retire();
     }
@@ -356,7 +364,7 @@ impl LsmTree {
         self.dir.content_dir.keep();
     }
 
-    /// The size of the active memtable, in bytes.
+    /// Returns the size of the active memtable, in bytes.
     pub(crate) fn active_bytes(&self) -> u64 {
         self.active.lock().size()
     }
@@ -365,7 +373,8 @@ impl LsmTree {
         self.disk_bytes.load(Ordering::Relaxed)
     }
 
-    /// Returns the current state, which stays current until the manifest is unlocked.
+    /// Locks the manifest and returns the current state, which cannot change until the guard is
+    /// dropped.
     fn lock_state(&self) -> (MutexGuard<'_, TreeManifest>, Arc<TreeState>) {
         let manifest = self.manifest.lock();
         (manifest, self.state())
@@ -382,22 +391,22 @@ impl LsmTree {
         let state = Arc::new(TreeState::new(memtables, runs, next_seqno, self.dir.clone()));
         let previous = std::mem::replace(&mut *self.state.lock(), state.clone());
         self.old_states.lock().push(previous);
-        // As long as no batch is written, the newest view can use the new state, so it need not
-        // keep the old files and memtables alive.
+        // If no batch was written since the newest view was taken, it can switch to the new state
+        // and release the old files and memtables.
         if let Some(view) = self.newest_view.lock().upgrade() {
             view.move_to(&state);
         }
     }
 
-    /// Frees the states that no view holds. Returns whether views still hold earlier states.
+    /// Frees the old states that no view pins. Returns whether any are still pinned.
     pub(crate) fn free_old_states(&self) -> bool {
         let _freeing = self.free_lock.read();
         let mut old_states = self.old_states.lock();
-        // While the list is locked, a state that only the list refers to gets no new reference.
+        // A state that only this list refers to cannot gain a reference while the list is locked.
         let unpinned =
             old_states.extract_if(.., |state| Arc::strong_count(state) == 1).collect::<Vec<_>>();
         let is_any_pinned = !old_states.is_empty();
-        // The list is unlocked first, because freeing takes long and `publish` needs the list.
+        // Unlock first, because freeing is slow and `publish` needs the list.
         drop(old_states);
         if !unpinned.is_empty() {
             drop(unpinned);
@@ -406,8 +415,8 @@ impl LsmTree {
         is_any_pinned
     }
 
-    /// Like [`free_old_states`](Self::free_old_states), but also waits for the states that other threads
-    /// free. The size on the disk then includes no file that nothing reads.
+    /// Like [`free_old_states`](Self::free_old_states), but also waits for states that other
+    /// threads are freeing. Afterwards, `disk_bytes` counts no file that is unreferenced.
     pub(crate) fn free_and_wait(&self) {
         self.free_old_states();
         let _exclusive = self.free_lock.write();
@@ -419,7 +428,7 @@ impl LsmTree {
     }
 }
 
-/// For each table that has files, the lowest key above them.
+/// Returns, for each table that has files, the successor of its highest stored key.
 fn table_ends(runs: &[Vec<SstFile>]) -> Vec<Vec<u8>> {
     let last =
         |table| table_runs(runs, table).iter().map(|run| run[run.len() - 1].last_key()).max();

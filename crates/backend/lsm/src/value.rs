@@ -1,17 +1,18 @@
-//! Copies values into the buffers of `lsm-tree`.
+//! Copies values into `lsm-tree`'s buffers, avoiding a slow `memcpy` path on some AMD CPUs.
 
 use std::io::{self, Read};
 
 use lsm_tree::UserValue;
 
-/// Smaller values are copied out of their block, because copying is cheaper than sharing.
+/// Values up to this size are copied out of their block, because that is cheaper than sharing it.
 pub(crate) const COPIED_BYTES_MAX: usize = 1024;
 
-/// For longer copies glibc can use `rep movsb`. On some processors of AMD that is many times slower
-/// if the target lies a few bytes further in its page than the source, as it often does here.
+/// The maximum size of a single copy. For longer ones, glibc may use `rep movsb`. On some AMD CPUs,
+/// that is many times slower if the destination's page offset is slightly higher than the source's,
+/// as it often is here.
 const MEMCPY_BYTES_MAX: usize = 2 << 10;
 
-/// A copy of the value.
+/// Copies a value into a new `lsm-tree` buffer.
 pub(crate) fn copy_value(value: &[u8]) -> UserValue {
     if value.len() <= MEMCPY_BYTES_MAX {
         return value.into();
@@ -19,7 +20,7 @@ pub(crate) fn copy_value(value: &[u8]) -> UserValue {
     UserValue::from_reader(&mut ShortReads(value), value.len()).expect("a slice can be read")
 }
 
-/// Reads a slice in pieces that are copied quickly.
+/// A reader over a slice that copies at most [`MEMCPY_BYTES_MAX`] bytes per call.
 pub(crate) struct ShortReads<'a>(pub(crate) &'a [u8]);
 
 impl Read for ShortReads<'_> {

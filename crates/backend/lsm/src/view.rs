@@ -1,4 +1,4 @@
-//! The state of a tree that views read.
+//! Consistent read views of the LSM tree, and the immutable tree states that they read.
 
 use std::sync::Arc;
 
@@ -16,14 +16,15 @@ use crate::memtable::Memtable;
 use crate::scan::MergedScan;
 use crate::value::COPIED_BYTES_MAX;
 
-/// The memtables and files of a tree at one moment. Files exist as long as a state contains them.
+/// The memtables and SST files of a tree at one moment. A file stays on disk as long as any state
+/// contains it.
 pub(crate) struct TreeState {
     /// The active memtable, followed by the sealed one if there is one.
     pub(crate) memtables: Vec<Arc<Memtable>>,
-    /// The runs, the lowest first. A read may have to search a file of each.
+    /// The sorted runs, lowest (oldest) first. A read may have to search one file in each.
     pub(crate) runs: Vec<Vec<SstFile>>,
-    /// The first sequence number that was invisible when this state was created. Views with a lower
-    /// limit must not use this state, because its files may lack versions that they see.
+    /// The tree's next sequence number when this state was created. A view with a lower `seqno`
+    /// must not use this state, because its files may lack versions that the view needs.
     min_seqno: SeqNo,
     dir: Arc<TreeDir>,
 }
@@ -87,12 +88,12 @@ impl TreeState {
     }
 }
 
-/// A view: a state of the tree, limited to the sequence numbers below `seqno`.
+/// A consistent view: a tree state, restricted to the sequence numbers below `seqno`.
 pub(crate) struct LsmView {
-    /// Replaced by newer states that contain everything this view sees. So a view that is held for
-    /// a long time does not keep files and memtables alive that the tree has replaced.
+    /// Replaced by newer states that contain everything this view sees, so that a long-lived view
+    /// does not pin obsolete files and memtables.
     state: RwLock<Arc<TreeState>>,
-    /// The first sequence number that this view does not see.
+    /// Only sequence numbers below this one are visible.
     seqno: SeqNo,
 }
 
@@ -106,7 +107,7 @@ impl LsmView {
         self.seqno == seqno
     }
 
-    /// Moves the view to a newer state, unless that state may lack versions that the view sees.
+    /// Switches the view to a newer state, unless that state may lack versions that the view needs.
     pub(crate) fn move_to(&self, state: &Arc<TreeState>) {
         if self.seqno >= state.min_seqno {
             *self.state.write() = state.clone();
@@ -166,8 +167,8 @@ impl View for LsmView {
     }
 }
 
-/// Returns a value of the tree. A small value is copied, because sharing it would keep its whole
-/// block in memory.
+/// Converts a value from a file into `Bytes`. A small value is copied, because sharing it would
+/// keep its whole block in memory.
 fn to_bytes(value: &UserValue) -> Bytes {
     if value.len() <= COPIED_BYTES_MAX {
         Bytes::copy_from_slice(value)

@@ -1,4 +1,4 @@
-//! The engine on a full disk, and with power cuts. These tests mount file systems.
+//! Tests the LSM engine on a full disk and under power failures. These tests mount file systems.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(LsmBackend::open(directory, OPTIONS)?))
 }
 
-/// With memtables of about a hundred records, the power also fails during merges.
+/// Uses memtables of about a hundred records, so that the power also fails during merges.
 fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     let options = Options { cache_bytes: 64 << 10, memtable_bytes: 16 << 10 };
     Ok(Box::new(LsmBackend::open(directory, options)?))
@@ -24,11 +24,11 @@ home::power_cuts!(open_small, may_refuse: false);
 
 fn count_sst_files(directory: &Path) -> usize {
     let entries = fs::read_dir(directory.join("tree-1/tables")).expect("the directory exists");
-    // The names of obsolete files stay for a while.
+    // Obsolete files stay as empty placeholders for a while.
     entries.flatten().filter(|entry| entry.metadata().is_ok_and(|file| file.len() > 0)).count()
 }
 
-/// Repeated attempts must not add runs, because the list of files stores their number in one byte.
+/// Failed flushes must not add runs, because the manifest stores the run count in one byte.
 #[test]
 fn failed_syncs_on_a_full_disk_do_not_pile_up_files() {
     let disk = TmpfsDisk::mount();

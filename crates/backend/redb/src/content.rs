@@ -1,4 +1,5 @@
-//! A content of the engine: a database with one tree of records.
+//! Opens, writes and syncs the `redb` database in one content directory. `home::Engine` builds the
+//! `Backend` on top of it, and switches to a new directory to replace or defragment the data.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,31 +18,31 @@ use crate::fault;
 use crate::pages::{ChecksummedFile, FileOpener, OpenMode};
 use crate::view::RedbView;
 
-/// The mapping of tables to keys of the tree.
+/// The key layout: the table ID, followed by the record's own key.
 pub(crate) const FLAT: Flat = Flat::behind(b"");
 
-/// The tree with all records.
+/// The `redb` table that holds the records of all engine tables.
 const RECORDS: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("records");
-/// Numbers about the records.
+/// The `redb` table that holds statistics about the records.
 const METADATA: TableDefinition<'static, &str, u64> = TableDefinition::new("facts");
-/// The name for the total size of all keys and values, in bytes.
+/// The metadata key for the total size of all keys and values, in bytes.
 const LIVE_BYTES: &str = "live-bytes";
 
 const DATABASE_FILE: &str = "redb";
-/// The space that a sync needs in addition to the pages in memory, for the pages above them and for
-/// the list of free pages.
+/// The disk space that a sync needs in addition to the dirty pages, for their ancestors and the
+/// free list.
 const SYNC_OVERHEAD_BYTES: u64 = 1 << 20;
 
 pub(crate) type RecordsSnapshot = ReadOnlyTable<&'static [u8], &'static [u8]>;
 type RecordsWriter<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
-/// The disk for a content, and the size of its cache.
+/// The file system to use, which tests replace, and the page cache size.
 pub(crate) struct RedbConfig {
     pub(crate) disk: Box<dyn FileOpener>,
     pub(crate) cache_bytes: usize,
 }
 
-/// A database in a directory of its own. Views keep it alive, and with it the lock on its file.
+/// An open `redb` database. Views keep it alive, and so keep its file locked.
 pub(crate) struct RedbContentStore {
     database: Database,
     pub(crate) file: PathBuf,
@@ -118,11 +119,11 @@ impl home::ContentStore for RedbContentStore {
         })
     }
 
-    /// Checks for all the pages that a sync may have to write.
+    /// Checks that the disk has space for all the pages that a sync may have to write.
     fn check_free_space(&self) -> Result<(), Fault> {
-        // `redb` holds unwritten pages in up to half of its cache.
+        // `redb` uses up to half of its cache for dirty pages.
         let needed = self.cache_bytes / 2 + SYNC_OVERHEAD_BYTES;
-        // If the free space is unknown, the sync reports whether it suffices.
+        // If the free space is unknown, go ahead, and let the sync fail if it must.
         let has_space = match retry_on_intr(|| rustix::fs::statvfs(self.dir.path())) {
             Ok(disk) => disk.f_bavail.saturating_mul(disk.f_frsize) >= needed,
             Err(_) => true,
@@ -138,13 +139,13 @@ impl home::ContentStore for RedbContentStore {
 
     fn stats(&self) -> Stats {
         let disk_bytes = self.dir.disk_bytes();
-        // If the file cannot be read, the next read or write reports that.
+        // Ignore an unreadable file here. The next read or write reports it.
         let live_bytes = self.live_bytes().unwrap_or(0);
         Stats {
             disk_bytes,
             live_bytes: live_bytes.min(disk_bytes),
-            // An upper bound. `redb` counts the bytes only with a feature that slows down every
-            // read.
+            // An upper bound. `redb` tracks its actual cache usage only with a feature that slows
+            // down every read.
             memory_bytes: self.cache_bytes,
             cramped: self.is_disk_full.load(Ordering::Relaxed),
         }
@@ -180,10 +181,11 @@ impl RedbContentStore {
         })
     }
 
-    /// Fills an empty database with records in ascending order and makes them durable.
+    /// Loads sorted records into an empty database, and makes them durable.
     fn bulk_load(&self, records: &mut dyn Records) -> Result<(), backend::Fault> {
         let mut ascending = FLAT.ascending(records);
-        // A fault of the source must not be reported as a fault of the file.
+        // Pass a fault from `records` out separately, so that it is not blamed on the database
+        // file.
         let mut source_result = Ok(());
         self.update_records(Durability::Immediate, |records, live_bytes| {
             loop {
@@ -213,7 +215,7 @@ impl RedbContentStore {
         Ok(bytes.map_or(0, |bytes| bytes.value()))
     }
 
-    /// Returns the tree of records in its current state.
+    /// Returns a read-only snapshot of the records.
     fn snapshot(&self) -> Result<RecordsSnapshot, Fault> {
         let failed = |error| fault::from_transaction_error("reading", &self.file, error);
         let transaction = self.database.begin_read().map_err(failed)?;
@@ -221,7 +223,7 @@ impl RedbContentStore {
         tree.map_err(|error| fault::from_table_error("reading", &self.file, error))
     }
 
-    /// Changes records and updates their total size.
+    /// Runs `update` in a write transaction, and stores the total record size that it maintains.
     fn update_records(
         &self,
         durability: Durability,
@@ -251,8 +253,7 @@ impl RedbContentStore {
             started.map_err(|error| fault::from_transaction_error(operation, &self.file, error))?;
         let set = transaction.set_durability(durability);
         set.expect("it fails only with savepoints or with a shared file, and neither is used");
-        // This stores the list of free pages, so that opening the file after a crash need not
-        // search for them.
+        // Quick repair persists the free list, so that opening after a crash need not rebuild it.
         transaction.set_quick_repair(matches!(durability, Durability::Immediate));
         body(&transaction)?;
         transaction.commit().map_err(|error| fault::from_commit_error(operation, &self.file, error))

@@ -1,4 +1,5 @@
-//! The engine. Its files are on the machine's disk, except in tests.
+//! The public `redb` engine: a wrapper around `home::Engine` that lets tests substitute a simulated
+//! disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,21 +10,21 @@ use home::Engine;
 use crate::content::{RedbConfig, RedbContentStore};
 use crate::pages::{FileOpener, SystemDisk};
 
-/// Limits for the engine's memory.
+/// Memory limits for the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the page cache, in bytes. Up to half of it may be pages that are not in the file
-    /// yet. If a batch creates more of them, some are written.
+    /// The size of the page cache, in bytes. Up to half of it may hold dirty pages. If a batch
+    /// dirties more, some are written out early.
     pub cache_bytes: usize,
 }
 
 impl Options {
-    /// The options that members use. The operating system caches the file too, so this cache is
-    /// mainly for pages that are written between two syncs.
+    /// The default options. The OS page cache holds the file too, so this cache mainly buffers the
+    /// pages that are modified between two syncs.
     pub const DEFAULT: Self = Self { cache_bytes: 128 << 20 };
 }
 
-/// An ordered storage engine based on `redb`, in a directory of its own.
+/// A storage engine based on `redb`. It needs a directory to itself.
 pub struct RedbBackend(Engine<RedbContentStore>);
 
 impl RedbBackend {

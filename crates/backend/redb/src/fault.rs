@@ -1,4 +1,4 @@
-//! Converts errors of `redb` into faults.
+//! Converts `redb` errors into storage faults.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use home::{Fault, is_damage};
 use redb::{CommitError, DatabaseError, StorageError, TableError, TransactionError};
 
-/// Converts an error of `redb` about its file.
+/// Converts an error that `redb` returned while accessing `file`.
 pub(crate) fn from_storage_error(operation: &str, file: &Path, error: &StorageError) -> Fault {
     let io_fault = |error: &dyn Display| Fault::Io {
         doing: format!("{operation} {}", file.display()),
@@ -14,7 +14,7 @@ pub(crate) fn from_storage_error(operation: &str, file: &Path, error: &StorageEr
     };
     match error {
         StorageError::Corrupted(what) => Fault::corrupt(file, what),
-        // `Pages` reports wrong checksums as errors of this kind.
+        // `ChecksummedFile` reports a checksum mismatch as an I/O error of this kind.
         StorageError::Io(error) if is_damage(error) => Fault::corrupt(file, error),
         StorageError::Io(error) => Fault::io(operation, file, error),
         StorageError::PreviousIo => io_fault(&"an earlier operation on the file failed"),

@@ -1,59 +1,56 @@
-//! An ordered storage engine based on `redb`: a tree in one file, whose pages are copied when they
-//! change.
+//! A storage engine based on `redb`: a copy-on-write B-tree in a single file.
 //!
 //! ```text
-//!   write ──► a transaction that is not durable: new pages, in memory if there is room
-//!   sync  ──► an empty transaction that is durable: pages, sync, header, sync
-//!   view  ──► a root; the pages below it are kept as long as the view exists
+//!   write ──► a non-durable transaction: new pages, kept in memory while they fit
+//!   sync  ──► an empty durable transaction: write pages, fsync, write header, fsync
+//!   view  ──► a read transaction, which pins the pages under its root
 //! ```
 //!
-//! In the directory:
+//! The engine's directory contains:
 //!
-//! | name | what |
+//! | path | purpose |
 //! |---|---|
-//! | `engine` | marks the directory as this engine's, and names the current content |
-//! | `lock` | locked by the engine that has the directory open |
-//! | `content-N/redb` | the file; [`replace`](backend::Backend::replace) creates the next one |
+//! | `engine` | marks the directory as this engine's, and names the current content directory |
+//! | `lock` | locked while the engine is open |
+//! | `content-N/redb` | the database; [`replace`](backend::Backend::replace) increments `N` |
 //!
-//! All tables are stored in one tree and distinguished by the first byte of the key.
+//! All tables share one B-tree, with the table ID as the first key byte.
 //!
 //! # What it is good for
 //!
-//! Data that is read much more often than written. A read searches one tree without merging, and no
-//! work is done in the background. After a crash, the engine contains exactly the state of the last
-//! sync. Opening it replays nothing, and takes as long with ten keys as with ten million.
+//! Read-heavy workloads. A read searches a single tree, and the tree needs no background merges.
+//! After a crash, the engine contains exactly the state of the last sync. Opening it replays
+//! nothing, and takes as long with ten million keys as with ten.
 //!
 //! # Invariants
 //!
-//! - A crash leaves the state of the last complete sync. `redb` never overwrites a page of this
-//!   state.
-//! - The header is written after a sync of the pages that it refers to (`pages.rs`).
-//! - Every read of a page verifies a checksum of this crate. `redb` has checksums too, but verifies
-//!   them only after a crash.
-//! - `engine` names a content that is complete and durable.
+//! - A crash leaves the state of the last complete sync, whose pages `redb` never overwrites.
+//! - The header is written only after the pages that it refers to are synced (`pages.rs`).
+//! - Every page read verifies a checksum that this crate adds. `redb` has its own checksums, but
+//!   verifies them only after a crash.
+//! - `engine` always names a complete and durable content directory.
 //!
 //! # Known limits
 //!
-//! - A batch writes whole pages, and all pages above them again. A thousand small puts at random
-//!   places write several thousand pages, while `backend-lsm` writes a few. A sync waits for them.
-//! - `redb` allows one write transaction at a time. So writes wait while a sync writes its pages,
-//!   although the contract wants syncs that do not delay writes. Reads continue.
-//! - A view keeps every page that it could read, so the file grows as long as any view exists. It
-//!   shrinks only if its end is free. `redb`'s own compaction needs a database without readers, and
-//!   a member always has some.
-//! - To return the space of deleted records, the engine copies all other records into the next
-//!   content ([`home::Engine`]). Meanwhile, both contents take disk space. Writes continue, but
-//!   they wait once more than 64 MB of them have been made during the copy.
-//! - The file can be up to twice as long as its data. Most of the difference takes no disk space.
-//! - If the disk is full, a sync returns [`Fault::Full`](backend::Fault::Full) before it writes. If
-//!   the disk becomes full during a sync, or when a batch has to write pages that do not fit into
-//!   memory, the engine stops, because `redb` does not continue after a failed write.
-//! - Values are copied when they are read, because `redb` lends pages only for the duration of a
-//!   read.
+//! - A batch rewrites whole pages, and all their ancestors. A thousand small random puts write
+//!   several thousand pages, while `backend-lsm` writes a few. A sync waits for them.
+//! - `redb` allows one write transaction at a time, so writes wait during a sync, although
+//!   `Backend::sync` should not block them. Reads continue.
+//! - A view pins every page that it could read, so the file grows as long as any view exists. The
+//!   file shrinks only if its tail is free. `redb`'s own compaction needs a database without
+//!   readers, and a member always has some.
+//! - To reclaim the space of deleted records, [`home::Engine`] copies the live records to a new
+//!   content directory, so both copies take disk space for a while. Writes continue, but block once
+//!   more than 64 MB have been written during the copy.
+//! - The file can be up to twice as long as its data. Most of the difference is sparse.
+//! - If the disk is full, a sync returns [`Fault::Full`](backend::Fault::Full) before it writes
+//!   anything. If the disk fills up during a sync, or while a large batch spills pages from memory,
+//!   the engine stops, because `redb` cannot continue after a failed write.
+//! - Reads copy values, because `redb` only lends out pages for the duration of a read.
 //!
 //! # What it does not know
 //!
-//! What keys and values mean, and the raft log.
+//! The meaning of keys and values, and the Raft log.
 //!
 //! # Where to start
 //!

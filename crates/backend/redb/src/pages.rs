@@ -1,4 +1,4 @@
-//! The file below `redb`: pages with checksums, and a header that is replaced atomically.
+//! The file layer under `redb`. It adds a checksum to each page, and makes header updates atomic.
 //!
 //! ```text
 //!   0        8192     16384
@@ -7,9 +7,10 @@
 //!
 //! `redb` sees a file of pages, and the first page is its header.
 //!
-//! `redb` computes checksums of its pages, but verifies them only when it repairs a file. So this
-//! module stores a checksum after each page and verifies it at every read. `redb` also overwrites
-//! its header in place. So this module keeps two headers and never overwrites the durable one.
+//! `redb` computes its own page checksums, but verifies them only when it repairs a file. This
+//! module therefore stores a checksum after each page, and verifies it on every read. `redb` also
+//! overwrites its header in place. This module therefore alternates between two header slots, and
+//! never overwrites the durable one.
 
 use std::fmt::Debug;
 use std::fs::{File, TryLockError};
@@ -26,15 +27,15 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The unit in which `redb` reads and writes, except for its header.
 const PAGE_BYTES: usize = 4096;
 const CHECKSUM_BYTES: usize = 8;
-/// A page and its checksum.
+/// The size of a frame: a page followed by its checksum.
 const FRAME_BYTES: usize = PAGE_BYTES + CHECKSUM_BYTES;
-/// The distance between the two headers. They share no sector, so a write to one cannot damage the
-/// other.
+/// The distance between the two header slots. They share no sector, so a torn write to one cannot
+/// corrupt the other.
 const HEADER_STRIDE: u64 = 8192;
 /// The offset of the first page.
 const HEADERS_BYTES: u64 = 2 * HEADER_STRIDE;
 
-/// The operations of a disk that an engine needs.
+/// Opens files. Tests implement it with a simulated disk.
 pub(crate) trait FileOpener: Debug + Send + Sync {
     /// Creates an empty file or opens an existing one, and locks it. Returns
     /// [`ErrorKind::WouldBlock`] if the file is already open.
@@ -50,7 +51,7 @@ pub(crate) enum OpenMode {
     Existing,
 }
 
-/// An open file. A read or write concerns all of its bytes or fails.
+/// An open file. Reads and writes either transfer all their bytes or fail.
 pub(crate) trait RawFile: Debug + Send + Sync {
     fn len(&self) -> io::Result<u64>;
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
@@ -59,7 +60,7 @@ pub(crate) trait RawFile: Debug + Send + Sync {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// The machine's disk.
+/// The real file system.
 #[derive(Debug)]
 pub(crate) struct SystemDisk;
 
@@ -101,12 +102,12 @@ impl RawFile for LockableFile {
     }
 }
 
-/// The file as `redb` sees it.
+/// `redb`'s storage backend, which translates its logical offsets into checksummed frames.
 ///
 /// # Invariants
 ///
-/// - A header is written after a sync of all pages that were written before it. So everything that
-///   a durable header refers to is durable.
+/// - A header is written only after all earlier page writes are synced, so everything that a
+///   durable header refers to is durable.
 /// - The newest durable header is never overwritten.
 #[derive(Debug)]
 pub(crate) struct ChecksummedFile {
@@ -116,15 +117,15 @@ pub(crate) struct ChecksummedFile {
     dirty: AtomicBool,
 }
 
-/// The header page as it was last written.
+/// The header page as it was last written, and the state of its two slots.
 #[derive(Debug)]
 struct HeaderState {
     page: Vec<u8>,
-    /// The number of the durable header. The next one gets the following number.
+    /// The sequence number of the durable header.
     sequence: u64,
-    /// The place of the durable header, 0 or 1.
+    /// The slot that holds the durable header, 0 or 1.
     slot: u64,
-    /// Whether the other place has been written since the last sync.
+    /// Whether the other slot has been written since the last sync.
     is_pending: bool,
 }
 
@@ -180,8 +181,7 @@ impl StorageBackend for ChecksummedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let mut header = self.header.lock();
-        // The flag is cleared before the sync, which may not cover pages that are written
-        // meanwhile.
+        // Clear the flag first, because the sync may not cover concurrent page writes.
         self.dirty.store(false, Ordering::SeqCst);
         self.file.sync()?;
         header.mark_durable();
@@ -208,8 +208,8 @@ impl StorageBackend for ChecksummedFile {
             frames.extend_from_slice(&xxh3_64_with_seed(data, page).to_le_bytes());
         }
         self.file.write(frame_offset(first), &frames)?;
-        // The flag is set after the write. A sync that ran during it and cleared the flag may not
-        // have covered these pages.
+        // Set the flag last, because a concurrent sync may have cleared it without covering this
+        // write.
         self.dirty.store(true, Ordering::SeqCst);
         Ok(())
     }
@@ -220,7 +220,7 @@ impl HeaderState {
         Self { page: vec![0; PAGE_BYTES], sequence: 0, slot: 0, is_pending: false }
     }
 
-    /// Reads the newer valid header.
+    /// Reads both slots, and returns the valid header with the higher sequence number.
     fn read(file: &dyn RawFile) -> io::Result<Self> {
         let mut newest: Option<Self> = None;
         let mut is_blank = true;
@@ -243,7 +243,7 @@ impl HeaderState {
         }
     }
 
-    /// Writes the header to the place that does not have the durable one.
+    /// Writes the header to the slot that does not hold the durable one.
     fn write(&mut self, file: &dyn RawFile) -> io::Result<()> {
         let sequence = self.sequence + 1;
         let mut frame = Vec::with_capacity(CHECKSUM_BYTES + CHECKSUM_BYTES + PAGE_BYTES);
@@ -264,14 +264,15 @@ impl HeaderState {
     }
 }
 
-/// Returns the number of the first page and the number of pages in a range of `redb`'s file.
+/// Converts a page-aligned byte range into its first page number and its page count.
 fn page_range(offset: u64, len: usize) -> (u64, usize) {
     let page = PAGE_BYTES as u64;
     assert!(offset.is_multiple_of(page) && len.is_multiple_of(PAGE_BYTES), "{offset}, {len}");
     (offset / page, len / PAGE_BYTES)
 }
 
-/// Returns the offset of a page, which is also the length of a file that ends before this page.
+/// Returns the physical offset of a page, which is also the length of a file that ends before that
+/// page.
 fn frame_offset(page: u64) -> u64 {
     assert!(page > 0, "the first page is the header");
     HEADERS_BYTES + (page - 1) * FRAME_BYTES as u64

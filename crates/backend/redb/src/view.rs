@@ -1,4 +1,4 @@
-//! Views: a state of the tree that does not change.
+//! Read views of the `redb` engine, backed by read transactions.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use bytes::Bytes;
 use crate::content::{FLAT, RecordsSnapshot, RedbContentStore};
 use crate::fault;
 
-/// The tree at one moment.
+/// A consistent snapshot of all tables.
 pub(crate) struct RedbView {
-    /// The tree, or the fault that prevented it from being opened.
+    /// The snapshot, or the fault from opening it. `Backend::view` cannot fail, so reads return the
+    /// fault.
     snapshot: Result<RecordsSnapshot, home::Fault>,
-    /// Declared last, so that it is dropped after the tree is closed.
+    /// Declared last, so that the database outlives the snapshot.
     store: Arc<RedbContentStore>,
 }
 

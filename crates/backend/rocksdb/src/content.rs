@@ -1,4 +1,5 @@
-//! A content of the engine: a database, and the number of its last batch.
+//! Opens, writes and syncs the RocksDB database in one content directory. `home::Engine` builds the
+//! `Backend` on top of it, and switches to a new directory to replace or defragment the data.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -17,37 +18,36 @@ use store_rocksdb::fault;
 use crate::view::RocksdbView;
 
 const DATABASE_DIR: &str = "rocksdb";
-/// The maximum number of memtables, including the one that receives new batches.
+/// The maximum number of memtables, including the active one.
 const MEMTABLES_MAX: i32 = 4;
-/// The number of bytes that are read and decompressed at once.
+/// The data block size: the unit of reading and decompression.
 const BLOCK_BYTES: usize = 16 << 10;
-/// The size of the filters for each key. With this size, one in a hundred look-ups searches a file
-/// unnecessarily.
+/// The Bloom filter size, which gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The upper levels are not compressed, because they are soon written again and read most often.
+/// The upper levels are not compressed, because they are soon rewritten, and are read most often.
 const COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Snappy];
 
-/// An ordered storage engine based on RocksDB, in a directory of its own.
+/// A storage engine based on RocksDB. It needs a directory to itself.
 pub type RocksdbBackend = home::Engine<RocksdbContentStore>;
 
-/// Limits for the engine's memory.
+/// Memory limits for the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the cache for blocks, indexes and filters of files, in bytes.
+    /// The size of the block cache, which also holds indexes and filters, in bytes.
     pub cache_bytes: usize,
-    /// The size of the changes that are gathered before they are written to a file, in bytes. Up to
-    /// four such memtables are in memory if the disk cannot keep up.
+    /// The size at which a memtable is flushed, in bytes. Up to four memtables are in memory if the
+    /// disk cannot keep up.
     pub memtable_bytes: usize,
 }
 
 impl Options {
-    /// The options that members use, the same as for `backend-lsm`.
+    /// The default options, which match those of `backend-lsm`.
     pub const DEFAULT: Self = Self { cache_bytes: 64 << 20, memtable_bytes: 16 << 20 };
 
     fn rocksdb_options(&self) -> rocksdb::Options {
-        // Each journal then describes the end of the one before it. Otherwise a power failure could
-        // keep the beginning of a new journal and lose the end of the old one without notice.
+        // This makes each WAL file record where the previous one ended. Otherwise a power failure
+        // could keep the start of a new WAL file and silently lose the tail of the old one.
         let parsed = store_rocksdb::options().get_options_from_string("track_and_verify_wals=true");
         let mut options = parsed.expect("the linked RocksDB has this option");
         options.set_write_buffer_size(self.memtable_bytes);
@@ -55,7 +55,7 @@ impl Options {
         options.set_target_file_size_base(self.memtable_bytes as u64);
         options.set_max_bytes_for_level_base(4 * self.memtable_bytes as u64);
         options.set_compression_per_level(&COMPRESSION);
-        // Unsynced data may be lost, so a system call for each batch would have no benefit.
+        // Unsynced batches may be lost anyway, so skip the system call after each one.
         options.set_manual_wal_flush(true);
         let mut block_options = BlockBasedOptions::default();
         block_options.set_block_cache(&Cache::new_lru_cache(self.cache_bytes));
@@ -68,11 +68,11 @@ impl Options {
     }
 }
 
-/// A database in a directory of its own. Views keep it alive, and with it its lock.
+/// An open RocksDB database. Views keep it alive, and so keep its directory locked.
 ///
 /// # Invariants
 ///
-/// - Batches are numbered without gaps, and the database contains the number of the last one.
+/// - Batches are numbered consecutively, and the database stores the number of the last one.
 pub struct RocksdbContentStore {
     database: DB,
     pub(crate) db_path: PathBuf,
@@ -140,7 +140,7 @@ impl home::ContentStore for RocksdbContentStore {
                 }
             }
         }
-        // The number is in the same batch, so the loss of a batch also loses its number.
+        // Update the counter in the same write, so that a lost batch shows up as a lower count.
         writes.put(BatchCounter::COUNT_KEY, self.batch_counter.next_value());
         self.commit(writes)?;
         self.batch_counter.record_write();
@@ -148,8 +148,7 @@ impl home::ContentStore for RocksdbContentStore {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        // The number is read before the sync, which may not cover batches that are written
-        // meanwhile.
+        // Read the counter first, because the sync may not cover concurrent writes.
         let written = self.batch_counter.written();
         let synced = self.database.flush_wal(true);
         synced.map_err(|error| fault("syncing", &self.db_path, &error))?;
@@ -157,16 +156,16 @@ impl home::ContentStore for RocksdbContentStore {
     }
 
     fn stats(&self) -> Stats {
-        // If the database has an error, the next read or write reports it.
+        // Ignore errors here. The next read or write reports them.
         let property =
             |name| self.database.property_int_value(name).ok().flatten().unwrap_or_default();
         let (disk_bytes, memtables) = (self.dir.disk_bytes(), property(CUR_SIZE_ALL_MEM_TABLES));
         Stats {
             disk_bytes,
-            // The files that the database reads, and the data that is not in files yet.
+            // The current SST files, plus the unflushed data.
             live_bytes: (property(LIVE_SST_FILES_SIZE) + memtables).min(disk_bytes),
             memory_bytes: property(BLOCK_CACHE_USAGE) + memtables,
-            // The engine stops if a write finds no disk space.
+            // This engine stops on a full disk instead of buffering writes.
             cramped: false,
         }
     }
@@ -181,9 +180,9 @@ impl RocksdbContentStore {
         store_rocksdb::write(&self.database, &self.db_path, writes, WriteOptions::default())
     }
 
-    /// Adds records to an empty database, followed by the number of the first batch. This thread
-    /// writes the sorted files itself. A flush in the background would wait for a full disk to get
-    /// space again, instead of failing.
+    /// Loads sorted records into an empty database, and initializes the batch counter. The calling
+    /// thread writes and ingests the SST files, because on a full disk a background flush would
+    /// wait for space instead of failing.
     fn bulk_load(
         &self,
         options: &Options,
@@ -216,9 +215,9 @@ impl RocksdbContentStore {
     }
 }
 
-/// Converts the bounds into the first key within them and the first key after them.
+/// Converts the bounds into an inclusive start key and an exclusive end key.
 pub(crate) fn half_open_range(key_range: Within) -> (Vec<u8>, Vec<u8>) {
-    // The next possible key is the same key with a zero byte appended.
+    // A key's successor is the same key with a zero byte appended.
     let successor = |mut key: Vec<u8>| {
         key.push(0);
         key

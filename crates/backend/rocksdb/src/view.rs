@@ -1,4 +1,4 @@
-//! Views: snapshots of the database.
+//! Read views of the RocksDB engine, backed by RocksDB snapshots.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use store_rocksdb::fault;
 use crate::content::{RocksdbContentStore, half_open_range};
 
 self_cell! {
-    /// A snapshot together with its database.
+    /// A snapshot that keeps alive the database from which it borrows.
     struct OwnedSnapshot {
         owner: Arc<RocksdbContentStore>,
         #[covariant]
@@ -21,7 +21,7 @@ self_cell! {
     }
 }
 
-/// The database up to a sequence number.
+/// A consistent snapshot of all tables.
 pub(crate) struct RocksdbView {
     snapshot: OwnedSnapshot,
 }

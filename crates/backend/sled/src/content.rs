@@ -1,4 +1,6 @@
-//! A content of the engine: a store, the number of its last batch, and the history for views.
+//! Opens, writes and syncs the `sled` database in one content directory, and maintains the undo log
+//! for views. `home::Engine` builds the `Backend` on top of it, and switches to a new directory to
+//! replace or defragment the data.
 
 use std::sync::Arc;
 
@@ -12,27 +14,27 @@ use crate::undo_log::UndoLog;
 use crate::view::SledView;
 
 const DATABASE_DIR: &str = "sled";
-/// The size of the batches in which a replacement is written, in bytes.
+/// The size of the batches in a bulk load, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// An ordered storage engine based on `sled`, in a directory of its own.
+/// A storage engine based on `sled`. It needs a directory to itself.
 pub type SledBackend = home::Engine<SledContentStore>;
-/// The free space that a replacement leaves for the buffers that `sled` has not written yet.
+/// The free space that a bulk load leaves for data that `sled` has buffered but not yet written.
 const HEADROOM_BYTES: u64 = 8 << 20;
 /// How many times `sled` may write a new record, because it rewrites pages when they split.
 const WRITE_AMPLIFICATION: u64 = 4;
 
-/// The options of an engine.
+/// The options of the `sled` engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the page cache in memory, in bytes.
+    /// The size of the page cache, in bytes.
     pub cache_bytes: u64,
-    /// The effect of a power failure.
+    /// The caller's acknowledgement that a power failure can destroy the data.
     pub power_failure: PowerFailure,
 }
 
-/// The effect of a power failure on synced data. There is only one value. It makes callers
-/// acknowledge this limit, which the crate's documentation describes.
+/// The effect of a power failure on synced data. It has a single variant, which forces callers to
+/// acknowledge the risk that the crate documentation describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerFailure {
     /// A power failure can make all data unreadable. The next start then fails, and the member must
@@ -41,16 +43,16 @@ pub enum PowerFailure {
 }
 
 impl Options {
-    /// The cache size that members use.
+    /// The default cache size.
     pub const CACHE_BYTES: u64 = 64 << 20;
 }
 
-/// A store in a directory of its own. Views keep it alive, and with it its lock.
+/// An open `sled` database. Views keep it alive, and so keep its directory locked.
 ///
 /// # Invariants
 ///
-/// - Batches are numbered without gaps, and the tree contains the number of the last one.
-/// - While a thread holds the lock of `history`, the tree contains only complete batches.
+/// - Batches are numbered consecutively, and the tree stores the number of the last one.
+/// - A thread that acquires the `undo_log` lock sees only complete batches in the tree.
 pub struct SledContentStore {
     database: SledDatabase,
     batch_counter: BatchCounter,
@@ -116,7 +118,7 @@ impl home::ContentStore for SledContentStore {
         let failed = |error| fault("writing", path, &error);
         let mut changes =
             BatchCounter::RECORD_KEYS.changes(batch, |key_range| self.keys_in(key_range))?;
-        // The history stays locked until the whole batch is in the tree, so that no view sees half
+        // Keep the undo log locked until the whole batch is in the tree, so that no view sees half
         // of it.
         let mut undo_log = self.undo_log_mut();
         catch_damage(path, || {
@@ -137,8 +139,7 @@ impl home::ContentStore for SledContentStore {
     }
 
     fn sync(&self) -> Result<(), Fault> {
-        // The number is read before the sync, which may not cover batches that are written
-        // meanwhile.
+        // Read the counter first, because the sync may not cover concurrent writes.
         let written = self.batch_counter.written();
         self.database.sync()?;
         self.batch_counter.record_sync(written)
@@ -151,7 +152,7 @@ impl home::ContentStore for SledContentStore {
             // `sled` reports only the total size of its files.
             live_bytes: disk_bytes,
             memory_bytes: self.cache_bytes + self.undo_log().bytes() as u64,
-            // The engine stops if a write finds no disk space.
+            // This engine stops on a full disk instead of buffering writes.
             cramped: false,
         }
     }
@@ -162,9 +163,9 @@ impl SledContentStore {
         &self.database
     }
 
-    /// Locks the history for reading. No batch is written while the lock is held.
+    /// Locks the undo log for reading, which blocks the writer.
     pub(crate) fn undo_log(&self) -> RwLockReadGuard<'_, UndoLog> {
-        // If a thread panicked while it held the lock, the engine has stopped.
+        // Poisoning is not a concern: a panic under this lock stops the engine.
         self.undo_log.read()
     }
 
@@ -184,14 +185,14 @@ impl SledContentStore {
     }
 }
 
-/// Writes records in ascending order into an empty store, followed by the number of the first
-/// batch.
+/// Loads sorted records into an empty database, and initializes the batch counter.
 fn bulk_load(
     database: &SledDatabase,
     dir: &ContentDir,
     records: &mut dyn Records,
 ) -> Result<(), backend::Fault> {
-    // If a write fails in `sled`'s threads, a flush can wait for ever. So the disk must not fill.
+    // Check the free space first, because a flush can hang forever after a write has failed on one
+    // of `sled`'s threads.
     let apply = |writes, bytes: usize| {
         dir.check_free_space(HEADROOM_BYTES + WRITE_AMPLIFICATION * bytes as u64)?;
         database.apply(writes)

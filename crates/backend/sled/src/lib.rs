@@ -1,75 +1,75 @@
-//! An ordered storage engine based on `sled`: a tree whose pages are stored as fragments in a log.
+//! A storage engine based on `sled`, a tree that stores its pages as fragments in a log.
 //!
 //! ```text
-//!   write ──► the old values, for existing views ──► the log's buffer, as one batch
-//!   sync  ──► the buffer to the file ──► the file to the disk ──► the number of synced batches
-//!   view  ──► the number of the last batch, and the old values of later changes
+//!   write ──► save old values for open views ──► one batch into sled's log buffer
+//!   sync  ──► flush the buffer ──► fsync the file ──► record the number of synced batches
+//!   view  ──► a batch number, plus the old values of keys that later batches changed
 //! ```
 //!
-//! In the directory:
+//! The engine's directory contains:
 //!
-//! | name | what |
+//! | path | purpose |
 //! |---|---|
-//! | `engine` | marks the directory as this engine's, and names the current content |
-//! | `lock` | locked by the engine that has the directory open |
-//! | `content-N/sled` | `sled`'s files; [`replace`](backend::Backend::replace) adds new ones |
+//! | `engine` | marks the directory as this engine's, and names the current content directory |
+//! | `lock` | locked while the engine is open |
+//! | `content-N/sled` | `sled`'s files; [`replace`](backend::Backend::replace) increments `N` |
 //! | `content-N/synced` | the number of batches that the last sync covered |
 //!
-//! All tables are stored in one of `sled`'s trees and distinguished by a byte of the key. The tree
-//! also contains the number of the last batch.
+//! All tables share one `sled` tree, with the table ID as a key prefix. The same tree stores a
+//! batch counter.
 //!
 //! # What it is good for
 //!
-//! Comparisons, and data that can be restored from elsewhere.
+//! Benchmarks, and data that can be restored from elsewhere.
 //!
-//! The crate uses the last release of `sled` that is not an alpha version, from 2021. Its authors
-//! call it a beta that must not be trusted with important data. Neither this release nor some of
-//! its dependencies are maintained.
+//! This crate uses the last non-alpha release of `sled`, from 2021. Its authors call it a beta that
+//! must not be trusted with important data. That release and some of its dependencies are
+//! unmaintained.
 //!
 //! # Invariants
 //!
-//! - A batch is written as one batch of `sled`, so a reopened engine contains all of it or nothing.
-//! - After the end of a process, a prefix of the batches is left, because the log is read up to the
-//!   first incomplete fragment.
-//! - If synced batches are missing, the engine is damaged and does not open. This check is
-//!   necessary because `sled` silently drops everything after an unreadable place in its log, and
-//!   overwrites it. The same holds if the records do not match their checksum ([`store_sled`]).
-//! - `sled` has no snapshots. A view consists of the number of a batch, and reads the old values of
-//!   later changes from memory.
+//! - A batch becomes one `sled` batch, so a reopened engine contains either all of it or none of
+//!   it.
+//! - After the process exits, a prefix of the batches survives, because recovery reads the log up
+//!   to the first incomplete fragment.
+//! - If synced batches are missing, opening fails with a corruption error. This check is necessary
+//!   because `sled` silently drops and overwrites everything after an unreadable position in its
+//!   log. Opening also fails if the records do not match their checksum ([`store_sled`]).
+//! - `sled` has no snapshots, so this crate emulates them. A view holds a batch number, and reads
+//!   the old values of keys that changed later from an in-memory undo log.
 //!
 //! # Known limits
 //!
-//! - **A power failure can destroy all data.** On Linux, `sled` only starts to write pages to the
-//!   disk (`sync_file_range`). This makes neither the disk's cache durable nor the positions of the
-//!   pages in the file. `sled` also overwrites older pages as if the new ones were durable. A sync
-//!   of this crate makes the current content of the file durable, but `sled` can write in any order
-//!   between two syncs. The next start detects lost data and fails. So the options must name this
-//!   risk: [`PowerFailure`].
+//! - **A power failure can destroy all data.** On Linux, `sled` only starts writeback
+//!   (`sync_file_range`), which flushes neither the disk's cache nor the file's metadata. It then
+//!   overwrites older pages as if the new ones were durable. This crate's sync makes the whole file
+//!   durable, but between two syncs `sled` can write in any order. The next start detects the loss
+//!   and fails. Callers must acknowledge this risk with [`PowerFailure`].
 //! - The files take several times the size of their data, and never shrink. `sled` reuses the space
 //!   of deleted records, but not immediately.
-//! - To return the space of deleted records, the engine copies all other records into the next
-//!   content ([`home::Engine`]). Meanwhile, both contents take disk space. Writes continue, but
-//!   they wait once more than 64 MB of them have been made during the copy. The old values of
-//!   changes during the copy are in memory, as for any view.
-//! - The old values for views are in memory as long as the views exist. If all records are
-//!   overwritten while a view exists, it needs as much memory as all of them.
-//! - A scan reads a chunk at a time, and the writer waits meanwhile. New views and reads wait for
-//!   the writer.
-//! - While a batch is written, all other operations of `sled` in the same process wait, even those
-//!   in other directories.
-//! - A range is deleted key by key, in one batch with all its keys.
-//! - If a write or a sync finds no disk space, the engine stops. Only a replacement returns
+//! - To reclaim the space of deleted records, [`home::Engine`] copies the live records to a new
+//!   content directory, so both copies take disk space for a while. Writes continue, but block once
+//!   more than 64 MB have been written during the copy. The copy reads from a view, so the values
+//!   that those writes replace stay in memory.
+//! - Old values stay in memory as long as a view needs them. If all records are overwritten while a
+//!   view exists, the whole data set is in memory.
+//! - A scan reads one chunk at a time, and blocks the writer meanwhile. New views and reads wait
+//!   for the writer.
+//! - While a batch is written, all other `sled` operations in the process wait, even on other
+//!   databases.
+//! - A range delete becomes one delete per key, all in one batch.
+//! - If the disk fills up during a write or a sync, the engine stops. Only `replace` returns
 //!   [`Fault::Full`](backend::Fault::Full).
-//! - Opening the engine reads the log from `sled`'s last snapshot on, and then all records. There
-//!   is no limit on their size.
+//! - Opening the engine replays the log from `sled`'s last snapshot, and then reads all records,
+//!   however large they are.
 //!
 //! # What it does not know
 //!
-//! What keys and values mean, and the raft log.
+//! The meaning of keys and values, and the Raft log.
 //!
 //! # Where to start
 //!
-//! [`SledBackend`], then `history.rs` and `content.rs`.
+//! [`SledBackend`], then `undo_log.rs` and `content.rs`.
 
 mod content;
 mod undo_log;

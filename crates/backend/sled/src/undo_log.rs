@@ -1,27 +1,29 @@
-//! The old values that views still see although the tree no longer contains them.
+//! An in-memory undo log that emulates snapshots, which `sled` lacks. It keeps the overwritten
+//! values that open views still need.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use sled::IVec;
 
-/// The value of a key, or `None` if the key does not exist.
+/// A key's previous value, or `None` if the key did not exist.
 pub(crate) type OldValue = Option<IVec>;
 
-/// The existing views, and the old values of keys that were changed since.
+/// Tracks the open views, and the old values of the keys that changed after they were opened.
 ///
 /// # Invariants
 ///
-/// - If batch `n` changed a key and a view of an earlier batch exists, `former` contains the key's
-///   value before batch `n`.
-/// - `changed` lists the keys in `former` with the batches that changed them, oldest first.
+/// - If batch `n` changed a key and a view of an earlier batch is open, `old_values` contains the
+///   key's value before batch `n`.
+/// - `change_order` lists the keys in `old_values` with the batches that changed them, oldest
+///   first.
 #[derive(Debug, Default)]
 pub(crate) struct UndoLog {
     /// The number of the last batch.
     last_batch: u64,
-    /// For each batch, the number of views of it.
+    /// The number of open views of each batch.
     views: BTreeMap<u64, usize>,
-    /// For each key, the batches that changed it with the value before each of them, oldest first.
+    /// For each key, the batches that changed it and the value before each of them, oldest first.
     old_values: BTreeMap<IVec, VecDeque<(u64, OldValue)>>,
     change_order: VecDeque<(u64, IVec)>,
     /// The total size of the keys and values, in bytes.
@@ -29,17 +31,18 @@ pub(crate) struct UndoLog {
 }
 
 impl UndoLog {
-    /// Creates a history for a tree that consists of this many batches.
+    /// Creates an empty undo log for a tree whose last batch has this number.
     pub(crate) fn new(last_batch: u64) -> Self {
         Self { last_batch, ..Self::default() }
     }
 
-    /// The approximate memory usage, in bytes.
+    /// Returns the approximate memory usage, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Opens a view of the last batch and returns the batch's number. The view must be closed.
+    /// Registers a view of the last batch, and returns the batch's number. The caller must pass it
+    /// to `close_view` later.
     pub(crate) fn open_view(&mut self) -> u64 {
         *self.views.entry(self.last_batch).or_default() += 1;
         self.last_batch
@@ -54,13 +57,13 @@ impl UndoLog {
         }
     }
 
-    /// Whether there are views, for which old values must be kept.
+    /// Returns whether any view is open, in which case old values must be saved.
     pub(crate) fn has_views(&self) -> bool {
         !self.views.is_empty()
     }
 
-    /// Keeps the value that a key has before the next batch. Must be called once for each key of
-    /// the batch.
+    /// Saves the value that a key has before the next batch. Must be called once for each key in
+    /// that batch.
     pub(crate) fn save_old_value(&mut self, key: &[u8], old_value: OldValue) {
         assert!(self.has_views(), "without views, the value would never be removed");
         let (batch_number, key) = (self.last_batch + 1, IVec::from(key));
@@ -80,7 +83,8 @@ impl UndoLog {
         self.last_batch
     }
 
-    /// Returns the value that a view of this batch sees, if it differs from the one in the tree.
+    /// Returns the value that a view of this batch sees, or `None` if the key has not changed
+    /// since, and the tree has the right value.
     pub(crate) fn value_for_view(&self, key: &[u8], batch_number: u64) -> Option<&OldValue> {
         value_as_of(self.old_values.get(key)?, batch_number)
     }
@@ -98,8 +102,8 @@ impl UndoLog {
         })
     }
 
-    /// Removes values that no view sees. Views of batch `n` and later do not need the values before
-    /// `n`.
+    /// Removes the values that no view needs. Views of batch `n` or later do not need the values
+    /// from before `n`.
     fn prune(&mut self) {
         let oldest = self.views.keys().next().copied().unwrap_or(u64::MAX);
         while let Some((batch_number, _)) = self.change_order.front()
@@ -120,7 +124,7 @@ impl UndoLog {
     }
 }
 
-/// Returns the value before the first batch that a view of batch `batch_number` does not see.
+/// Returns the value as of `batch_number`, which is the one that the first later batch replaced.
 fn value_as_of(old_values: &VecDeque<(u64, OldValue)>, batch_number: u64) -> Option<&OldValue> {
     let position = old_values.partition_point(|(batch, _)| *batch <= batch_number);
     old_values.get(position).map(|(_, old_value)| old_value)

@@ -1,4 +1,5 @@
-//! Views: the tree, combined with the old values of keys that were changed since.
+//! Read views of the `sled` engine. `sled` has no snapshots, so a view reads the live tree, and
+//! overlays the old values from the undo log.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -23,7 +24,7 @@ const CHUNK_RECORDS_MAX: usize = 256;
 /// A chunk ends once its values have this many bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The tree as it was after a batch.
+/// The tree as it was after the batch `batch_number`.
 pub(crate) struct SledView {
     batch_number: u64,
     store: Arc<SledContentStore>,
@@ -32,19 +33,20 @@ pub(crate) struct SledView {
 type TreeIter = Box<dyn Iterator<Item = sled::Result<(IVec, IVec)>>>;
 type OldValueIter<'a> = Box<dyn Iterator<Item = (&'a IVec, &'a OldValue)> + 'a>;
 
-/// The next records of a scan, and the remaining bounds, if there are any.
+/// The next records of a scan, and the key range that remains, if any.
 struct ScanChunk {
     records: VecDeque<(IVec, IVec)>,
     rest: Option<Within>,
 }
 
 impl SledView {
-    /// Creates a view of a batch for which [`open_view`](crate::undo_log::History::open_view) was
-    /// called.
+    /// Creates a view from the result of [`open_view`](crate::undo_log::UndoLog::open_view).
+    /// Dropping the view unregisters it.
     pub(crate) fn new(batch_number: u64, store: Arc<SledContentStore>) -> Self {
         Self { batch_number, store }
     }
 
+    /// Runs a read, and converts its error or panic into a fault.
     fn guarded_read<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
         let path = self.store.database().path();
         catch_damage(path, || Ok(read().map_err(|error| fault("reading", path, &error))?))
@@ -77,7 +79,7 @@ impl SledView {
                         Direction::Descending => other.cmp(&key),
                     },
                 };
-                // If both have the key, the view sees the old value.
+                // If both the tree and the undo log have the key, the view sees the old value.
                 let in_tree = if order.is_le() { tree.next().transpose()? } else { None };
                 let old_value = if order.is_ge() { old_values.next() } else { None };
                 let visible = match old_value {

@@ -1,4 +1,4 @@
-//! Tables are separated for all table numbers and prefixes.
+//! Tests for the mapping of tables to a single keyspace, including extreme table IDs and prefixes.
 
 use super::*;
 

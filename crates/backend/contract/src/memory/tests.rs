@@ -1,5 +1,5 @@
-//! Runs the contract's suite over an engine in memory, and tests what only this engine can
-//! simulate.
+//! Runs the shared engine test suite on `MemBackend`, and tests its simulated crashes and disk
+//! faults.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -136,7 +136,7 @@ fn a_full_disk_buffers_writes_until_space_is_freed() {
     assert_eq!((disk.unsynced(), engine.stats().cramped), (0, false));
 }
 
-/// The suite's subject: a disk in memory.
+/// Adapts a `MemDisk` to the shared test suite.
 struct MemSubject(MemDisk);
 
 impl crate::suite::Subject for MemSubject {

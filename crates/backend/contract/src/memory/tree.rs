@@ -1,4 +1,5 @@
-//! A sorted map whose clones share equal nodes.
+//! The sorted map behind the in-memory engine. Clones share unchanged nodes, which makes views
+//! cheap.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -8,8 +9,9 @@ use bytes::Bytes;
 
 use crate::{Bounds, Direction};
 
-/// The maximum number of records in a leaf and of children in a branch. A change under a view
-/// copies nodes, so larger nodes make changes expensive, and smaller ones make the tree deep.
+/// The maximum number of records in a leaf, or of children in a branch. A write copies the nodes
+/// that a view shares, so larger nodes make writes expensive, while smaller ones make the tree
+/// deep.
 const NODE_ENTRIES_MAX: usize = 32;
 
 /// A copy-on-write B-tree. A change copies only the nodes on the path from the root, and only if
@@ -17,11 +19,12 @@ const NODE_ENTRIES_MAX: usize = 32;
 ///
 /// # Invariants
 ///
-/// - Keys ascend within a node and from child to child. A child's key is above every key in the
-///   previous child, and not above the keys in the child itself. The first child is an exception:
-///   it also covers all lower keys, because earlier children may have been removed.
+/// - Keys are sorted within a node and across children. A child's separator key is greater than
+///   every key in the previous child, and at most the lowest key in the child itself. The exception
+///   is the first child, which also covers all lower keys, because earlier children may have been
+///   removed.
 /// - Only the root may be empty. Full nodes are split and empty ones are removed, but nodes are not
-///   merged. Random deletions can leave sparse nodes, which only costs memory.
+///   merged. Random deletes can leave sparse nodes, which only costs memory.
 #[derive(Clone, Debug)]
 pub(super) struct CowTree {
     root: Arc<CowNode>,
@@ -41,7 +44,7 @@ impl Default for CowTree {
 }
 
 impl CowTree {
-    /// The total size of all keys and values, in bytes.
+    /// Returns the total size of all keys and values, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -64,7 +67,7 @@ impl CowTree {
         let (replaced_bytes, right) = Arc::make_mut(&mut self.root).insert(key, value);
         self.bytes -= replaced_bytes;
         if let Some((first, right)) = right {
-            // The key of the first child does not matter, because that child covers all lower keys.
+            // The first child's separator is irrelevant, because that child covers all lower keys.
             let left = (Bytes::new(), self.root.clone());
             self.root = Arc::new(CowNode::Branch(alloc::vec![left, (first, right)]));
         }
@@ -75,14 +78,13 @@ impl CowTree {
         self.collapse_root();
     }
 
-    /// Removes all keys with `start <= key < end`. Without an end, removes all keys from `start`
-    /// on.
+    /// Removes all keys with `start <= key < end`. If `end` is `None`, there is no upper bound.
     pub(super) fn remove_range(&mut self, start: &[u8], end: Option<&[u8]>) {
         self.bytes -= Arc::make_mut(&mut self.root).remove_range(start, end);
         self.collapse_root();
     }
 
-    /// Calls the visitor with each record within the bounds until it returns `false`.
+    /// Calls `visit` with each record within the bounds, until it returns `false`.
     pub(super) fn visit(
         &self,
         bounds: Bounds<'_>,
@@ -92,7 +94,7 @@ impl CowTree {
         self.root.visit(bounds, direction, visit);
     }
 
-    /// Removes levels that have become unnecessary.
+    /// Reduces the tree's height while the root is a branch with fewer than two children.
     fn collapse_root(&mut self) {
         while let CowNode::Branch(children) = &*self.root {
             let only = match children.as_slice() {
@@ -106,7 +108,8 @@ impl CowTree {
 }
 
 impl CowNode {
-    /// Returns the bytes that the key's old record took, and the right half if the node was split.
+    /// Inserts a record. Returns the size of the record that it replaced, or 0, and the new right
+    /// sibling if the node was split.
     fn insert(&mut self, key: Bytes, value: Bytes) -> (u64, Option<(Bytes, Arc<Self>)>) {
         match self {
             Self::Leaf(records) => {
@@ -139,7 +142,7 @@ impl CowNode {
         }
     }
 
-    /// Returns the number of removed bytes.
+    /// Removes a key, and returns the size of its record, or 0 if it did not exist.
     fn remove(&mut self, key: &[u8]) -> u64 {
         match self {
             Self::Leaf(records) => {
@@ -162,7 +165,7 @@ impl CowNode {
         }
     }
 
-    /// Returns the number of removed bytes.
+    /// Removes a range of keys, and returns the total size of their records.
     fn remove_range(&mut self, start: &[u8], end: Option<&[u8]>) -> u64 {
         let is_past_end = |key: &[u8]| end.is_some_and(|end| key >= end);
         let mut removed_bytes = 0;
@@ -175,7 +178,7 @@ impl CowNode {
             Self::Branch(children) if !children.is_empty() => {
                 let first = child_index(children, start);
                 for (at, (key, child)) in children.iter_mut().enumerate().skip(first) {
-                    // The first child may contain keys below its own key, so it is always searched.
+                    // The first child may hold keys below its separator, so always search it.
                     if at > first && is_past_end(key) {
                         break;
                     }
@@ -195,7 +198,7 @@ impl CowNode {
         }
     }
 
-    /// Returns `false` if the visitor ended the scan.
+    /// Visits the records in this subtree. Returns `false` if `visit` stopped the scan.
     fn visit(
         &self,
         bounds: Bounds<'_>,
@@ -218,7 +221,7 @@ impl CowNode {
                     Bound::Included(key) | Bound::Excluded(key) => child_index(children, key),
                     Bound::Unbounded => 0,
                 };
-                // The first child may contain keys below its own key, so it is never left out here.
+                // The first child may hold keys below its separator, so never exclude it.
                 let last = children.partition_point(|(key, _)| !is_above(key, bounds.1)).max(1);
                 let within = if first < last { &children[first..last] } else { &[] };
                 let mut visit_entry =
@@ -232,7 +235,7 @@ impl CowNode {
     }
 }
 
-/// Returns the child that covers the key. The first child also covers all lower keys.
+/// Returns the index of the child that covers `key`. The first child also covers all lower keys.
 fn child_index(children: &[(Bytes, Arc<CowNode>)], key: &[u8]) -> usize {
     children.partition_point(|(first, _)| **first <= *key).saturating_sub(1)
 }

@@ -1,4 +1,4 @@
-//! Batches are atomic and ordered, and views are stable.
+//! Conformance tests: batches are atomic and ordered, and views are immutable.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -13,13 +13,13 @@ use super::{
 };
 use crate::{Backend, Batch, Direction};
 
-/// The number of batches written while views are held. With [`filler_value`], they have some hundred
+/// The number of batches that a test writes. With [`filler_value`], that is a few hundred
 /// kilobytes.
 const ROUNDS: u32 = 2000;
 /// The number of threads that take views while another one writes.
 const READERS: usize = 2;
 
-/// Later operations of a batch override earlier ones, for every combination of operations.
+/// Within a batch, later operations override earlier ones, for every combination of operations.
 pub fn a_batch_takes_effect_in_its_order(subject: &dyn Subject) {
     let engine = open(subject);
     let mut batch = Batch::new();
@@ -42,8 +42,8 @@ pub fn a_batch_takes_effect_in_its_order(subject: &dyn Subject) {
     assert_eq!(all_records(&*engine, LEFT), expected);
 }
 
-/// A deletion includes the start of its range and excludes the end. Without an end, it deletes the
-/// rest of the table. Other tables do not change.
+/// A range delete includes its start and excludes its end. Without an end, it extends to the end of
+/// the table. Other tables are unaffected.
 pub fn a_range_delete_deletes_its_range(subject: &dyn Subject) {
     let engine = open(subject);
     let fill = || {
@@ -127,13 +127,13 @@ pub fn views_do_not_change(subject: &dyn Subject) {
     }
 }
 
-/// Views that are taken while one thread writes and another syncs contain whole batches, in order,
-/// including every batch whose write had returned.
+/// While one thread writes and another syncs, every view contains a prefix of complete batches,
+/// including each batch whose `write` had returned.
 pub fn views_are_whole_batches(subject: &dyn Subject) {
     let engine = open(subject);
     let written = AtomicU32::new(0);
-    // The readers stop when this value is dropped. It is also dropped when this thread panics,
-    // because the scope would otherwise wait for them forever.
+    // The readers stop when `running` is dropped. Unlike a flag, this also works if this thread
+    // panics, so the scope cannot hang.
     let running = Arc::new(());
     let weak_running = Arc::downgrade(&running);
     std::thread::scope(|scope| {
@@ -163,7 +163,8 @@ pub fn views_are_whole_batches(subject: &dyn Subject) {
     assert_eq!(check_view(&*engine, 0, &written), ROUNDS);
 }
 
-/// Takes a view and returns its last batch, which must not be older than `latest`.
+/// Takes a view, checks that it is consistent and not older than batch `latest`, and returns the
+/// number of its last batch.
 fn check_view(engine: &dyn Backend, latest: u32, written: &AtomicU32) -> u32 {
     let at_least = written.load(Ordering::SeqCst);
     let view = engine.view();

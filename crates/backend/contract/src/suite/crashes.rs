@@ -1,4 +1,4 @@
-//! The content of an engine that is opened again after a clean end or a crash.
+//! Conformance tests: the data that an engine recovers after a clean shutdown or a crash.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -14,7 +14,8 @@ use crate::{Backend, Batch, Fault, Records, Table};
 
 const BATCHES: u32 = 1500;
 
-/// A batch that can be verified: it increments a counter and adds a record to another table.
+/// Builds a batch that sets a counter to `number` and adds a record to a second table, so that a
+/// partial batch is detectable.
 fn numbered_batch(number: u32) -> Batch {
     let mut batch = Batch::new();
     batch.put(LEFT, "count", number.to_be_bytes().to_vec());
@@ -28,8 +29,8 @@ fn write_numbered(engine: &dyn Backend, numbers: RangeInclusive<u32>) {
     }
 }
 
-/// Returns the number of numbered batches in the engine. Panics unless they are complete and form a
-/// prefix.
+/// Returns how many numbered batches the engine contains. Panics unless they are complete and form
+/// a prefix.
 fn count_batches(engine: &dyn Backend) -> u32 {
     let total = read_u32(&*engine.view(), LEFT, b"count");
     let history = all_records(engine, RIGHT);
@@ -39,7 +40,7 @@ fn count_batches(engine: &dyn Backend) -> u32 {
     total
 }
 
-/// After a sync and a clean end, all data is there. This also holds for repeated restarts.
+/// All data survives a sync followed by a clean shutdown, across several restarts.
 pub fn a_clean_stop_loses_nothing(subject: &dyn Subject) {
     for round in 0..3 {
         let engine = open(subject);
@@ -52,7 +53,7 @@ pub fn a_clean_stop_loses_nothing(subject: &dyn Subject) {
 }
 
 /// After a crash, the engine contains a prefix of the batches that includes all synced ones. It
-/// accepts writes and can crash again.
+/// then accepts writes, and recovers from further crashes.
 pub fn a_crash_leaves_a_prefix(subject: &dyn Subject) {
     let mut written = 0;
     for (batches, sync_after) in [(BATCHES, 700), (1, 1), (BATCHES, 1), (300, 300)] {
@@ -113,7 +114,7 @@ pub fn a_sync_runs_beside_writes(subject: &dyn Subject) {
     );
 }
 
-/// Yields records, followed by a fault if there is one.
+/// A record source that yields its records, and then optionally fails.
 struct FallibleSource(vec::IntoIter<(Table, Bytes, Bytes)>, Option<Fault>);
 
 impl FallibleSource {
@@ -136,8 +137,8 @@ impl Records for FallibleSource {
     }
 }
 
-/// A replacement removes all old records and survives a crash. Earlier views keep the old records,
-/// and later writes extend the new ones.
+/// `replace` removes all old records, and its result survives a crash. Earlier views keep the old
+/// records, and later writes apply on top of the new ones.
 pub fn a_replacement_is_durable(subject: &dyn Subject) {
     let engine = open(subject);
     write_numbered(&*engine, 1..=BATCHES);
@@ -164,7 +165,8 @@ pub fn a_replacement_is_durable(subject: &dyn Subject) {
     assert_eq!(count_batches(&*open(subject)), 0);
 }
 
-/// If the source fails, the engine keeps its old content, also after a crash.
+/// If the record source fails during `replace`, the engine keeps its old content, even after a
+/// crash.
 pub fn a_failed_replacement_changes_nothing(subject: &dyn Subject) {
     let fault = Fault::Io { doing: "receiving".to_string(), error: "the peer is gone".to_string() };
     let engine = open(subject);
@@ -180,7 +182,7 @@ pub fn a_failed_replacement_changes_nothing(subject: &dyn Subject) {
     assert_eq!(count_batches(&*open(subject)), 601);
 }
 
-/// After random operations, the engine has the same content as a sorted map.
+/// After random writes, syncs, restarts and crashes, the engine matches a `BTreeMap` model.
 pub fn random_histories_match_a_model(subject: &dyn Subject) {
     let mut random = fastrand::Rng::with_seed(17);
     let mut engine = open(subject);
@@ -215,7 +217,8 @@ pub fn random_histories_match_a_model(subject: &dyn Subject) {
     }
 }
 
-/// Checks that a crash left one of the states since the last sync, and discards the other states.
+/// Checks that the engine recovered one of the model states since the last sync, and discards the
+/// others.
 fn check_recovered_state(engine: &dyn Backend, states: &mut Vec<BTreeMap<Vec<u8>, Vec<u8>>>) {
     let found = all_records(engine, LEFT);
     let position = states.iter().rposition(|state| to_records(state) == found);
@@ -233,7 +236,7 @@ fn random_batch(
     model: &mut BTreeMap<Vec<u8>, Vec<u8>>,
 ) -> Batch {
     let mut batch = Batch::new();
-    // The step makes every state unique.
+    // Storing the step number makes every state unique.
     batch.put(LEFT, "step", step.to_be_bytes().to_vec());
     model.insert(b"step".to_vec(), step.to_be_bytes().to_vec());
     for _ in 0..random.usize(..6) {

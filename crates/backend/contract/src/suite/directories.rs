@@ -1,4 +1,5 @@
-//! Directories: they are locked, foreign files are not touched, and damage is detected.
+//! Conformance tests: an engine locks its directory, leaves unrelated files alone, and detects
+//! corruption.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -8,11 +9,11 @@ use std::path::{Path, PathBuf};
 use super::{ALL, LEFT, RIGHT, Subject, filler_value, open};
 use crate::{Batch, Direction, Fault, Projection, Step};
 
-/// The number of damaged bytes in each file, spread evenly over it.
+/// The number of bit flips to try in each file, at evenly spaced offsets.
 const FLIPS_PER_FILE: usize = 24;
 
-/// While an engine is open, a second one for the same place is rejected. The first one continues to
-/// work.
+/// While an engine is open, opening a second one on the same storage fails, and the first one keeps
+/// working.
 pub fn a_second_engine_is_refused(subject: &dyn Subject) {
     let engine = open(subject);
     match subject.open() {
@@ -28,7 +29,7 @@ pub fn a_second_engine_is_refused(subject: &dyn Subject) {
     drop(open(subject));
 }
 
-/// A directory with foreign files is rejected, and the engine changes nothing in it.
+/// An engine refuses to open a directory that contains unrelated files, and does not modify it.
 pub fn a_foreign_directory_is_left_alone(subject: &dyn Subject) {
     let Some(directory) = subject.directory() else { return };
     fs::create_dir_all(directory.join("photos")).expect("the directory is the test's");
@@ -46,8 +47,8 @@ pub fn a_foreign_directory_is_left_alone(subject: &dyn Subject) {
     assert_eq!(read_files(directory), before);
 }
 
-/// After damage to any byte of any file, the engine either reports a fault or returns correct
-/// records.
+/// After a bit flip in any file, or its truncation, the engine either reports a fault or returns
+/// correct records.
 pub fn damage_is_never_served(subject: &dyn Subject) {
     let Some(directory) = subject.directory() else { return };
     let engine = open(subject);
@@ -59,8 +60,8 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
     }
     engine.sync().expect("it is synced");
     drop(engine);
-    // Opening may have removed files, so the engine is opened once more before the files are
-    // recorded.
+    // Opening may delete obsolete files, so open the engine once more before taking the reference
+    // copy.
     drop(open(subject));
     let intact = read_files(directory);
     let mut detected = 0;
@@ -90,8 +91,8 @@ pub fn damage_is_never_served(subject: &dyn Subject) {
     read_all(subject).expect("the restored files are readable");
 }
 
-/// Opens the engine and reads everything. Panics if a record is wrong although no fault was
-/// reported.
+/// Opens the engine and reads every record. Panics if the engine returns wrong data instead of a
+/// fault.
 fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
     let engine = subject.open()?;
     let view = engine.view();
@@ -125,7 +126,7 @@ fn read_all(subject: &dyn Subject) -> Result<(), Fault> {
     Ok(())
 }
 
-/// All files below a directory with their content, sorted by path.
+/// Returns the path and content of every file under `directory`, recursively, sorted by path.
 fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).expect("the directory is the test's") {
@@ -141,6 +142,7 @@ fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     found
 }
 
+/// Resets `directory` to the reference copy `intact`.
 fn restore(directory: &Path, intact: &[(PathBuf, Vec<u8>)]) {
     for (path, _) in read_files(directory) {
         if intact.iter().all(|(known, _)| *known != path) {

@@ -1,4 +1,4 @@
-//! Records are found, in order and within bounds.
+//! Conformance tests for reads: point lookups, key order, scan bounds and seeks.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -10,11 +10,11 @@ use core::ops::{Bound, RangeBounds};
 use super::{ALL, KeyValuePair, LEFT, RIGHT, Subject, all_records, get, open, scan_records};
 use crate::{Batch, Direction, Projection, Step};
 
-/// A value larger than any page, block or buffer. etcd allows such values with
-/// `--max-request-bytes`.
+/// A value size that exceeds any page, block or buffer. etcd allows such values if
+/// `--max-request-bytes` is raised.
 const BIG_BYTES: usize = 9 << 20;
 
-/// Records are found after puts, overwrites and deletions. A value may be empty.
+/// Reads reflect puts, overwrites and deletes. A value may be empty.
 pub fn what_is_put_is_found(subject: &dyn Subject) {
     let engine = open(subject);
     assert_eq!(get(&*engine.view(), LEFT, b"a"), None);
@@ -36,7 +36,8 @@ pub fn what_is_put_is_found(subject: &dyn Subject) {
     assert_eq!(get(&*engine.view(), LEFT, b"b"), None);
 }
 
-/// Tables may have the same keys, and a scan does not leave its table at either end.
+/// Tables are isolated: they may contain the same keys, and a scan never crosses into another
+/// table.
 pub fn tables_are_apart(subject: &dyn Subject) {
     let engine = open(subject);
     let mut batch = Batch::new();
@@ -57,8 +58,8 @@ pub fn tables_are_apart(subject: &dyn Subject) {
     }
 }
 
-/// Keys are ordered as unsigned bytes. A prefix comes before longer keys, and the empty key is the
-/// first.
+/// Keys sort lexicographically as unsigned bytes. A prefix sorts before longer keys, so the empty
+/// key comes first.
 pub fn keys_are_unsigned_bytes(subject: &dyn Subject) {
     let engine = open(subject);
     let keys: [&[u8]; 8] = [b"", b"\0", b"\0\0", b"\0\x01", b"a", b"a\0", b"\x7f", b"\x80\xff"];
@@ -74,8 +75,8 @@ pub fn keys_are_unsigned_bytes(subject: &dyn Subject) {
     }
 }
 
-/// Scans match a model for every pair of bounds and in both directions. The records lie in several
-/// files if the engine has files.
+/// Scans match a model for every pair of bounds, in both directions. Repeated syncs spread the
+/// records over several files, if the engine has files.
 pub fn ranges_match_a_model(subject: &dyn Subject) {
     let engine = open(subject);
     let mut model = BTreeMap::<Vec<u8>, Vec<u8>>::new();
@@ -139,8 +140,8 @@ pub fn keys_come_without_values(subject: &dyn Subject) {
     assert_eq!(found, vec![(b"a".to_vec(), vec![]), (b"b".to_vec(), vec![])]);
 }
 
-/// A seek continues with the first record at or beyond its key. A seek to a key that is not beyond
-/// the current one moves to the next record. A seek beyond the bounds ends the scan.
+/// A seek continues with the first record at or beyond its target. If the target is not ahead of
+/// the current key, the scan moves to the next record. A seek past the bounds ends the scan.
 pub fn seeks_skip(subject: &dyn Subject) {
     let engine = open(subject);
     let mut batch = Batch::new();
@@ -169,7 +170,8 @@ pub fn seeks_skip(subject: &dyn Subject) {
     assert_eq!(walk(Direction::Descending, &[("88", "")]), ["89", "88"]);
 }
 
-/// No record follows after a stop, and a second scan of the same view starts from the beginning.
+/// [`Step::Stop`] ends a scan immediately, and a second scan of the same view starts from the
+/// beginning.
 pub fn stops_stop(subject: &dyn Subject) {
     let engine = open(subject);
     let mut batch = Batch::new();
@@ -191,7 +193,8 @@ pub fn stops_stop(subject: &dyn Subject) {
     }
 }
 
-/// Values larger than any block, and the longest keys, are read back from memory and from files.
+/// Values larger than any block, and keys of the maximum length, can be read back from memory and
+/// from files.
 pub fn big_values_are_kept(subject: &dyn Subject) {
     let mut random = fastrand::Rng::with_seed(5);
     let big: Vec<u8> = (0..BIG_BYTES).map(|_| random.u8(..)).collect();
@@ -219,8 +222,8 @@ pub fn big_values_are_kept(subject: &dyn Subject) {
     check(&*open(subject));
 }
 
-/// Keys that are looked up may be longer than any stored key. This holds for records in memory and
-/// in files, and for bounds.
+/// A lookup key, scan bound or seek target may be longer than `KEY_BYTES_MAX`, whether the records
+/// are in memory or in files.
 pub fn no_key_is_too_long_to_be_sought(subject: &dyn Subject) {
     let longest = alloc::vec![b'm'; crate::KEY_BYTES_MAX];
     let oversized = alloc::vec![b'm'; 200_000];

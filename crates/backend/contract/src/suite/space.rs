@@ -1,4 +1,4 @@
-//! The space of deleted and superseded records is returned to the file system.
+//! Conformance tests: an engine reclaims the disk space of deleted and overwritten records.
 
 use alloc::format;
 use alloc::sync::Arc;
@@ -9,20 +9,20 @@ use std::time::{Duration, Instant};
 use super::{KeyValuePair, LEFT, RIGHT, Subject, all_records, filler_value, get, open, read_u32};
 use crate::{Backend, Batch};
 
-/// The number of records. With [`value`], they have some three megabytes.
+/// The number of records. With [`value`], they total about 3 MB.
 const RECORDS: u32 = 3000;
-/// One in this many records is kept.
+/// One in this many records stays, and the others are deleted.
 const KEEP_EVERY: u32 = 20;
-/// The files may keep one in this many bytes that the records took.
+/// The disk space that the records took must shrink by at least this factor.
 const SHRINK_FACTOR: u64 = 4;
 /// The number of keys that are overwritten repeatedly while the engine defragments.
 const HOT_KEYS: u32 = 64;
-/// The number of concurrent calls of `defragment`.
+/// The number of concurrent `defragment` calls.
 const CONCURRENT_CALLS: usize = 2;
-/// The longest wait for background work. Longer than the work takes on any machine.
+/// How long to wait for background work. Generous enough for any machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// About a thousand bytes that cannot be compressed.
+/// Returns 1,000 mostly incompressible bytes.
 fn value(number: u32) -> Vec<u8> {
     (0..10).flat_map(|segment| filler_value(number * 10 + segment)).collect()
 }
@@ -72,7 +72,7 @@ fn hot_batch(number: u32) -> Batch {
     batch
 }
 
-/// Returns the number of the newest [`hot_batch`] batch, and checks that the batch is complete.
+/// Returns the number of the newest [`hot_batch`], and checks that the batch is complete.
 fn newest_hot_batch(engine: &dyn Backend) -> u32 {
     let view = engine.view();
     let number = read_u32(&*view, RIGHT, b"newest");
@@ -85,14 +85,14 @@ fn newest_hot_batch(engine: &dyn Backend) -> u32 {
     number
 }
 
-/// The files shrink to about the size of the remaining records. Meanwhile, one thread writes,
-/// another one reads, and several call `defragment`.
+/// `defragment` shrinks the files to about the size of the live records, even with a concurrent
+/// writer, a concurrent reader, and several calls at once.
 pub fn defragmenting_returns_space_beside_writes(subject: &dyn Subject) {
     let engine = open(subject);
     let target_bytes = fill_and_delete(&*engine);
     let written = AtomicU32::new(0);
-    // The threads stop when this value is dropped. It is also dropped when this thread panics,
-    // because the scope would otherwise wait for them forever.
+    // The threads stop when `running` is dropped. Unlike a flag, this also works if this thread
+    // panics, so the scope cannot hang.
     let running = Arc::new(());
     let weak_running = Arc::downgrade(&running);
     std::thread::scope(|scope| {
@@ -118,7 +118,7 @@ pub fn defragmenting_returns_space_beside_writes(subject: &dyn Subject) {
         for call in calls {
             call.join().expect("it returns");
         }
-        // The hot records written in the meantime take space, too.
+        // The concurrent writes also take space, so more than one round may be needed.
         wait_until_small(&*engine, target_bytes, || engine.defragment().expect("there is room"));
         drop(running);
     });
@@ -135,7 +135,7 @@ pub fn defragmenting_returns_space_beside_writes(subject: &dyn Subject) {
     );
 }
 
-/// The engine returns the space in the background, even if no write follows.
+/// After `merge_soon`, the engine reclaims space in the background, even if no write follows.
 pub fn merging_soon_needs_no_further_write(subject: &dyn Subject) {
     let engine = open(subject);
     let target_bytes = fill_and_delete(&*engine);

@@ -1,5 +1,5 @@
-//! The engine's directory: faults name the damaged file, missing data is detected, and contents are
-//! kept for their views.
+//! Tests on the `fjall` engine's files: faults name the corrupt file, lost data is detected, and a
+//! replaced database stays on disk while views read it.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use backend::{Backend, Fault};
 use backend_fjall::{FjallBackend, Options};
 use home::testing::{populated_directory, reported_corrupt_file};
 
-/// The memtable is larger than all written data, so the data is only in the journal.
+/// The memtable is larger than all test data, so the data is only on disk in the WAL.
 const OPTIONS: Options = Options { cache_bytes: 64 << 10, memtable_bytes: 1 << 20 };
 
 fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {

@@ -6,8 +6,8 @@ use super::*;
 
 const TABLE: Table = Table { id: 1, name: "engine-tests" };
 
-/// After a thread has panicked, no data reaches a file. So a waiting write returns a fault, and so
-/// does every later call.
+/// Nothing is flushed after a worker has panicked, so a stalled write and every later call must
+/// return a fault instead of hanging.
 #[test]
 fn a_worker_panic_fails_all_writes() {
     let directory = tempfile::tempdir().expect("there is room for a directory");

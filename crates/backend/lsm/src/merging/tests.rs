@@ -1,4 +1,4 @@
-//! Merges on a disk whose free space is simulated.
+//! Tests of merges that run out of disk space, with simulated free space readings.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -16,7 +16,8 @@ use crate::tree::{LsmTree, MergeOutcome};
 /// Larger than everything that a test writes, so that only the number of files triggers merges.
 const FILE_BYTES: u64 = 1 << 30;
 const TABLE: Table = Table { id: 3, name: "merging" };
-/// The records of each file. They are so large that a merge checks the disk space twice.
+/// The number of records per file. Together they are large enough that a merge checks the disk
+/// space twice.
 const RECORDS: u32 = 90;
 const RECORD_BYTES: usize = 100_000;
 /// The number of flushes after which a merge is due.
@@ -25,7 +26,7 @@ const FLUSHES: usize = 8;
 struct MergeFixture {
     temp_dir: TempDir,
     tree: LsmTree,
-    /// The free space that the next checks find. Afterwards, there is space for everything.
+    /// The results of the next free space checks. Once they are used up, space is unlimited.
     space_readings: Arc<Mutex<VecDeque<u64>>>,
 }
 
@@ -63,7 +64,7 @@ impl MergeFixture {
         let entries = fs::read_dir(tables).expect("it is the test's");
         let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
         let entries = entries.map(|entry| entry.expect("it is the test's"));
-        // The names of obsolete files stay for a while.
+        // Obsolete files stay as empty placeholders for a while.
         let has_data = |entry: &fs::DirEntry| entry.metadata().is_ok_and(|file| file.len() > 0);
         let mut names: Vec<_> = entries.filter(has_data).map(name).collect();
         names.sort();
@@ -79,7 +80,7 @@ impl MergeFixture {
     }
 }
 
-/// Bytes that cannot be compressed.
+/// Returns an incompressible value.
 fn random_value(number: u32, round: usize) -> Vec<u8> {
     let mut bytes = vec![0; RECORD_BYTES];
     fastrand::Rng::with_seed(u64::from(number) << 8 | round as u64).fill(&mut bytes);
@@ -91,7 +92,7 @@ fn a_merge_that_runs_out_of_space_changes_nothing() {
     let fixture = MergeFixture::new();
     let before = fixture.files();
     let old_view = fixture.tree.view();
-    // There is enough space to begin, and none at the second check during the merge.
+    // There is enough space to start, but none at the second check during the merge.
     fixture.set_space_readings(&[1 << 20, 1 << 10, 0]);
     assert_eq!(fixture.tree.merge(GarbageLimit::Normal), Ok(MergeOutcome::OutOfSpace));
     assert_eq!(fixture.space_readings.lock().len(), 0, "the merge had begun");

@@ -1,4 +1,4 @@
-//! Runs the chosen merges on files that are maps in memory.
+//! Tests the merge policy by executing its plans on fake in-memory files.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -8,7 +8,7 @@ use fastrand::Rng;
 use super::{GarbageLimit, INPUT_FILES_PER_RUN, RUNS_MAX, choose_merge, fit_to_free_space};
 use crate::runs::{FileStats, FileSummary, build_runs};
 
-/// Each record counts as one byte.
+/// The target file size. Each record counts as one byte.
 const FILE_BYTES: u64 = 32;
 
 type Key = [u8; 3];
@@ -36,7 +36,7 @@ impl FileSummary for FakeFile {
 struct SimulatedTree {
     runs: Vec<Vec<FakeFile>>,
     model: BTreeMap<Key, Option<u32>>,
-    /// The records that merges have written.
+    /// The number of records that merges have written.
     rewritten: usize,
 }
 
@@ -45,7 +45,7 @@ fn key(table: u8, number: u16) -> Key {
     [table, high, low]
 }
 
-/// The newest record of each key, if the files are given from old to new.
+/// Returns the newest record of each key. `files` must be ordered from oldest to newest.
 fn newest<'a>(files: impl IntoIterator<Item = &'a FakeFile>) -> BTreeMap<Key, Option<u32>> {
     let mut newest = BTreeMap::new();
     files.into_iter().for_each(|file| newest.extend(file.0.iter().copied()));
@@ -60,7 +60,7 @@ impl SimulatedTree {
         self.runs = build_runs(self.runs.concat().into_iter().chain([file]));
     }
 
-    /// Makes one merge, during which `meanwhile` may flush. Returns whether one was due.
+    /// Runs one merge, during which `meanwhile` may flush. Returns whether a merge was due.
     fn merge(&mut self, garbage_limit: GarbageLimit, meanwhile: impl FnOnce(&mut Self)) -> bool {
         let runs = self.runs.clone();
         let Some(plan) = choose_merge(&runs, FILE_BYTES, garbage_limit) else { return false };
@@ -166,7 +166,7 @@ fn a_nearly_full_disk_prefers_merges_that_free_space() {
     }
 }
 
-/// A single deleted value can be larger than thousands of its neighbours.
+/// A single deleted value can be larger than thousands of its neighbors.
 #[test]
 fn a_defragmentation_removes_even_a_few_deleted_records() {
     let mut tree = SimulatedTree::default();

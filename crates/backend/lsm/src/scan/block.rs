@@ -1,4 +1,4 @@
-//! A decoded block of records.
+//! Decodes a data block of an SST file, for random access during scans.
 
 use std::hint::black_box;
 use std::ops::Range;
@@ -10,11 +10,12 @@ use super::RecordRef;
 use crate::bounds::ScanBounds;
 use crate::memtable::CACHE_LINE_BYTES;
 
-/// The lines of a block that are read in advance. A longer block ends with one large value.
+/// The number of a block's cache lines to prefetch. A longer block ends with one large value.
 const PREFETCH_LINES_MAX: usize = 128;
 
-/// The records of a block with their complete keys. The buffers are reused for the next block. A
-/// scan can therefore move in both directions at no further cost, and a seek is a binary search.
+/// The records of a block, with their prefix-compressed keys expanded. A scan can therefore move in
+/// both directions at no extra cost, and a seek is a binary search. The buffers are reused for the
+/// next block.
 #[derive(Default)]
 pub(super) struct DecodedBlock {
     data: Slice,
@@ -26,19 +27,21 @@ pub(super) struct DecodedBlock {
 struct RecordPosition {
     key: Range<usize>,
     seqno: SeqNo,
-    /// The range of the value in `data`, or `None` for a deletion.
+    /// The range of the value in `data`, or `None` for a tombstone.
     value: Option<Range<usize>>,
 }
 
 impl DecodedBlock {
-    /// Replaces the content with the records of a block. `base_seqno` is added to their sequence numbers.
+    /// Replaces the content with the records of `block`. `base_seqno` is added to their sequence
+    /// numbers.
     pub(super) fn decode(&mut self, block: Block, base_seqno: SeqNo) {
         self.keys.clear();
         self.records.clear();
         let block = DataBlock::new(block);
         let data = block.as_slice();
-        // Each record tells where the next one begins, so decoding would wait for memory once for
-        // each. These reads do not depend on each other, and the processor makes many at once.
+        // Prefetch the block. Each record's offset depends on the previous record, so decoding
+        // would take one cache miss after another. These loads are independent, so the CPU overlaps
+        // them.
         black_box(
             data.iter()
                 .step_by(CACHE_LINE_BYTES)
@@ -69,13 +72,13 @@ impl DecodedBlock {
         }
     }
 
-    /// The key and the sequence number of a record.
+    /// Returns the key and the sequence number of a record.
     pub(super) fn position(&self, at: usize) -> (&[u8], SeqNo) {
         let entry = &self.records[at];
         (&self.keys[entry.key.clone()], entry.seqno)
     }
 
-    /// The indexes of the records within the bounds.
+    /// Returns the indexes of the records within the bounds.
     pub(super) fn range_within(&self, bounds: &ScanBounds) -> Range<usize> {
         let partition_point = |predicate: &dyn Fn(&[u8]) -> bool| {
             self.records.partition_point(|entry| predicate(&self.keys[entry.key.clone()]))
@@ -83,8 +86,8 @@ impl DecodedBlock {
         let (Some(first), Some(last)) = (self.records.first(), self.records.last()) else {
             return 0..0;
         };
-        // Most blocks lie completely within the bounds, so the first and the last key are checked
-        // first.
+        // Most blocks lie entirely within the bounds, so check the first and the last key before
+        // searching.
         let low = match bounds.is_below(&self.keys[first.key.clone()]) {
             true => partition_point(&|key| bounds.is_below(key)),
             false => 0,

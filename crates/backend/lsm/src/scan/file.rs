@@ -1,4 +1,5 @@
-//! Reads the blocks of a file one after the other.
+//! Iterates over the data blocks of one SST file by following its block index. Long scans read
+//! ahead and bypass the block cache.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -11,16 +12,16 @@ use lsm_tree::{Error, GlobalTableId, Result, SeqNo, Table, TreeId};
 use super::block::DecodedBlock;
 use crate::value::ShortReads;
 
-/// The most index entries that are read at once. Each batch begins with a search for the last
-/// entry, which costs as much as reading about ten entries. Short scans need only a few.
+/// The maximum number of index entries to read in one batch. Each batch starts with a search for
+/// the previous position, which costs as much as reading about ten entries.
 const READ_AHEAD_MAX: usize = 32;
-/// The number of index entries that are read first.
+/// The size of the first batch of index entries. Short scans need only a few.
 const READ_AHEAD_MIN: usize = 2;
-/// The most bytes that a long scan reads at once. A system call costs as much as copying a block,
-/// and this many bytes stay in the processor's cache.
+/// The maximum read-ahead of a long scan. A system call costs as much as copying a block, and this
+/// many bytes stay in the CPU cache.
 const BUFFER_BYTES_MAX: u64 = 64 << 10;
-/// The fewest blocks that are read at once. The buffer costs a copy of each, and a block that its
-/// end cuts is read again.
+/// The minimum number of blocks for which read-ahead pays off. The buffer costs a copy of each
+/// block, and a block that straddles its end is read twice.
 const BUFFER_BLOCKS_MIN: u64 = 4;
 
 /// An iterator over the data blocks of a file.
@@ -28,14 +29,15 @@ pub(super) struct BlockIter<'a> {
     loader: BlockLoader<'a>,
     direction: Direction,
     top_index: IndexCursor,
-    /// The current section of the index, if the index is partitioned. `top` then lists the
-    /// sections.
+    /// The current index partition, if the index is partitioned. `top_index` then lists the
+    /// partitions.
     partition: Option<IndexCursor>,
     is_partitioned: bool,
 }
 
 impl<'a> BlockIter<'a> {
-    /// Begins with the first block that may contain the key or keys beyond it.
+    /// Starts at the first block that may contain `from` or a key beyond it. If `from` is `None`,
+    /// covers the whole file.
     pub(super) fn open(
         table: &'a Table,
         tree_id: TreeId,
@@ -54,7 +56,7 @@ impl<'a> BlockIter<'a> {
         Ok(this)
     }
 
-    /// Decodes the next block. Returns `false` after the last one.
+    /// Decodes the next block into `into`. Returns `false` if there is none.
     pub(super) fn next(&mut self, into: &mut DecodedBlock) -> Result<bool> {
         let handle = loop {
             let cursor = if self.is_partitioned {
@@ -93,11 +95,11 @@ impl<'a> BlockIter<'a> {
     }
 }
 
-/// A file with its cached blocks.
+/// Loads a file's blocks from the block cache or from disk.
 struct BlockLoader<'a> {
     table: &'a Table,
     id: GlobalTableId,
-    /// Opened when a block is not in the cache.
+    /// Opened on the first cache miss.
     file: Option<File>,
     /// Whether blocks that are read from the file are added to the cache.
     fills_cache: bool,
@@ -136,18 +138,19 @@ impl BlockLoader<'_> {
     }
 }
 
-/// Neighbouring blocks that one system call has read.
+/// Adjacent blocks that were read with one system call.
 #[derive(Default)]
 struct BlockReadBuffer {
     bytes: Vec<u8>,
-    /// The place of `bytes` in the file.
+    /// The file offset of `bytes`.
     offset: u64,
-    /// The end of the blocks that the scan expects to need.
+    /// The end offset of the blocks that the scan expects to need.
     wanted_end: u64,
 }
 
 impl BlockReadBuffer {
-    /// The bytes of a block; `None` if too few others would be read with it.
+    /// Returns the bytes of a block, refilling the buffer if necessary. Returns `None` if
+    /// read-ahead is not worthwhile, because too few blocks follow.
     fn read(&mut self, file: &File, handle: &BlockHandle) -> Result<Option<&[u8]>> {
         let (start, end) = (*handle.offset(), end_of(handle));
         let length = |bytes: u64| usize::try_from(bytes).expect("the buffer is short");
@@ -168,14 +171,14 @@ fn end_of(handle: &BlockHandle) -> u64 {
     *handle.offset() + u64::from(handle.size())
 }
 
-/// An iterator over the entries of an index.
+/// An iterator over the entries of an index block.
 struct IndexCursor {
     index: IndexBlock,
-    /// Entries that were read ahead and not returned yet. The next one is the last.
+    /// Entries that were read ahead and not yet returned, in reverse order.
     ahead: Vec<BlockHandle>,
-    /// The number of entries to read next.
+    /// The number of entries to read in the next batch.
     batch_len: usize,
-    /// The last key and the offset of the last entry that was read. The offset is needed because
+    /// The end key and the offset of the last entry that was read. The offset is needed because
     /// several blocks may end with the same key.
     resume_after: Option<(Vec<u8>, u64)>,
 }
@@ -197,8 +200,8 @@ impl IndexCursor {
         self.ahead.pop()
     }
 
-    /// Reads more entries. Begins with the first one that may contain the key and lies after the
-    /// offset.
+    /// Reads the next batch of entries. Starts with the first block that may contain `from` and
+    /// lies beyond `after_offset`.
     fn read_ahead(&mut self, direction: Direction, from: Option<&[u8]>, after_offset: Option<u64>) {
         let data = self.index.as_slice();
         let mut entries = self.index.iter();
@@ -237,7 +240,7 @@ mod tests {
     use crate::sst_writer::SstWriter;
     use crate::tree::tests::tree_setup;
 
-    /// The values of a file, as a long scan reads them.
+    /// Reads all values of a file as a long scan does, with read-ahead.
     fn values_of(table: &Table, tree_id: TreeId) -> Result<Vec<Vec<u8>>> {
         let mut blocks = BlockIter::open(table, tree_id, Direction::Ascending, None)?;
         blocks.stop_caching();

@@ -1,4 +1,4 @@
-//! Scans a memtable.
+//! A scan's cursor over one memtable.
 
 use std::ops::Bound;
 use std::vec;
@@ -10,19 +10,20 @@ use super::RecordRef;
 use crate::bounds::ScanBounds;
 use crate::memtable::Memtable;
 
-/// The number of records that a seek skips one by one before it searches for the key. A search
-/// costs as much as about ten steps.
+/// The number of records that a seek steps over before it falls back to an index search, which
+/// costs about as much as ten steps.
 const SEEK_STEPS: u32 = 10;
 
-/// A scan of a memtable. It returns the newest visible version of each key.
+/// A cursor that yields the newest visible version of each key in a memtable.
 pub(super) struct MemtableCursor<'a> {
     memtable: &'a Memtable,
-    /// The first sequence number that is not visible.
+    /// Only sequence numbers below this one are visible.
     seqno: SeqNo,
     current: Option<RecordRef<'a>>,
-    /// The next few keys. Keys that are inserted between them meanwhile are not visible anyway.
+    /// The version IDs of the next few keys. Missing a concurrent insert between them is harmless,
+    /// because it is not visible to this scan.
     next_ids: vec::IntoIter<u32>,
-    /// The key that was last taken from `ahead`.
+    /// The key that was last taken from `next_ids`.
     last_key: Option<&'a [u8]>,
 }
 
@@ -52,7 +53,7 @@ impl<'a> MemtableCursor<'a> {
         self.current = version.map(|version| memtable.record(version));
     }
 
-    /// Moves forward to the new beginning of the bounds.
+    /// Moves to the start of `bounds`, which a seek has advanced.
     pub(super) fn seek(&mut self, bounds: &ScanBounds) {
         for _ in 0..SEEK_STEPS {
             if self.current.is_none_or(|record| !bounds.is_before_start(record.key)) {
@@ -63,7 +64,7 @@ impl<'a> MemtableCursor<'a> {
         *self = Self::open(self.memtable, bounds, self.seqno);
     }
 
-    /// The number of the newest version of the next key within the bounds.
+    /// Returns the ID of the newest version of the next key within the bounds.
     fn next_key(&mut self, bounds: &ScanBounds) -> Option<u32> {
         if self.next_ids.len() == 0 {
             let after = Bound::Excluded(self.last_key?);

@@ -1,4 +1,4 @@
-//! Scans a run: files whose keys do not overlap.
+//! A scan's cursor over one sorted run: a list of SST files whose key ranges do not overlap.
 
 use std::ops::Range;
 
@@ -11,22 +11,23 @@ use super::file::BlockIter;
 use crate::bounds::ScanBounds;
 use crate::file::SstFile;
 
-/// A scan of a run. It opens each file when it reaches it.
+/// A cursor that yields every record of a run within the bounds. It opens each file when it reaches
+/// it.
 pub(super) struct RunCursor<'a> {
     tree_id: TreeId,
-    /// The files that follow, in ascending order.
+    /// The files that remain after the current one, in ascending key order.
     files: &'a [SstFile],
     /// The current file.
     file: Option<(&'a SstFile, BlockIter<'a>)>,
     block: DecodedBlock,
-    /// The indexes of the remaining records of the block. Empty only at the end of the run.
+    /// The indexes of the block's remaining records. Empty only at the end of the run.
     records: Range<usize>,
     /// Whether blocks that are read from files are added to the cache.
     pub(super) fills_cache: bool,
 }
 
 impl<'a> RunCursor<'a> {
-    /// Returns `None` if no file can contain records within the bounds.
+    /// Positions a cursor at the first record. Returns `None` if no file overlaps the bounds.
     pub(super) fn open(
         files: &'a [SstFile],
         tree_id: TreeId,
@@ -66,7 +67,7 @@ impl<'a> RunCursor<'a> {
         if self.records.is_empty() { self.load_next_block(bounds) } else { Ok(()) }
     }
 
-    /// Moves forward to the new beginning of the bounds.
+    /// Moves to the start of `bounds`, which a seek has advanced.
     pub(super) fn seek(&mut self, bounds: &ScanBounds) -> Result<()> {
         let in_bounds = self.block.range_within(bounds);
         self.records.start = self.records.start.max(in_bounds.start);
@@ -93,8 +94,7 @@ impl<'a> RunCursor<'a> {
                 }
                 if blocks.next(&mut self.block)? {
                     self.records = self.block.range_within(bounds);
-                    // If the block has a record beyond the far bound, all later blocks and files
-                    // lie beyond it, too.
+                    // If the block extends past the end bound, so do all later blocks and files.
                     let is_last = match bounds.direction {
                         Direction::Ascending => self.records.end < self.block.len(),
                         Direction::Descending => self.records.start > 0,
@@ -125,8 +125,7 @@ impl<'a> RunCursor<'a> {
             Direction::Ascending => keys.min(),
             Direction::Descending => keys.max(),
         };
-        // If the bounds begin before the file, its first block is the next one, and no search is
-        // needed.
+        // If the scan starts before this file, begin at its first block without an index search.
         let from = bounds.start_key().filter(|_| bounds.is_before_start(first_key));
         self.file = Some((sst, BlockIter::open(sst, self.tree_id, bounds.direction, from)?));
         Ok(())

@@ -1,4 +1,4 @@
-//! Scans of tables in memtables and files, compared with maps.
+//! Compares scans across memtables and SST files with `BTreeMap` models.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
@@ -20,11 +20,11 @@ const TABLES: [Table; 3] = [
     Table { id: 1, name: "ascending" },
     Table { id: 255, name: "last" },
 ];
-/// The number of changes between two flushes. The merged files then have several hundred blocks, so
-/// that their index is partitioned.
+/// The number of batches between two flushes. Merged files then have several hundred blocks, so
+/// their index is partitioned.
 const FLUSH_EVERY: u64 = 500;
 const CHANGES: u64 = 18_000;
-/// The number of changes between two views that are held.
+/// The test retains a view each time it has written this many batches.
 const VIEW_EVERY: u64 = 4_100;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -61,7 +61,7 @@ impl ScanFixture {
         self.tree.write(batch).expect("it is written");
     }
 
-    /// Returns keys of several lengths. Some are prefixes of others.
+    /// Returns a random key. Lengths vary, and some keys are prefixes of others.
     fn random_key(&mut self) -> Vec<u8> {
         let number = self.random.u64(..3000).to_be_bytes();
         let mut key = number[6..].to_vec();
@@ -82,7 +82,7 @@ impl ScanFixture {
         }
     }
 
-    /// Compares random scans and look-ups of a view with the models.
+    /// Compares random scans and point lookups on a view with the models.
     fn check(&mut self, view: &LsmView, models: &[Model; 3]) {
         for (at, model) in models.iter().enumerate() {
             for round in 0..40 {
@@ -114,7 +114,7 @@ impl ScanFixture {
     }
 }
 
-/// A scan that seeks forward at some of the records.
+/// A scan that seeks ahead after every `seek_every` records.
 struct SeekingScan {
     seek_every: u64,
     seek_distance: u16,
@@ -158,7 +158,8 @@ impl SeekingScan {
             return None;
         }
         let mut target = key.to_vec();
-        // Change the last two bytes of an ascending key, and the first two bytes of other keys.
+        // Change the last two bytes of a key from the append-only table, and the first two bytes of
+        // other keys.
         let at = if key.len() == 8 && key[0] == 0 && key[1] == 0 { 6 } else { 0 };
         let number = u16::from_be_bytes([key[at], key[at + 1]]);
         let number = match self.direction {
@@ -240,7 +241,7 @@ fn merged_files_are_removed_without_further_writes() {
     fixture.tree.free_old_states();
     let files = fixture.temp_dir.path().join("tree").join("tables");
     let files = std::fs::read_dir(files).expect("the directory exists").flatten();
-    // The names of obsolete files stay for a while.
+    // Obsolete files stay as empty placeholders for a while.
     let files = files.filter(|file| file.metadata().is_ok_and(|file| file.len() > 0)).count();
     assert_eq!(files, fixture.tree.state().runs.concat().len());
     fixture.check(&view, &fixture.models.clone());

@@ -1,5 +1,5 @@
-//! The files that a tree writes, and their exchange with trees of `lsm-tree`, which released
-//! versions use.
+//! Tests of the files that a tree writes, including compatibility with the `lsm-tree` crate's own
+//! trees, which older releases use.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,7 +12,8 @@ use crate::merging::{MergeSpace, StopFlag};
 
 const TABLES: [Table; 2] = [Table { id: 1, name: "one" }, Table { id: 2, name: "two" }];
 
-/// The arguments for a tree in `tree` below `path`, on a disk whose free space `spare` returns.
+/// Returns the constructor arguments for a tree in `path/tree`. `spare` simulates the free disk
+/// space.
 pub(crate) fn tree_setup(
     path: &std::path::Path,
     file_bytes: u64,

@@ -1,5 +1,4 @@
-//! The engine's directory: faults name the damaged file, and files are removed once they are
-//! unused.
+//! Tests on the LSM engine's files: faults name the corrupt file, and unused files are removed.
 
 use std::fs;
 use std::ops::Bound;
@@ -32,7 +31,7 @@ fn write(engine: &LsmBackend, round: u32) {
     }
 }
 
-/// Creates a directory with files of an engine that was closed cleanly.
+/// Creates an engine directory with some data, and closes the engine cleanly.
 fn populated_directory() -> (TempDir, PathBuf) {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let directory = temp_dir.path().join("engine");
@@ -63,7 +62,7 @@ fn list_files(directory: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// Changes the byte at `percent` percent of a file's length.
+/// Flips a bit at the given percentage of a file's length.
 fn flip_bit(file: &Path, percent: usize) {
     let mut bytes = fs::read(file).expect("the directory is the test's");
     let at = bytes.len() * percent / 100;
@@ -162,8 +161,7 @@ fn files_pinned_by_a_view_are_removed_when_it_is_dropped() {
     assert_eq!(read_all(&*engine.view()), Ok(RECORDS));
 }
 
-/// Superseded records are merged away without further writes, and without a certain number of
-/// files.
+/// Garbage alone triggers merges, without further writes and regardless of the file count.
 #[test]
 fn overwritten_records_are_merged_away_in_the_background() {
     let (_temp_dir, directory) = populated_directory();
@@ -175,8 +173,8 @@ fn overwritten_records_are_merged_away_in_the_background() {
         write(&engine, round);
     }
     engine.sync().expect("it is synced");
-    // Without merges, the files would have four times their former size. They may keep a quarter of
-    // waste, and each of these small files takes a whole block of the disk.
+    // Without merges, the files would grow to four times their size. The bounds allow for 25%
+    // garbage, and for each small file taking a whole disk block.
     until("the merges", || {
         let stats = engine.stats();
         stats.live_bytes < 2 * before && stats.disk_bytes < 3 * before
@@ -184,8 +182,8 @@ fn overwritten_records_are_merged_away_in_the_background() {
     assert_eq!(read_all(&*engine.view()), Ok(RECORDS));
 }
 
-/// Deleted records are removed without storing the other records twice. The tree is large compared
-/// with its memtables, and each memtable has records before and after all others.
+/// Removing deleted records does not need disk space for a second copy of all live ones. The tree
+/// is much larger than its memtables, and each memtable spans the whole key range.
 #[test]
 fn deleted_records_are_merged_away_a_few_files_at_a_time() {
     const COUNT: u32 = 12_800;
@@ -256,12 +254,13 @@ fn memory_is_bounded_without_a_sync() {
         engine.write(batch).expect("it is written");
         peak = engine.stats().memory_bytes.max(peak);
     }
-    // Four memtables that wait, as many that are being written, and the last batch.
+    // Allow for a backlog of four memtables, as much again in the running flush, and the last
+    // batch.
     let bound = SMALL.cache_bytes + 9 * SMALL.memtable_bytes;
     assert!(peak < bound && written > 10 * bound, "{peak} of {bound}, {written} written");
 }
 
-/// `cp -r` fails if a name that it has listed is gone when it gets there.
+/// A concurrent `cp -r` fails if a file disappears between being listed and being copied.
 #[test]
 fn file_names_outlive_the_files_that_merges_replace() {
     let (_temp_dir, directory) = populated_directory();
@@ -275,7 +274,7 @@ fn file_names_outlive_the_files_that_merges_replace() {
         || ["tree-1", "tree-1/tables"].map(|name| list_files(&directory.join(name))).concat();
     rewrite();
     let mut listed = names();
-    // These names exist only between two system calls.
+    // These temporary files exist only between two system calls.
     listed.retain(|path| !path.ends_with("empty-table") && !path.ends_with("empty-list"));
     (0..5).for_each(|_| rewrite());
     let exists = |path: &PathBuf| path.exists() || path.ends_with("next");

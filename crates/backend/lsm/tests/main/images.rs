@@ -1,4 +1,4 @@
-//! Copies of an engine's files.
+//! Tests of images, which copy one engine's files directly into another engine.
 
 use std::fs;
 use std::ops::{Bound, Range};
@@ -21,7 +21,7 @@ fn write_keys(engine: &dyn Backend, keys: Range<u32>) -> Result<(), Fault> {
     })
 }
 
-/// An engine with several files, and with changes that are only in memory.
+/// Creates an engine with several files, and with some changes that are only in memory.
 fn populated_engine(keys: Range<u32>) -> Result<(TempDir, Box<dyn Backend>), Fault> {
     let directory = TempDir::new().expect("there is room for a directory");
     let engine = open_small(directory.path())?;

@@ -1,4 +1,5 @@
-//! Tests of the engine: the contract's suite, and crashes of a real process.
+//! Tests of the LSM engine: the conformance suite, its files, and recovery after a process is
+//! killed.
 
 use std::path::Path;
 

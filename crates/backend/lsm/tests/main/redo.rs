@@ -1,4 +1,5 @@
-//! Incremental syncs. An engine is closed without a sync, so reopening it shows what is durable.
+//! Tests of `sync_incrementally` and its redo file. Dropping an engine does not sync it, so
+//! reopening it shows what was durable.
 
 use std::fs;
 use std::path::Path;
@@ -15,7 +16,7 @@ fn open(directory: &Path) -> LsmBackend {
     LsmBackend::open(directory, Options::DEFAULT).expect("the engine opens")
 }
 
-/// Replaces the previous number's key with this one's, and syncs incrementally.
+/// Deletes the key `number - 1`, puts the key `number`, and syncs incrementally.
 fn advance(engine: &LsmBackend, number: u8) {
     let mut batch = Batch::new();
     batch.delete(TABLE, vec![number - 1]);
@@ -28,7 +29,7 @@ fn stored_keys(directory: &Path) -> Vec<u8> {
     (0..100).filter(|key| view.get(TABLE, &[*key]).expect("it is readable").is_some()).collect()
 }
 
-/// An engine whose files have the number 1, and whose redo file has 2 to 4.
+/// Creates an engine with step 1 in an SST file, and steps 2 to 4 in the redo file.
 fn with_redo_file() -> (TempDir, LsmBackend) {
     let directory = TempDir::new().expect("there is room for a directory");
     let engine = open(directory.path());

@@ -1,4 +1,4 @@
-//! Runs the contract's suite with limits so small that files are constantly written and merged.
+//! Runs the conformance suite with limits so small that the engine constantly flushes and merges.
 
 use std::path::Path;
 
@@ -13,8 +13,8 @@ impl backend::suite::Subject for LsmSubject {
         self.0.open()
     }
 
-    /// An engine does not sync when it is dropped, so this has the effect of a crash. The module
-    /// `crashes` kills a process.
+    /// Dropping the engine does not sync it, so this is equivalent to a crash. The `crashes` module
+    /// kills a real process.
     fn crash(&self, engine: Box<dyn Backend>) {
         drop(engine);
     }

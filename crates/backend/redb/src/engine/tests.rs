@@ -1,4 +1,5 @@
-//! Runs the suite and further tests on a disk whose power fails.
+//! Crash tests for the `redb` engine, on a simulated disk that loses unsynced writes when its power
+//! fails.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ const SMALL: Options = Options { cache_bytes: 64 << 10 };
 /// The unit that the disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// A disk that records unsynced changes. Clones refer to the same disk.
+/// An in-memory disk that tracks unsynced writes. Clones refer to the same disk.
 #[derive(Clone, Debug, Default)]
 struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
@@ -27,7 +28,7 @@ struct DiskState {
     files: BTreeMap<PathBuf, SimulatedFile>,
     /// The number of power failures so far.
     power_failures: u64,
-    /// The number of calls until the next power failure, if one is scheduled.
+    /// The number of I/O calls until the next power failure, if one is scheduled.
     calls_left: Option<u64>,
     random: Rng,
 }
@@ -75,7 +76,8 @@ impl SimulatedDisk {
 }
 
 impl SimulatedFile {
-    /// Keeps all unsynced changes, none of them, or a random selection of sectors and lengths.
+    /// Persists all unsynced operations, none of them, or a random subset of the sector writes and
+    /// resizes.
     fn crash(&mut self, random: &mut Rng) {
         let all = random.u8(..4) == 0;
         let none = !all && random.u8(..4) == 0;
@@ -194,7 +196,7 @@ struct PowerCutSubject {
 }
 
 impl PowerCutSubject {
-    /// Each disk has another seed.
+    /// Creates a subject with a different random seed on each call.
     fn new() -> Self {
         thread_local!(static SEED: Cell<u64> = const { Cell::new(0) });
         Self::with_seed(SEED.replace(SEED.get() + 1))
@@ -227,7 +229,7 @@ impl backend::suite::Subject for PowerCutSubject {
     }
 }
 
-// These tests involve crashes. The others run only on real files.
+// The conformance tests that involve crashes. The others run only on real files.
 backend::suite!(PowerCutSubject::new();
     a_clean_stop_loses_nothing
     a_crash_leaves_a_prefix
@@ -249,8 +251,8 @@ fn numbered_batch(number: u32) -> Batch {
     batch
 }
 
-/// Writes until the power fails. Returns the numbers of the last synced batch and of the last
-/// batch.
+/// Writes until the power fails. Returns the numbers of the last synced batch and the last
+/// attempted one.
 fn write_until_power_fails(engine: &RedbBackend) -> (u32, u32) {
     let (mut synced, mut number) = (0, 0_u32);
     loop {
@@ -293,8 +295,7 @@ fn a_power_failure_at_any_io_call_loses_no_synced_batch() {
         let (synced, written) = opened.as_ref().map_or((0, 0), write_until_power_fails);
         subject.disk.crash();
         drop(opened);
-        // The power fails once more, because the repair after the first failure may be interrupted,
-        // too.
+        // Cut the power again, because recovery from the first failure may be interrupted too.
         subject.disk.fail_after(calls % 23);
         drop(subject.open());
         subject.disk.crash();

@@ -1,4 +1,5 @@
-//! Tests of the engine: the contract's suite, real directories, and full disks.
+//! Tests of the `redb` engine on real files: the conformance suite, corruption, full disks and
+//! power failures.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ fn open_small(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
     Ok(Box::new(RedbBackend::open(directory, SMALL)?))
 }
 
-/// The engine's directory: faults name the damaged file, and contents are kept for their views.
+/// Faults name the corrupt file, and a replaced database stays on disk while views read it.
 mod directories {
     use std::fs;
 
@@ -35,8 +36,7 @@ mod directories {
     }
 }
 
-/// Tests on a disk that is really full. It is a small file system in memory, if the test may mount
-/// one.
+/// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.
 #[cfg(target_os = "linux")]
 mod full_disks {
     use std::path::Path;
@@ -58,7 +58,7 @@ mod full_disks {
         put(&*engine, 0..1000);
         engine.sync().expect("there is room");
         disk.fill();
-        // As much as fits into memory.
+        // Write no more than fits into the page cache.
         put(&*engine, 1000..1200);
         for _ in 0..3 {
             assert!(matches!(engine.sync(), Err(Fault::Full { .. })));
@@ -80,8 +80,8 @@ mod power_cuts {
     home::power_cuts!(crate::open_small, may_refuse: false);
 }
 
-/// Runs the contract's suite with so little memory that pages are constantly written.
-/// `engine/tests.rs` runs it on a disk whose power fails.
+/// Runs the conformance suite with a cache so small that dirty pages are constantly written out.
+/// `engine/tests.rs` runs it with simulated power failures.
 mod suite {
     use crate::open_small;
 

@@ -1,5 +1,5 @@
-//! The engine's directory: faults name the damaged file, missing data is detected, and contents are
-//! kept for their views.
+//! Tests on the RocksDB engine's files: faults name the corrupt file, lost data is detected, and a
+//! replaced database stays on disk while views read it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,12 @@ use home::testing::{RECORDS, count_records, populated_directory, reported_corrup
 use store_rocksdb::testing::truncate_wal_files;
 use tempfile::TempDir;
 
-/// The memtable is larger than all written data, so the data is only in the journal.
+/// The memtable is larger than all test data, so the data is only on disk in the WAL.
 const OPTIONS: Options = Options { cache_bytes: 64 << 10, memtable_bytes: 1 << 20 };
 
 /// The table for records that are written after the engine was reopened.
 const LATER: Table = Table { id: 8, name: "later" };
-/// The number of batches for this table. It is so high that five percent of the journal contain
-/// some.
+/// The number of batches for that table. High enough that the last 5% of the WAL contain some.
 const BATCHES: u8 = 100;
 
 fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
@@ -25,9 +24,9 @@ fn open(directory: &Path) -> Result<Box<dyn Backend>, Fault> {
 
 home::contents!(open);
 
-/// Returns an engine's directory and RocksDB's directory inside it. The first records were written
-/// without a journal, so RocksDB wrote them to files when it was closed. The batches that were
-/// written and synced after the engine was reopened are only in the journal.
+/// Returns an engine's directory, and RocksDB's directory inside it. The initial records bypassed
+/// the WAL, and are in SST files. The batches that were written and synced after reopening are only
+/// in the WAL.
 fn engine_with_wal() -> (TempDir, PathBuf, PathBuf) {
     let (temp_dir, directory) = populated_directory(&open);
     let engine = open(&directory).expect("the engine opens");

@@ -1,4 +1,5 @@
-//! Tests of the engine: the contract's suite, crashes of a real process, and full disks.
+//! Tests of the RocksDB engine: the conformance suite, process kills, power failures and full
+//! disks.
 
 use std::path::Path;
 
@@ -22,8 +23,7 @@ mod crashes {
     home::power_cuts!(open_small, may_refuse: false);
 }
 
-/// Tests on a disk that is really full. It is a small file system in memory, if the test may mount
-/// one.
+/// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.
 #[cfg(target_os = "linux")]
 mod full_disks {
     use std::path::Path;
@@ -40,7 +40,7 @@ mod full_disks {
     home::full_disks!(open);
 }
 
-/// Runs the contract's suite with limits so small that files are constantly written and merged.
+/// Runs the conformance suite with limits so small that the engine constantly flushes and compacts.
 mod suite {
     use crate::open_small;
 

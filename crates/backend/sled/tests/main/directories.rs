@@ -1,5 +1,5 @@
-//! The engine's directory: faults name the damaged file, missing data is detected, and contents are
-//! kept for their views.
+//! Tests on the `sled` engine's files: faults name the corrupt file, lost data is detected, and a
+//! replaced database stays on disk while views read it.
 
 use std::fs;
 

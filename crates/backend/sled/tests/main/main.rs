@@ -1,4 +1,4 @@
-//! Tests of the engine: the contract's suite, crashes of a real process, and full disks.
+//! Tests of the `sled` engine: the conformance suite, process kills, power failures and full disks.
 
 use std::path::Path;
 
@@ -22,8 +22,7 @@ mod crashes {
     home::power_cuts!(open_small, may_refuse: true);
 }
 
-/// Tests on a disk that is really full. It is a small file system in memory, if the test may mount
-/// one.
+/// Tests on a real full disk: a small tmpfs, if the test is allowed to mount one.
 #[cfg(target_os = "linux")]
 mod full_disks {
     use std::path::Path;
@@ -41,8 +40,8 @@ mod full_disks {
     home::full_disks!(open);
 }
 
-/// Runs the contract's suite with so little memory that pages are read again. The module `crashes`
-/// kills a process.
+/// Runs the conformance suite with a cache so small that pages are evicted and reloaded. The
+/// `crashes` module kills a real process.
 mod suite {
     use crate::open_small;
 
