@@ -1,7 +1,8 @@
-//! The objects below one prefix of a bucket. Large objects are transferred in pieces.
+//! Reads and writes the objects under one prefix of an object storage bucket. Large objects are
+//! transferred in chunks.
 //!
-//! The crate `object_store` speaks the protocols, finds credentials and repeats requests.
-//! `services.rs` configures it, and `transport.rs` sends its requests.
+//! The `object_store` crate implements the protocols, finds credentials and retries requests.
+//! `providers.rs` configures it, and `transport.rs` sends its HTTP requests.
 
 mod providers;
 mod transport;
@@ -22,17 +23,17 @@ use self::transport::HttpFailure;
 use crate::error::Error;
 use crate::pending::PendingFile;
 
-/// The bytes in one request, and therefore in memory. S3 requires at least 5 MiB.
+/// The size of one chunk, which is held in memory. S3 requires at least 5 MiB.
 const CHUNK_BYTES: u64 = 8 << 20;
-/// S3's limit for one upload. Objects above 78 GiB need larger pieces.
+/// S3's limit on the chunks in a multipart upload. Objects above 78 GiB use larger chunks.
 const CHUNKS_MAX: u64 = 10_000;
-/// Ends a listing that a faulty server continues for ever. A page has 1,000 names, so this allows
-/// a backup every minute for nine years.
+/// The page limit for a listing, in case a faulty server never ends it. At 1,000 names per page,
+/// this allows a backup every minute for nine years.
 const LIST_PAGES_MAX: usize = 10_000;
 
 pub(crate) struct Bucket {
     service: ObjectStoreClient,
-    /// The target, with a slash at its end.
+    /// The URL of the prefix, with a trailing slash.
     url: String,
     prefix: Path,
 }
@@ -40,19 +41,19 @@ pub(crate) struct Bucket {
 /// An object in a listing.
 pub(crate) struct ListedObject {
     pub(crate) name: String,
-    /// When it was written, in seconds by the server's clock.
+    /// The Unix time at which the object was written, by the server's clock.
     pub(crate) written_s: i64,
-    /// Its size, if that is known.
+    /// The object's size, if known.
     pub(crate) bytes: Option<u64>,
 }
 
-/// The client of one bucket.
+/// The `object_store` client for one bucket, independent of the cloud provider.
 struct ObjectStoreClient {
     objects: Arc<dyn ObjectStore>,
     lister: Arc<dyn PaginatedListStore>,
-    /// Obtains credentials, unless the client has valid ones.
+    /// Fetches credentials, unless valid ones are cached.
     authenticate: Box<dyn Fn() -> BoxFuture<'static, object_store::Result<()>> + Send + Sync>,
-    /// The variables that a user without credentials most likely needs.
+    /// The environment variables to suggest if no credentials are found.
     credential_hint: &'static str,
 }
 
@@ -80,7 +81,7 @@ impl Bucket {
         let location = location.trim_end_matches('/');
         let invalid = || Error::new(format!("{location:?} does not have the form bucket/prefix"));
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-        // Servers disagree about the meaning of these segments.
+        // Reject empty and dot segments, because servers interpret them differently.
         if location.split('/').any(|segment| matches!(segment, "" | "." | ".."))
             || !bucket.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it))
         {
@@ -97,15 +98,16 @@ impl Bucket {
         format!("{:?}", format!("{}{name}", self.url))
     }
 
-    /// The objects whose names have this start. Every command begins with a listing, so this
-    /// function also reports missing credentials.
+    /// Lists the objects whose names start with `name_prefix`. Every command begins with a listing,
+    /// so this is also where missing credentials are reported.
     pub(crate) async fn list(&self, name_prefix: &str) -> Result<Vec<ListedObject>, Error> {
         (self.service.authenticate)().await.map_err(|error| {
             let (url, hint) = (self.describe(""), self.service.credential_hint);
             Error::new(format!("{url} needs {hint}, or a role; found none ({})", reason(&error)))
         })?;
         let prefix = (!self.prefix.as_ref().is_empty()).then(|| format!("{}/", self.prefix));
-        // Other objects are left out, because `object_store` rejects a page with an unusual name.
+        // Filter on the server, because `object_store` rejects a whole page if an unrelated object
+        // in it has an unusual name.
         let list_prefix = format!("{}{name_prefix}", prefix.as_deref().unwrap_or(""));
         let (mut listed, mut page_token) = (Vec::new(), None);
         for _ in 0..LIST_PAGES_MAX {
@@ -139,20 +141,22 @@ impl Bucket {
         read.await.map_err(self.wrap_error("read", name))
     }
 
-    /// Writes a small object. Fails if it exists and the server supports conditions.
+    /// Writes a small object. Fails if it exists, provided that the server supports conditional
+    /// writes.
     pub(crate) async fn create(&self, name: &str, body: Bytes) -> Result<(), Error> {
         let written = match self.put(name, body.clone(), PutMode::Create).await {
             Err(error) if is_conditional_put_unsupported(&error) => {
                 self.put(name, body, PutMode::Overwrite).await
             }
-            // The object also exists if the answer to the first attempt was lost.
+            // The object may be this call's own, if the response to an earlier attempt was lost.
             Err(error) if is_already_exists(&error) && self.get(name).await? == body => Ok(()),
             written => written,
         };
         written.map_err(self.wrap_error("create", name))
     }
 
-    /// Whether the server refuses to create an object that exists. `name` must be an empty object.
+    /// Tests whether the server refuses to overwrite an object in a conditional write. `name` must
+    /// be an existing empty object.
     pub(crate) async fn supports_conditional_put(&self, name: &str) -> Result<bool, Error> {
         match self.put(name, Bytes::new(), PutMode::Create).await {
             Err(error) if is_already_exists(&error) => Ok(true),
@@ -169,7 +173,7 @@ impl Bucket {
         }
     }
 
-    /// Appends an object to a file, up to the `length` that it should have.
+    /// Appends an object to `file`. `length` is the expected size, which bounds the download.
     pub(crate) async fn download(
         &self,
         name: &str,
@@ -222,7 +226,8 @@ impl Bucket {
             upload.put_part(chunk.into()).await.map_err(self.wrap_error("write", name))?;
         }
         let Err(error) = upload.complete().await else { return Ok(()) };
-        // The server has forgotten the upload if the answer to the first attempt was lost.
+        // If the response to a successful attempt was lost, the retry finds no upload. Check
+        // whether the object exists.
         if status(&error) == Some(StatusCode::NOT_FOUND)
             && self.service.objects.head(&self.path(name)).await.is_ok_and(|it| it.size == length)
         {
@@ -259,13 +264,15 @@ fn reason(error: &object_store::Error) -> String {
     HttpFailure::find_in(error).map_or_else(|| tls::innermost(error), HttpFailure::to_string)
 }
 
-/// Azure answers with 409, and some servers with 304.
+/// Returns whether a conditional write failed because the object exists. Besides 412, Azure
+/// responds with 409, and some servers with 304.
 fn is_already_exists(error: &object_store::Error) -> bool {
     use StatusCode as Is;
     matches!(status(error), Some(Is::PRECONDITION_FAILED | Is::CONFLICT | Is::NOT_MODIFIED))
 }
 
-/// Some servers send the code `NotImplemented` with the status 400.
+/// Returns whether the server does not implement conditional writes. Some servers send the
+/// `NotImplemented` code with status 400.
 fn is_conditional_put_unsupported(error: &object_store::Error) -> bool {
     status(error) == Some(StatusCode::NOT_IMPLEMENTED)
         || HttpFailure::find_in(error).is_some_and(|wrap_error| wrap_error.code == "NotImplemented")

@@ -1,4 +1,8 @@
-//! The backups of a store: their names, sizes and manifests.
+//! Lists a backup store, and reads and validates the manifests of its backups.
+//!
+//! A chain is a full backup with the incremental ones that follow it. A hold is a marker that keeps
+//! all earlier backups from being pruned. A claim is a marker with which concurrent writers compete
+//! for a backup number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,21 +14,22 @@ use crate::manifest::{DecodeError, Manifest};
 use crate::names::{data_file_number, hold_name, manifest_name, split_attempt_name, split_number};
 use crate::store::BackupStore;
 
-/// Manifests that are requested at once. This hides most of the latency of a bucket.
+/// How many manifests are read concurrently. This hides most of a bucket's latency.
 pub(crate) const CONCURRENT_READS_MAX: usize = 16;
 
-/// The manifests of all backups, oldest first. A damaged one does not hide the others.
+/// Returns the manifests of all backups, oldest first. A damaged one yields an error in its place.
 pub async fn list(store: &BackupStore) -> Result<Vec<Result<Manifest, Error>>, Error> {
     let catalog = Catalog::read(store).await?;
     Ok(catalog.manifests(catalog.numbers.iter().copied()).collect().await)
 }
 
-/// The newest backup, if there is any.
+/// Returns the newest backup, or `None` if the store is empty.
 pub async fn newest(store: &BackupStore) -> Result<Option<Manifest>, Error> {
     Catalog::read(store).await?.newest().await
 }
 
-/// The newest backup whose files all have the right size. Their content is not read.
+/// Returns the newest backup whose chain has all its files, with the right sizes. Their content is
+/// not read.
 pub async fn newest_complete(store: &BackupStore) -> Result<Manifest, Error> {
     let catalog = Catalog::read(store).await?;
     let mut first_error = None;
@@ -40,21 +45,24 @@ pub async fn newest_complete(store: &BackupStore) -> Result<Manifest, Error> {
     Err(first_error.unwrap_or_else(|| Error::new("it contains no backup".to_owned())))
 }
 
-/// The newest backup whose manifest is not damaged.
+/// Returns the newest backup whose manifest is not damaged.
 pub async fn newest_readable(store: &BackupStore) -> Result<Option<Manifest>, Error> {
     Catalog::read(store).await?.readable_before(u64::MAX).await
 }
 
-/// The names in a store at one time. Names that this crate does not create are left out.
+/// A listing of a store at one point in time, indexed by backup number. Files that this crate did
+/// not create are ignored.
 pub(crate) struct Catalog<'a> {
     pub(crate) store: &'a BackupStore,
-    /// The backups that have a manifest.
+    /// The numbers of the backups that have a manifest.
     pub(crate) numbers: BTreeSet<u64>,
-    /// The data files. Interrupted and concurrent attempts at a backup each have their own.
+    /// The data files of each backup. There can be several, because each interrupted or concurrent
+    /// attempt has its own.
     pub(crate) files: BTreeMap<u64, Vec<String>>,
-    /// The backups that do not follow their cluster's own one. All earlier ones are kept.
+    /// The backups that have a hold, because their predecessor may come from another cluster or
+    /// history.
     pub(crate) holds: BTreeSet<u64>,
-    /// The claims of attempts at a backup, each with the time at which it was written.
+    /// The claims on each backup number, as their write time and file name.
     pub(crate) claims: BTreeMap<u64, Vec<(i64, String)>>,
     /// The sizes of all files.
     sizes: BTreeMap<String, u64>,
@@ -69,7 +77,8 @@ impl<'a> Catalog<'a> {
             if let Some(number) = data_file_number(&name) {
                 catalog.files.entry(number).or_default().push(name);
             } else if let Some((number, ".claim")) = split_attempt_name(&name) {
-                // A claim with content is withdrawn, which makes it as harmless as an old one.
+                // A non-empty claim has been withdrawn. Give it time 0, so that it counts as
+                // expired.
                 let written_s = if bytes > Some(0) { 0 } else { written_s };
                 catalog.claims.entry(number).or_default().push((written_s, name));
             } else if let Some((number, ".json")) = split_number(&name) {
@@ -93,7 +102,8 @@ impl<'a> Catalog<'a> {
         self.claims.get(&number).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether the manifest with the number of `backup` names its data.
+    /// Returns whether `backup` is stored, which means that the manifest with its number names its
+    /// data file.
     pub(crate) async fn contains(&self, backup: &Manifest) -> Result<bool, Error> {
         let stored = self.find(backup.number).await?;
         Ok(stored.is_some_and(|stored| stored.file == backup.file))
@@ -103,12 +113,13 @@ impl<'a> Catalog<'a> {
         self.holds.contains(&number)
     }
 
-    /// Whether a hold [follows a copy](crate::commit::RetentionHold::follows_copy).
+    /// Returns whether any hold [follows a copy of the
+    /// cluster](crate::commit::RetentionHold::follows_copy).
     pub(crate) fn has_hold_after_copy(&self) -> bool {
         self.holds.iter().any(|number| self.sizes.get(&hold_name(*number)) > Some(&0))
     }
 
-    /// Whether a hold has kept this backup, and retention has deleted the next ones.
+    /// Returns whether a hold has preserved this backup, while the ones after it have been pruned.
     pub(crate) fn is_before_gap(&self, number: u64) -> bool {
         let next = self.numbers.range(number + 1..).next();
         self.is_held_at(number + 1) && next.is_some_and(|next| *next > number + 1)
@@ -122,7 +133,7 @@ impl<'a> Catalog<'a> {
         self.manifests(self.numbers.get(&number).copied()).try_next().await
     }
 
-    /// The last backup below a number whose manifest is not damaged.
+    /// Returns the last backup before number `end` whose manifest is not damaged.
     pub(crate) async fn readable_before(&self, end: u64) -> Result<Option<Manifest>, Error> {
         for number in self.numbers.range(..end).rev() {
             match self.manifest(*number).await {
@@ -133,7 +144,8 @@ impl<'a> Catalog<'a> {
         Ok(None)
     }
 
-    /// Whether all files exist that are needed to restore `last`, and their sizes add up.
+    /// Returns whether all files that are needed to restore `last` exist, and have the expected
+    /// total size.
     pub(crate) async fn is_complete(&self, last: &Manifest) -> Result<bool, Error> {
         let (mut min_bytes, mut max_bytes) = (0_u64, 0_u64);
         for number in last.chain.first..=last.number {
@@ -141,7 +153,8 @@ impl<'a> Catalog<'a> {
             if !self.numbers.contains(&number) || self.files(number).is_empty() || is_empty {
                 return Ok(false);
             }
-            // An interrupted attempt leaves a second file, and an unknown size is no damage.
+            // Use a range, because an interrupted attempt leaves a second file, and an unknown size
+            // does not indicate damage.
             let sizes = || self.files(number).iter().map(|name| self.sizes.get(name).copied());
             min_bytes = min_bytes.saturating_add(sizes().min().flatten().unwrap_or(0));
             max_bytes = max_bytes
@@ -149,7 +162,8 @@ impl<'a> Catalog<'a> {
         }
         let snapshot_bytes = match last.encryption {
             None => last.chain.snapshot_bytes,
-            // The chain records the snapshot's size before its encryption.
+            // The chain records the snapshot's plaintext size, so read the encrypted size from its
+            // manifest.
             Some(_) => match self.manifest(last.chain.first).await {
                 Err(ReadFailure::Damaged(_)) => return Ok(false),
                 first => first?.bytes,
@@ -160,7 +174,7 @@ impl<'a> Catalog<'a> {
             && self.files(last.number).contains(&last.file))
     }
 
-    /// The backups that are needed to restore `last`. The first one is full.
+    /// Returns the backups that are needed to restore `last`, starting with the full one.
     pub(crate) async fn chain(&self, last: Manifest) -> Result<Vec<Manifest>, Error> {
         let mut chain: Vec<_> = self.manifests(last.chain.first..last.number).try_collect().await?;
         chain.push(last);

@@ -1,9 +1,10 @@
-//! Stores a backup so that only one of several concurrent attempts gets its number.
+//! Commits a backup to the store, so that only one of several concurrent writers gets its number.
 //!
-//! A directory and most servers refuse to create a manifest that exists. Other servers replace it.
-//! So an attempt at a bucket first writes an empty object, its claim, and then lists the bucket. Of
-//! two attempts, at least one sees the other's claim or manifest. On a server without conditions,
-//! an attempt writes its manifest only after a listing that shows neither.
+//! A file system and most object stores refuse to create a manifest that already exists, but
+//! servers without conditional writes overwrite it. In a bucket, a writer therefore first creates
+//! an empty object, its *claim*, and then lists the bucket. Of two concurrent writers, at least one
+//! sees the other's claim or manifest. On a server without conditional writes, a writer creates its
+//! manifest only after a listing that shows neither.
 
 use std::time::{Duration, Instant};
 
@@ -18,28 +19,30 @@ use crate::pending::PendingFile;
 use crate::save::{CommitIdentity, SaveOutcome};
 use crate::store::BackupStore;
 
-/// A claim of this age belongs to a process that was killed. A running one has given up its
-/// requests by then.
+/// The age at which a claim counts as left behind by a killed process. The requests of a running
+/// one would have timed out by then.
 const CLAIM_AGE_MAX_S: i64 = 20 * 60;
-/// The earlier of two attempts waits this often for the later one, which needs three requests to
-/// withdraw.
+/// How many times the earlier of two writers polls for the later one to withdraw its claim, which
+/// takes three requests.
 const POLLS_MAX: usize = 120;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The content of a hold that [follows a copy](RetentionHold::follows_copy). Other holds are empty.
+/// The content of a hold that [follows a copy](RetentionHold::follows_copy). Other holds are empty
+/// files.
 const FOLLOWS_COPY: &str = "a cluster at other addresses has saved the backup before this one\n";
 
-/// Why retention must keep the backups before a new one.
+/// A marker to write with a new backup, which keeps all earlier backups from being pruned.
 #[derive(Clone, Copy)]
 pub(crate) struct RetentionHold {
-    /// As [`SaveOutcome::hold_reason`].
+    /// Why the hold is needed. See [`SaveOutcome::hold_reason`].
     pub(crate) reason: &'static str,
-    /// Whether the writer before it has the same timeline and other addresses. That is a second
-    /// writer, even if they have not taken turns yet.
+    /// Whether the previous backup was saved by a copy of the cluster, with the same timeline but
+    /// other addresses. That proves a second writer, even if the two have not alternated yet.
     pub(crate) follows_copy: bool,
 }
 
-/// Stores a backup, and adds the time since `started` to the clock of a scheduled one.
+/// Stores a backup's data, then its hold if it has one, and finally its manifest. For a scheduled
+/// backup, adds the time since `started` to the monotonic clock that retention uses.
 pub(crate) async fn commit(
     store: &BackupStore,
     (mut backup, data): (Manifest, PendingFile),
@@ -53,7 +56,8 @@ pub(crate) async fn commit(
         let inherited = backup.provenance().identity;
         backup.extension.provenance.identity =
             commit_identity().await.map(BackupIdentity::Committed).or(inherited);
-        // Saving a large store can take most of the time. Without it, nothing would expire.
+        // Count the time spent on saving, which can be most of the interval for a large database.
+        // Otherwise no backup would expire.
         clock = clock.advanced_by(started.elapsed());
     }
     backup.extension.clock =
@@ -69,7 +73,8 @@ pub(crate) async fn commit(
     };
     match publish.await {
         Ok(catalog) => {
-            // A key that may only add objects can save backups too.
+            // A failed cleanup is not fatal, so that credentials that may only add objects can save
+            // backups too.
             let cleanup_error = remove_other_attempts(store, &catalog, &backup).await.err();
             Ok(SaveOutcome {
                 backup,
@@ -85,7 +90,7 @@ pub(crate) async fn commit(
     }
 }
 
-/// Waits until the backup's manifest cannot replace another one.
+/// Waits until the backup's manifest can be written without overwriting another one.
 async fn acquire_number<'a>(
     store: &'a BackupStore,
     backup: &Manifest,
@@ -97,7 +102,8 @@ async fn acquire_number<'a>(
     let mut lacks_conditional_put = false;
     for _ in 0..POLLS_MAX {
         let catalog = Catalog::read(store).await?;
-        // Even with conditions, the manifest's name can be free because retention has deleted it.
+        // Check the number even with conditional writes, because pruning may have freed the
+        // manifest's name.
         let may_skip = backup.kind == BackupKind::NewHistory;
         if catalog.next_number() > backup.number
             || catalog.next_number() < backup.number && !may_skip
@@ -117,7 +123,8 @@ async fn acquire_number<'a>(
             if bucket.supports_conditional_put(&own_claim).await? {
                 return Ok(catalog);
             }
-            // The test has written the claim again, so its time has changed.
+            // The test rewrote the claim and changed its time, so list again before comparing
+            // times.
             lacks_conditional_put = true;
         } else if live().min().is_some_and(|(_, name)| *name == own_claim) {
             sleep(POLL_INTERVAL).await;
@@ -131,7 +138,8 @@ async fn acquire_number<'a>(
     )))
 }
 
-/// Removes the claims for a stored backup, and the data of other attempts, which cannot succeed.
+/// Removes all claims on a committed backup's number, and the data of competing attempts, which
+/// cannot succeed any more.
 async fn remove_other_attempts(
     store: &BackupStore,
     catalog: &Catalog<'_>,
@@ -144,16 +152,17 @@ async fn remove_other_attempts(
     Ok(())
 }
 
-/// Removes the files of an attempt that has failed.
+/// Removes the files of a failed attempt.
 async fn withdraw_attempt(store: &BackupStore, backup: &Manifest) -> Result<(), Error> {
-    // The manifest can exist although writing it has failed.
+    // The manifest can exist although writing it returned an error. Its data must be kept then.
     let removed = match Catalog::read(store).await?.contains(backup).await? {
         true => Ok(()),
         false => store.delete(&backup.file).await,
     };
     let claim = claim_name(backup);
     let unclaimed = store.delete(&claim).await;
-    // Without the permission to delete, the claim of each retry would block the next one.
+    // Without permission to delete, mark the claim as withdrawn. Otherwise each retry's claim would
+    // block the next retry.
     if let (Err(_), Some(bucket)) = (&unclaimed, store.bucket())
         && !bucket.supports_conditional_put(&claim).await?
     {

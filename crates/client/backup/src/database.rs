@@ -1,4 +1,5 @@
-//! Files with etcd's buckets and a SHA-256 at their end: snapshots, and the files with changes.
+//! Reads and writes the data files of backups. Both snapshots and incremental files are bbolt
+//! databases with etcd's buckets, followed by a SHA-256.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,26 +18,26 @@ use crate::error::Error;
 use crate::manifest::hex;
 use crate::pending::PendingFile;
 
-/// The bucket with all versions of all keys, by revision.
+/// The bucket with all versions of all keys, ordered by revision.
 pub(crate) const KEY_BUCKET: &[u8] = b"key";
 pub(crate) const LEASE_BUCKET: &[u8] = b"lease";
 pub(crate) const META_BUCKET: &[u8] = b"meta";
 /// The record in [`META_BUCKET`] with the revision up to which a member compacts when it starts.
 pub(crate) const SCHEDULED_COMPACTION: &[u8] = b"scheduledCompactRev";
 const FINISHED_COMPACTION: &[u8] = b"finishedCompactRev";
-/// This byte follows the revision of a deletion.
+/// The byte that follows the revision in the key of a deletion.
 pub(crate) const TOMBSTONE: u8 = b't';
 
-/// With reads and writes of this size, the cost of system calls is negligible.
+/// The buffer size for reads and writes, at which the cost of system calls is negligible.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Leases in the order of their bucket, where negative IDs come last.
+/// Leases by unsigned ID. This is the order of the `lease` bucket, in which negative IDs come last.
 pub(crate) type LeaseMap = BTreeMap<u64, Lease>;
 
-/// A file that is open for reading.
+/// A data file that is open for reading.
 pub(crate) struct BoltInput {
     pub(crate) reader: BoltReader,
-    /// The name of the file in messages.
+    /// The file's name for error messages.
     pub(crate) name: String,
 }
 
@@ -45,7 +46,7 @@ impl BoltInput {
         Ok(Self { reader: BoltReader::open(path)?, name })
     }
 
-    /// The revision in a [`revision_key`].
+    /// Extracts the revision from a [`revision_key`].
     pub(crate) fn revision(&self, mut key: &[u8]) -> Result<i64, Error> {
         let revision = key.try_get_i64();
         revision.map_err(|_| Error::new(format!("{}: {} is not a revision", self.name, hex(key))))
@@ -57,7 +58,7 @@ impl BoltInput {
             .map_err(|cause| Error::new(format!("{}: record {}: {cause}", self.name, hex(&key))))
     }
 
-    /// The compacted revision, or -1.
+    /// Returns the compacted revision, or -1 if there is none.
     pub(crate) fn compact_revision(&self) -> Result<i64, Error> {
         let read =
             |key| self.reader.get(META_BUCKET, key)?.map_or(Ok(-1), |value| self.revision(&value));
@@ -70,7 +71,8 @@ impl BoltInput {
     }
 }
 
-/// A file that is being written. Long work yields to the runtime, so that it can be canceled.
+/// A data file that is being written. Its methods yield to the runtime periodically, so that the
+/// work can be canceled.
 pub(crate) struct BoltOutput<'a> {
     writer: BoltWriter<BufWriter<&'a File>>,
     file: &'a PendingFile,
@@ -110,12 +112,12 @@ impl<'a> BoltOutput<'a> {
     }
 }
 
-/// The key of the change with the index `sub` within a revision.
+/// Returns etcd's bbolt key for a revision and sub-revision.
 pub(crate) fn revision_key(revision: i64, sub: i64) -> Vec<u8> {
     [&revision.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
 }
 
-/// The length of a file, and the digest at its end in hexadecimal.
+/// Returns the length of a file, and the digest stored at its end, in hex.
 pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
     let read = |file: File| {
         let (length, mut stored) = (file.metadata()?.len(), [0; digest::BYTES]);
@@ -125,13 +127,13 @@ pub(crate) fn trailer(path: &Path) -> Result<(u64, String), Error> {
     File::open(path).and_then(read).map_err(Error::file("read", path))
 }
 
-/// The length of a file, and the digest of all of it in hexadecimal.
+/// Returns the length of a file, and the SHA-256 of its entire content, in hex.
 pub(crate) async fn file_digest(path: &Path) -> Result<(u64, String), Error> {
     let length = path.metadata().map_err(Error::file("read", path))?.len();
     Ok((length, hex(&hash(path, length).await.map_err(Error::file("read", path))?)))
 }
 
-/// Whether a file ends with this digest, and matches it.
+/// Returns whether a file ends with the `expected` digest, and its content matches that digest.
 pub(crate) async fn has_digest(path: &Path, expected: &str) -> Result<bool, Error> {
     let (length, stored) = trailer(path)?;
     let computed = hash(path, length - digest::BYTES as u64).await;

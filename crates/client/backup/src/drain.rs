@@ -1,18 +1,20 @@
-//! Frees a temporary file while it is copied, so that a backup needs the space of only one copy.
+//! Frees a temporary file's disk space while it is being copied, by punching holes behind the
+//! reader. A backup then needs space for only one copy.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Space is freed in steps of this size, because each step changes the file system's journal.
+/// Space is freed in steps of this size, because each step writes to the file system's journal.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// Whether the file system of this directory lets a backup free its temporary file early.
+/// Returns whether the file system of `directory` supports hole punching, so that a backup can free
+/// its temporary file early.
 pub fn can_drain(directory: &Path) -> bool {
     tempfile::tempfile_in(directory).is_ok_and(|file| punch_hole(&file, 0).is_ok())
 }
 
-/// Reads a file once, and destroys what it has read.
+/// Reads a file once, and deallocates the data that it has read.
 pub(crate) struct DrainingReader {
     file: File,
     read: u64,
@@ -30,7 +32,7 @@ impl Read for DrainingReader {
         let count = self.file.read(buffer)?;
         self.read += count as u64;
         while self.read - self.freed >= STEP_BYTES {
-            // After a failure, the space is freed with the file.
+            // If this fails, the space is freed when the file is deleted.
             drop(punch_hole(&self.file, self.freed));
             self.freed += STEP_BYTES;
         }

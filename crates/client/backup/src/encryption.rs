@@ -1,4 +1,4 @@
-//! Encrypts backups with age. A data file is an ordinary file of that format.
+//! Encrypts and decrypts backups with `age`. An encrypted data file is a standard `age` file.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -14,23 +14,23 @@ use crate::drain::DrainingReader;
 use crate::error::Error;
 use crate::pending::PendingFile;
 
-/// The bytes between two chances for other tasks. It is the size of age's chunks.
+/// How many bytes are copied before yielding to other tasks. This is the chunk size of `age`.
 const YIELD_BYTES: u64 = 64 << 10;
 
 /// The public keys to which backups are encrypted. With none, they are not encrypted.
 #[derive(Default)]
 pub struct Recipients {
-    /// Sorted.
+    /// The keys in text form, sorted.
     pub(crate) names: Vec<String>,
     keys: Vec<Box<dyn Recipient + Send + Sync>>,
 }
 
-/// The private keys with which backups are read.
+/// The private keys with which backups are decrypted.
 #[derive(Default)]
 pub struct Identities(Vec<Box<dyn Identity + Send + Sync>>);
 
 impl Recipients {
-    /// Parses keys as `age-keygen` prints them.
+    /// Parses public keys in the format that `age-keygen` prints.
     #[expect(deprecated, reason = "most versions of `age-keygen` make only X25519 keys")]
     pub fn parse(names: &[String]) -> Result<Self, Error> {
         let mut recipients = Self::default();
@@ -39,7 +39,7 @@ impl Recipients {
                 match (name.parse::<age::x25519::Recipient>(), name.parse::<age::pq::Recipient>()) {
                     (Ok(key), _) => Box::new(key),
                     (_, Ok(key)) => Box::new(key),
-                    // The value is not shown, because it may be a private key.
+                    // The error omits the value, because it may be a private key.
                     _ => {
                         return Err(Error::new(format!(
                             "recipient {number} is no public key of age (age1…)"
@@ -51,13 +51,14 @@ impl Recipients {
         }
         recipients.names.sort();
         if !recipients.names.is_empty() {
-            // age refuses some mixtures of keys.
+            // Encrypt once as a test, because `age` rejects some combinations of key types.
             recipients.seal("")?;
         }
         Ok(recipients)
     }
 
-    /// Moves a file's content, and encrypts it if there are recipients.
+    /// Moves the content of `from` to `to`, and encrypts it if there are recipients. The source is
+    /// destroyed as it is read.
     pub(crate) async fn move_encrypting(&self, from: &Path, to: &PendingFile) -> Result<(), Error> {
         let copied = async {
             let from = DrainingReader::open(from)?;
@@ -69,7 +70,7 @@ impl Recipients {
         copied.await.map_err(|error| Error::io(&error, error.to_string()))
     }
 
-    /// Encrypts a short text for a manifest.
+    /// Encrypts a short text for a manifest, and returns it in Base64.
     pub(crate) fn seal(&self, text: &str) -> Result<String, Error> {
         let sealed = self.writer(Vec::new()).and_then(|mut writer| {
             writer.write_all(text.as_bytes())?;
@@ -85,7 +86,7 @@ impl Recipients {
 }
 
 impl Identities {
-    /// Reads a file as `age-keygen` writes it.
+    /// Reads an identity file in the format that `age-keygen` writes.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let bytes = go::read_input(path).map_err(Error::file("read", path))?;
         let text = String::from_utf8_lossy(&bytes);

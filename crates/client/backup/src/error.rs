@@ -1,9 +1,9 @@
-//! The error of all operations.
+//! The crate's error types.
 
 use std::io;
 use std::path::Path;
 
-/// Why an operation failed. The message names the file or the object.
+/// An error from a backup operation. The message names the affected file or object.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
@@ -14,19 +14,20 @@ pub struct Error {
 }
 
 impl Error {
-    /// Whether a file system or a bucket was full, or its quota was used up.
+    /// Returns whether a file system or a bucket was full, or its quota was exceeded.
     #[must_use]
     pub fn is_out_of_space(&self) -> bool {
         self.is_out_of_space
     }
 
-    /// Whether the target has the backups of another cluster, so that only an operator can help.
+    /// Returns whether the backup was refused because the target has another cluster's backups.
+    /// Only an operator can resolve that.
     #[must_use]
     pub fn is_refusal(&self) -> bool {
         self.is_refusal
     }
 
-    /// Whether another backup has taken the number of this one.
+    /// Returns whether a concurrent backup took this backup's number.
     #[must_use]
     pub fn is_overtaken(&self) -> bool {
         self.is_overtaken
@@ -50,7 +51,8 @@ impl Error {
         Self { is_out_of_space, ..Self::new(message) }
     }
 
-    /// Object stores share no status or error code for a full bucket, so their message decides.
+    /// Creates the error for a failed bucket request. Object stores have no common status or error
+    /// code for a full bucket, so that case is recognized by the message.
     pub(crate) fn bucket(context: &str, server_message: &str) -> Self {
         let lowercase = server_message.to_lowercase();
         let is_out_of_space = ["no space left on device", "quota exceeded"]
@@ -59,7 +61,7 @@ impl Error {
         Self { is_out_of_space, ..Self::new(format!("{context} ({server_message})")) }
     }
 
-    /// Converts the error of an attempt to `verb` a file.
+    /// Returns a function that converts an I/O error to "could not `verb` `path` (cause)".
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |cause| {
             Self::io(
@@ -69,7 +71,7 @@ impl Error {
         }
     }
 
-    /// Adds the failure of the cleanup after this error.
+    /// Appends the error of the cleanup that followed this error.
     pub(crate) fn with_cleanup_error(self, cleanup: &Self) -> Self {
         Self {
             message: format!("{self}; {cleanup}"),
@@ -100,12 +102,12 @@ impl From<Error> for String {
     }
 }
 
-/// Why a file of a backup cannot be used.
+/// The reason why a backup file cannot be used.
 #[derive(Debug)]
 pub(crate) enum ReadFailure {
-    /// It was read, and its content is wrong.
+    /// The file was read, and its content is wrong.
     Damaged(Error),
-    /// Nothing is known about its content.
+    /// The file could not be read, so it may well be intact.
     Unreadable(Error),
 }
 

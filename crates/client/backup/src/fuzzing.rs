@@ -1,13 +1,13 @@
-//! The format of manifests, for fuzzing.
+//! Exposes the manifest codec to the fuzz targets.
 
 use crate::manifest::Manifest;
 
-/// The contents of a manifest's file, with its checksum.
+/// Encodes a manifest file, including its checksum.
 pub fn encode(manifest: &Manifest) -> Vec<u8> {
     manifest.encode()
 }
 
-/// Reads the contents of a manifest's file.
+/// Decodes a manifest file.
 pub fn decode(bytes: &[u8]) -> Result<Manifest, impl std::error::Error + use<>> {
     Manifest::decode(bytes)
 }

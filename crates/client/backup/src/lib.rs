@@ -1,38 +1,38 @@
-//! Backups of a cluster: a full snapshot, and then only the changes.
+//! Full and incremental backups of a cluster: saving, restoring, verifying and pruning them.
 //!
 //! ```text
-//!   member ── snapshot or watch ─► save ─► Store ─► restore ─► snapshot file
-//!                                            ▲         └─► verify ─► temporary member
-//!                                          prune
+//!   member ── snapshot or watch ─► save ─► BackupStore ─► restore ─► snapshot file
+//!                                               ▲            └─► verify ─► temporary member
+//!                                             prune
 //! ```
 //!
-//! A [`BackupStore`] is a directory or a prefix in a bucket. It holds numbered backups. Each consists of
-//! a [`Manifest`] and a bbolt file: either a snapshot, or the leases and the new records of etcd's
-//! bucket `key`. A chain is a full backup with the incremental ones that follow it.
+//! A [`BackupStore`] is a directory, or a prefix in an object storage bucket. It holds numbered
+//! backups. Each consists of a [`Manifest`] and a bbolt file: either a snapshot, or the leases and
+//! the new records of etcd's `key` bucket. A *chain* is a full backup with the incremental ones
+//! that follow it.
 //!
-//! The functions of this crate access files with blocking calls. If their future is dropped, they
-//! remove their temporary files and end their child processes.
+//! The functions of this crate do blocking file I/O. If their future is dropped, they remove their
+//! temporary files and kill their child processes.
 //!
 //! # Invariants
 //!
-//! - A manifest is written after its data, and deleted before it. Neither is ever replaced.
+//! - A manifest is written after its data, and deleted before it. Neither is ever overwritten.
 //! - A chain contains every revision after its snapshot, and has the same users, roles, limits and
-//!   data of the v2 API throughout. If a backup cannot extend the chain in this way, it begins a
-//!   new one.
-//! - Data is compared with the SHA-256 in its manifest before it is used.
-//! - With recipients, the store never gets a key, a value or a user in plain text, not even in a
-//!   temporary file. Saving and retention need no private key.
-//! - A backup that does not follow its cluster's own one gets a hold. Retention deletes nothing
-//!   before the last hold, until an operator releases it.
+//!   v2 data throughout. A backup that cannot extend the chain in this way starts a new one.
+//! - Data is checked against the SHA-256 in its manifest before it is used.
+//! - If encryption recipients are set, no key, value or user reaches the store in plain text, not
+//!   even in a temporary file. Saving and pruning need no private key.
+//! - A backup whose predecessor may come from another cluster or history gets a *hold*, which is a
+//!   marker file. Pruning deletes nothing before the last hold, until an operator releases it.
 //!
-//! # What it does not know
+//! # Scope
 //!
-//! The server: it uses the client API and etcd's file format.
+//! This crate does not depend on the server. It uses only the client API and etcd's file format.
 //!
 //! # Where to start
 //!
-//! `manifest.rs`, then `save.rs` and `restore.rs`. Most tests are in
-//! `integration/tests/blackbox/backup.rs`, because they need members.
+//! Read `manifest.rs`, then `save.rs` and `restore.rs`. Most tests are in
+//! `integration/tests/blackbox/backup.rs`, because they need running members.
 
 mod bucket;
 mod catalog;

@@ -1,4 +1,8 @@
-//! The description of one backup, and its encoding as JSON.
+//! The manifest, a JSON file that describes one backup.
+//!
+//! A *chain* is a full backup with the incremental ones that follow it. The *registry* is the
+//! replicated state of etcdd's autopilot. A *timeline* identifies one history of a cluster, from a
+//! bootstrap, restore or forced start.
 
 use std::fmt;
 
@@ -10,47 +14,48 @@ use recovery::succession::Provenance;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// The version of the manifests and data files that this crate reads and writes.
+/// The base format version of manifests and data files.
 const FORMAT: u32 = 1;
 
-/// The version for a cluster with data of the v2 API. Programs that do not know it would add
-/// backups without the changes of that data.
+/// The format version for a cluster with v2 API data. It locks out older releases, which would add
+/// backups that miss the changes to that data.
 const FORMAT_WITH_V2: u32 = 2;
 
-/// The version for a cluster with quotas or limits of users, for the same reason.
+/// The format version for a cluster with prefix quotas or per-user limits, for the same reason.
 const FORMAT_WITH_LIMITS: u32 = 3;
 
-/// The version for encrypted backups, and for a cluster with a registry.
+/// The format version for encrypted backups, and for a cluster with a registry.
 const FORMAT_WITH_REGISTRY: u32 = 4;
 
 /// Describes one backup.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Manifest {
-    /// Backups are numbered from 1, in the order of their creation.
+    /// The backup's number. Backups are numbered from 1, in creation order.
     pub number: u64,
-    /// Whether the backup is full, and why.
+    /// Whether the backup is incremental or full, and why it is full.
     pub kind: BackupKind,
-    /// The backup contains no change to a key that was made after this time.
+    /// The time of the backup. It contains no key changes made after this time.
     #[serde(with = "rfc3339")]
     pub time: Timestamp,
     /// The oldest revision that can be restored from this backup.
     pub oldest_revision: i64,
-    /// The newest revision.
+    /// The newest revision in the backup.
     pub revision: i64,
     /// The cluster's compacted revision, or -1.
     pub compact_revision: i64,
-    /// The member's `HashKV` at `revision`. It is unknown if the cluster was compacted while it
-    /// sent its snapshot.
+    /// The member's `HashKV` at `revision`. It is `None` if a compaction ran while the member sent
+    /// its snapshot.
     pub hash: Option<u32>,
     /// The name of the data file.
     pub file: String,
-    /// The length of the data file.
+    /// The size of the data file.
     pub bytes: u64,
-    /// The digest with which the data file ends, or that of all of an encrypted file.
+    /// The digest at the end of the data file, or the digest of the entire file if it is encrypted.
     pub(crate) sha256: String,
     pub(crate) chain: ChainSummary,
     pub(crate) origin: SourceState,
-    /// Only releases up to 0.1.4 read it, but the JSON output has it. An encrypted backup has none.
+    /// Only releases up to 0.1.4 read this field, but it appears in the JSON output. It is `None`
+    /// in an encrypted backup.
     pub(crate) sample: Option<KeySample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) encryption: Option<EncryptionInfo>,
@@ -58,37 +63,39 @@ pub struct Manifest {
     pub(crate) extension: ManifestExtension,
 }
 
-/// The fields that releases up to 0.1.3 lack. They are stored next to the others with a digest of
-/// their own, so those releases can still read the manifest.
+/// The manifest fields that releases up to 0.1.3 lack. They are stored separately with their own
+/// digest, so that those releases can still read the manifest.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct ManifestExtension {
     pub(crate) provenance: Provenance,
     pub(crate) clock: BackupClock,
-    /// The part of the member's time map with the revisions of this backup, in Base64.
+    /// The member's time-to-revision map for the revisions in this backup, in Base64.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) times: String,
-    /// How far the member's clock was ahead of other machines, if that exceeds the map's accuracy.
+    /// How far the member's clock was ahead of other hosts, if the skew exceeds the accuracy of the
+    /// time map.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) clock_ahead_s: Option<i64>,
-    /// Why the backup is a full one, if earlier releases have no [`BackupKind`] for that.
+    /// The reason for a full backup, if it has no [`BackupKind`] that earlier releases know.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
-    /// Is set if a command has saved the backup.
+    /// Set if the backup was saved by a command instead of the schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) manual: Option<ManualSave>,
 }
 
-/// What a manual backup passes on, so that a schedule needs only the newest manifest.
+/// The schedule state that a manual backup carries forward, so that the schedule needs to read only
+/// the newest manifest.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct ManualSave {
-    /// The Unix time of the last scheduled backup of its history.
+    /// The Unix time of the last scheduled backup in the same history.
     pub(crate) scheduled_ms: Option<i64>,
-    /// Whether `--new-cluster` has saved this backup, or a manual one before it.
+    /// Whether this backup, or an earlier manual one, was saved with `--new-cluster`.
     #[serde(default)]
     pub(crate) is_confirmed: bool,
 }
 
-/// Why the content of a file is no manifest.
+/// The reason why a file is not a valid manifest.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DecodeError {
     #[error("not a valid manifest: {0}")]
@@ -103,44 +110,46 @@ pub(crate) enum DecodeError {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct EncryptionInfo {
     pub(crate) recipients: Vec<String>,
-    /// The cluster's authorities, or an empty text, encrypted and in Base64.
+    /// The cluster's CAs with their keys, or an empty string, encrypted and in Base64.
     pub(crate) authorities: String,
 }
 
-/// The kind of a backup. All kinds except `Changes` are full backups, named by their reason.
+/// The kind of a backup. All kinds except `Changes` are full backups, named after the reason for
+/// them.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupKind {
-    /// The changes since the previous backup.
+    /// An incremental backup, with the changes since the previous one.
     Changes,
     /// The store had no backup.
     First,
-    /// The last full backup was older than the options allow.
+    /// The last full backup was older than `full_every`.
     Due,
-    /// The changes of the chain were larger than its snapshot.
+    /// The chain's incremental backups had grown larger than its snapshot.
     ChainTooLarge,
     /// A file of the chain was missing or damaged.
     ChainIncomplete,
-    /// Users or roles had changed. Only snapshots contain the hashes of passwords.
+    /// Users or roles had changed. Only snapshots contain password hashes.
     AuthChanged,
     /// The server does not report whether users or roles have changed.
     AuthUnknown,
-    /// A compaction had removed the changes since the previous backup, or the proof that they
-    /// continue it.
+    /// A compaction had removed the changes since the previous backup, or the hash that proves that
+    /// the cluster continues it.
     Compacted,
     /// The cluster does not continue the history of the previous backup.
     NewHistory,
-    /// The data of the v2 API had changed. Only snapshots contain it.
+    /// The v2 API data had changed. Only snapshots contain it.
     V2Changed,
-    /// Quotas or limits of users had changed. Only snapshots contain them.
+    /// Prefix quotas or per-user limits had changed. Only snapshots contain them.
     LimitsChanged,
-    /// The registry of the autopilot had changed. Only snapshots contain it.
+    /// The autopilot's registry had changed. Only snapshots contain it.
     RegistryChanged,
-    /// The backups are encrypted to other keys. One key must open a whole chain.
+    /// The encryption recipients had changed. A single key must be able to decrypt a whole chain.
     RecipientsChanged,
 }
 
-/// The chain that ends with a backup. With it, a new backup needs only the newest manifest.
+/// A summary of the chain up to and including one backup, so that the next backup needs to read
+/// only the newest manifest.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct ChainSummary {
     /// The number of the full backup.
@@ -149,32 +158,32 @@ pub(crate) struct ChainSummary {
     pub(crate) began: Timestamp,
     pub(crate) snapshot_bytes: u64,
     pub(crate) changes_bytes: u64,
-    /// The digest of the data that this backup extends.
+    /// The digest of the previous backup's data file.
     pub(crate) previous_sha256: Option<String>,
 }
 
-/// The state of the cluster just before a backup.
+/// The state of the source cluster just before a backup.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct SourceState {
     pub(crate) cluster_id: String,
     pub(crate) raft_index: u64,
-    /// Whether authentication is enabled, and the revision of users and roles.
+    /// Whether authentication is enabled, and the auth revision.
     pub(crate) auth: Option<(bool, u64)>,
-    /// The index of the store of the v2 API, if that is used.
+    /// The index of the v2 store, if it is in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) v2_index: Option<i64>,
-    /// The digest of the quotas and the limits of users, if there are any.
+    /// The digest of the prefix quotas and per-user limits, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) limits_sha256: Option<String>,
     /// The version of the registry, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) registry_version: Option<u64>,
-    /// The ID of the history, if it has one. Each restore changes it.
+    /// The random ID of the cluster's history, if it has one. Each restore changes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<String>,
 }
 
-/// A key that was written recently, and the digest of its record at the revision of the backup.
+/// A recently written key, and the digest of its record at the backup's revision.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct KeySample {
     pub(crate) key: Vec<u8>,
@@ -192,28 +201,28 @@ struct ManifestEnvelope<T> {
 }
 
 impl Manifest {
-    /// The ID of the cluster, in hexadecimal.
+    /// Returns the cluster ID in hex.
     pub fn cluster_id(&self) -> &str {
         &self.origin.cluster_id
     }
 
-    /// The ID of the history, or else that of the cluster.
+    /// Returns the ID of the cluster's history, or the cluster ID if it has none.
     pub fn history(&self) -> &str {
         self.origin.history.as_ref().unwrap_or(&self.origin.cluster_id)
     }
 
-    /// The timeline of the saved cluster.
+    /// Returns the timeline of the saved cluster.
     pub fn timeline(&self) -> &Timeline {
         &self.extension.provenance.timeline
     }
 
-    /// The peer URLs of the saved cluster. etcd and releases up to 0.1.3 report none.
+    /// Returns the peer URLs of the saved cluster. etcd and releases up to 0.1.3 report none.
     #[must_use]
     pub fn peer_urls(&self) -> &[String] {
         &self.extension.provenance.peer_urls
     }
 
-    /// The saved cluster, in words for an operator.
+    /// Describes the saved cluster for an operator, by its peer URLs or its ID.
     pub(crate) fn describe_writer(&self) -> String {
         let describe_writer = match self.peer_urls() {
             [] => format!("cluster {}", self.cluster_id()),
@@ -222,35 +231,38 @@ impl Manifest {
         describe_writer.escape_debug().to_string()
     }
 
-    /// Where the backup comes from.
+    /// Returns the information that identifies the cluster and the member that the backup was read
+    /// from.
     pub fn provenance(&self) -> &Provenance {
         &self.extension.provenance
     }
 
-    /// The number of the full backup that starts its chain.
+    /// Returns the number of the full backup that starts this backup's chain.
     pub fn chain_number(&self) -> u64 {
         self.chain.first
     }
 
-    /// The time of the last scheduled backup of this history, up to this one. Release 0.1.4 does
-    /// not mark manual backups.
+    /// Returns the time of the last scheduled backup in this history, up to and including this one.
+    /// Release 0.1.4 does not mark manual backups, so they count as scheduled.
     pub fn scheduled_time(&self) -> Option<Timestamp> {
         let Some(manual) = self.extension.manual else { return Some(self.time) };
         Timestamp::from_millisecond(manual.scheduled_ms?).ok()
     }
 
-    /// Whether a member or `--new-cluster` has chosen the target for this history. A timer's
-    /// command also saves into the empty mount point of a missing disk.
+    /// Returns whether a member's schedule or `--new-cluster` has chosen this target for this
+    /// history. A plain manual backup proves nothing, because a cron job also saves into the empty
+    /// mount point of a missing disk.
     pub fn is_target_confirmed(&self) -> bool {
         self.extension.manual.is_none_or(|it| it.scheduled_ms.is_some() || it.is_confirmed)
     }
 
-    /// Whether a later backup records that this one's member was found corrupt, or was repaired.
+    /// Returns whether the `later` backup records that this backup's member was found corrupt, or
+    /// was repaired.
     pub fn is_distrusted_by(&self, later: &Self) -> bool {
         later.provenance().distrusts(self.provenance(), self.origin.raft_index)
     }
 
-    /// Whether the backup is full, and why, in words.
+    /// Describes the kind of the backup for an operator, with the reason if it is full.
     pub fn describe_kind(&self) -> String {
         match &*self.extension.reason {
             "" => self.kind.to_string(),
@@ -258,17 +270,18 @@ impl Manifest {
         }
     }
 
-    /// The monotonic time that members had accumulated at this backup.
+    /// Returns the monotonic time that members had accumulated as of this backup, which retention
+    /// uses in addition to the wall clock.
     pub fn clock(&self) -> BackupClock {
         self.extension.clock
     }
 
-    /// The public keys to which the backup is encrypted.
+    /// Returns the public keys to which the backup is encrypted.
     pub fn recipients(&self) -> &[String] {
         self.encryption.as_ref().map_or(&[], |encryption| &encryption.recipients)
     }
 
-    /// The fields as a JSON object in one line, without the timeline and the clock.
+    /// Returns the manifest as single-line JSON, without the timeline and the clock.
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a manifest contains no map")
     }
@@ -317,7 +330,8 @@ impl Manifest {
 }
 
 impl SourceState {
-    /// Whether both have the same users, v2 data, limits and registry. Those have no revisions.
+    /// Returns whether both states have the same users, v2 data, limits and registry. Changes to
+    /// those create no MVCC revision.
     pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
         self.auth == other.auth
             && self.v2_index == other.v2_index
@@ -327,7 +341,7 @@ impl SourceState {
 }
 
 impl ChainSummary {
-    /// The chain of a full backup.
+    /// Starts a new chain at the full backup with number `first`.
     pub(crate) fn starting_at(first: u64, began: Timestamp, snapshot_bytes: u64) -> Self {
         Self { first, began, snapshot_bytes, changes_bytes: 0, previous_sha256: None }
     }
@@ -353,7 +367,7 @@ impl fmt::Display for BackupKind {
     }
 }
 
-/// The SHA-256 of some bytes, in hexadecimal.
+/// Returns the SHA-256 of `bytes` in hex.
 pub(crate) fn sha256(bytes: impl AsRef<[u8]>) -> String {
     let mut hasher = Hasher::new();
     hasher.update(bytes.as_ref());
@@ -365,7 +379,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 }
 
 mod rfc3339 {
-    //! Times with milliseconds.
+    //! Serializes timestamps as RFC 3339 with milliseconds.
 
     use jiff::Timestamp;
     use serde::{Deserialize, Deserializer, Serializer, de};

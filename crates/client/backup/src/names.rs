@@ -1,4 +1,13 @@
-//! The names of the files in a store.
+//! Builds and parses the file names in a backup store.
+//!
+//! | name | content |
+//! |---|---|
+//! | `backup-NUMBER.json` | the manifest |
+//! | `backup-NUMBER.hold` | a marker that keeps earlier backups from being pruned |
+//! | `backup-NUMBER-RANDOM.snapshot`, `.changes` | the data of a full or an incremental backup |
+//! | `backup-NUMBER-RANDOM.claim` | a marker with which a writer competes for the number |
+//!
+//! `RANDOM` distinguishes concurrent attempts to save the same backup number.
 
 use crate::manifest::{BackupKind, Manifest};
 
@@ -25,7 +34,7 @@ pub(crate) fn data_file_number(name: &str) -> Option<u64> {
     matches!(extension, ".changes" | ".snapshot").then_some(number)
 }
 
-/// The number and the extension of a name that has a random part.
+/// Splits a name of the form `backup-NUMBER-RANDOM.EXTENSION` into its number and extension.
 pub(crate) fn split_attempt_name(name: &str) -> Option<(u64, &str)> {
     let (number, rest) = split_number(name)?;
     let (random, extension) = rest.strip_prefix('-')?.split_at_checked(8)?;

@@ -1,4 +1,9 @@
-//! The writers of a store, and what they need an operator for.
+//! Summarizes which clusters have saved to a backup store, and reports problems that need an
+//! operator.
+//!
+//! A *hold* marks a backup whose predecessor may come from another cluster or history, and keeps
+//! all earlier backups from being pruned. A *tip* is the last backup of a history: the one before a
+//! hold, or the newest.
 
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::{BackupProblemKind, ClusterPlacement, Provenance, has_second_writer};
@@ -8,30 +13,32 @@ use crate::error::Error;
 use crate::manifest::Manifest;
 use crate::store::BackupStore;
 
-/// The last holds that are examined. Two writers add one with each backup.
+/// How many of the most recent holds are examined. Two competing clusters add a hold with every
+/// backup.
 const HOLDS_MAX: usize = 16;
 
-/// The ends of the histories in a store.
+/// The last backup of each history in a store, and the state of its holds.
 #[derive(Clone, Debug, Default)]
 pub struct StoreOverview {
     /// The last readable backup before each hold, and the newest one, oldest first.
     tips: Vec<Manifest>,
-    /// The number of the last hold; 0 if there is none.
+    /// The backup number of the last hold, or 0 if there is none.
     last_hold: u64,
-    /// The number of backups before it.
+    /// The number of backups before the last hold.
     held_count: usize,
-    /// Whether two clusters have saved there.
+    /// Whether two clusters have been saving to the store at the same time.
     pub(crate) has_second_writer: bool,
-    /// Why a writer may be missing from the tips.
+    /// The error that prevented a tip from being read, if any.
     pub(crate) read_error: Option<String>,
 }
 
-/// Reads the ends of the histories in a store.
+/// Reads the last backup of each history in a store.
 pub async fn overview(store: &BackupStore) -> Result<StoreOverview, Error> {
     StoreOverview::read(&Catalog::read(store).await?).await
 }
 
-/// A problem of a target with these recipients, with the command that solves it.
+/// Builds a problem report, with the `etcdctl` arguments that resolve it for this target and these
+/// encryption recipients.
 pub fn problem(
     reason: BackupProblemKind,
     evidence: Vec<String>,
@@ -39,7 +46,8 @@ pub fn problem(
 ) -> BackupProblem {
     let command = |verb| Vec::from(["backup", verb, target, "--new-cluster"].map(String::from));
     let arguments = match reason {
-        // A release alone would not last if the other writer's backup is the newest.
+        // Save a new backup, because merely releasing the holds would not last if the other
+        // cluster's backup is the newest.
         BackupProblemKind::Refused | BackupProblemKind::SecondWriter => {
             command("save").into_iter().chain(encryption_flags(recipients)).collect()
         }
@@ -50,28 +58,29 @@ pub fn problem(
     proto::message!(BackupProblem { reason: reason, evidence: evidence, arguments: arguments })
 }
 
-/// The flags with which `etcdctl backup save` encrypts to these recipients.
+/// Returns the flags with which `etcdctl backup save` encrypts to these recipients.
 pub fn encryption_flags(recipients: &[String]) -> impl Iterator<Item = String> {
     recipients.iter().map(|key| format!("--encrypt-to={key}"))
 }
 
 impl StoreOverview {
-    /// The newest backup whose manifest is not damaged.
+    /// Returns the newest backup whose manifest is not damaged.
     pub fn newest(&self) -> Option<&Manifest> {
         self.tips.last()
     }
 
-    /// The last backup before each hold, and the newest one, oldest first.
+    /// Returns the last backup before each hold, and the newest one, oldest first.
     pub fn tips(&self) -> &[Manifest] {
         &self.tips
     }
 
-    /// Whether retention keeps a backup until an operator releases it.
+    /// Returns whether a hold keeps `backup` from being pruned until an operator releases it.
     pub fn is_held(&self, backup: &Manifest) -> bool {
         backup.number < self.last_hold
     }
 
-    /// What blocks retention. The command names this target and these recipients.
+    /// Returns the problem that blocks pruning, if any. Its suggested command uses `target` and
+    /// `recipients`.
     pub fn problem(&self, target: &str, recipients: &[String]) -> Option<BackupProblem> {
         let reason = match self.held_count {
             0 => return None,
@@ -87,7 +96,8 @@ impl StoreOverview {
         Some(problem(reason, evidence, (target, recipients)))
     }
 
-    /// Where a cluster runs, compared with the writers of the store.
+    /// Determines whether `cluster` runs at the addresses of a cluster that has saved to the store
+    /// or restored from it.
     pub async fn placement(
         &self,
         store: &BackupStore,
@@ -105,7 +115,7 @@ impl StoreOverview {
             if tips.last().is_some_and(|later| later.number >= *end) {
                 match catalog.readable_before(*end).await {
                     Ok(tip) => tips.extend(tip),
-                    // An old manifest must not stop new backups.
+                    // An unreadable old manifest must not block new backups.
                     Err(error) => {
                         read_error = Some(format!("an earlier writer is unknown: {error}"))
                     }
@@ -119,7 +129,7 @@ impl StoreOverview {
         Ok(Self { tips, last_hold, held_count, has_second_writer, read_error })
     }
 
-    /// A line for the last backup of each writer.
+    /// Returns a line for the operator about the last backup of each writer.
     pub(crate) fn describe_writers(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (index, tip) in self.tips.iter().enumerate() {
@@ -135,7 +145,8 @@ impl StoreOverview {
         lines
     }
 
-    /// Says how many writes of a backup the newest one lacks, if it is of another timeline.
+    /// Describes how many writes `tip` has that the newest backup lacks, if their timelines have
+    /// forked.
     pub(crate) fn describe_lost_writes(&self, tip: &Manifest) -> Option<String> {
         let newest_timeline = self.newest()?.timeline();
         let lost = tip.timeline().writes_since_fork(newest_timeline, tip.revision);

@@ -1,4 +1,7 @@
-//! Files that get their final name only when they are complete.
+//! Temporary files that are renamed to their final name only when they are complete.
+//!
+//! Downloads into such a file are paced, so that they do not delay the WAL fsyncs of a member on
+//! the same disk.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufWriter, Seek, Write};
@@ -11,25 +14,25 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::error::Error;
 
-/// The name of each temporary file begins with this text.
+/// The name prefix of all temporary files.
 const TEMPORARY_PREFIX: &str = "etcdctl-backup-";
 
-/// Snapshots contain all values and the hashes of passwords, so only their owner may read them.
+/// Only the owner may read the files, because snapshots contain all values and the password hashes.
 const MODE: u32 = 0o600;
 
-/// A file that is being written. It is removed if it is dropped before it has its final name.
+/// A file that is being written. Dropping it before it has its final name deletes it.
 #[derive(Debug)]
 pub struct PendingFile {
-    /// This field is dropped first, so that the name is removed while the file is still locked.
+    /// Declared first so that it is dropped first, which unlinks the file while it is still locked.
     path: TempPath,
     file: File,
-    /// The length at which a download is synced next.
+    /// The file length at which a download is fsynced next.
     sync_at: AtomicU64,
 }
 
 impl PendingFile {
-    /// Creates and locks the file `<target>.part`. If a killed process has left it behind, it is
-    /// emptied.
+    /// Creates and locks `<target>.part`. If a killed process has left that file behind, it is
+    /// truncated.
     pub fn for_target(target: &Path) -> Result<Self, Error> {
         let mut path = PathBuf::from(target);
         path.as_mut_os_string().push(".part");
@@ -43,22 +46,22 @@ impl PendingFile {
         Self::open(&path).map_err(Error::file("open", &path))
     }
 
-    /// The temporary name.
+    /// Returns the temporary path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A writer for a download. The caller must flush it.
+    /// Returns a buffered, paced writer for a download. The caller must flush it.
     pub fn buffered(&self) -> impl Write + Send {
         BufWriter::with_capacity(BUFFER_BYTES, self)
     }
 
-    /// Syncs the file and renames it to `target`, even if `target` exists.
+    /// Fsyncs the file and renames it to `target`, replacing any existing file.
     pub fn replace(self, target: &Path) -> Result<(), Error> {
         self.rename(target, |path| Ok(path.persist(target)?))
     }
 
-    /// Syncs the file and renames it to `target`. Fails if `target` exists.
+    /// Fsyncs the file and renames it to `target`. Fails if `target` exists.
     pub(crate) fn publish(self, target: &Path) -> Result<(), Error> {
         self.rename(target, |path| Ok(path.persist_noclobber(target)?))
     }
@@ -68,7 +71,7 @@ impl PendingFile {
         Self::create_in(&std::env::temp_dir())
     }
 
-    /// Creates a file with a random name.
+    /// Creates a file with a random name in `directory`.
     pub(crate) fn create_in(directory: &Path) -> Result<Self, Error> {
         let file = NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, directory);
         let (file, path) = file.map_err(Error::file("create a file in", directory))?.into_parts();
@@ -98,13 +101,14 @@ impl PendingFile {
             TryLockError::WouldBlock => busy(),
             TryLockError::Error(error) => error,
         })?;
-        // The previous holder of the lock may have given the file its final name.
+        // The previous holder of the lock may have renamed the file after it was opened here.
         let (opened, named) = (file.metadata()?, fs::symlink_metadata(path)?);
         if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {
             return Err(busy());
         }
         let path = TempPath::try_from_path(path)?;
-        // Some file systems rename with a hard link. A crash can then leave both names.
+        // On some file systems, a rename is a hard link and an unlink, so a crash can leave both
+        // names. Truncating would then destroy the finished file.
         if opened.nlink() > 1 {
             return Err(io::Error::other("it was a link to another file; try again"));
         }
@@ -126,7 +130,7 @@ impl PendingFile {
     }
 }
 
-/// Errors name the file, in the words of Go's library.
+/// Errors name the file, and use the wording of Go's standard library.
 impl Write for &PendingFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         write_paced(self.file(), &self.sync_at, bytes).map_err(|cause| {
@@ -140,50 +144,52 @@ impl Write for &PendingFile {
     }
 }
 
-/// The bytes of a download in one write. Each write becomes a request to the disk, and a sync of a
-/// member's log waits longer behind many small requests than behind a few large ones.
+/// The size of one write during a download. Each write becomes a disk request, and a member's WAL
+/// fsync waits longer behind many small requests than behind a few large ones.
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Shorter writes are passed to the disk when they add up to so many bytes. A disk writes them in
-/// about the time of a sync.
+/// Writeback starts whenever smaller writes add up to this size. A disk writes that much in about
+/// the time of an fsync.
 #[cfg(target_os = "linux")]
 const WRITEBACK_BYTES: u64 = 64 << 10;
 
-/// The last bytes of a download that may stay in the kernel's cache. All earlier ones are on the
-/// disk by then, and would only displace the files of a member.
+/// How much of the end of a download may stay in the page cache. Earlier data is on disk by then,
+/// and would only evict a member's files.
 #[cfg(target_os = "linux")]
 const CACHED_TAIL_BYTES: u64 = 2 << 20;
 
-/// So many first bytes stay in that cache too, because a check of the file often follows.
+/// How much of the start of a download also stays in the page cache, because the file is often
+/// verified next.
 #[cfg(target_os = "linux")]
 const CACHED_HEAD_BYTES: u64 = 256 << 20;
 
-/// A download waits for the disk after so many bytes. Otherwise writes pile up before a slow disk,
-/// and each sync of a member's log on that disk waits for all of them.
+/// A download is fsynced after this many bytes. Otherwise dirty pages pile up on a slow disk, and
+/// each WAL fsync of a member on that disk waits for all of them.
 const SYNC_INTERVAL_BYTES: u64 = 1 << 20;
 
-/// If a sync takes N times this long, the next one follows after N times [`SYNC_INTERVAL_BYTES`].
-/// Otherwise a download to a network file system would spend most of its time in syncs.
+/// If an fsync takes N times this long, the next one follows after N times [`SYNC_INTERVAL_BYTES`].
+/// Otherwise a download to a network file system would spend most of its time in fsync.
 const FAST_SYNC_TIME: Duration = Duration::from_millis(4);
 
-/// Syncs become at most so many times rarer, so that a slow disk still has a short queue.
+/// The limit for that factor N, which keeps the queue of a slow disk short.
 const SYNC_INTERVAL_FACTOR_MAX: u64 = 8;
 
-/// Writes, and lets the kernel pass the data to the disk in small pieces. It would otherwise write
-/// gigabytes at once, and delay the syncs of a member on the same disk.
+/// Writes `bytes`, and has the kernel write data back in small chunks. It would otherwise flush
+/// gigabytes at once, and delay the fsyncs of a member on the same disk.
 fn write_paced(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result<usize> {
     let written = file.write(bytes)?;
     let end = file.stream_position()?;
     #[cfg(target_os = "linux")]
     if let Some(to) = crossed_boundary(end, written, WRITEBACK_BYTES) {
-        // The advice starts the writeback of new pages, and drops those that are on the disk.
+        // `DontNeed` starts the writeback of dirty pages, and evicts those that are already on
+        // disk.
         let write_start = (end - written as u64) / WRITEBACK_BYTES * WRITEBACK_BYTES;
         let from = if to <= CACHED_HEAD_BYTES { write_start } else { to - CACHED_TAIL_BYTES };
         let length = std::num::NonZero::new(to - from);
-        // A file system may refuse this advice. The sync at the end reports failed writes.
+        // A file system may reject the advice. The final fsync reports any failed writes.
         let _ = rustix::fs::fadvise(file, from, length, rustix::fs::Advice::DontNeed);
     }
-    // After a sync, the advice would drop the new pages, too.
+    // The fsync comes after the advice, which would otherwise evict the new pages too.
     if end >= sync_at.load(Relaxed) {
         let started = Instant::now();
         file.sync_data()?;
@@ -192,20 +198,22 @@ fn write_paced(mut file: &File, sync_at: &AtomicU64, bytes: &[u8]) -> io::Result
     Ok(written)
 }
 
-/// The bytes between a sync that took this long and the next one.
+/// Returns how many bytes to write before the next fsync, given the duration of the last one.
 fn bytes_until_sync(sync_time: Duration) -> u64 {
     let factor =
         u64::try_from(sync_time.as_micros() / FAST_SYNC_TIME.as_micros()).unwrap_or(u64::MAX);
     SYNC_INTERVAL_BYTES * factor.clamp(1, SYNC_INTERVAL_FACTOR_MAX)
 }
 
-/// The highest multiple of `step` that a write has reached, if it has reached a new one.
+/// Returns the highest multiple of `step` that a write ending at `end` has reached, or `None` if it
+/// reached no new one.
 #[cfg(any(target_os = "linux", test))]
 fn crossed_boundary(end: u64, written: usize, step: u64) -> Option<u64> {
     Some(end - end % step).filter(|multiple| *multiple > end - written as u64)
 }
 
-/// Removes the temporary files of backups from a directory, if it exists. Other files stay.
+/// Removes the temporary files of backups from `directory`, if it exists. Other files are left
+/// alone.
 pub fn remove_temporary_files(directory: &Path) -> Result<(), Error> {
     let failed = Error::file("clean", directory);
     if !directory.try_exists().map_err(&failed)? {
@@ -220,7 +228,8 @@ pub fn remove_temporary_files(directory: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes the creation or the removal of `path` durable, as far as the file system can.
+/// Fsyncs the parent directory, to make the creation or removal of `path` durable as far as the
+/// file system allows.
 pub(crate) fn sync_parent(path: &Path) -> Result<(), Error> {
     let parent = Path::new(".").join(path.parent().unwrap_or(path));
     home::fsync_dir(&parent).map_err(Error::file("fsync", &parent))

@@ -1,4 +1,7 @@
-//! Deletes expired chains.
+//! Applies the retention policy, by deleting expired backup chains.
+//!
+//! A chain is a full backup with the incremental ones that follow it. A hold marks a backup whose
+//! predecessor may come from another cluster, and keeps all earlier backups from being deleted.
 
 use std::time::Duration;
 
@@ -12,17 +15,19 @@ use crate::manifest::Manifest;
 use crate::names::{hold_name, manifest_name};
 use crate::store::BackupStore;
 
-/// Which chains to keep. A chain is kept if either field requires it, or if it is the newest.
+/// Selects the chains to keep. A chain is kept if `chains` or `period` requires it, or if it is the
+/// newest.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionPolicy {
-    /// This many of the newest chains are kept.
+    /// The minimum number of chains to keep.
     pub chains: u64,
-    /// Every time within this period before the present remains restorable.
+    /// Every point in time within this period before now stays restorable.
     pub period: Duration,
-    /// The newest backup that a member knows to be its own. If another one has followed, nothing is
-    /// deleted.
+    /// The number of the newest backup that the calling member knows to be its own. If another
+    /// backup has followed it, nothing is deleted.
     pub own_newest: Option<u64>,
-    /// The accumulated time of a member. With it, the period must have passed on both clocks.
+    /// The monotonic time that members have accumulated. If set, `period` must have passed on this
+    /// clock as well as on the wall clock.
     pub clock: Option<BackupClock>,
 }
 
@@ -36,7 +41,8 @@ pub struct PruneOutcome {
     pub held: usize,
 }
 
-/// Deletes the chains that are not to be kept.
+/// Deletes the chains that `retention` does not keep. First verifies that the newest complete chain
+/// is intact.
 pub async fn prune(store: &BackupStore, retention: RetentionPolicy) -> Result<PruneOutcome, Error> {
     let catalog = Catalog::read(store).await?;
     if retention.own_newest.is_some_and(|own| own + 1 != catalog.next_number()) {
@@ -51,15 +57,18 @@ pub async fn prune(store: &BackupStore, retention: RetentionPolicy) -> Result<Pr
         held: catalog.numbers.range(..expired.start).count(),
     };
     if pruned.deleted > 0 {
-        // No backup has this number. Credentials that may not delete fail before the download.
+        // Test the permission to delete before downloading anything. No backup has number 0, so
+        // this deletes nothing.
         store.delete(&hold_name(0)).await?;
-        // Only the content of the files shows that a backup remains that can be restored.
+        // Verify the content of the newest chain, because only that proves that a restorable backup
+        // remains.
         for backup in catalog.chain(catalog.manifest(newest).await?).await? {
             let fetched = store.fetch(&backup).await.map_err(Error::from);
             fetched.map_err(|error| Error::new(format!("nothing is deleted: {error}")))?;
         }
     }
-    // In this order, all backups that remain after an interruption can be restored.
+    // Delete manifests first and newest first, so that every backup that survives an interruption
+    // can be restored.
     for number in catalog.numbers.range(expired.clone()).rev() {
         store.delete(&manifest_name(*number)).await?;
     }
@@ -71,8 +80,8 @@ pub async fn prune(store: &BackupStore, retention: RetentionPolicy) -> Result<Pr
     Ok(pruned)
 }
 
-/// The readable backups that are older than a period, and that no hold keeps. Retention deletes
-/// them once a later chain covers the period.
+/// Returns the readable backups that are older than `period`, and that no hold protects. Pruning
+/// deletes them once a later chain covers the period.
 pub async fn older_than(store: &BackupStore, period: Duration) -> Result<Vec<Manifest>, Error> {
     let (catalog, now) = (Catalog::read(store).await?, Timestamp::now());
     let numbers = catalog.numbers.range(catalog.holds.last().copied().unwrap_or_default()..);
@@ -82,7 +91,7 @@ pub async fn older_than(store: &BackupStore, period: Duration) -> Result<Vec<Man
 }
 
 /// Removes all holds, so that retention treats all backups as one history. Returns the number of
-/// backups that they have kept.
+/// backups that the holds protected.
 pub async fn release_holds(store: &BackupStore) -> Result<usize, Error> {
     let catalog = Catalog::read(store).await?;
     for number in &catalog.holds {
@@ -91,7 +100,8 @@ pub async fn release_holds(store: &BackupStore) -> Result<usize, Error> {
     Ok(catalog.holds.last().map_or(0, |last| catalog.numbers.range(..last).count()))
 }
 
-/// The oldest and the newest backup of the intact chains to keep; `None` if all are needed.
+/// Returns the numbers of the oldest and the newest backup in the complete chains to keep, or
+/// `None` if all are needed.
 async fn retained_range(
     catalog: &Catalog<'_>,
     retention: RetentionPolicy,
@@ -102,7 +112,8 @@ async fn retained_range(
         && let Some(last) = catalog.readable_before(end).await?
     {
         end = last.chain.first;
-        // A later chain only looks old if the clock of its member was behind.
+        // This chain is still within the period, so keep it. The later chain only looked old
+        // because its member's clock was behind.
         if Duration::try_from(now.duration_since(last.time)).is_ok_and(|it| it < retention.period) {
             retained_from = None;
         }

@@ -1,4 +1,5 @@
-//! Merges a chain of backups into one snapshot file.
+//! Restores a backup, by merging its chain (a full backup and the incremental ones after it) into
+//! one snapshot file.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -21,20 +22,21 @@ use crate::pending::PendingFile;
 use crate::select::{BackupSelection, RestorePoint};
 use crate::store::BackupStore;
 
-/// What a restored file contains.
+/// The result of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreOutcome {
     /// The newest backup that was used.
     pub backup: Manifest,
-    /// The revision of the file.
+    /// The revision of the restored snapshot.
     pub revision: i64,
     /// The number of leases that have keys at this revision, but are in none of the backups used.
+    /// They get a default TTL.
     pub unknown_leases: usize,
-    /// As [`BackupSelection::warnings`].
+    /// The warnings for the user, as in [`BackupSelection::warnings`].
     pub warnings: Vec<String>,
 }
 
-/// Returns whether a snapshot file has this `HashKV`.
+/// A callback that returns whether a snapshot file has the given `HashKV`.
 pub type HashCheck<'a> = &'a dyn Fn(&Path, u32) -> Result<bool, Box<dyn std::error::Error>>;
 
 /// The options of [`restore`].
@@ -42,23 +44,23 @@ pub type HashCheck<'a> = &'a dyn Fn(&Path, u32) -> Result<bool, Box<dyn std::err
 pub struct RestoreOptions<'a> {
     /// The state to restore.
     pub point: RestorePoint,
-    /// The TTL of [unknown leases](RestoreOutcome::unknown_leases).
+    /// The TTL for [unknown leases](RestoreOutcome::unknown_leases).
     pub lease_ttl_s: i64,
-    /// Verifies the result if the cluster's hash of that revision is recorded. The text names the
-    /// flag that skips this.
+    /// Verifies the result, if the backup records the cluster's hash at that revision. The string
+    /// is the flag that skips this check, for error messages.
     pub hash_check: Option<(HashCheck<'a>, &'a str)>,
-    /// Is called before each backup is read, with its position from 1 and the length of the chain.
+    /// Called before each backup is read, with its 1-based position and the length of the chain.
     pub progress: &'a dyn Fn(usize, usize),
 }
 
 impl RestoreOptions<'_> {
-    /// Options without a hash check and without progress reports.
+    /// Creates options without a hash check or progress reports.
     pub fn new(point: RestorePoint, lease_ttl_s: i64) -> Self {
         Self { point, lease_ttl_s, hash_check: None, progress: &|_, _| {} }
     }
 }
 
-/// Whether a restored member requires credentials.
+/// Whether a member that starts from the restored snapshot requires authentication.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum RestoredAuth {
     AsSaved,
@@ -136,9 +138,10 @@ pub(crate) async fn merge_chain(
                 output.put_leases(&copier.leases).await?;
                 continue;
             }
-            // An alarm concerns a member of the old cluster, and may have been cleared since.
+            // Drop alarms. They concern members of the old cluster, and may have been cleared
+            // since.
             b"alarm" => continue,
-            // The member repeats the cluster's last compaction, so that their hashes are equal.
+            // Make the member redo the cluster's last compaction, so that their hashes are equal.
             META_BUCKET if (0..=revision).contains(&backup.compact_revision) => {
                 Some((SCHEDULED_COMPACTION, revision_key(backup.compact_revision, 0)))
             }
@@ -153,7 +156,7 @@ pub(crate) async fn merge_chain(
             }
             continue;
         };
-        // These buckets are small: a member keeps them in memory.
+        // These buckets fit into memory, since a member keeps them there too.
         let mut records = source.reader.records(&bucket)?.collect::<Result<BTreeMap<_, _>, _>>()?;
         records.insert(Bytes::from(name), Bytes::from(replaced));
         for (key, value) in records {
@@ -171,8 +174,8 @@ fn later_users_warning(Manifest { number, time, .. }: &Manifest) -> String {
     )
 }
 
-/// The snapshot of a backup's chain, and the leases of the backup itself. They replace those of the
-/// `later` backup, from which a revision is restored.
+/// Returns the snapshot of `backup`'s chain, and the leases of `backup` itself. A restore by time
+/// takes the keys from the `later` backup, but users and settings from this earlier one.
 async fn open_earlier(
     catalog: &Catalog<'_>,
     backup: &Manifest,
@@ -199,12 +202,12 @@ async fn open_earlier(
     })
 }
 
-/// Copies the versions of keys, and tracks which leases they need.
+/// Copies the revisions of all keys, and tracks which leases they need.
 #[derive(Default)]
 struct KeyHistoryCopier {
-    /// The keys whose newest version has a lease.
+    /// The lease ID of each key whose newest version has a lease.
     leased: HashMap<Vec<u8>, i64>,
-    /// The leases of the newest file, and of the file before it.
+    /// The leases of the last file copied. `earlier_leases` has those of the file before it.
     leases: LeaseMap,
     earlier_leases: LeaseMap,
 }
@@ -231,9 +234,9 @@ impl KeyHistoryCopier {
         Ok(())
     }
 
-    /// Copies the first file of a chain, which has the keys and the leases of one moment. If the
-    /// newest version of a key names a lease that this file lacks, the cluster lacked it too. Such
-    /// a key never expires, and must not get a lease.
+    /// Copies the snapshot that starts a chain. Its keys and leases are from the same instant, so
+    /// if a key's newest version names a lease that the snapshot lacks, the cluster lacked it too.
+    /// Such a key never expires, and the restore must not create its lease.
     async fn copy_snapshot(
         &mut self,
         snapshot: &BoltInput,
@@ -260,8 +263,9 @@ impl KeyHistoryCopier {
         Ok(())
     }
 
-    /// Adds the leases that ended between the restored revision and its backup, because their keys
-    /// would otherwise never expire. Returns how many of them got `ttl` in place of their own.
+    /// Adds the leases that expired or were revoked between the restored revision and its backup,
+    /// because their keys would otherwise never expire. Returns how many of them got `ttl`, because
+    /// their own TTL is unknown.
     fn add_missing_leases(&mut self, ttl: i64) -> usize {
         let mut unknown = 0;
         for id in self.leased.values().copied() {
@@ -277,7 +281,7 @@ impl KeyHistoryCopier {
 
 #[cfg(test)]
 mod tests {
-    //! Which leases a restored database gets.
+    //! Tests which leases a restored database gets.
 
     use super::*;
     use crate::database::samples::{database, deletion, leased};

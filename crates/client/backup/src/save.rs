@@ -1,4 +1,8 @@
-//! Adds a backup to a store, and decides whether it must be a full one.
+//! Saves a backup to a store, and decides whether it can be incremental.
+//!
+//! A chain is a full backup with the incremental ones that follow it. If the previous backup may
+//! come from another cluster or history, the new one is refused, or starts a chain with a *hold*,
+//! which keeps the earlier backups from being pruned.
 
 use std::time::{Duration, Instant};
 
@@ -26,38 +30,40 @@ use crate::source::{DataFileInfo, HashInput, SourceMember};
 use crate::store::BackupStore;
 
 /// A chain ends when its changes exceed its snapshot, because a restored database contains all of
-/// them. Changes up to this size are allowed in any case: they are 3 % of etcd's default quota.
+/// them. Changes up to this size, which is 3 % of etcd's default quota, are always allowed.
 const CHANGES_ALLOWANCE_BYTES: u64 = 64 << 20;
 
-/// The numbers that are left to another writer during an upload. They last for a quarter of an hour
-/// at the shortest interval.
+/// How many backup numbers are left free for a competing writer during an upload. At the shortest
+/// interval, they last about 15 minutes.
 const NUMBERS_SKIPPED: u64 = 1_000;
 
 /// The options of [`save`].
 #[derive(Clone, Copy)]
 pub struct SaveOptions<'a> {
-    /// The backup is full if the last full one is at least this old.
+    /// A full backup is saved if the last full one is at least this old.
     pub full_every: Duration,
-    /// Whether the cluster takes over the store: no earlier backup refuses it, or stays held.
+    /// Whether this cluster takes over the store. The backup is then never refused, and all holds
+    /// are released.
     pub allow_new_cluster: bool,
-    /// Is set if a member saves by itself.
+    /// Set if a member saves the backup on its schedule.
     pub scheduled: Option<ScheduledSave<'a>>,
 }
 
-/// Commits a new identity through Raft, and returns it; `None` if the cluster cannot do that.
+/// A callback that commits a random ID for the backup through Raft, and returns it. It returns
+/// `None` if the cluster cannot do that.
 pub type CommitIdentity<'a> = &'a (dyn Fn() -> BoxFuture<'static, Option<u64>> + Sync);
 
-/// What a member adds to a backup that it saves by itself.
+/// The extra inputs for a backup that a member saves on its schedule.
 #[derive(Clone, Copy)]
 pub struct ScheduledSave<'a> {
-    /// The accumulated milliseconds of the newest backup, and the monotonic time since that count
-    /// was first seen. Manual backups repeat the count, so they do not restart the measurement.
+    /// The `elapsed_ms` of the newest backup's clock, and the monotonic time since the member first
+    /// saw that value. Manual backups copy the value, so they do not restart the measurement.
     pub waited: (u64, Duration),
     /// Whether [`scrub`](crate::scrub()) has found damage in the newest chain.
     pub is_damaged: bool,
-    /// Whether the last attempt [has lost its number](Error::is_overtaken).
+    /// Whether the last attempt [lost its number to a concurrent backup](Error::is_overtaken).
     pub was_overtaken: bool,
-    /// Is called before the manifest is written.
+    /// Called before the manifest is written.
     pub commit_identity: CommitIdentity<'a>,
 }
 
@@ -67,22 +73,23 @@ pub struct ScheduledSave<'a> {
 pub struct SaveOutcome {
     /// The new backup.
     pub backup: Manifest,
-    /// Why this backup may not continue the one before it. It has a hold then.
+    /// Set if the backup has a hold. Explains why it may not continue the previous backup.
     pub hold_reason: Option<&'static str>,
-    /// Why holds, or files that no backup needs, were not removed.
+    /// The error that prevented the removal of holds or of unused files. The backup is saved
+    /// nevertheless.
     pub cleanup_error: Option<Error>,
-    /// A recipient whose private key has leaked. The backup lacks the CAs then.
+    /// A recipient whose private key has leaked. If set, the backup omits the CAs.
     pub leaked_recipient: Option<String>,
 }
 
-/// What a new backup is to the earlier ones.
+/// How a new backup relates to the earlier ones: its kind, and whether it needs a hold.
 struct BackupPlan {
     kind: BackupKind,
     hold: Option<RetentionHold>,
     extension: ManifestExtension,
 }
 
-/// The newest backup of a store, and the member from which the next one is made.
+/// Compares the source member with the store's previous backup, to plan the next one.
 struct BackupPlanner<'a> {
     store: &'a BackupStore,
     catalog: &'a Catalog<'a>,
@@ -91,8 +98,8 @@ struct BackupPlanner<'a> {
     previous: &'a Manifest,
 }
 
-/// Makes one backup. It contains all writes that were acknowledged before the call. Calls
-/// `progress` while it receives a snapshot.
+/// Saves one backup, which contains all writes that were acknowledged before the call. Calls
+/// `progress` while a snapshot is being downloaded.
 pub async fn save(
     cluster: &Client,
     store: &BackupStore,
@@ -103,7 +110,7 @@ pub async fn save(
     let abandoned_error = store.remove_abandoned(&staged).await.err();
     let data = draft.as_ref().unwrap_or(&staged);
     let catalog = Catalog::read(store).await?;
-    // The previous backup exists by now, so its clock has not counted any later time.
+    // Start the timer only now. The previous backup already exists, so no time is counted twice.
     let started = Instant::now();
     let request = proto::message!(BackupFactsRequest {
         names_history: store.is_encrypted() || options.scheduled.is_some(),
@@ -113,7 +120,7 @@ pub async fn save(
     });
     let source = &SourceMember::choose(cluster, request).await?;
     let previous = match options.scheduled {
-        // No operator is there to move a damaged manifest away.
+        // Skip damaged manifests, because no operator is present to move them away.
         Some(_) => catalog.readable_before(u64::MAX).await?,
         None => catalog.newest().await?,
     };
@@ -152,7 +159,8 @@ pub async fn save(
     let commit_identity = options.scheduled.map(|it| it.commit_identity);
     let saved = commit(store, (backup, staged), started, hold, commit_identity).await?;
     let mut release_error = None;
-    // Credentials that may only add objects can still give the target to a new cluster.
+    // A failure is not fatal, so that credentials that may only add objects can still hand the
+    // target to a new cluster.
     if options.allow_new_cluster
         && let Err(error) = release_holds(store).await
     {
@@ -180,7 +188,8 @@ impl BackupPlan {
 }
 
 impl BackupPlanner<'_> {
-    /// Decides how the next backup follows.
+    /// Decides whether the next backup extends the chain, starts a new one, needs a hold, or is
+    /// refused.
     async fn plan(&self) -> Result<BackupPlan, Error> {
         let Self { source, options, previous, .. } = *self;
         let kind =
@@ -227,7 +236,8 @@ impl BackupPlanner<'_> {
         Ok(plan)
     }
 
-    /// Gathers the evidence. It skips the hash and the addresses if they cannot change the outcome.
+    /// Gathers the evidence for that decision. The hash and the addresses are compared only if they
+    /// can change the outcome.
     async fn assess(&self, kind: BackupKind) -> Result<BackupAttempt, Error> {
         let Self { store, catalog, source, previous, .. } = *self;
         let mut attempt = BackupAttempt {
@@ -248,8 +258,8 @@ impl BackupPlanner<'_> {
         Ok(attempt)
     }
 
-    /// The backups of a copy, or of a cluster that has lost its data, must not displace the good
-    /// ones.
+    /// Builds the error for a refused backup. A copy of the cluster, or one that has lost its data,
+    /// must not displace the good backups.
     async fn refusal_error(&self, attempt: BackupAttempt, cause: BackupRefusal) -> Error {
         let (stored, current) = (self.previous.cluster_id(), &self.source.origin.cluster_id);
         let refusal = Error::refusal(format!(
@@ -261,7 +271,8 @@ impl BackupPlanner<'_> {
                 None => "; if it was restored or replaced on purpose, pass --new-cluster",
             }
         ));
-        // A compaction will hide that this etcd has lost writes, and will end the refusal.
+        // Write a hold now. A later compaction will hide that this etcd has lost writes, and its
+        // backups will then be accepted again.
         let next = self.catalog.next_number();
         if attempt.relation == TimelineRelation::Unknown
             && stored == current
@@ -279,11 +290,12 @@ impl BackupPlanner<'_> {
             || self.options.scheduled.is_some_and(|it| it.is_damaged))
     }
 
-    /// The kind of a backup that continues the previous one.
+    /// Chooses the kind of a backup that continues the previous one's history.
     fn next_kind(&self) -> BackupKind {
         let Self { store, source, options, previous, .. } = *self;
         let chain = &previous.chain;
-        // A time in the future counts by its distance, or a wrong clock would prolong a chain.
+        // A time in the future counts as equally far in the past, so that a wrong clock cannot
+        // prolong a chain.
         let age = Timestamp::now().duration_since(chain.began).unsigned_abs();
         if previous.recipients() != store.recipients.names {
             BackupKind::RecipientsChanged
@@ -307,9 +319,10 @@ impl BackupPlanner<'_> {
     }
 }
 
-/// Gives the first backup of a history the next free number. Otherwise another writer that saves
-/// more often than this backup takes would always come first. If that has happened during the
-/// upload, too, the next attempt skips numbers.
+/// Gives the first backup of a new history the next free number, just before it is committed.
+/// Otherwise a competing writer whose interval is shorter than this backup takes would always win.
+/// If the last attempt was overtaken during its upload, this also skips ahead by
+/// [`NUMBERS_SKIPPED`].
 async fn renumber(
     store: &BackupStore,
     source: &SourceMember,
@@ -322,7 +335,7 @@ async fn renumber(
     let Some(newest) = newest.filter(|newest| skips || newest.number >= backup.number) else {
         return Ok(());
     };
-    // Otherwise another member of this cluster has just saved the same.
+    // Do not renumber if another member of this cluster has just saved an equivalent backup.
     if options.allow_new_cluster
         || newest.timeline().compare(backup.timeline()).differs()
         || source.provenance.may_be_copy_of(newest.provenance())
@@ -332,13 +345,14 @@ async fn renumber(
         let number = catalog.next_number() + if skips { NUMBERS_SKIPPED } else { 0 };
         (backup.number, backup.chain.first) = (number, number);
         backup.file = new_data_name(number, backup.kind);
-        // A restore by time needs the backups in order.
+        // A restore by time needs the backups in chronological order.
         backup.time = backup.time.max(newest.time);
     }
     Ok(())
 }
 
-/// A forgotten flag must not put plain data into a store that was chosen for encrypted data.
+/// Fails if an unencrypted backup would follow an encrypted one. A forgotten flag must not put
+/// plain text into a store that was chosen for encrypted data.
 fn check_stays_encrypted(store: &BackupStore, previous: &Manifest) -> Result<(), Error> {
     if previous.encryption.is_none() || store.is_encrypted() {
         return Ok(());
@@ -350,7 +364,8 @@ fn check_stays_encrypted(store: &BackupStore, previous: &Manifest) -> Result<(),
     )))
 }
 
-/// Moves the data from its draft to the staged file, and describes the encryption.
+/// Moves the data from the draft, if there is one, to the staged file. If the store has recipients,
+/// encrypts the data and records that in the manifest.
 async fn finish_data(
     store: &BackupStore,
     source: &SourceMember,
@@ -378,7 +393,7 @@ fn leaked_recipient(store: &BackupStore, source: &SourceMember) -> Option<String
     store.recipients.names.iter().find(is_leaked).cloned()
 }
 
-/// The manifest of a data file, as the beginning of a chain.
+/// Builds the manifest for a data file, as the start of a new chain.
 fn new_manifest(
     number: u64,
     kind: BackupKind,

@@ -1,4 +1,5 @@
-//! Reads backups back, and compares them with their digests. This needs no private key.
+//! Reads stored backups back and verifies their digests, to detect damage before a restore needs
+//! them. This needs no private key.
 
 use recovery::scrub::ScrubBudget;
 
@@ -7,8 +8,9 @@ use crate::error::{Error, ReadFailure};
 use crate::manifest::Manifest;
 use crate::store::BackupStore;
 
-/// Checks the next backups in the chain of one that was just saved. Returns the first damage. An
-/// error means that a file could not be read, which says nothing about its content.
+/// Verifies the next few backups in the chain of `saved`, as far as `budget` allows. Returns the
+/// first damage found. An `Err` means that a file could not be read, which says nothing about its
+/// content.
 pub async fn scrub(
     store: &BackupStore,
     saved: &Manifest,

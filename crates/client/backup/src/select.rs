@@ -1,8 +1,13 @@
-//! Chooses the backup and the revision that a restore uses.
+//! Resolves a restore point (the newest backup, a number, a revision or a time) to a backup and a
+//! revision.
 //!
-//! A time selects the last history that had begun by then, and is looked up in the time map of that
-//! history, as `get --time` does. The times of the backups come from the machines that have saved
-//! them, so they decide only where no map does.
+//! A *history* is a run of backups of which each continues the previous one. Restoring or replacing
+//! the cluster starts a new history. Each backup includes a *time map*, which tells the revision
+//! that was current at a given time.
+//!
+//! A time selects the last history that had started by then, and is looked up in that history's
+//! time map, as with `etcdctl get --time`. The backups' own timestamps come from the hosts that
+//! saved them, so they are used only where no map applies.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -21,10 +26,11 @@ use crate::manifest::{BackupKind, Manifest};
 use crate::overview::StoreOverview;
 use crate::store::BackupStore;
 
-/// The candidates that an error lists. More would not fit on a screen.
+/// The limit on the candidates that an error lists. More would not fit on a screen.
 const CANDIDATES_MAX: usize = 20;
 
-/// The advice before a list of backups. Commands that only read a target take no number.
+/// The advice that precedes a list of candidates. It names `backup restore`, because commands that
+/// only read a target take no number.
 const SELECT_NUMBER: &str = "select a backup by its number, as with `backup restore --number`";
 
 /// The state of the cluster to restore.
@@ -34,48 +40,51 @@ pub enum RestorePoint {
     Newest,
     /// The backup with this number.
     Number(u64),
-    /// Exactly this revision, in the history of the backup with this number, or of the newest one.
+    /// Exactly this revision, in the history of the backup with the given number, or else in the
+    /// newest history.
     Revision(i64, Option<u64>),
-    /// The state at this time, in the history of the backup with this number, or in any history.
+    /// The state at this time, in the history of the backup with the given number, or else in any
+    /// history.
     Time(Timestamp, Option<u64>),
 }
 
-/// What a [`RestorePoint`] selects.
+/// The backup and the revision to which a [`RestorePoint`] resolves.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct BackupSelection {
-    /// The newest backup that is needed.
+    /// The newest backup that the restore needs.
     pub backup: Manifest,
     /// The revision to restore from it.
     pub revision: i64,
-    /// Why the result may not be what the user wants.
+    /// Reasons why the result may not be what the user wants.
     pub warnings: Vec<String>,
-    /// Whether a time has selected it, and a later backup starts another history.
+    /// Whether the backup was selected by time, and a later backup starts another history.
     pub is_of_earlier_history: bool,
-    /// Whether it is the last backup before a time whose revision is unknown.
+    /// Whether the revision at the requested time is unknown, so that the last backup before it was
+    /// selected.
     pub is_approximate: bool,
-    /// The last backup before a selected time, if `backup` is from after that time and has other
-    /// users or settings. A restore takes all but the keys from it.
+    /// The last backup before the requested time, if `backup` was saved after that time and has
+    /// different users or settings. A restore takes everything except the keys from it.
     pub before_time: Option<Manifest>,
-    /// Whether a selected time is before the first backup of its history, so that a restore has
-    /// users and settings from after that time.
+    /// Whether the requested time precedes the first backup of its history, so that the restored
+    /// users and settings are from after that time.
     pub is_before_first_backup: bool,
 }
 
-/// Consecutive backups of which each continues the one before.
+/// Consecutive backups of which each continues the previous one, with their merged time map.
 struct BackupHistory<'a> {
-    /// Is not empty.
+    /// Never empty.
     backups: &'a [Manifest],
     times: TimeMap,
 }
 
-/// Finds the backup and the revision of a point.
+/// Resolves `point` to a backup and a revision.
 pub async fn select(store: &BackupStore, point: RestorePoint) -> Result<BackupSelection, Error> {
     Catalog::read(store).await?.select(point).await
 }
 
-/// The map from time to revision of the newest history up to the backup `last`.
-/// A damaged manifest leaves a gap.
+/// Returns the time-to-revision map of the newest history, up to backup number `last`. A damaged
+/// manifest leaves a gap.
 pub async fn times(store: &BackupStore, last: Option<u64>) -> Result<TimeMap, Error> {
     let catalog = Catalog::read(store).await?;
     let (backups, _) = catalog.manifests_up_to(last).await?;
@@ -83,7 +92,7 @@ pub async fn times(store: &BackupStore, last: Option<u64>) -> Result<TimeMap, Er
 }
 
 impl BackupSelection {
-    /// A point that selects the same keys, even if backups are added.
+    /// Returns a restore point that selects the same keys, even after more backups are added.
     pub fn point(&self) -> RestorePoint {
         match self.revision == self.backup.revision {
             true => RestorePoint::Number(self.backup.number),
@@ -106,7 +115,8 @@ impl BackupSelection {
 
 impl Catalog<'_> {
     pub(crate) async fn select(&self, point: RestorePoint) -> Result<BackupSelection, Error> {
-        // A number names its writer, and must work although a later manifest cannot be read.
+        // Skip the check for a second writer if a number is given. It already identifies one
+        // cluster's backup, and must work even if a later manifest is unreadable.
         let overview = match point.number() {
             Some(_) => StoreOverview::default(),
             None => StoreOverview::read(self).await?,
@@ -140,7 +150,7 @@ impl Catalog<'_> {
         Error::new(format!("{} has no {point}", self.store.describe("")))
     }
 
-    /// A warning if a later backup records that this one's member was corrupt.
+    /// Returns a warning if a later backup records that this backup's member was corrupt.
     async fn corruption_warning(&self, backup: &Manifest) -> Option<String> {
         let later = self.numbers.range(backup.number + 1..).rev().copied();
         let mut later = self.manifests(later.filter(|_| backup.provenance().member != 0));
@@ -167,7 +177,8 @@ impl Catalog<'_> {
     ) -> Result<Option<BackupSelection>, Error> {
         let numbers = self.numbers.range(..=last.unwrap_or(u64::MAX));
         let mut backups = self.manifests(numbers.rev().copied());
-        // The oldest backup with the revision has the users and leases that are closest to it.
+        // Prefer the oldest backup that has the revision, because its users and leases are closest
+        // to it.
         let (mut found, mut later) = (None, None::<Manifest>);
         while let Some(backup) = backups.try_next().await? {
             let is_other_history = later.replace(backup.clone()).is_some_and(|later| {
@@ -225,7 +236,8 @@ impl Catalog<'_> {
             }
         };
         selection.is_of_earlier_history = index < newest;
-        // The times after a backup come from the member that has saved the next one.
+        // The time map after a backup comes from the member that saved the next one, so check both
+        // clocks.
         let sources = history.iter().skip_while(|it| it.number < selection.backup.number).take(2);
         selection
             .warnings
@@ -233,14 +245,16 @@ impl Catalog<'_> {
         Ok(Some(selection))
     }
 
-    /// Finds a backup with the revision that the map has for the start of a time's second.
+    /// Finds a backup that contains `revision`, which the time map gives for the start of the
+    /// second that contains `time`.
     async fn find_by_mapped_revision(
         &self,
         history: &BackupHistory<'_>,
         time: Timestamp,
         revision: i64,
     ) -> Result<BackupSelection, Error> {
-        // A backup from before the time is more exact than the map, and has the users of that time.
+        // A backup saved just before `time` is more precise than the map, and has the users of that
+        // time.
         let end = history.times.revision_of_date(time.as_second() + 1).unwrap_or(i64::MAX);
         let is_exact = |it: &&Manifest| it.time < time && (revision..=end).contains(&it.revision);
         if let Some(backup) = history.backups.iter().rfind(is_exact) {
@@ -273,7 +287,7 @@ impl Catalog<'_> {
         })
     }
 
-    /// Selects the last backup before a time, because no later state is known.
+    /// Selects `backup`, the last one before the requested time, because no later state is known.
     fn approximate(&self, backup: &Manifest) -> Result<BackupSelection, Error> {
         let Manifest { number, time, .. } = backup;
         if self.is_before_gap(*number) {
@@ -291,7 +305,8 @@ impl Catalog<'_> {
         })
     }
 
-    /// The intact manifests up to a number, and the numbers and errors of the damaged ones.
+    /// Returns the intact manifests up to number `last`, and the numbers and errors of the damaged
+    /// ones.
     async fn manifests_up_to(
         &self,
         last: Option<u64>,
@@ -313,8 +328,8 @@ impl Catalog<'_> {
         backups.chunk_by(|earlier, later| self.is_one_history(earlier, later))
     }
 
-    /// Whether two adjacent backups have one history. Retention may have deleted the first backup
-    /// of the later history.
+    /// Returns whether two adjacent backups belong to the same history. Checking the kind is not
+    /// enough, because the first backup of the later history may have been pruned.
     fn is_one_history(&self, earlier: &Manifest, later: &Manifest) -> bool {
         later.kind != BackupKind::NewHistory
             && !later.timeline().compare(earlier.timeline()).differs()
@@ -358,8 +373,8 @@ impl BackupHistory<'_> {
         &self.backups[self.backups.len() - 1]
     }
 
-    /// Drops the times from members with a wrong clock, if the others have this time. Returns
-    /// whether they do.
+    /// Drops the time maps from members with a skewed clock, if the remaining maps cover `time`.
+    /// Returns whether they do.
     fn prefer_agreeing_clocks(&mut self, time: Timestamp) -> Result<bool, Error> {
         let agreeing = self.backups.iter().filter(|it| it.extension.clock_ahead_s.is_none());
         let times = merged_time_map(agreeing)?;
@@ -370,8 +385,9 @@ impl BackupHistory<'_> {
         Ok(has_time)
     }
 
-    /// The last backup before a time that is outside the map. Fails if the map is ambiguous there,
-    /// or if a damaged manifest may have the time. `all` are the intact backups of the target.
+    /// Returns the last backup before a time that lies outside the time map. Fails if the map is
+    /// ambiguous at that time, or if a damaged manifest may cover it. `all` lists the intact
+    /// backups in the store.
     fn fallback(
         &self,
         time: Timestamp,
@@ -392,7 +408,8 @@ impl BackupHistory<'_> {
         }
     }
 
-    /// An error that offers the revisions next to an ambiguous time, and the backups near them.
+    /// Builds an error that suggests the revisions closest to an ambiguous time, and the backups
+    /// near them.
     fn ambiguous_time_error(&self, time: Timestamp, ambiguous: &AmbiguousTime) -> Error {
         let AmbiguousTime { cause, nearest } = ambiguous;
         let revisions = Vec::from_iter(nearest.iter().map(|sample| {
@@ -412,8 +429,9 @@ impl BackupHistory<'_> {
         candidates_error(&reason, positions.into_iter().filter_map(|index| self.backups.get(index)))
     }
 
-    /// Whether it had a backup at this time, or a revision that the history before it lacks. An
-    /// inherited revision does not count, because a forced member may have been behind.
+    /// Returns whether this history had started at `time`: it had a backup by then, or a revision
+    /// that the previous history lacks. An inherited revision does not count, because a
+    /// force-started member may have been lagging.
     fn has_started(&self, earlier: &Manifest, time: Timestamp) -> bool {
         let (timeline, other) = (self.first().timeline(), earlier.timeline());
         let shared = timeline.fork_point(other).unwrap_or(0).min(earlier.revision);
@@ -424,8 +442,9 @@ impl BackupHistory<'_> {
     }
 }
 
-/// The position of the last history that had begun at a time. Fails if another one may have run
-/// then: an earlier one that has saved later, or one whose timeline returns.
+/// Returns the index of the last history that had started at `time`. Fails if another history may
+/// have been running then: an earlier one that saved a backup after `time`, or one whose timeline
+/// reappears later.
 fn history_at(histories: &[BackupHistory<'_>], time: Timestamp) -> Result<usize, Error> {
     let has_started =
         |index: &usize| histories[*index].has_started(histories[index - 1].last(), time);
@@ -449,7 +468,7 @@ fn history_at(histories: &[BackupHistory<'_>], time: Timestamp) -> Result<usize,
     }
 }
 
-/// The last backup of a history at or before a time.
+/// Returns the last backup of a history at or before `time`.
 fn last_before(history: &[Manifest], time: Timestamp) -> Result<Option<&Manifest>, Error> {
     let times = Vec::from_iter(history.iter().map(|backup| backup.time));
     let found = select_by_time(&times, &time).map_err(|candidates| {
@@ -462,10 +481,11 @@ fn last_before(history: &[Manifest], time: Timestamp) -> Result<Option<&Manifest
     Ok(found.map(|index| &history[index]))
 }
 
-/// An error that offers the backups around a time, if the selected history begins after it.
+/// For a selected history that starts after `time`, builds an error that suggests the backups
+/// around that time. Returns `None` if no backup is that old.
 fn before_history_error(backups: &[Manifest], time: Timestamp) -> Option<Error> {
     let index = backups.iter().rposition(|backup| backup.time <= time)?;
-    // Two writers take turns, so these include a backup of each from before and after the time.
+    // If two writers alternate, these four include a backup of each from before and after the time.
     let around = backups[index.saturating_sub(1)..].iter().take(4);
     Some(candidates_error("the history of that backup begins after that time", around))
 }
@@ -491,7 +511,7 @@ fn merged_time_map<'a>(history: impl IntoIterator<Item = &'a Manifest>) -> Resul
     Ok(TimeMap::join(&history.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?))
 }
 
-/// An error that asks the user to choose among these backups.
+/// Builds an error that tells the user to choose among these backups.
 fn candidates_error<'a>(reason: &str, candidates: impl Iterator<Item = &'a Manifest>) -> Error {
     let lines = candidates.take(CANDIDATES_MAX).map(|backup| {
         let Manifest { number, time, oldest_revision, revision, .. } = backup;

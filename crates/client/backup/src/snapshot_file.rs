@@ -1,4 +1,5 @@
-//! Describes a snapshot file as the only backup of a store, so that a restore can read it.
+//! Presents a plain snapshot file as a backup store with a single backup, so that a restore can
+//! read it.
 
 use std::path::Path;
 
@@ -9,7 +10,7 @@ use crate::database::{self, BoltInput, KEY_BUCKET};
 use crate::error::Error;
 use crate::manifest::{BackupKind, ChainSummary, Manifest, ManifestExtension, SourceState};
 
-/// The name of the file in that store.
+/// The name under which the snapshot appears in that store.
 pub(crate) const DATA_NAME: &str = "backup-0000000001-00000000.snapshot";
 
 /// A record in the `members` bucket.
@@ -19,7 +20,7 @@ struct StoredMember {
     peer_urls: Vec<String>,
 }
 
-/// The manifest of a snapshot file. Its time is that of the file.
+/// Builds a manifest for a snapshot file. The backup's time is the file's modification time.
 pub(crate) fn manifest(path: &Path) -> Result<Manifest, Error> {
     let input = BoltInput::open(path, format!("{path:?}"))?;
     let compact_revision = input.compact_revision()?;

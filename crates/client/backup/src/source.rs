@@ -1,4 +1,5 @@
-//! The member from which a backup is made, and all requests to it.
+//! Reads the data for a backup from one cluster member: a snapshot for a full backup, or watch
+//! events and leases for an incremental one. All RPCs of a backup are in this file.
 
 use std::time::Duration;
 
@@ -28,20 +29,22 @@ use crate::error::Error;
 use crate::manifest::{KeySample, Manifest, ManifestExtension, SourceState, sha256};
 use crate::pending::PendingFile;
 
-/// How long a watch may send nothing although the member has more changes. A watch has no timeout
-/// of its own, and would wait for a stopped member for ever.
+/// How long a watch may stay idle while more changes are expected. A watch has no timeout of its
+/// own, and would wait forever for a stopped member.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Leases whose TTL is requested at once. More would compete with the cluster's clients.
+/// The limit on concurrent lease TTL requests. More would compete with the cluster's clients.
 const LEASE_REQUESTS_MAX: usize = 32;
-/// How long a request retries once the member is chosen. No other member can take its place.
+/// How long a request is retried once the member is chosen. No other member can take its place.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
-/// One member. All requests go to it, so that no answer is older than the one before.
+/// The member from which a backup is read. All requests go to it, so that no response is older than
+/// the previous one.
 pub(crate) struct SourceMember {
     client: Client,
-    /// The revision of the cluster when the backup began.
+    /// The cluster's revision when the backup started.
     revision: i64,
-    /// Whether a proxy shows only a namespace to reads and watches. Snapshots still have all keys.
+    /// Whether the endpoint is a proxy that limits reads and watches to a namespace. Snapshots
+    /// still contain all keys.
     has_namespace: bool,
     pub(crate) origin: SourceState,
     pub(crate) provenance: Provenance,
@@ -49,16 +52,16 @@ pub(crate) struct SourceMember {
     pub(crate) facts: BackupFactsResponse,
 }
 
-/// From what a member computes a hash.
+/// The data from which a member computes `HashKV`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HashInput {
     /// All stored data. A full backup needs this, because it copies that data.
     Stored,
-    /// The previous hash, and the changes since then.
+    /// A cached earlier hash, and the changes since then.
     Cached,
 }
 
-/// What a data file contains. [`Manifest`] describes the fields.
+/// A summary of a newly written data file. [`Manifest`] documents the fields.
 pub(crate) struct DataFileInfo {
     pub(crate) time: Timestamp,
     pub(crate) oldest_revision: i64,
@@ -69,7 +72,7 @@ pub(crate) struct DataFileInfo {
 }
 
 impl SourceMember {
-    /// Chooses the first endpoint that is up to date.
+    /// Connects to the first endpoint that is up to date.
     pub(crate) async fn choose(
         cluster: &Client,
         request: BackupFactsRequest,
@@ -84,7 +87,7 @@ impl SourceMember {
                 Err(error) => failures.push(format!("endpoint {endpoint:?}: {error}")),
             }
         }
-        // A read replica lacks the CAs, which an encrypted backup needs.
+        // A read replica lacks the CA keys that an encrypted backup needs, so try its voters.
         let voters = match request.wants_authorities {
             true => voters_behind_replica(cluster).await,
             false => Vec::new(),
@@ -108,7 +111,7 @@ impl SourceMember {
             Err(error) => return Err(error.into()),
         };
         let status = client.status().await?;
-        // An alarm without a member means that no majority has the same data.
+        // An alarm without a member ID means that no majority has the same data.
         let own_member = format!("memberID:{} ", header.member_id);
         let mut alarms = status.errors.iter().filter(|alarm| alarm.contains("alarm:CORRUPT"));
         if alarms.any(|alarm| alarm.contains(&own_member) || !alarm.contains("memberID:")) {
@@ -154,13 +157,14 @@ impl SourceMember {
         Ok(Self { client, revision, has_namespace, origin, provenance, ledger, facts })
     }
 
-    /// The ledger, with the backups that the cluster has saved since this one began.
+    /// Returns the cluster's current ledger of backup IDs, including those committed since this
+    /// backup started.
     pub(crate) async fn current_ledger(&self) -> Result<BackupLedger, Error> {
         self.client.get(Get::new("backup").count_only()).await?;
         Ok(fetch_backup_facts(&self.client, BackupFactsRequest::default()).await?.1)
     }
 
-    /// Whether the member's data continues a backup.
+    /// Checks whether the member's data continues the state in `backup`.
     pub(crate) async fn compare(
         &self,
         backup: &Manifest,
@@ -187,11 +191,11 @@ impl SourceMember {
             return Ok(Continuity::Continues);
         }
         let Some(hash) = backup.hash else { return Ok(Continuity::Unknown) };
-        // For its compacted revision, a member returns the hash from before the compaction, unless
-        // it is asked for the newest revision.
+        // At its compacted revision, a member returns the hash from before the compaction, unless
+        // the request is for the newest revision (0).
         let hash_revision =
             if backup.revision == backup.compact_revision { 0 } else { backup.revision };
-        // Hashes are comparable only if the same revisions are compacted.
+        // Hashes are comparable only if they have the same compacted revision.
         let current = unless_compacted(self.hash(hash_revision, input).await)?.filter(|current| {
             (current.hash_revision, current.compact_revision)
                 == (backup.revision, backup.compact_revision)
@@ -204,7 +208,8 @@ impl SourceMember {
         Ok(if is_inconclusive { Continuity::Unknown } else { Continuity::Differs })
     }
 
-    /// Adds the times of the revisions in a data file, and any doubt about the member's clock.
+    /// Adds the time map for the revisions in a data file to `extension`, and the member's clock
+    /// skew if it is significant.
     pub(crate) async fn add_times(
         &self,
         contents: &DataFileInfo,
@@ -221,15 +226,16 @@ impl SourceMember {
         Ok(())
     }
 
-    /// Writes a snapshot.
+    /// Downloads a snapshot into `file`.
     pub(crate) async fn snapshot(
         &self,
         file: &PendingFile,
         mut progress: impl FnMut(&Download),
     ) -> Result<DataFileInfo, Error> {
         let snapshot = self.client.snapshot().await?;
-        // The content is fixed once its first chunk has arrived. A later time would delay the next
-        // backup by the whole download, until its changes may be compacted.
+        // Take the time at the first chunk, when the snapshot's content is fixed. A later time
+        // would delay the next backup by the whole download, and its changes might be compacted by
+        // then.
         let mut started = None;
         let progress = |download: &Download| {
             started.get_or_insert_with(Timestamp::now);
@@ -247,8 +253,8 @@ impl SourceMember {
         let last = record.as_ref().map(|(key, _)| input.revision(key)).transpose()?;
         let sample = record.map(|it| input.decode(it)).transpose()?.and_then(sample_of);
         let revision = last.unwrap_or_default().max(oldest_revision);
-        // For its compacted revision, a member returns the hash from before the compaction. It
-        // computes a new hash if it is asked for the newest revision.
+        // At its compacted revision, a member returns the hash from before the compaction. A
+        // request for the newest revision (0) makes it compute a new one.
         let hash_revision = if revision == compacted { 0 } else { revision };
         let mut hash = unless_compacted(self.hash(hash_revision, HashInput::Stored).await)?
             .filter(|hash| hash.hash_revision == revision && hash.compact_revision >= compacted);
@@ -267,7 +273,8 @@ impl SourceMember {
         })
     }
 
-    /// Writes the changes since a backup, and all leases. Returns `None` if changes are compacted.
+    /// Writes the changes since the `previous` backup, and all leases, to `file`. Returns `None` if
+    /// some of the changes have been compacted.
     pub(crate) async fn changes(
         &self,
         file: &PendingFile,
@@ -305,8 +312,8 @@ impl SourceMember {
         }))
     }
 
-    /// Writes the revisions after `after` and up to `last` as etcd stores them. Returns the last
-    /// record; `None` if revisions are missing.
+    /// Writes the revisions after `after`, up to and including `last`, in etcd's storage format.
+    /// Returns the last record, or `None` if revisions are missing.
     async fn copy_events(
         &self,
         output: &mut BoltOutput<'_>,
@@ -354,7 +361,7 @@ impl SourceMember {
             .buffer_unordered(LEASE_REQUESTS_MAX);
         let mut leases = LeaseMap::new();
         while let Some(response) = responses.try_next().await? {
-            // A lease that has ended since it was listed has no granted TTL.
+            // A lease that has expired or was revoked since it was listed has no granted TTL.
             if response.granted_ttl > 0 {
                 let lease = Lease { id: response.id, ttl: response.granted_ttl, remaining_ttl: 0 };
                 leases.insert(lease.id.cast_unsigned(), lease);
@@ -368,14 +375,15 @@ impl SourceMember {
         Ok(unless_compacted(self.client.get(get).await)?.is_none())
     }
 
-    /// A compaction leaves a hash for its revision, and the member answers with it from then on.
-    /// That hash names the previous compaction, but can cover other versions than an ordinary one.
+    /// Returns whether `hash` may have been computed by a compaction. A compaction stores a hash
+    /// for its revision, which the member returns from then on. That hash names the previous
+    /// compacted revision, but can cover different key versions than an ordinary hash.
     async fn may_be_compaction_hash(&self, hash: &HashKvResponse) -> Result<bool, Error> {
         let before = hash.hash_revision - 1;
         Ok(before >= hash.compact_revision.max(1) && self.is_compacted(before).await?)
     }
 
-    /// This request has no timeout, because the member may read its whole database.
+    /// Requests `HashKV`. There is no timeout, because the member may read its whole database.
     async fn hash(&self, revision: i64, input: HashInput) -> Result<HashKvResponse, client::Error> {
         let client = self.client.with_timeout(None);
         let mut response = match input {
@@ -391,7 +399,8 @@ impl SourceMember {
     }
 }
 
-/// etcd and releases up to 0.1.2 have no facts.
+/// Fetches the etcdd-specific backup metadata, and decodes its ledger of backup IDs. Both are empty
+/// for etcd, and for releases up to 0.1.2.
 async fn fetch_backup_facts(
     client: &Client,
     request: BackupFactsRequest,
@@ -405,7 +414,8 @@ async fn fetch_backup_facts(
     Ok((facts, ledger))
 }
 
-/// The client URLs of the voters, if a learner responds. The caller reports why an endpoint fails.
+/// Returns the client URLs of the voters, if the responding member is a learner. Errors are
+/// ignored, because the caller already reports why its endpoints failed.
 async fn voters_behind_replica(cluster: &Client) -> Vec<String> {
     let list = cluster.members(Consistency::Serializable).await.unwrap_or_default();
     let own_id = list.header.unwrap_or_default().member_id;
@@ -414,7 +424,8 @@ async fn voters_behind_replica(cluster: &Client) -> Vec<String> {
     voters.flat_map(|voter| voter.client_urls).collect()
 }
 
-/// A member rejects a comparison of the empty key, but a proxy adds its namespace to the key first.
+/// Detects a proxy with a namespace. A member rejects a comparison of the empty key, but such a
+/// proxy prefixes the key first.
 async fn has_namespace(client: &Client) -> Result<bool, client::Error> {
     match client.txn(Txn::new().when([Compare::version("", Relation::Equal, 0)])).await {
         Err(error) if error.reason() == Reason::EmptyKey => Ok(false),
@@ -422,7 +433,8 @@ async fn has_namespace(client: &Client) -> Result<bool, client::Error> {
     }
 }
 
-/// Whether etcdd up to 0.1.2 had this hash at the revision. Its backups contain such hashes.
+/// Returns whether `hash` is what etcdd releases up to 0.1.2 computed at `revision`. Their backups
+/// contain such hashes.
 pub(crate) async fn matches_legacy_hash(
     client: &Client,
     revision: i64,
@@ -436,7 +448,8 @@ pub(crate) async fn matches_legacy_hash(
     }
 }
 
-/// The sample for the last record of a backup. A deletion has no version.
+/// Builds the key sample from the last record of a backup. A deletion has version 0, and is hashed
+/// as empty.
 fn sample_of(record: KeyValue) -> Option<KeySample> {
     let current = if record.version > 0 { record.encode_to_vec() } else { Vec::new() };
     (!record.key.is_empty())

@@ -1,4 +1,5 @@
-//! The place where backups are kept: named files that appear completely or not at all.
+//! The storage for backups, which is a directory or a prefix in a bucket. Files appear in it
+//! atomically.
 
 use std::fs::{self, DirBuilder, DirEntry, File};
 use std::io::{ErrorKind, Read};
@@ -17,21 +18,22 @@ use crate::names::{manifest_name, split_number};
 use crate::pending::{PendingFile, sync_parent};
 use crate::snapshot_file;
 
-/// A manifest contains one key, with up to four characters for each byte. This limit allows the
-/// largest requests that etcd recommends, 10 MiB.
+/// The size limit for a manifest. It contains one key, at up to four characters per byte, so this
+/// covers the largest request size that etcd recommends, 10 MiB.
 pub(crate) const MANIFEST_BYTES_MAX: usize = 48 << 20;
 
-/// The pauses between attempts to reserve a restore. Another machine syncs its file in their sum.
+/// The delays between attempts to reserve a restore. In total, they give another host enough time
+/// to fsync its reservation.
 const RESERVE_RETRY_DELAYS: [Duration; 20] = [Duration::from_millis(250); 20];
 
-/// An unfinished file that has not changed for this long is removed even if it is locked. NFS can
-/// keep the lock of a dead machine.
+/// An unfinished file that has not changed for this long is removed even if it is locked, because
+/// NFS can keep the lock of a dead host.
 const ABANDONED_AFTER: Duration = Duration::from_hours(6);
 
-/// The name of each unfinished file begins with this text.
+/// The name prefix of unfinished files.
 const UNFINISHED_PREFIX: &str = "backup-next";
 
-/// A directory, or a prefix in a bucket.
+/// A place where backups are stored: a directory, or a prefix in a bucket.
 pub struct BackupStore {
     location: StoreLocation,
     pub(crate) recipients: Recipients,
@@ -46,43 +48,43 @@ enum StoreLocation {
 }
 
 impl BackupStore {
-    /// A store in a directory. The first backup creates the directory, but not its parents.
+    /// Creates a store in a directory. The first backup creates the directory, but not its parents.
     pub fn directory(path: PathBuf) -> Self {
         Self::new(StoreLocation::Directory(path))
     }
 
-    /// A store whose only backup is a snapshot file. It can only be read.
+    /// Creates a read-only store whose only backup is a snapshot file.
     pub fn snapshot(path: PathBuf) -> Self {
         Self::new(StoreLocation::Snapshot(path))
     }
 
-    /// A store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`, or `gs`
-    /// and `az` with the features `gcs` and `azure`.
+    /// Creates a store at `bucket` or `bucket/prefix`. The bucket must exist. The scheme is `s3`,
+    /// or `gs` and `az` with the `gcs` and `azure` features.
     pub fn in_bucket(scheme: &str, location: &str, options: &BucketOptions) -> Result<Self, Error> {
         Ok(Self::new(StoreLocation::Bucket(Bucket::new(scheme, location, options)?)))
     }
 
-    /// The same store, whose new backups are encrypted.
+    /// Sets the public keys to which new backups are encrypted.
     #[must_use]
     pub fn with_recipients(self, recipients: Recipients) -> Self {
         Self { recipients, ..self }
     }
 
-    /// The same store, whose encrypted backups can be read.
+    /// Sets the private keys with which encrypted backups are read.
     #[must_use]
     pub fn with_identities(self, identities: Identities) -> Self {
         Self { identities, ..self }
     }
 
-    /// The same store, with its temporary files in this directory instead of the system's. Each
-    /// backup is completed there first, so a store that hangs holds up no stream of the member.
+    /// Sets the directory for temporary files, instead of the system's. Each backup is completed
+    /// there first, so that a hung store does not stall the member's snapshot or watch stream.
     #[must_use]
     pub fn with_scratch(self, directory: PathBuf) -> Self {
         Self { scratch: Some(directory), ..self }
     }
 
-    /// What an encrypted backup has of the cluster's authorities; empty if it has nothing. This
-    /// fails without the right private key.
+    /// Decrypts the cluster's CAs from a backup's manifest. Returns an empty string if the backup
+    /// has none. Fails without the right private key.
     pub fn decrypt_cas(&self, backup: &Manifest) -> Result<String, Error> {
         let Some(encryption) = &backup.encryption else { return Ok(String::new()) };
         self.identities
@@ -90,8 +92,8 @@ impl BackupStore {
             .map_err(|error| decrypt_error(backup, &error))
     }
 
-    /// Records that `owner` restores a cluster that follows this backup. If another one was first,
-    /// returns that owner and the address of its record.
+    /// Records that `owner` is restoring the cluster that succeeds this backup. If another owner
+    /// was first, returns that owner and the location of its reservation.
     pub async fn reserve_restore(
         &self,
         backup: &Manifest,
@@ -118,11 +120,11 @@ impl BackupStore {
     pub async fn check_writable(&self, id: &str) -> Result<(), Error> {
         let name = format!("write-test-{id}");
         self.create(&name, Vec::new()).await?;
-        // A bucket's credentials need no permission to delete.
+        // Ignore a failure in a bucket, whose credentials need no permission to delete.
         self.delete(&name).await.or_else(|error| self.bucket().map(drop).ok_or(error))
     }
 
-    /// The numbers of the backups that one of these peer URLs has
+    /// Returns the numbers of the backups that one of these peer URLs has
     /// [reserved](Self::reserve_restore).
     pub(crate) async fn reservations_of(&self, urls: &[String]) -> Result<Vec<u64>, Error> {
         let mut numbers = Vec::new();
@@ -138,8 +140,8 @@ impl BackupStore {
         Ok(numbers)
     }
 
-    /// Removes the unfinished files of processes that have died. The new `staged` file shows the
-    /// time of the file server, whose clock may differ from this one.
+    /// Removes the unfinished files of dead processes. The current time is taken from the newly
+    /// created `staged` file, because the file server's clock may differ from the local one.
     pub(crate) async fn remove_abandoned(&self, staged: &PendingFile) -> Result<(), Error> {
         let StoreLocation::Directory(path) = &self.location else { return Ok(()) };
         let now = modified(staged.path()).map_err(Error::file("read", staged.path()))?;
@@ -167,7 +169,8 @@ impl BackupStore {
         PendingFile::create_in(&self.scratch.clone().unwrap_or_else(std::env::temp_dir))
     }
 
-    /// A file for the plain data of the next backup, unless that goes straight to the staged file.
+    /// Creates a temporary file for the plain text of the next backup. Returns `None` if the data
+    /// can be written directly to the [staged](Self::stage) file.
     pub(crate) fn draft(&self) -> Result<Option<PendingFile>, Error> {
         let needs_draft = self.is_encrypted() || self.scratch.is_some() && self.bucket().is_none();
         needs_draft.then(|| self.temporary()).transpose()
@@ -177,7 +180,7 @@ impl BackupStore {
         if let StoreLocation::Bucket(bucket) = &self.location { Some(bucket) } else { None }
     }
 
-    /// The quoted address of a file, for messages.
+    /// Returns the quoted path or URL of a file, for messages.
     pub(crate) fn describe(&self, name: &str) -> String {
         match &self.location {
             StoreLocation::Directory(path) => format!("{:?}", path.join(name)),
@@ -186,7 +189,7 @@ impl BackupStore {
         }
     }
 
-    /// Lists the files whose names start with a prefix. Those of a directory have no times.
+    /// Lists the files whose names start with `prefix`. Only a bucket reports their write times.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<ListedObject>, Error> {
         let listed = |entry: DirEntry| ListedObject {
             name: entry.file_name().display().to_string(),
@@ -206,7 +209,7 @@ impl BackupStore {
         Ok(files)
     }
 
-    /// Reads a manifest.
+    /// Reads a small file, such as a manifest.
     pub(crate) async fn read(&self, name: &str) -> Result<Bytes, Error> {
         match &self.location {
             StoreLocation::Directory(path) => {
@@ -221,7 +224,7 @@ impl BackupStore {
         }
     }
 
-    /// Writes a small file. Fails if it exists, except on a server without conditions.
+    /// Writes a small file. Fails if it exists, except on a server without conditional writes.
     pub(crate) async fn create(&self, name: &str, bytes: Vec<u8>) -> Result<(), Error> {
         match &self.location {
             StoreLocation::Directory(path) => {
@@ -241,7 +244,8 @@ impl BackupStore {
             let created = DirBuilder::new().mode(0o700).create(path);
             created.map_err(Error::file("create the directory", path))?;
         }
-        // An attempt that was killed, or the operator, may just have created the directory.
+        // Fsync the path even if the directory existed, because a killed attempt or the operator
+        // may just have created it.
         home::sync_ancestors(path).map_err(Error::file("fsync the path of", path))?;
         create_pending(path)
     }
@@ -255,9 +259,10 @@ impl BackupStore {
         }
     }
 
-    /// Opens the data of a backup. The reader keeps a copy open after its name has been removed.
+    /// Opens the data file of a backup, after verifying and decrypting it. A temporary copy is
+    /// unlinked on return, but stays open in the reader.
     pub(crate) async fn open(&self, backup: &Manifest) -> Result<BoltInput, Error> {
-        // A wrong key shows before the download.
+        // Detect a wrong private key before the download.
         self.decrypt_cas(backup)?;
         let ((path, _copy), name) = (self.fetch(backup).await?, self.describe(&backup.file));
         if backup.encryption.is_none() {
@@ -271,8 +276,8 @@ impl BackupStore {
         BoltInput::open(plaintext.path(), name)
     }
 
-    /// Compares the data of a backup with the manifest. Returns its path, and the copy if that is
-    /// one.
+    /// Verifies a backup's data file against its manifest. Returns the file's local path, and the
+    /// temporary copy if it had to be downloaded.
     pub(crate) async fn fetch(
         &self,
         backup: &Manifest,
@@ -303,7 +308,8 @@ impl BackupStore {
         Ok((path, copy))
     }
 
-    /// Deletes a file if it exists. A power failure keeps the order of deletions.
+    /// Deletes a file if it exists. Each deletion is durable on return, so a power failure cannot
+    /// reorder deletions.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
         match &self.location {
             StoreLocation::Directory(path) => match fs::remove_file(path.join(name)) {
@@ -319,7 +325,7 @@ impl BackupStore {
     }
 }
 
-/// The name of the record of [`BackupStore::reserve_restore`].
+/// Returns the name of the file that [`BackupStore::reserve_restore`] writes.
 fn reservation_name(backup: &Manifest) -> String {
     format!("restore-{}-{:.12}", backup.number, backup.sha256)
 }
@@ -338,15 +344,15 @@ fn is_abandoned(unfinished: &Path, now: SystemTime) -> bool {
         || File::options().write(true).open(unfinished).is_ok_and(|file| file.try_lock().is_ok())
 }
 
-/// Creates a file with a name of its own, so that no other process can block it with a lock. A file
-/// of root goes to the owner of the directory, whose next backup must read it.
+/// Creates a file with a unique name, so that no other process can block it with a lock. When run
+/// as root, gives the file to the directory's owner, whose next backup must read it.
 fn create_pending(directory: &Path) -> Result<PendingFile, Error> {
     let name = format!("{UNFINISHED_PREFIX}-{:016x}", fastrand::u64(..));
     let file = PendingFile::for_target(&directory.join(name))?;
     if let (Ok(created), Ok(parent)) = (file.file().metadata(), directory.metadata())
         && created.uid() == 0
     {
-        // Some file systems have no owners, and the backup is sound without one.
+        // Ignore errors. Some file systems have no owners, and the backup is valid regardless.
         drop(fchown(file.file(), Some(parent.uid()), None));
     }
     Ok(file)
@@ -356,7 +362,7 @@ fn decrypt_error(backup: &Manifest, error: &std::io::Error) -> Error {
     if error.raw_os_error().is_some() {
         return Error::io(error, format!("could not copy backup {}: {error}", backup.number));
     }
-    // A key that resists quantum computers has 2,000 characters.
+    // Abbreviate the keys, because a post-quantum key has 2,000 characters.
     let recipients: Vec<_> = backup.recipients().iter().map(|key| format!("{key:.62}")).collect();
     Error::new(format!(
         "backup {} is encrypted to {}: {error}",

@@ -1,4 +1,5 @@
-//! Times as users write them, and as our tools print them.
+//! Parses points in time for flags such as `--time`, in the formats that users type and that tools
+//! print.
 
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::rfc2822;
@@ -10,7 +11,7 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 pub enum PastTime {
     /// This many seconds before the current time.
     Ago(i64),
-    /// This time.
+    /// An absolute time.
     At(Timestamp),
 }
 
@@ -18,10 +19,12 @@ const FORMAT_HINT: &str =
     "is not a time like 10m, 15:04, \"2026-01-31 15:04:05\" or 2026-01-31T15:04:05Z";
 
 impl PastTime {
-    /// `now` supplies a missing date and zone. The error continues a sentence about the text.
+    /// Parses `text`, taking a missing date and time zone from `now`. The error is a phrase to
+    /// print after the text, such as "is not a time".
     pub fn parse(text: &str, now: &Zoned) -> Result<Self, &'static str> {
         let text = text.trim().trim_end_matches(',').replace('\u{202f}', " ");
-        // A bare number is probably a revision, but `1200` is also ISO 8601 for noon.
+        // Reject a bare number. It is probably a revision, although `1200` is also ISO 8601 for
+        // noon.
         if text.starts_with(['-', '+']) || text.parse::<f64>().is_ok() {
             return Err(FORMAT_HINT);
         }
@@ -40,7 +43,7 @@ impl PastTime {
         }
     }
 
-    /// Parses the time of a restore, which must not be a time of day that is still to come. Shortly
+    /// Parses the time of a restore, and rejects a time of day that is still in the future. Shortly
     /// after midnight, `23:50` would otherwise select the newest backup.
     pub fn parse_past(text: &str, now: &Zoned) -> Result<Timestamp, &'static str> {
         let time = Self::parse(text, now)?.resolve(now.timestamp());
@@ -50,7 +53,7 @@ impl PastTime {
         Ok(time)
     }
 
-    /// Whether a text means another time on another day.
+    /// Returns whether the meaning of `text` depends on the current date.
     #[must_use]
     pub fn is_relative(text: &str) -> bool {
         let resolve_at = |now: Timestamp| {
@@ -60,7 +63,7 @@ impl PastTime {
             != resolve_at(Timestamp::UNIX_EPOCH + SignedDuration::from_hours(400 * 24))
     }
 
-    /// The time that it means at this one.
+    /// Converts the time to a timestamp, given the current time.
     #[must_use]
     pub fn resolve(self, now: Timestamp) -> Timestamp {
         match self {
@@ -77,8 +80,8 @@ fn parse_absolute(text: &str) -> Option<Timestamp> {
         .or_else(|| Timestamp::from_second(text.strip_prefix('@')?.parse().ok()?).ok())
 }
 
-/// Parses the output of `date` and `systemctl`. An abbreviation such as `CST` names several zones,
-/// so it must be `UTC` or that of the local zone.
+/// Parses the output of `date` and `systemctl`. A zone abbreviation such as `CST` is ambiguous, so
+/// only `UTC` and that of the local zone are accepted.
 fn parse_tool_output(text: &str, now: &Zoned) -> Option<Timestamp> {
     let words = Vec::from_iter(text.split_whitespace());
     let (format, local, name) = match words[..] {
@@ -95,12 +98,12 @@ fn parse_tool_output(text: &str, now: &Zoned) -> Option<Timestamp> {
     times.find(|time| zone.to_offset_info(*time).abbreviation() == name)
 }
 
-/// Splits off a final `[Europe/Berlin]`, `+01:00`, Go's `+0100 CET`, `UTC` or `Z`.
+/// Splits off a trailing time zone: `[Europe/Berlin]`, `+01:00`, Go's `+0100 CET`, `UTC` or `Z`.
 fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'static str> {
     if let Some((local, name)) = text.strip_suffix(']').and_then(|text| text.split_once('[')) {
         return Ok((local, jiff::tz::db().get(name).map_err(|_| "names an unknown time zone")?));
     }
-    // The hyphens of a date come before the first colon.
+    // A hyphen starts an offset only after a colon. Earlier ones belong to the date.
     if let Some(index) = text.rfind(['+', '-']).filter(|index| text[..*index].contains(':')) {
         let offset = text[index..].split(' ').next().unwrap_or_default();
         let epoch: Timestamp =
@@ -114,7 +117,7 @@ fn split_zone<'a>(text: &'a str, now: &Zoned) -> Result<(&'a str, TimeZone), &'s
     })
 }
 
-/// Parses a day, a time of day, or both.
+/// Parses a date, a time of day, or both.
 fn parse_local(text: &str, today: Date) -> Option<DateTime> {
     let text = text.to_lowercase().replace('/', "-");
     let (day, time_of_day) = if let Some(time_of_day) = text.strip_prefix("yesterday ") {
@@ -124,7 +127,7 @@ fn parse_local(text: &str, today: Date) -> Option<DateTime> {
         (Date::strptime("%Y-%m-%d", day).ok()?, time_of_day)
     } else if let Ok(logged) = DateTime::strptime("%Y %b %e %T", format!("{} {text}", today.year()))
     {
-        // The journal prints no year.
+        // `journalctl` prints no year, so use the most recent such date.
         let year = today.year() - i16::from(logged.date() > today);
         return logged.with().year(year).build().ok();
     } else {

@@ -1,4 +1,5 @@
-//! Proves a backup: restores it, starts a temporary member on it, and compares their hashes.
+//! Verifies a backup end to end: restores it, starts a temporary member on the result, and compares
+//! that member's `HashKV` with the one in the manifest.
 
 use std::env;
 use std::fs::{self, File, Permissions};
@@ -17,16 +18,16 @@ use crate::select::RestorePoint;
 use crate::source::matches_legacy_hash;
 use crate::store::BackupStore;
 
-/// How often a child process is checked. A user does not notice this delay.
+/// How often a child process is polled. A user does not notice this delay.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the member may take to start. etcd needs a few minutes for its largest databases.
 const START_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// The lines of a child's output that an error shows. The reason for a failure is at the end.
+/// How many of a child's last output lines an error includes. The cause of a failure is at the end.
 const LOG_LINES_MAX: usize = 5;
-/// The TTL of unknown leases. Any value works, because the member is read at a fixed revision.
+/// The TTL for unknown leases. Any value works, because the member is read at a fixed revision.
 const LEASE_TTL_S: i64 = 3600;
 
-/// The name of the member's socket for clients. etcd requires the form `host:port`.
+/// The name of the member's Unix socket for clients. etcd requires the form `host:port`.
 const SOCKET: &str = "localhost:1";
 /// The flags that the restore and the member share.
 const MEMBERSHIP_FLAGS: [&str; 4] = [
@@ -36,7 +37,7 @@ const MEMBERSHIP_FLAGS: [&str; 4] = [
     "--initial-advertise-peer-urls=unix://localhost:2",
 ];
 
-/// The answers of the temporary member.
+/// The result of [`verify`], as reported by the temporary member.
 #[derive(Clone, Debug)]
 pub struct VerifyOutcome {
     /// The state that the member started with.
@@ -45,13 +46,13 @@ pub struct VerifyOutcome {
     pub keys: i64,
     /// The member's `HashKV`.
     pub hash: u32,
-    /// Whether the backup has the cluster's hash for this revision. If so, the two are equal.
+    /// Whether the backup records the cluster's hash at this revision. If so, `hash` matched it.
     pub hash_compared: bool,
 }
 
-/// Restores a backup with `etcdutl`, and starts `etcdd` on it. These programs are searched beside
-/// the running one, and then in `PATH`. Without `etcdd`, the server is `etcd` beside `etcdutl`,
-/// as in the container image.
+/// Restores a backup with `etcdutl`, starts `etcdd` on it, and checks its hash. Both binaries are
+/// looked up next to the running one, and then in `PATH`. If there is no `etcdd`, the `etcd` next
+/// to `etcdutl` is used, as in the container image.
 ///
 /// The member runs without authentication. It listens only on Unix sockets in a temporary
 /// directory that other users cannot enter.
@@ -116,7 +117,7 @@ fn find_binary(binary: &str) -> Result<PathBuf, Error> {
     let sibling =
         env::current_exe().into_iter().map(|current_exe| current_exe.with_file_name(binary));
     let search = env::var_os("PATH").unwrap_or_default();
-    // An empty entry would select a file in the working directory.
+    // An empty `PATH` entry would select a file in the working directory.
     let directories =
         env::split_paths(&search).filter(|directory| !directory.as_os_str().is_empty());
     let found =
@@ -137,7 +138,8 @@ impl ChildProcess {
     fn start(mut command: Command, work_dir: &Path) -> Result<Self, Error> {
         let (binary, log) = (PathBuf::from(command.get_program()), work_dir.join("log"));
         let output = File::create(&log).map_err(Error::file("create", &log))?;
-        // On the machine of a real member, these variables may name its files and its service.
+        // On the host of a real member, these environment variables may refer to its files and its
+        // systemd service.
         for (name, _) in env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"ETCD") || name == "NOTIFY_SOCKET" {
                 command.env_remove(name);
@@ -159,7 +161,7 @@ impl ChildProcess {
         }
     }
 
-    /// Waits until the member answers at `socket`.
+    /// Waits until the member responds at `socket`.
     async fn connect(&mut self, socket: &Path) -> Result<Client, Error> {
         std::os::unix::net::SocketAddr::from_pathname(socket).map_err(|cause| {
             Error::new(format!("{socket:?}: {cause}; set TMPDIR to a shorter path"))

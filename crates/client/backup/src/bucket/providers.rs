@@ -1,4 +1,5 @@
-//! Creates the client for S3, Google Cloud Storage or Azure Blob Storage from variables.
+//! Configures the client for S3, Google Cloud Storage or Azure Blob Storage from environment
+//! variables.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,8 +16,9 @@ use super::ObjectStoreClient;
 use super::transport::{BucketTransport, CONNECT_TIMEOUT};
 use crate::error::Error;
 
-/// The pauses are random. Together they last at least 4 seconds, and usually about 40. A
-/// request is not signed again, so its attempts must end before its credentials expire.
+/// The retry policy. The backoffs are random, and add up to at least 4 seconds, and usually to
+/// about 40. A retried request is not signed again, so the retries must end before its credentials
+/// expire.
 const RETRIES: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(250),
@@ -27,15 +29,15 @@ const RETRIES: RetryConfig = RetryConfig {
     retry_timeout: Duration::from_secs(3 * 60),
 };
 
-/// The settings of a bucket, by the names of the environment variables that
-/// `docs/reference/backup-storage.md` lists.
+/// The settings for accessing a bucket, keyed by the names of the environment variables in
+/// `docs/reference/backup-storage.md`.
 #[derive(Clone, Default)]
 pub struct BucketOptions {
     variables: BTreeMap<String, String>,
 }
 
 impl BucketOptions {
-    /// The settings in the environment of this process.
+    /// Reads the settings from this process's environment.
     pub fn from_env() -> Self {
         let mut options = Self::default();
         for (name, value) in std::env::vars_os() {
@@ -46,15 +48,16 @@ impl BucketOptions {
         options
     }
 
-    /// Sets a variable. An empty value changes nothing.
+    /// Sets a variable. An empty value is ignored.
     pub fn set(&mut self, name: &str, value: &str) {
         if !value.is_empty() {
             self.variables.insert(name.to_owned(), value.to_owned());
         }
     }
 
-    /// The first of these variables that is set. `object_store` panics on a value that a request
-    /// cannot contain, so this function and [`url`](Self::url) reject such values.
+    /// Returns the value of the first of these variables that is set. `object_store` panics on a
+    /// value that is invalid in a request, so this function and [`url`](Self::url) reject such
+    /// values.
     fn first_printable(&self, names: &[&str]) -> Result<Option<&str>, Error> {
         match names.iter().find_map(|name| self.variables.get_key_value(*name)) {
             Some((name, value)) if !is_printable_ascii(value) => {
@@ -75,7 +78,8 @@ impl BucketOptions {
         Ok(text)
     }
 
-    /// A variable whose value is not sent, such as the name of a file.
+    /// Returns a variable without validating it. This is for values that are not sent in a request,
+    /// such as file names.
     fn raw(&self, name: &str) -> Option<&str> {
         self.variables.get(name).map(String::as_str)
     }
@@ -85,8 +89,10 @@ impl BucketOptions {
         value.map_err(|_| Error::new(format!("{name} must be true or false")))
     }
 
-    /// Metadata services use plain HTTP, so their requests never go to the proxy.
-    /// A proxy of another kind is an error, unless requests to `bucket_url` would not use it.
+    /// Builds the HTTP transport. Only HTTPS requests use the proxy, so requests to metadata
+    /// services, which use plain HTTP, never do.
+    ///
+    /// A proxy URL that is not HTTP or HTTPS is an error, unless `NO_PROXY` exempts `bucket_url`.
     fn transport(
         &self,
         trusted: Option<&str>,
@@ -95,7 +101,7 @@ impl BucketOptions {
         let mut proxy = self.first_printable(&["HTTPS_PROXY", "https_proxy"])?.unwrap_or_default();
         let no_proxy = self.raw("NO_PROXY").or(self.raw("no_proxy")).unwrap_or("");
         let matcher = |proxy, no_proxy| Matcher::builder().https(proxy).no(no_proxy).build();
-        // A matcher ignores a proxy that it cannot parse.
+        // `Matcher` silently ignores a proxy that it cannot parse, so check for that.
         let parsed = matcher(proxy, "").intercept(&Uri::from_static("https://any"));
         let is_http = parsed.is_some_and(|it| parse_url(&it.uri().to_string()).is_some());
         if !proxy.is_empty() && !is_http {
@@ -144,10 +150,10 @@ fn s3(bucket: &str, options: &BucketOptions) -> Result<ObjectStoreClient, Error>
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(bucket)
         .with_region(region)
-        // With this option, `object_store` takes the endpoint for the URL of the bucket.
+        // With this option, `object_store` uses the endpoint as the bucket's URL, unchanged.
         .with_virtual_hosted_style_request(true)
         .with_endpoint(url)
-        // Not every server can delete several objects at once.
+        // Not every S3-compatible server supports bulk deletes.
         .with_config(Key::DisableBulkDelete, "true")
         .with_client_options(client_options())
         .with_retry(RETRIES)
@@ -179,8 +185,8 @@ fn bucket_url(bucket: &str, options: &BucketOptions) -> Result<String, Error> {
     parse_url(&url).map(|_| url).ok_or_else(|| Error::new(format!("{bucket:?} is not a host name")))
 }
 
-/// The settings of the first source of credentials that has a variable. An incomplete source is an
-/// error, because the next one would be another identity.
+/// Returns the settings of the first credential source for which a variable is set. An incomplete
+/// source is an error, because falling back to the next one would use a different identity.
 fn s3_credentials(options: &BucketOptions, region: &str) -> Result<Vec<(Key, String)>, Error> {
     const KEY: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
     let required = |name| options.first_printable(&[name])?.ok_or_else(|| missing_setting(name));
@@ -292,15 +298,17 @@ fn azure(container: &str, options: &BucketOptions) -> Result<ObjectStoreClient, 
     Ok(ObjectStoreClient::new(client.credentials().clone(), client, "AZURE_STORAGE_ACCOUNT_KEY"))
 }
 
-/// Plain HTTP is used only if an endpoint says so.
+/// Returns the client options. Plain HTTP is allowed, but is used only if an endpoint URL specifies
+/// it.
 fn client_options() -> ClientOptions {
     ClientOptions::new().with_allow_http(true).with_connect_timeout(CONNECT_TIMEOUT)
 }
 
-/// Parses an HTTP URL that has no user.
+/// Parses an HTTP or HTTPS URL without user information.
 fn parse_url(text: &str) -> Option<Uri> {
     let uri: Uri = text.parse().ok()?;
-    // `object_store` parses it with both libraries.
+    // `object_store` parses the URL with both the `http` and the `url` crate, so both must accept
+    // it.
     let url = url::Url::parse(text).ok()?;
     (matches!(url.scheme(), "http" | "https") && !uri.authority()?.as_str().contains('@'))
         .then_some(uri)
@@ -320,7 +328,7 @@ fn build_error(error: object_store::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
-    //! Settings. These tests create no client.
+    //! Tests of the settings, which create no client.
 
     use super::*;
 

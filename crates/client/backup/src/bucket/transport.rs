@@ -1,7 +1,7 @@
-//! Sends the requests of `object_store` with the TLS of all other connections, and decides which
-//! failures it repeats.
+//! The HTTP transport for `object_store`. It uses the same TLS stack as all other connections, and
+//! decides which failures are retried.
 //!
-//! `reqwest` would add a second HTTP client, and other rules for certificates.
+//! Using `reqwest` would add a second HTTP client, with different rules for certificates.
 
 use std::error::Error as StdError;
 use std::net::IpAddr;
@@ -31,29 +31,32 @@ use tower_service::Service;
 
 use crate::store::MANIFEST_BYTES_MAX;
 
-/// Allows for three lost packets.
+/// The connect timeout, which allows for three lost packets.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout of one attempt. It is enough for a piece at 70 kB/s.
+/// The timeout for one attempt. It is enough to transfer an 8 MiB chunk at 70 kB/s.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The attempts to reach a server that has never been reached. A wrong address fails quickly.
+/// The limit on connection attempts to a server that has never been reached, so that a wrong
+/// address fails quickly.
 const INITIAL_CONNECTS_MAX: usize = 3;
-/// The errors of S3 that are temporary although their status is not.
+/// The S3 error codes that are transient, although their HTTP status suggests otherwise.
 const RETRYABLE_CODES: [&str; 3] =
     ["ConditionalRequestConflict", "OperationAborted", "RequestTimeout"];
 
-/// Creates the HTTP clients for a bucket and for its credentials. They follow no redirects.
+/// Creates the HTTP clients for a bucket and for its credential provider. They do not follow
+/// redirects.
 #[derive(Clone, Debug)]
 pub(super) struct BucketTransport {
     pub(super) connector: Connector,
     pub(super) proxies: Arc<Matcher>,
-    /// Whether uploads get the header `Content-MD5`. A bucket with Object Lock requires a checksum,
-    /// and servers that imitate S3 do not all accept the newer kinds.
+    /// Whether uploads get a `Content-MD5` header. A bucket with Object Lock requires a checksum,
+    /// and not all S3-compatible servers accept the newer algorithms.
     pub(super) adds_checksums: bool,
 }
 
 impl HttpConnector for BucketTransport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // The timeout is shorter for a metadata service, because most machines have none.
+        // `object_store` sets a shorter timeout for a metadata service, because most hosts have
+        // none.
         let limit = options.get_config_value(&ClientConfigKey::ConnectTimeout);
         let limit = limit.and_then(|text| go::parse_duration(&text).ok());
         let connector =
@@ -68,12 +71,12 @@ impl HttpConnector for BucketTransport {
     }
 }
 
-/// Why a request failed. It contains neither the URL nor the whole answer, because both can
+/// A failed HTTP request. It contains neither the URL nor the full response, because both can
 /// contain credentials.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct HttpFailure {
-    /// The status, if the server has answered.
+    /// The HTTP status, if the server responded.
     pub(super) status: Option<StatusCode>,
     /// The code in the server's error document, or an empty string.
     pub(super) code: String,
@@ -86,8 +89,7 @@ impl HttpFailure {
     }
 }
 
-/// `object_store` repeats a request after an error of this kind. All requests of this crate can be
-/// repeated.
+/// The error kind that makes `object_store` retry. All requests of this crate are safe to retry.
 const RETRYABLE: HttpErrorKind = HttpErrorKind::Request;
 const FATAL: HttpErrorKind = HttpErrorKind::Unknown;
 
@@ -127,7 +129,8 @@ impl HttpService for BucketHttpClient {
 }
 
 impl BucketHttpClient {
-    /// Adds the headers that no signature needs to cover, and removes the host from the URL.
+    /// Adds the headers that the signature need not cover, and reduces the URI to its path and
+    /// query.
     fn add_headers(&self, request: &mut Request<Bytes>) -> http::Result<()> {
         let url = request.uri().clone();
         *request.uri_mut() = url.path_and_query().map_or("/", |it| it.as_str()).parse()?;
@@ -175,11 +178,11 @@ async fn exchange(
     stream: TokioIo<Box<dyn Stream>>,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, Box<dyn StdError + Send + Sync>> {
-    // No valid answer is longer than the longest manifest.
+    // No valid response is larger than the largest manifest.
     Connection::over(stream).await?.exchange(request.map(Full::new), MANIFEST_BYTES_MAX).await
 }
 
-/// Converts the answers that report a failure.
+/// Converts an error response or an incomplete listing to an error.
 fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError> {
     let status = response.status();
     let is_listing = url.query().is_some_and(|query| query.contains("list-type=2"));
@@ -188,8 +191,8 @@ fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError
     }
     let xml = String::from_utf8_lossy(response.body());
     if status.is_success() {
-        // `object_store` takes any document for a listing, and a missing token for its end. Backups
-        // would be overlooked.
+        // `object_store` accepts any document as a listing, and treats a missing continuation token
+        // as its end. Without this check, backups could be overlooked.
         let is_truncated = xml_element(&xml, "IsTruncated") == "true"
             && xml_element(&xml, "NextContinuationToken").is_empty();
         if is_truncated || !xml.contains("ListBucket") {
@@ -207,13 +210,13 @@ fn check_response(url: &Uri, response: &Response<Bytes>) -> Result<(), HttpError
     Err(HttpError::new(if is_retryable { RETRYABLE } else { FATAL }, failure))
 }
 
-/// The text of the first element with this name, or an empty string.
+/// Returns the text of the first XML element with this name, or an empty string.
 fn xml_element<'a>(xml: &'a str, name: &str) -> &'a str {
     let rest = xml.split_once(&format!("<{name}>")).map_or("", |(_, rest)| rest);
     rest.split_once('<').map_or("", |(text, _)| text.trim())
 }
 
-/// The host of a URL, without the brackets of an IPv6 address.
+/// Returns the host of a URL, without the brackets of an IPv6 address.
 fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
@@ -224,7 +227,7 @@ fn is_loopback(url: &Uri) -> bool {
 
 #[cfg(test)]
 mod tests {
-    //! Answers that the server of the black-box tests does not send.
+    //! Covers responses that the mock server of the black-box tests never sends.
 
     use super::*;
 
