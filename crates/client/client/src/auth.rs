@@ -1,4 +1,4 @@
-//! Calls of etcd's authentication service: users, their roles, and the permissions of roles.
+//! Client methods for etcd's `Auth` service: users, roles and permissions.
 
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::{
@@ -24,42 +24,42 @@ use crate::tokens;
 pub use proto::authpb::permission::Type as Access;
 
 impl Client {
-    /// Turns authentication on. The user `root` must exist and have the role `root`.
+    /// Enables authentication. The `root` user must exist and have the `root` role.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn auth_enable(&self) -> Result<AuthEnableResponse, Error> {
         let request = AuthEnableRequest {};
         self.call(request, send!(auth.auth_enable)).await
     }
 
-    /// Turns authentication off. Members then ignore tokens and permissions.
+    /// Disables authentication. Members then ignore tokens and permissions.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn auth_disable(&self) -> Result<AuthDisableResponse, Error> {
         let request = AuthDisableRequest {};
         self.call(request, send!(auth.auth_disable)).await
     }
 
-    /// Whether authentication is on, and the revision of the users and roles.
+    /// Returns whether authentication is enabled, and the current auth revision.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn auth_status(&self) -> Result<AuthStatusResponse, Error> {
         let request = AuthStatusRequest {};
         self.call(request, send!(auth.auth_status)).await
     }
 
-    /// Exchanges a user's name and password for a token. A client with
-    /// [`Credentials::User`](crate::Credentials::User) does this by itself.
+    /// Exchanges a user name and password for an auth token. A client with
+    /// [`Credentials::User`](crate::Credentials::User) does this automatically.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn authenticate(
         &self,
         name: &str,
@@ -68,13 +68,13 @@ impl Client {
         tokens::authenticate(&self.pool, self.deadline(), name, password).await
     }
 
-    /// Gets the token for this client's credentials, unless the client has one. Otherwise the first
-    /// call does this. A program can thereby report a wrong password before it begins its work.
+    /// Authenticates with this client's credentials, unless it already has a token. The first call
+    /// would otherwise do so. Use this to report a wrong password before starting any work.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] with [`ActionReason::AuthFailed`](crate::ActionReason::AuthFailed) if the user does
-    /// not exist or the password is wrong. Otherwise as in every call.
+    /// Returns [`Error::Refused`] with [`ActionReason::AuthFailed`](crate::ActionReason::AuthFailed) if the
+    /// user does not exist or the password is wrong. Also fails on a connection error or timeout.
     pub async fn log_in(&self) -> Result<(), Error> {
         self.tokens.get(self.deadline()).await.map(drop)
     }
@@ -83,28 +83,28 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn users(&self) -> Result<AuthUserListResponse, Error> {
         let request = AuthUserListRequest {};
         self.call(request, send!(auth.user_list)).await
     }
 
-    /// The roles of a user.
+    /// Returns the roles of a user.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn user(&self, name: &str) -> Result<AuthUserGetResponse, Error> {
         let request = AuthUserGetRequest { name: name.to_owned() };
         self.call(request, send!(auth.user_get)).await
     }
 
-    /// Adds a user. Members recognize a user without a password only by a client certificate whose
-    /// common name is the user's name.
+    /// Adds a user. A user without a password can authenticate only with a client certificate whose
+    /// common name is the user name.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn user_add(
         &self,
         name: &str,
@@ -123,17 +123,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn user_delete(&self, name: &str) -> Result<AuthUserDeleteResponse, Error> {
         let request = AuthUserDeleteRequest { name: name.to_owned() };
         self.call(request, send!(auth.user_delete)).await
     }
 
-    /// Changes the password of a user. The tokens of the user become invalid.
+    /// Changes a user's password, which invalidates the user's tokens.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn user_change_password(
         &self,
         name: &str,
@@ -148,11 +148,11 @@ impl Client {
         self.call(request, send!(auth.user_change_password)).await
     }
 
-    /// Gives a role to a user.
+    /// Grants a role to a user.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn user_grant_role(
         &self,
         user: &str,
@@ -162,11 +162,11 @@ impl Client {
         self.call(request, send!(auth.user_grant_role)).await
     }
 
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn user_revoke_role(
         &self,
         user: &str,
@@ -180,17 +180,17 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn roles(&self) -> Result<AuthRoleListResponse, Error> {
         let request = AuthRoleListRequest {};
         self.call(request, send!(auth.role_list)).await
     }
 
-    /// The permissions of a role.
+    /// Returns the permissions of a role.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn role(&self, name: &str) -> Result<AuthRoleGetResponse, Error> {
         let request = AuthRoleGetRequest { role: name.to_owned() };
         self.call(request, send!(auth.role_get)).await
@@ -200,27 +200,27 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn role_add(&self, name: &str) -> Result<AuthRoleAddResponse, Error> {
         let request = AuthRoleAddRequest { name: name.to_owned() };
         self.call(request, send!(auth.role_add)).await
     }
 
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role, and revokes it from all users.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn role_delete(&self, name: &str) -> Result<AuthRoleDeleteResponse, Error> {
         let request = AuthRoleDeleteRequest { role: name.to_owned() };
         self.call(request, send!(auth.role_delete)).await
     }
 
-    /// Permits a role to access these keys. This replaces a permission for exactly the same keys.
+    /// Grants a role access to `keys`, replacing any permission for exactly the same key range.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn role_grant_permission(
         &self,
         role: &str,
@@ -233,11 +233,11 @@ impl Client {
         self.call(request, send!(auth.role_grant_permission)).await
     }
 
-    /// Removes a role's permission for exactly these keys.
+    /// Revokes a role's permission for exactly this key range.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn role_revoke_permission(
         &self,
         role: &str,

@@ -1,4 +1,5 @@
-//! Calls of the service `Autopilot`. etcd, and etcdd up to 0.1.2, reject them with
+//! Client methods for the autopilot, which joins machines to a cluster, issues certificates and
+//! schedules backups. etcd, and etcdd up to 0.1.2, reject these RPCs with
 //! [`Code::Unimplemented`](crate::Code).
 
 use proto::autopilotpb as pb;
@@ -7,6 +8,7 @@ use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
 
+/// Defines one `Client` method per row, which forwards its request to the RPC of the same name.
 macro_rules! calls {
     ($($(#[$says:meta])* $function:ident($request:ty) -> $answer:ty;)*) => {
         impl Client {$(
@@ -14,7 +16,8 @@ macro_rules! calls {
             ///
             /// # Errors
             ///
-            /// [`Error::Refused`], or a connection error or timeout, as in every call.
+            /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or
+            /// times out.
             pub async fn $function(&self, request: $request) -> Result<$answer, Error> {
                 self.call(request, send!(autopilot.$function)).await
             }
@@ -23,33 +26,33 @@ macro_rules! calls {
 }
 
 calls! {
-    /// Shows the registry and the members.
+    /// Returns the autopilot's replicated state (the registry) and the status of the members.
     autopilot_status(pb::StatusRequest) -> pb::StatusResponse;
-    /// Sets the wanted members.
+    /// Sets the desired number of voters, or the names of the desired members.
     autopilot_configure(pb::ConfigureRequest) -> pb::Done;
-    /// Moves leadership and clients away from a member, or ends that.
+    /// Drains a member by moving leadership and clients away from it, or undoes a drain.
     member_drain(pb::DrainRequest) -> pb::Done;
-    /// Lists what the members have seen since their start.
+    /// Lists the events that the members have recorded since they started.
     events(pb::EventsRequest) -> pb::EventList;
-    /// Makes a token with which machines join.
+    /// Creates a join token, with which machines can join the cluster.
     token_create(pb::TokenCreateRequest) -> pb::TokenCreateResponse;
-    /// Ends a token.
+    /// Revokes a join token.
     token_revoke(pb::RevokeRequest) -> pb::RevokeResponse;
-    /// Signs a client's key.
+    /// Issues a client certificate for a public key.
     cert_issue(pb::CertIssueRequest) -> pb::CertIssueResponse;
-    /// Ends a certificate, or all certificates of a user.
+    /// Revokes a certificate, or all certificates of a user.
     cert_revoke(pb::RevokeRequest) -> pb::RevokeResponse;
-    /// Returns what a backup needs besides etcd's API.
+    /// Returns the cluster metadata that a backup needs and that etcd's API does not expose.
     backup_facts(pb::BackupFactsRequest) -> pb::BackupFactsResponse;
     /// Lists what still depends on the old CAs.
     ca_status(pb::CaStatusRequest) -> pb::CaStatusResponse;
-    /// Takes a step of a CA rotation.
+    /// Performs one step of a CA rotation.
     ca_rotate(pb::CaRotateRequest) -> pb::CaStatusResponse;
-    /// Shows the shared settings.
+    /// Returns the cluster-wide settings.
     config_get(pb::ConfigGetRequest) -> pb::ConfigResponse;
-    /// Changes shared settings.
+    /// Changes cluster-wide settings.
     config_set(pb::ConfigSetRequest) -> pb::ConfigResponse;
-    /// Lists what a change of shared settings would destroy or expose.
+    /// Previews a change to the cluster-wide settings, and lists what it would destroy or expose.
     config_preview(pb::ConfigSetRequest) -> pb::ConfigPreviewResponse;
     /// Revokes a certificate, or all certificates of a user, and reports which ones.
     revoke_with_report(pb::RevokeRequest) -> pb::RevocationReport;

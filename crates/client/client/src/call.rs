@@ -1,4 +1,4 @@
-//! Sends a request to a member, and retries it where that is safe.
+//! The retry loop: sends a request to a member, and retries it with backoff where that is safe.
 
 use std::collections::hash_map::RandomState;
 use std::error::Error as _;
@@ -22,25 +22,26 @@ use crate::pool::{Pool, PoolMember};
 use crate::retry_policy::{RequestPolicy, RetryPolicy};
 use crate::tokens::TOKEN_REFRESHES_MAX;
 
-/// The first and the longest pause after all members have failed. etcd's clients begin with the
-/// same pause. An election takes about as long as the longest one.
+/// The initial and the maximum backoff after all members have failed. etcd's clients use the same
+/// initial backoff. The maximum is about the duration of an election.
 const BACKOFF_MIN: Duration = Duration::from_millis(25);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// Limit of attempts at one call, as in etcd's clients. It ends calls that have no timeout.
+/// The maximum number of attempts per call, as in etcd's clients. It bounds calls that have no
+/// timeout.
 const ATTEMPTS_MAX: usize = 100;
 
-/// The pauses of a call at a rate limit. They add up to a minute, in which even the lowest limit
-/// admits a few dozen concurrent calls.
+/// The delay between retries of a rate-limited call, and the number of such retries. They add up to
+/// a minute, in which even the lowest rate limit admits a few dozen concurrent calls.
 const RATE_LIMIT_DELAY: Duration = Duration::from_millis(100);
 const RATE_LIMIT_RETRIES_MAX: usize = 600;
 
-/// Makes one attempt at a member, and puts its answer into an [`ResponseSlot`].
+/// Makes one attempt against a member, and stores the response in a [`ResponseSlot`].
 pub(crate) type AttemptFn<'a> =
     &'a (dyn Fn(Arc<PoolMember>, Caller) -> BoxFuture<'a, Result<(), Status>> + Sync);
 
-/// Keeps the answer of the attempt that succeeds. So the loops that repeat attempts need no type
-/// parameter, and are compiled once instead of once for each of a hundred calls.
+/// Holds the response of the successful attempt. This keeps the response type out of the retry
+/// loops, so they are compiled once instead of once for each of about a hundred RPCs.
 pub(crate) struct ResponseSlot<A>(Mutex<Option<A>>);
 
 impl<A: Send> ResponseSlot<A> {
@@ -48,6 +49,7 @@ impl<A: Send> ResponseSlot<A> {
         Self(Mutex::new(None))
     }
 
+    /// Wraps `attempt` in a type-erased future that stores its response in this slot.
     pub(crate) fn capture<'a>(
         &'a self,
         attempt: impl Future<Output = Result<A, Status>> + Send + 'a,
@@ -60,17 +62,17 @@ impl<A: Send> ResponseSlot<A> {
     }
 }
 
-/// Until when a call may take.
+/// The deadlines of one call. `None` means no deadline.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallDeadlines {
-    /// Until when the client connects to members, and begins further attempts.
+    /// The deadline for connecting to a member and for starting another attempt.
     pub(crate) attempts: Option<Instant>,
-    /// Until when a connected member may answer. It is not earlier than `attempts`.
+    /// The deadline for a connected member to respond. It is not earlier than `attempts`.
     pub(crate) response: Option<Instant>,
 }
 
 impl CallDeadlines {
-    /// One deadline for the whole call.
+    /// Uses one deadline for the whole call.
     pub(crate) fn single(deadline: Option<Instant>) -> Self {
         Self { attempts: deadline, response: deadline }
     }
@@ -79,9 +81,9 @@ impl CallDeadlines {
 /// Why a call failed. `previous` is the status of the attempt before the last one.
 #[derive(Debug)]
 pub(crate) enum CallFailure {
-    /// The last attempt failed, and no further one is allowed.
+    /// The last attempt failed, and no retry is allowed.
     Final { status: Status, previous: Option<Status> },
-    /// The last attempt failed, and the deadline passed before the next one.
+    /// The last attempt failed, and the deadline passed during the backoff.
     TimedOutInBackoff { status: Status },
     /// The deadline passed during the last attempt.
     TimedOutInAttempt { previous: Option<Status> },
@@ -101,7 +103,7 @@ impl From<CallFailure> for Error {
     }
 }
 
-/// The closure that makes one attempt with this function of the contract: `send!(kv.put)`.
+/// Builds a closure that makes one attempt with the given `Services` method: `send!(kv.put)`.
 macro_rules! send {
     ($service:ident . $function:ident) => {
         |link, caller, request| async move {
@@ -111,8 +113,8 @@ macro_rules! send {
 }
 pub(crate) use send;
 
-/// The pause before each further attempt. There is none until all members have been asked. After
-/// each such round there is one, and each is longer than the one before.
+/// Exponential backoff between attempts. There is no delay until every member has been tried. Each
+/// such round is followed by a delay, which doubles up to [`BACKOFF_MAX`].
 pub(crate) struct RetryBackoff {
     members: usize,
     attempts: usize,
@@ -133,16 +135,15 @@ impl RetryBackoff {
         }
         let delay = self.delay;
         self.delay = (delay * 2).min(BACKOFF_MAX);
-        // The pause is random, between half of it and all of it, so that clients that failed at the
-        // same time do not retry at the same time.
+        // Jitter of 50% to 100% keeps clients that failed together from retrying together.
         let random = RandomState::new().build_hasher().finish();
         delay.mul_f64(0.5 + 0.5 * (random as f64 / u64::MAX as f64))
     }
 }
 
 impl Client {
-    /// Sends a request until a member answers it, its rules forbid another attempt, or the client's
-    /// timeout expires. A request whose token a member rejects is sent again with a new token.
+    /// Sends a request until a member responds, the retry policy forbids another attempt, or the
+    /// client's timeout expires. If a member rejects the auth token, retries with a new token.
     pub(crate) async fn call<M, R, F>(
         &self,
         message: M,
@@ -158,6 +159,8 @@ impl Client {
         self.call_as_user(message.retry_policy(), &attempt).await.map(|()| slot.take())
     }
 
+    /// Runs the retry loop with the client's auth token. Also refreshes a rejected token and, if
+    /// enabled, waits out the user's rate limit.
     async fn call_as_user(&self, policy: RetryPolicy, attempt: AttemptFn<'_>) -> Result<(), Error> {
         let (mut deadline, mut refreshes, mut waits) = (self.deadline(), 0, 0);
         loop {
@@ -184,7 +187,7 @@ impl Client {
 }
 
 impl Pool {
-    /// Makes attempts until a member answers, `policy` forbids another one, or a deadline passes.
+    /// Makes attempts until one succeeds, `policy` forbids a retry, or a deadline passes.
     pub(crate) async fn call(
         &self,
         deadlines: CallDeadlines,
@@ -194,12 +197,12 @@ impl Pool {
     ) -> Result<(), CallFailure> {
         let mut backoff = RetryBackoff::new(self.member_count());
         let mut previous = None;
-        // A request that stalls each member that works on it must not move for ever.
+        // A request that stalls every member that executes it must not fail over forever.
         let mut failovers_left = backoff.members;
         loop {
             let link = self.pick();
             let mut caller = caller.clone();
-            // The member gets the timeout too, so that it does not work for a client that has
+            // Propagate the timeout, so that the member does not keep working for a client that has
             // stopped waiting.
             caller.timeout =
                 deadlines.response.map(|end| end.saturating_duration_since(Instant::now()));
@@ -216,22 +219,25 @@ impl Pool {
                 }
                 Some(Err(status)) => status,
                 None => {
-                    // This member may be stuck. The next calls go to others.
+                    // This member may be stuck, so route later calls to the others.
                     self.record_failure(link.index);
                     return Err(CallFailure::TimedOutInAttempt { previous });
                 }
             };
             let error = Error::from_status(&status);
             let timed_out = matches!(error, Error::Deadline { .. });
-            // Another member may not have this problem, even if this call must not be repeated.
+            // Avoid this member for later calls even if this one cannot be retried, because another
+            // member may not have the problem.
             if timed_out || RetryPolicy::Idempotent.allows(&error) {
                 self.record_failure(link.index);
             }
-            // The connection has a timer of its own for the timeout.
+            // A status with a source is local: the connection's own timer for the same timeout
+            // fired first.
             if timed_out && status.source().is_some() {
                 return Err(CallFailure::TimedOutInAttempt { previous });
             }
-            // A learner is unlikely to be promoted during a call, so each member is asked once.
+            // A learner is unlikely to be promoted during a call, so each member is tried only
+            // once.
             let attempts_max = match error.reason() {
                 Reason::NotSupportedForLearner => self.member_count(),
                 _ => ATTEMPTS_MAX,
@@ -247,8 +253,8 @@ impl Pool {
         }
     }
 
-    /// Runs an attempt that has not been polled yet. Ends it if its member becomes silent and
-    /// another member may get the request.
+    /// Runs an attempt that has not been polled yet. Abandons it if the member becomes unresponsive
+    /// and the request can safely go to another member.
     async fn run_with_failover(
         &self,
         link: &PoolMember,
@@ -258,8 +264,9 @@ impl Pool {
     ) -> Result<(), Status> {
         let Some(liveness) = &link.liveness else { return attempt.await };
         if policy == RetryPolicy::AtMostOnce && !link.is_connected() {
-            // A request that waits for a connection is sent as soon as there is one, and cannot be
-            // withdrawn for certain. A write therefore begins after another request has connected.
+            // A request that is waiting for a connection is sent as soon as there is one, and
+            // cannot be canceled reliably. So connect with a harmless request first, and only then
+            // start the write.
             let connected = self.unless_unresponsive(link, liveness.connect()).await;
             if let Err(status) = connected.unwrap_or_else(|| Err(unsent_status()))
                 && policy.allows(&Error::from_status(&status))
@@ -278,12 +285,14 @@ impl Pool {
     }
 }
 
-/// Only the text tells a user's rate limit from the other causes of `ResourceExhausted`.
+/// Returns whether the user hit a per-user rate limit. Only the message distinguishes this from
+/// other causes of `ResourceExhausted`.
 fn is_rate_limit(error: &Error) -> bool {
     matches!(error, Error::Refused { message, .. } if message.ends_with("requests per second"))
 }
 
-/// The output of an attempt, or `None` if a deadline passes first.
+/// Returns the output of an attempt, or `None` on timeout. The attempt may run past
+/// `deadlines.attempts` only if the member is connected.
 async fn await_response<F: Future>(
     link: &PoolMember,
     deadlines: CallDeadlines,
@@ -298,7 +307,7 @@ async fn await_response<F: Future>(
     with_deadline(deadlines.response, attempt).await
 }
 
-/// The output of `future`, or `None` if the deadline passes first.
+/// Returns the output of `future`, or `None` if the deadline passes first.
 pub(crate) async fn with_deadline<F: Future>(
     deadline: Option<Instant>,
     future: F,

@@ -13,36 +13,37 @@ use crate::pool::{CommonNamePolicy, Pool};
 use crate::tokens::{ClientToken, Credentials, TokenCache};
 use crate::watch::WatchSessions;
 
-/// Where a client finds the members, and how it connects to them.
+/// The endpoints and connection settings of a [`Client`].
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The endpoints of the members: `host:port`, a URL with the scheme `http` or `https`, or the
     /// path of a Unix socket after `unix://` or `unixs://`.
     pub endpoints: Vec<String>,
     /// The TLS settings for all endpoints except `http` URLs. Without settings, the client uses TLS
-    /// only for `https` and `unixs` endpoints, and trusts the system's certificate authorities.
+    /// only for `https` and `unixs` endpoints, and trusts the system's root CAs.
     pub tls: Option<tls::Settings>,
-    /// By what the members recognize the user. Clusters that use authentication require
-    /// credentials, or a client certificate in `tls`.
+    /// The credentials that identify the user. A cluster with authentication enabled requires
+    /// either these or a client certificate in `tls`.
     pub credentials: Option<Credentials>,
-    /// How long connecting to a member may take, and then its answer to the preface of HTTP/2.
+    /// The timeout for connecting to a member. It applies again to the member's response to the
+    /// HTTP/2 preface.
     pub connect_timeout: Duration,
-    /// How long a call may take, including all its attempts. `None` means no limit.
+    /// The timeout of a call, including all retries. `None` means no limit.
     pub timeout: Option<Duration>,
-    /// How long nothing may arrive on a connection with open requests before the client sends a
-    /// ping. Less than 10 s counts as 10 s, because servers close connections that send pings too
-    /// often.
+    /// The HTTP/2 keep-alive interval: the client sends a ping after receiving nothing for this
+    /// long while requests are in flight. Values below 10 s are raised to 10 s, because servers
+    /// close connections that ping too often.
     pub keep_alive_every: Duration,
-    /// How long a member may take to answer a ping before the client closes the connection.
+    /// How long the client waits for a ping acknowledgement before it closes the connection.
     pub keep_alive_timeout: Duration,
-    /// The longest message that the client accepts, in bytes.
+    /// The maximum size of a received message, in bytes.
     pub receive_bytes_max: usize,
-    /// The longest message that the client sends, in bytes.
+    /// The maximum size of a sent message, in bytes.
     pub send_bytes_max: usize,
 }
 
 impl Options {
-    /// The defaults of etcd's clients, and a timeout of five seconds.
+    /// Creates options with the defaults of etcd's clients, and a timeout of five seconds.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -58,7 +59,7 @@ impl Options {
     }
 }
 
-/// A client of one cluster. Clones share its connections and its watch streams.
+/// A client for one cluster. Clones share its connections and watch streams.
 #[derive(Clone, Debug)]
 pub struct Client {
     pub(crate) pool: Arc<Pool>,
@@ -68,47 +69,49 @@ pub struct Client {
     pub(crate) require_leader: bool,
     pub(crate) waits_at_rate_limit: bool,
     pub(crate) retry_time: Option<Duration>,
-    /// For requests that continue after their callers have gone.
+    /// Runs background requests that outlive their callers, such as releasing a dropped lock.
     pub(crate) runtime: Handle,
     pub(crate) lock_requests: PendingLockRequests,
     options: Arc<Options>,
 }
 
 impl Client {
-    /// Creates a client. It connects when it is first used. Its connections run on the Tokio
-    /// runtime on which this function is called.
+    /// Creates a client that connects on first use. Its connections run on the current Tokio
+    /// runtime.
     ///
     /// # Errors
     ///
-    /// When there is no endpoint, when an endpoint is invalid, or when the TLS files or the
-    /// credentials cannot be used. Members check credentials later.
+    /// Fails if there is no endpoint, an endpoint is invalid, or the TLS files or credentials are
+    /// unusable. The credentials are not checked against the cluster until the first call.
     pub fn new(options: Options) -> Result<Self, Error> {
         Self::connect_lazy(options, CommonNamePolicy::Allowed)
     }
 
-    /// Creates a client for [`Client::remote`]. It never presents a certificate with a common name,
-    /// and neither do the clients that are made from it. If such a certificate replaces its own, it
-    /// logs that and keeps the former one.
+    /// Creates a client for use with [`Client::remote`]. Neither it nor any client derived from it
+    /// ever presents a certificate with a common name, which members would treat as a user name. If
+    /// the certificate file is replaced by such a certificate, the client logs this and keeps using
+    /// the previous one.
     ///
     /// # Errors
     ///
-    /// As [`Client::new`], and when the certificate has a common name.
+    /// Fails like [`Client::new`], or if the certificate has a common name.
     pub fn for_proxy(options: Options) -> Result<Self, Error> {
         Self::connect_lazy(options, CommonNamePolicy::Refused)
     }
 
-    /// Creates a client that calls an implementation of the contract, without a socket: for example
-    /// a member in this process. Call this function on a Tokio runtime.
+    /// Creates a client that calls `services` directly instead of over a socket, for example to
+    /// reach a member in this process. Must be called within a Tokio runtime.
     ///
-    /// The client has no endpoints, no limits for the size of messages, and the default timeout.
-    /// See [`Client::with_credentials`] and [`Client::with_timeout`].
+    /// The client has no endpoints and no message size limits, and uses the default timeout. See
+    /// [`Client::with_credentials`] and [`Client::with_timeout`].
     pub fn over(services: Services) -> Self {
         Self::from_pool(Arc::new(Pool::in_process(services)), Options::new(Vec::<String>::new()))
             .expect("only credentials can be invalid, and there are none")
     }
 
-    /// The same as [`Client::over`], for a front end that answers a request. Its calls use the
-    /// budget and the queues of the request's connection, whose certificate identifies no user.
+    /// Like [`Client::over`], but for a protocol front end that is serving a request on
+    /// `connection`. Calls are charged to that connection's memory budget and queues. The
+    /// connection's certificate is not used to identify a user.
     pub fn over_connection(services: Services, connection: &Arc<Connection>) -> Self {
         let mut caller = Caller::default();
         (caller.connection, caller.is_forwarded) = (Arc::clone(connection), true);
@@ -137,26 +140,27 @@ impl Client {
         })
     }
 
-    /// A client of one member, with the same options. It is for requests that concern this member
-    /// and not the whole cluster. A client from [`Client::over`] ignores the endpoint.
+    /// Returns a client for a single member, with the same options. Use it for per-member requests
+    /// such as status or defragmentation. A client created by [`Client::over`] ignores the
+    /// endpoint.
     ///
     /// # Errors
     ///
-    /// When this endpoint is invalid, or when the TLS files cannot be used.
+    /// Fails if the endpoint is invalid or the TLS files are unusable.
     pub fn at(&self, endpoint: &str) -> Result<Self, Error> {
         Ok(self.separate(vec![endpoint.to_owned()])?.with_timeout(self.options.timeout))
     }
 
-    /// A client with connections of its own to these members of the same cluster. It has the same
-    /// options and the same timeout, and does not need to log in again. A client from
-    /// [`Client::over`] ignores the endpoints, and returns a client of the same services.
+    /// Returns a client with its own connections to `endpoints`, which must belong to the same
+    /// cluster. It has the same options and timeout, and reuses the auth token. A client created by
+    /// [`Client::over`] ignores the endpoints, and returns a client for the same services.
     ///
     /// # Errors
     ///
-    /// As [`Client::new`].
+    /// Fails like [`Client::new`].
     pub fn separate(&self, endpoints: Vec<String>) -> Result<Self, Error> {
         let options = (*self.options).clone();
-        // Only a client without a socket has no endpoints.
+        // Only an in-process client has no endpoints.
         let client = if options.endpoints.is_empty() {
             Self::from_pool(Arc::clone(&self.pool), options)?
         } else {
@@ -167,13 +171,13 @@ impl Client {
         Ok(Self { lock_requests: self.lock_requests.clone(), timeout: self.timeout, ..client })
     }
 
-    /// Sends the further calls of this client and of its clones to other endpoints of the same
-    /// cluster. Open streams keep their connections. [`Client::endpoints`] does not change. A
-    /// client from [`Client::over`] ignores the endpoints.
+    /// Sends all later calls of this client and its clones to other endpoints of the same cluster.
+    /// Open streams keep their connections, and [`Client::endpoints`] does not change. A client
+    /// created by [`Client::over`] ignores the endpoints.
     ///
     /// # Errors
     ///
-    /// As [`Client::new`]. The client then keeps its endpoints.
+    /// Fails like [`Client::new`], in which case the client keeps its current endpoints.
     pub fn redirect(&self, endpoints: Vec<String>) -> Result<(), Error> {
         if !self.options.endpoints.is_empty() {
             let options = Options { endpoints, ..(*self.options).clone() };
@@ -182,35 +186,35 @@ impl Client {
         Ok(())
     }
 
-    /// The endpoints, as they were given.
+    /// Returns the endpoints that the client was created with.
     pub fn endpoints(&self) -> &[String] {
         &self.options.endpoints
     }
 
-    /// The same client with another timeout.
+    /// Returns a clone of this client with a different timeout.
     pub fn with_timeout(&self, timeout: Option<Duration>) -> Self {
         Self { timeout, ..self.clone() }
     }
 
-    /// The same client, whose calls without a timeout connect and retry only for this long. A
-    /// connected member still has unlimited time to respond.
+    /// Returns a clone of this client whose calls, if they have no timeout, stop connecting and
+    /// retrying after `time`. A connected member still has unlimited time to respond.
     pub fn retrying_for(&self, time: Duration) -> Self {
         Self { retry_time: Some(time), ..self.clone() }
     }
 
-    /// The same client, whose calls wait for up to a minute while the user is at its rate limit.
-    /// That time does not count toward the timeout.
+    /// Returns a clone of this client whose calls wait for up to a minute while the user is rate
+    /// limited. The wait does not count toward the timeout.
     pub fn waiting_at_rate_limit(&self) -> Self {
         Self { waits_at_rate_limit: true, ..self.clone() }
     }
 
-    /// The same client for another user. It shares the connections, but not the tokens and the
-    /// watch streams.
+    /// Returns a client for another user. It shares this client's connections, but not its tokens
+    /// or watch streams.
     ///
     /// # Errors
     ///
-    /// When a token contains characters that requests cannot contain. Members check credentials
-    /// later.
+    /// Fails if a token contains characters that are invalid in gRPC metadata. The credentials are
+    /// not checked against the cluster until the first call.
     pub fn with_credentials(&self, credentials: Credentials) -> Result<Self, Error> {
         let tokens = Arc::new(TokenCache::new(&self.pool, Some(&credentials))?);
         let watch_sessions = Arc::new(WatchSessions::new(&self.pool, &tokens));
@@ -218,17 +222,18 @@ impl Client {
         Ok(Self { tokens, watch_sessions, options: Arc::new(options), ..self.clone() })
     }
 
-    /// The same client, except that members without a leader reject its calls and end its watches.
+    /// Returns a clone of this client that requires a leader: a member without one rejects its
+    /// calls and ends its watches.
     pub fn requiring_leader(&self) -> Self {
         Self { require_leader: true, ..self.clone() }
     }
 
-    /// When a call that begins now must end.
+    /// Returns the deadline for a call that starts now.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.timeout.map(|timeout| Instant::now() + timeout)
     }
 
-    /// The caller of a call with this token.
+    /// Builds the per-call context (`Caller`) for a request that carries `token`.
     pub(crate) fn caller(&self, token: &ClientToken) -> Caller {
         let mut caller = self.pool.caller();
         token.add_to(&mut caller);

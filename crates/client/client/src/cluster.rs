@@ -1,4 +1,4 @@
-//! The calls that list and change the members of the cluster.
+//! Client methods that list and change the cluster's members.
 
 use proto::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
@@ -11,21 +11,21 @@ use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
 
-/// How current an answer must be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Consistency {
-    /// The answer contains every change that was committed before the request.
+    /// The response reflects every change that was committed before the request.
     Linearizable,
-    /// The answer is what the chosen member has applied, and may be out of date.
+    /// The response reflects the chosen member's applied state, which may be stale.
     Serializable,
 }
 
 /// The role of a new member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
-    /// It receives the log, but has no vote until it is promoted.
+    /// The member replicates the log, but cannot vote until it is promoted.
     Learner,
-    /// It has a vote from the start.
+    /// The member votes from the start.
     Voter,
 }
 
@@ -34,18 +34,18 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn members(&self, consistency: Consistency) -> Result<MemberListResponse, Error> {
         let linearizable = consistency == Consistency::Linearizable;
         let request = MemberListRequest { linearizable };
         self.call(request, send!(cluster.member_list)).await
     }
 
-    /// Adds a member to the cluster. Its process is started afterwards.
+    /// Adds a member to the cluster. Start the new member's process after this call.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn member_add(
         &self,
         peer_urls: Vec<String>,
@@ -59,7 +59,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse, Error> {
         self.call(MemberRemoveRequest { id }, send!(cluster.member_remove)).await
     }
@@ -68,7 +68,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn member_update(
         &self,
         id: u64,
@@ -78,22 +78,22 @@ impl Client {
         self.call(request, send!(cluster.member_update)).await
     }
 
-    /// Replaces the data of a running member with a copy that a majority of the voters confirms,
-    /// and clears its alarm CORRUPT. This takes as long as copying the data, and continues after a
-    /// timeout. etcd does not have this call.
+    /// Replaces a running member's data with a copy that a majority of the voters confirms, and
+    /// clears the member's CORRUPT alarm. The call takes as long as copying the data, and the
+    /// repair continues if the call times out. etcd does not have this RPC.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn member_repair(&self, id: u64) -> Result<MemberRepairResponse, Error> {
         self.call(MemberRepairRequest { id }, send!(repair.member_repair)).await
     }
 
-    /// Makes a learner a voter.
+    /// Promotes a learner to a voter.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn member_promote(&self, id: u64) -> Result<MemberPromoteResponse, Error> {
         self.call(MemberPromoteRequest { id }, send!(cluster.member_promote)).await
     }

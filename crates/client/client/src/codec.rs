@@ -1,12 +1,12 @@
-//! A codec for messages of any type. `tonic` is generic over its codec, and with this one its code
-//! is compiled once instead of once for each call.
+//! A type-erased gRPC codec. `tonic` is generic over its codec, so sharing this one compiles
+//! `tonic`'s unary call path once instead of once per RPC.
 
 use bytes::{Buf, Bytes};
 use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// A message of any type.
+/// An object-safe view of any protobuf message.
 pub(crate) trait Encodable: Send + Sync {
     fn encode_into(&self, buffer: &mut EncodeBuf<'_>);
 }
@@ -17,7 +17,7 @@ impl<M: Message> Encodable for M {
     }
 }
 
-/// Encodes any request, and returns the bytes of the answer without a copy.
+/// Encodes any request, and returns the raw bytes of the response without copying them.
 pub(crate) struct UntypedCodec;
 
 impl Codec for UntypedCodec {

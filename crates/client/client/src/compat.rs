@@ -1,5 +1,6 @@
-//! The calls about limits and migrations as actions of `Maintenance.Downgrade`. Released members
-//! know no other form, and proxies of etcd pass on no other.
+//! Legacy fallbacks for the limits and migration RPCs, which are encoded as extra actions of
+//! `Maintenance.Downgrade`. Older etcdd releases understand only this encoding, and etcd's proxies
+//! forward no other.
 
 use proto::MigrationAction;
 use proto::etcdserverpb::DowngradeRequest;
@@ -12,25 +13,26 @@ use crate::call::send;
 use crate::client::Client;
 use crate::error::Error;
 
-/// Replaces the server's text, which only says that it does not know the call.
+/// Replaces the server's error message, which only says that the call is unknown.
 const NOT_SUPPORTED: &str = "quotas and limits are not supported by this member: it runs etcd or \
     an older version of etcdd";
 
-/// Whether the server lacks the service, so that the call has had no effect.
+/// Returns whether the server does not implement the RPC, in which case the call had no effect.
 pub(crate) fn is_unimplemented(error: &Error) -> bool {
     matches!(error, Error::Refused { code: Code::Unimplemented, .. })
 }
 
 impl Client {
-    /// Examines, closes or opens a cluster that moves between etcd and etcdd. The action describes
-    /// its argument and its answer. The successors are [`migrate_status`](Self::migrate_status) and
-    /// its siblings.
+    /// Performs one action of a migration between etcd and etcdd: inspects the cluster, makes it
+    /// etcdd-only, or lets etcd members join again. [`MigrationAction`] documents each action's
+    /// argument and result. Prefer the typed methods, such as
+    /// [`migrate_status`](Self::migrate_status).
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call. etcd refuses all of
-    /// these actions. If the cluster cannot be closed or opened, the code is `FailedPrecondition`,
-    /// and the message has the reasons.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
+    /// etcd rejects all of these actions. If the migration cannot be finished or reopened, the code
+    /// is `FailedPrecondition`, and the message lists the reasons.
     #[deprecated(since = "0.1.5", note = "use `migrate_status` and its siblings")]
     pub async fn migrate(&self, action: MigrationAction, argument: &str) -> Result<String, Error> {
         self.send_migration_action(action, argument).await
@@ -76,7 +78,8 @@ impl Client {
 
     pub(crate) async fn legacy_migrate_reopen(&self, version: &str) -> Result<String, Error> {
         match self.send_migration_action(MigrationAction::Reopen, version).await {
-            // Release 0.1.2 knows no origin.
+            // Release 0.1.2 does not record the etcd version that the cluster came from, so it
+            // needs an explicit version.
             Err(Error::Refused { code: Code::InvalidArgument, .. }) if version.is_empty() => {
                 self.send_migration_action(MigrationAction::Reopen, "3.7").await
             }
@@ -94,7 +97,7 @@ impl Client {
     }
 }
 
-/// Fills a message from an answer in JSON.
+/// Parses a JSON response, and calls `fill` to copy its fields into a new message.
 fn parse_json<M: Default>(
     text: &str,
     fill: impl FnOnce(&Value, &mut M) -> Option<()>,
@@ -108,7 +111,8 @@ fn malformed() -> Error {
     Error::Transport { message: "the member's answer is malformed".to_owned() }
 }
 
-/// etcd 3.4 lacks the method, and later versions reject the action.
+/// Replaces the errors of a server without limits with a clear message. etcd 3.4 lacks the
+/// `Downgrade` RPC, and later versions reject the action.
 fn explain_unsupported(error: Error) -> Error {
     match error {
         Error::Refused { code, message, reason }

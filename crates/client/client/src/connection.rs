@@ -1,8 +1,9 @@
-//! Sends the calls of the contract to one member, by gRPC. `table.rs` lists them.
+//! The gRPC connection to one member. `table.rs` implements every `Services` method on top of the
+//! three call shapes here: unary, server-streaming and bidirectional.
 //!
-//! A stream is open when the member has sent its response headers. etcd sends them with its first
-//! answer. Statuses are returned as `tonic` made them, because their sources tell whether a request
-//! was sent.
+//! A stream counts as open once the member has sent its response headers, which etcd sends with the
+//! first response. Statuses from `tonic` are returned unchanged, because their error source shows
+//! whether the request was sent.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -23,17 +24,19 @@ use tonic_prost::ProstCodec;
 
 use crate::codec::{Encodable, UntypedCodec};
 
-/// The connection to one member. It is opened when it is first used, and again after it breaks.
+/// The connection to one member. It connects on first use, and reconnects after a failure.
 pub(crate) struct MemberConnection {
     pub(crate) grpc: Grpc<Channel>,
-    /// `tonic` reports a longer request as a broken connection, so it is checked here.
+    /// The maximum request size. It is checked here because `tonic` would report an oversized
+    /// request as a broken connection.
     pub(crate) send_bytes_max: usize,
-    /// Whether the client has other endpoints, to which the member may send it.
+    /// Whether the client has other endpoints. If so, requests carry the failover header, which
+    /// lets the member divert the client to them.
     pub(crate) can_fail_over: bool,
 }
 
 impl MemberConnection {
-    /// Sends one request, and receives one answer.
+    /// Makes a unary call.
     pub(crate) async fn unary<Q, A>(
         &self,
         method: impl RpcPath,
@@ -49,7 +52,7 @@ impl MemberConnection {
         A::decode(response).map_err(|error| Status::internal(error.to_string()))
     }
 
-    /// The part of [`Self::unary`] that does not depend on the types of the messages.
+    /// The non-generic body of [`Self::unary`].
     async fn unary_untyped(
         &self,
         path: PathAndQuery,
@@ -61,7 +64,7 @@ impl MemberConnection {
         Ok(grpc.unary(request, path, UntypedCodec).await?.into_inner())
     }
 
-    /// Sends one request, and opens the stream of its answers.
+    /// Makes a server-streaming call.
     pub(crate) async fn streaming<Q, A>(
         &self,
         method: Method,
@@ -79,7 +82,7 @@ impl MemberConnection {
         Ok(grpc.server_streaming(request, method.route(), codec).await?.into_inner().boxed())
     }
 
-    /// Opens a stream in both directions. An error among the requests ends the call.
+    /// Makes a bidirectional streaming call. An error in `requests` ends the call.
     pub(crate) async fn duplex<Q, A>(
         &self,
         method: Method,
@@ -98,7 +101,8 @@ impl MemberConnection {
         let mut request =
             self.request(caller, RequestStream { requests, error_sender: Some(error_sender) })?;
         let metadata = request.metadata_mut();
-        // A proxy cannot renew its caller's token, so it may be unable to reopen the stream.
+        // A proxy cannot refresh its caller's token, so it may be unable to reopen the stream at
+        // another member. It therefore does not offer to fail over.
         if method == Method::WatchWatch && caller.token.is_some() && !caller.moves_streams {
             metadata.remove(proto::FAILOVER_HEADER);
         }
@@ -115,7 +119,8 @@ impl MemberConnection {
         Ok(until_request_error(response?.into_inner(), error_receiver))
     }
 
-    /// A request with the caller's metadata, under the names that etcd's clients use.
+    /// Wraps `message` in a request with the caller's metadata, using the same header names as
+    /// etcd's clients.
     fn request<M>(&self, caller: &Caller, message: M) -> Result<Request<M>, Status> {
         let mut request = Request::new(message);
         if let Some(token) = &caller.token {
@@ -144,7 +149,7 @@ impl MemberConnection {
     }
 }
 
-/// Refuses a request that is too long, in the words of Go's client.
+/// Rejects an oversized request, with the same error message as Go's gRPC client.
 fn check_length(message: &impl Message, bytes_max: usize) -> Result<(), Status> {
     let bytes = message.encoded_len();
     if bytes <= bytes_max {
@@ -154,17 +159,17 @@ fn check_length(message: &impl Message, bytes_max: usize) -> Result<(), Status> 
     Err(Status::resource_exhausted(text))
 }
 
-/// A token as metadata; `None` if it contains characters that requests cannot contain.
+/// Converts an auth token to a metadata value. Returns `None` if it contains invalid characters.
 pub(crate) fn token_metadata(token: &str) -> Option<MetadataValue<Ascii>> {
     let mut value = MetadataValue::<Ascii>::try_from(token).ok()?;
-    // This hides the value in debug output, and keeps it out of the compression of headers.
+    // This hides the value in debug output, and excludes it from HPACK header compression.
     value.set_sensitive(true);
     Some(value)
 }
 
-/// A method of any service.
+/// An RPC method of either etcd's services or etcdd's own.
 pub(crate) trait RpcPath: Send {
-    /// The path of its requests.
+    /// Returns the HTTP/2 request path of the method.
     fn route(self) -> PathAndQuery;
 }
 
@@ -180,10 +185,10 @@ impl RpcPath for OwnMethod {
     }
 }
 
-/// The requests of a stream. The task of the HTTP/2 connection reads them.
+/// The request half of a bidirectional call. The HTTP/2 connection task polls it.
 struct RequestStream<Q> {
     requests: Messages<Q>,
-    /// Passes an error among the requests to the answers. `None` after that.
+    /// Forwards an error in `requests` to the response stream. `None` once it has done so.
     error_sender: Option<oneshot::Sender<Status>>,
 }
 
@@ -197,21 +202,21 @@ impl<Q> Stream for RequestStream<Q> {
             Poll::Ready(Some(Ok(request))) => Poll::Ready(Some(request)),
             Poll::Ready(Some(Err(status))) => {
                 if let Some(sender) = error_sender.take() {
-                    // With its source, the status would look like a failure of this connection.
-                    // Sending fails only if the answers were dropped.
+                    // Drop the error source, or the status would look like a failure of this
+                    // connection. Sending fails only if the response stream was dropped.
                     drop(sender.send(Status::new(status.code(), status.message())));
                 }
                 Poll::Ready(None)
             }
             Poll::Ready(None) => Poll::Ready(None),
-            // The requests end when the answers are dropped, because HTTP/2 cancels a stream only
-            // when neither direction is in use.
+            // End the request stream when the response stream is dropped, because an HTTP/2 stream
+            // is canceled only when neither direction is in use.
             Poll::Pending => sender.poll_closed(context).map(|()| None),
         }
     }
 }
 
-/// The answers of a stream, until its requests fail.
+/// Yields `responses`, and ends with the request stream's error if there is one.
 fn until_request_error<A: 'static>(
     responses: Streaming<A>,
     mut error_receiver: Fuse<oneshot::Receiver<Status>>,

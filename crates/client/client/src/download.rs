@@ -1,4 +1,4 @@
-//! Receives a snapshot, and verifies the SHA-256 at its end.
+//! Downloads a snapshot, and verifies its trailing SHA-256 digest.
 
 use std::io::{self, Write};
 
@@ -7,7 +7,7 @@ use bolt::digest::{self, Hasher};
 use crate::error::Error;
 use crate::maintenance::Snapshot;
 
-/// The state of a download.
+/// The progress of a snapshot download.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Download {
@@ -19,20 +19,20 @@ pub struct Download {
     pub version: String,
 }
 
-/// Why a download failed. The bytes that it has written are not a snapshot.
+/// Why a download failed. Any bytes already written are not a valid snapshot.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DownloadError {
     /// The member rejected the request, or the stream broke.
     #[error("could not write snapshot: {0}")]
     Receive(Error),
-    /// The output cannot be written.
+    /// Writing to the output failed.
     #[error("could not write snapshot: {0}")]
     Write(io::Error),
-    /// The stream ended after this many bytes, without a SHA-256.
+    /// The stream ended after this many bytes, without a SHA-256 digest.
     #[error("sha256 checksum not found [bytes: {0}]")]
     NoDigest(u64),
-    /// The stream has this many bytes, and they do not match its SHA-256.
+    /// The stream, of this many bytes, does not match its SHA-256 digest.
     #[error("sha256 checksum differs [bytes: {0}]")]
     WrongDigest(u64),
 }
@@ -43,7 +43,7 @@ impl Snapshot {
     ///
     /// # Errors
     ///
-    /// Unless the whole snapshot was written and matches its SHA-256.
+    /// Fails unless the whole snapshot was written and matches its digest.
     pub async fn download(
         mut self,
         mut out: impl Write,
@@ -70,7 +70,7 @@ impl Snapshot {
 #[derive(Default)]
 struct DigestVerifier {
     hasher: Hasher,
-    /// The newest bytes. They are not hashed yet, because they may be the digest.
+    /// The last bytes received. They are not hashed yet, because they may be the digest.
     tail: Vec<u8>,
 }
 
@@ -94,7 +94,7 @@ impl DigestVerifier {
 
 #[cfg(test)]
 mod tests {
-    //! Complete, truncated and damaged streams.
+    //! Tests of complete, truncated and corrupted streams.
 
     use super::*;
 

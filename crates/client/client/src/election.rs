@@ -1,4 +1,5 @@
-//! Elections: one session of the cluster leads at a time, and others can observe which one.
+//! Leader election for applications: one session leads at a time, and others can observe the
+//! leader.
 
 use std::fmt;
 
@@ -11,11 +12,11 @@ use crate::keeper::Lost;
 use crate::session::{HeldKey, Session};
 use crate::txn::Compare;
 
-/// The leadership of a session in an election. Dropping it resigns in the background.
+/// A guard for a session's leadership in an election. Dropping it resigns in the background.
 ///
-/// The session can lose the leadership before, for example if the program stops for longer than the
-/// TTL of the lease. Operations that only the leader may execute belong in a transaction with
-/// [`Leadership::compare`].
+/// The session can lose the leadership while the guard still exists, for example if the process
+/// stalls for longer than the lease TTL. Put operations that only the leader may execute in a
+/// transaction with [`Leadership::compare`].
 #[derive(Debug)]
 #[must_use = "the session resigns when this value is dropped"]
 pub struct Leadership {
@@ -23,16 +24,17 @@ pub struct Leadership {
 }
 
 impl Session {
-    /// Waits until this session leads the election with this name. Candidates lead in the order in
-    /// which they came. Observers see the value, for example the address of the leader. The
-    /// client's timeout applies to each request, but not to the waiting.
+    /// Waits until this session wins the election `name`. Candidates win in arrival order.
+    /// Observers see `value`, for example the leader's address. The client's timeout applies to
+    /// each request, but not to the wait.
     ///
-    /// If the caller drops the future, the session is no candidate any more. If the session already
-    /// leads, the call waits until the [`Leadership`] is dropped.
+    /// Dropping the future withdraws the candidacy. If the session already leads this election, the
+    /// call waits until that [`Leadership`] is dropped.
     ///
     /// # Errors
     ///
-    /// [`Error::NotOwner`] if the lease ended meanwhile. Otherwise as in every call.
+    /// Returns [`Error::NotOwner`] if the lease ends during the wait. Also fails if a request
+    /// fails.
     pub async fn campaign(
         &self,
         name: impl AsRef<[u8]>,
@@ -47,12 +49,14 @@ impl Session {
 }
 
 impl Leadership {
-    /// The key that proves the leadership. It exists until the session resigns or loses it.
+    /// Returns the key that proves the leadership. The key exists until the session resigns or
+    /// loses the leadership.
     pub fn key(&self) -> &Bytes {
         &self.held_key.ownership().key
     }
 
-    /// A comparison for transactions. It holds until the session resigns or loses the leadership.
+    /// Returns a transaction comparison that holds until the session resigns or loses the
+    /// leadership.
     pub fn compare(&self) -> Compare {
         self.held_key.compare()
     }
@@ -61,24 +65,25 @@ impl Leadership {
     ///
     /// # Errors
     ///
-    /// [`Error::NotOwner`] if the session has lost the leadership. Otherwise as in every call.
+    /// Returns [`Error::NotOwner`] if the session has lost the leadership. Also fails if the
+    /// request fails.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         let client = self.held_key.session().client();
         locks::proclaim(client, self.held_key.ownership(), value.into()).await?;
         Ok(())
     }
 
-    /// Waits until the session has lost its lease, and thereby the leadership.
+    /// Waits until the session has lost its lease, and with it the leadership.
     pub async fn lost(&self) -> Lost {
         self.held_key.session().lost().await
     }
 
-    /// Gives up the leadership. The next candidate then leads. This succeeds, too, if the session
-    /// had lost the leadership before.
+    /// Gives up the leadership, so that the next candidate leads. Also succeeds if the session has
+    /// already lost the leadership.
     ///
     /// # Errors
     ///
-    /// As in every call.
+    /// Fails if the member rejects the request, is unreachable, or times out.
     pub async fn resign(self) -> Result<(), Error> {
         match self.held_key.release().await {
             Err(Error::NotOwner { .. }) => Ok(()),
@@ -88,11 +93,11 @@ impl Leadership {
 }
 
 impl Client {
-    /// The key and the value of the leader of an election, or `None` if there is no leader.
+    /// Returns the current leader's key and value, or `None` if the election has no leader.
     ///
     /// # Errors
     ///
-    /// As in every call.
+    /// Fails if the member rejects the request, is unreachable, or times out.
     pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<LeaderResponse>, Error> {
         match locks::leader(self, name.as_ref()).await {
             Ok(leader) => Ok(Some(leader)),
@@ -101,23 +106,23 @@ impl Client {
         }
     }
 
-    /// Observes who leads an election, from the current leader on.
+    /// Observes the leaders of an election, starting with the current one.
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Leaders {
         Leaders(locks::observe(self, name.as_ref()))
     }
 }
 
-/// The leaders of an election and their values, in order. It may skip those that were replaced
-/// soon, but never the last one.
+/// A stream of an election's leaders and their values, in order. It may skip short-lived leaders or
+/// values, but never the latest one.
 pub struct Leaders(locks::LeaderObserver<Client>);
 
 impl Leaders {
-    /// Waits for the next leader, or for a new value of the current one. If the caller drops the
-    /// future, the next call continues.
+    /// Waits for the next leader, or for a new value from the current one. This method is
+    /// cancel-safe.
     ///
     /// # Errors
     ///
-    /// As in every call. The next call then tries again.
+    /// Fails if a request to the cluster fails. The next call tries again.
     pub async fn next(&mut self) -> Result<LeaderResponse, Error> {
         Ok(self.0.next().await?)
     }

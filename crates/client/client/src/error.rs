@@ -1,4 +1,4 @@
-//! The errors of the client. They differ in what is known about the execution of the request.
+//! The client's error type. Its variants distinguish whether the request may have been executed.
 
 use std::error::Error as _;
 use std::fmt;
@@ -8,14 +8,14 @@ use tonic::{Code, ConnectError, Status, TimeoutExpired};
 
 use proto::Reason;
 
-/// Why a call or a watch failed. The text of an error is the one that etcd's own clients show.
+/// Why a call or a watch failed. The `Display` output matches that of etcd's own clients.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Error {
-    /// Revisions that a watch has not seen yet are compacted. A new watch can start from
+    /// Revisions that the watch has not delivered yet were compacted. A new watch can start from
     /// `revision`.
     Compacted {
-        /// The revision up to which the history is compacted.
+        /// The compaction revision.
         revision: i64,
     },
     /// The client could not connect to a member, so it did not send the request.
@@ -23,9 +23,9 @@ pub enum Error {
         /// Why connecting failed.
         message: String,
     },
-    /// The client cannot send its credentials.
+    /// The credentials are malformed, so the client cannot send them.
     Credentials {
-        /// Why they cannot be sent.
+        /// Why the credentials cannot be sent.
         why: &'static str,
     },
     /// The timeout expired. Whether the request was executed is unknown.
@@ -35,7 +35,7 @@ pub enum Error {
     },
     /// An endpoint is invalid.
     Endpoint {
-        /// The endpoint, as it was given.
+        /// The endpoint, as configured.
         endpoint: String,
         /// Why it is invalid.
         why: &'static str,
@@ -43,7 +43,7 @@ pub enum Error {
     /// The session does not hold the lock or lead the election, because its key was deleted.
     /// Usually its lease has expired.
     NotOwner {
-        /// What the session has lost, in etcd's words.
+        /// The error message, in etcd's wording.
         message: String,
     },
     /// A member rejected the request.
@@ -55,7 +55,7 @@ pub enum Error {
         /// Which of etcd's errors this is.
         reason: Reason,
     },
-    /// The files with certificates or keys cannot be used.
+    /// The certificate or key files are unusable.
     Tls(tls::Error),
     /// The connection broke. Whether the request was executed is unknown.
     Transport {
@@ -64,13 +64,13 @@ pub enum Error {
     },
     /// A member canceled a watch, or did not create it.
     WatchCanceled {
-        /// The reason that the member gives.
+        /// The cancel reason that the member sent.
         reason: String,
     },
 }
 
 impl Error {
-    /// Which of etcd's errors this is.
+    /// Returns which of etcd's well-known errors this is.
     pub fn reason(&self) -> Reason {
         match self {
             Self::Compacted { .. } => Reason::Compacted,
@@ -86,15 +86,15 @@ impl Error {
         }
     }
 
-    /// The error that etcd's client library returns itself because the response contains only a
-    /// number.
+    /// Builds one of etcd's errors on the client side. etcd's client library does the same when a
+    /// response signals failure only through a number, such as a TTL of 0.
     pub(crate) fn refused(code: Code, reason: Reason) -> Self {
         let message = reason.message().unwrap_or_default().to_owned();
         Self::Refused { code, message, reason }
     }
 
-    /// The error that a status stands for. A status with a source comes from the local connection,
-    /// and not from a member.
+    /// Converts a gRPC status to an error. A status with an error source comes from the local
+    /// connection, not from a member.
     pub(crate) fn from_status(status: &Status) -> Self {
         let mut source = status.source();
         let is_local = source.is_some();
@@ -119,8 +119,8 @@ impl Error {
     }
 }
 
-/// Whether etcd's Go client converts this error to a type of its own. It shows such errors without
-/// their gRPC code, and all others with it.
+/// Returns whether etcd's Go client converts this error to its own error type. It prints such
+/// errors without their gRPC code, and all others with it.
 fn is_typed_in_go(reason: Reason) -> bool {
     !matches!(
         reason,
@@ -134,7 +134,7 @@ fn is_typed_in_go(reason: Reason) -> bool {
     )
 }
 
-// Not derived, because a text depends on its reason, and the source is optional.
+// Not derived, because the message format depends on the reason, and the error source is optional.
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let as_grpc = |f: &mut fmt::Formatter<'_>, code: Code, message: &str| {
@@ -170,14 +170,14 @@ impl std::error::Error for Error {
     }
 }
 
-/// The message in a member's reason for canceling a watch. If a permission is missing or a token is
-/// invalid, the member puts the gRPC code before the message.
+/// Extracts the message from a watch's cancel reason. For a missing permission or an invalid token,
+/// the member prefixes the message with the gRPC code.
 pub(crate) fn strip_grpc_code(reason: &str) -> &str {
     let coded = reason.strip_prefix("rpc error: code = ");
     coded.and_then(|coded| coded.split_once(" desc = ")).map_or(reason, |(_, message)| message)
 }
 
-/// The name of a status code in the messages of etcd's clients.
+/// Returns the name of a status code as etcd's clients spell it.
 fn code_name(code: Code) -> String {
     match code {
         Code::Cancelled => "Canceled".to_owned(),

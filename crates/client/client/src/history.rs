@@ -1,4 +1,5 @@
-//! The calls of the `History` service.
+//! Client methods for etcdd's `History` service: incremental keyspace hashes, and the mapping from
+//! wall-clock time to revision.
 
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use proto::historypb::{TimesRequest, TimesResponse};
@@ -14,7 +15,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`hash_kv`](Self::hash_kv).
+    /// Fails like [`hash_kv`](Self::hash_kv).
     pub async fn cached_hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
         match self.call(HashKvRequest { revision }, send!(history.cached_hash)).await {
             Err(Error::Refused { code: tonic::Code::Unimplemented, .. }) => {
@@ -24,11 +25,12 @@ impl Client {
         }
     }
 
-    /// A member's map from time to revision. etcd, and etcdd up to 0.1.3, have none.
+    /// Returns a member's map from time to revision, or `None` if the member runs etcd, or etcdd up
+    /// to 0.1.3.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn revision_times(&self) -> Result<Option<TimesResponse>, Error> {
         match self.call(TimesRequest::default(), send!(history.revision_times)).await {
             Err(Error::Refused { code: tonic::Code::Unimplemented, .. }) => Ok(None),

@@ -1,4 +1,4 @@
-//! The request and response streams of a streaming call.
+//! Wrappers for the request and response streams of a streaming RPC.
 
 use std::fmt;
 
@@ -9,7 +9,7 @@ use services::Messages;
 use tokio::sync::oneshot;
 use tonic::Status;
 
-/// The answers of a stream. The mutex is never locked: it makes the type `Sync`.
+/// The responses of a streaming RPC. The mutex is never locked; it only makes the type `Sync`.
 pub(crate) struct ResponseStream<A>(Mutex<Fuse<Messages<A>>>);
 
 impl<A> ResponseStream<A> {
@@ -17,7 +17,7 @@ impl<A> ResponseStream<A> {
         Self(Mutex::new(responses.fuse()))
     }
 
-    /// The next answer, or `None` after the last one. This function is cancel-safe.
+    /// Returns the next response, or `None` after the last one. This method is cancel-safe.
     pub(crate) async fn message(&mut self) -> Result<Option<A>, Status> {
         self.0.get_mut().next().await.transpose()
     }
@@ -29,8 +29,8 @@ impl<A> fmt::Debug for ResponseStream<A> {
     }
 }
 
-/// Keeps a stream of requests open until the returned sender is dropped. etcd's gRPC proxy cancels
-/// a call as soon as its requests end.
+/// Keeps a request stream open until the returned guard is dropped. This is needed because etcd's
+/// gRPC proxy cancels a call as soon as its request stream ends.
 pub(crate) fn keep_open<R: Send + 'static>(
     requests: impl Stream<Item = Result<R, Status>> + Send + 'static,
 ) -> (Messages<R>, oneshot::Sender<()>) {

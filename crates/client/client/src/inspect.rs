@@ -1,4 +1,5 @@
-//! Calls of the service `Inspect`. etcd rejects them with [`Code::Unimplemented`](crate::Code).
+//! Client methods for etcdd's `Inspect` service: key usage and live traffic. etcd rejects these
+//! RPCs with [`Code::Unimplemented`](crate::Code).
 
 use proto::inspectpb::{TopRequest, TopResponse, UsageRequest, UsageResponse};
 
@@ -9,23 +10,23 @@ use crate::incoming::ResponseStream;
 use crate::keys::Keys;
 
 impl Client {
-    /// The number of these keys and their size at a revision; 0 means the newest. Only etcdd
-    /// answers this call.
+    /// Returns the number and total size of `keys` at a revision; 0 means the latest. Only etcdd
+    /// implements this RPC.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn usage(&self, keys: Keys, revision: i64) -> Result<UsageResponse, Error> {
         let request = UsageRequest { key: keys.key, range_end: keys.range_end, revision };
         self.call(request, send!(inspect.usage)).await
     }
 
-    /// Starts periodic reports of one member's traffic. The client's timeout applies only to the
-    /// start. Only etcdd answers this call.
+    /// Starts a stream of periodic reports on one member's traffic. The client's timeout applies
+    /// only to opening the stream. Only etcdd implements this RPC.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn top(&self, request: TopRequest) -> Result<Top, Error> {
         let unlimited = self.with_timeout(None);
         let started = unlimited.call(request, send!(inspect.top));
@@ -34,7 +35,8 @@ impl Client {
     }
 }
 
-/// The reports of a member's traffic. The member counts until this value is dropped.
+/// A stream of traffic reports from one member, which collects statistics until this value is
+/// dropped.
 #[derive(Debug)]
 pub struct Top(ResponseStream<TopResponse>);
 
@@ -43,7 +45,7 @@ impl Top {
     ///
     /// # Errors
     ///
-    /// When the stream ends, because the member stops or the user loses the role `root`.
+    /// Fails if the stream ends, because the member stops or the user loses the `root` role.
     pub async fn next(&mut self) -> Result<TopResponse, Error> {
         let report = self.0.message().await.map_err(|status| Error::from_status(&status))?;
         report.ok_or_else(|| Error::Transport { message: "the member closed the stream".into() })

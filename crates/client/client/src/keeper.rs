@@ -1,4 +1,4 @@
-//! Renews a lease in the background.
+//! Keeps a lease alive from a background task, and fails over between members.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::incoming::ResponseStream;
 use crate::tokens::TOKEN_REFRESHES_MAX;
 
-/// Why a keeper stopped renewing its lease.
+/// Why a [`Keeper`] stopped renewing its lease.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Lost {
     /// The lease has expired or was revoked.
@@ -27,7 +27,7 @@ pub enum Lost {
     Unanswered,
 }
 
-/// Renews a lease until it is dropped. The lease then expires.
+/// Keeps a lease alive. When the keeper is dropped, the renewals stop and the lease expires.
 #[derive(Debug)]
 pub struct Keeper {
     state: watch::Receiver<Result<LeaseKeepAliveResponse, Lost>>,
@@ -35,8 +35,8 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Starts to renew the lease. `first` is its first renewal, and `requested_at` is the time at which it
-    /// was requested.
+    /// Spawns the renewal task. `first` is the response to the first renewal, which was sent at
+    /// `requested_at`.
     pub(crate) fn spawn(
         client: Client,
         requested_at: Instant,
@@ -51,21 +51,21 @@ impl Keeper {
         Self { state, task }
     }
 
-    /// The last renewal, or why the lease is lost.
+    /// Returns the latest keep-alive response.
     ///
     /// # Errors
     ///
-    /// When the lease is lost.
+    /// Returns the reason if the lease is lost.
     pub fn last(&self) -> Result<LeaseKeepAliveResponse, Lost> {
         self.state.borrow().clone()
     }
 
-    /// Waits until the lease has been renewed again since the last call, and returns the newest
-    /// renewal.
+    /// Waits until the lease has been renewed again since the previous call, and returns the latest
+    /// keep-alive response.
     ///
     /// # Errors
     ///
-    /// When the lease is lost.
+    /// Returns the reason if the lease is lost.
     pub async fn renewed(&mut self) -> Result<LeaseKeepAliveResponse, Lost> {
         // The task stores the reason before it drops the sender.
         if self.state.changed().await.is_err() {
@@ -93,8 +93,8 @@ impl Drop for Keeper {
 
 type StateSender = watch::Sender<Result<LeaseKeepAliveResponse, Lost>>;
 
-/// How long the lease exists for certain. This is counted from the time of the request, because the
-/// member's renewal happens later.
+/// The time until which the lease certainly exists. It is measured from when the request was sent,
+/// because the member restarts the TTL only after that.
 #[derive(Clone, Copy)]
 struct LeaseDeadline {
     ttl: Duration,
@@ -107,14 +107,14 @@ impl LeaseDeadline {
         Self { ttl, valid_until: requested_at + ttl }
     }
 
-    /// The time between two renewals, a third of the TTL as in etcd's own clients. Two renewals in
-    /// a row may fail before the lease expires.
+    /// Returns the interval between renewals: a third of the TTL, as in etcd's own clients. Two
+    /// renewals in a row can fail before the lease expires.
     fn renew_interval(&self) -> Duration {
         self.ttl / 3
     }
 }
 
-/// Renews the lease at one member after another, until it is lost.
+/// Renews the lease until it is lost, moving to another member whenever a stream fails.
 async fn keep_alive_loop(
     client: &Client,
     id: i64,
@@ -128,8 +128,7 @@ async fn keep_alive_loop(
     loop {
         let valid_before = expiry.valid_until;
         let outcome = renew_at_one_member(client, id, &mut expiry, state).await;
-        // A renewal has succeeded since the last failure, so the pauses begin with the shortest
-        // again.
+        // A renewal has succeeded since the last failure, so reset the backoff.
         if expiry.valid_until > valid_before {
             backoff = RetryBackoff::new(client.pool.member_count());
             token_refreshes = 0;
@@ -147,7 +146,8 @@ async fn keep_alive_loop(
         }
         let retry_at = Instant::now() + backoff.next_delay();
         if retry_at >= expiry.valid_until {
-            // The lease exists until then, and the keeper must not report it as lost earlier.
+            // No time is left for a retry. The lease still exists until `valid_until`, so it must
+            // not be reported as lost before then.
             time::sleep_until(expiry.valid_until).await;
             return Lost::Unanswered;
         }
@@ -155,9 +155,9 @@ async fn keep_alive_loop(
     }
 }
 
-/// Why renewing at one member ended.
+/// Why the keep-alive stream to one member ended.
 enum StreamEnd {
-    /// Another member may renew the lease.
+    /// The member or its connection failed. Another member may still renew the lease.
     Retryable,
     /// The lease has expired or was revoked.
     LeaseGone,
@@ -165,7 +165,8 @@ enum StreamEnd {
     Refused(Error),
 }
 
-/// Opens a stream to a member and renews the lease on it for as long as the member answers.
+/// Opens a keep-alive stream to one member, and renews the lease for as long as that member
+/// responds.
 async fn renew_at_one_member(
     client: &Client,
     id: i64,
@@ -183,12 +184,12 @@ async fn renew_at_one_member(
         client.tokens.invalidate(&token);
         status.map_or(StreamEnd::Retryable, |status| classify_error(Error::from_status(&status)))
     };
-    // At most one request is unanswered at a time.
+    // At most one request is in flight at a time.
     let (requests, receiver) = mpsc::channel::<LeaseKeepAliveRequest>(1);
     let caller = client.caller(&token);
     let mut requested_at = Instant::now();
-    // A member sends its response headers with its first answer. The stream therefore opens only if
-    // a request is sent before.
+    // Queue a request before opening the stream: a member sends the response headers with its first
+    // response, so the stream would otherwise never open.
     if requests.send(LeaseKeepAliveRequest { id }).await.is_err() {
         return failed(None);
     }
@@ -206,7 +207,7 @@ async fn renew_at_one_member(
             Some(Err(status)) => return failed(Some(status)),
             Some(Ok(None)) | None => return failed(None),
         };
-        // Members do not answer with an error if the lease does not exist, but with a TTL of 0.
+        // A member reports a missing lease with a TTL of 0, not with an error.
         if renewal.ttl <= 0 {
             return StreamEnd::LeaseGone;
         }
@@ -221,14 +222,15 @@ async fn renew_at_one_member(
     }
 }
 
-/// The requests of a stream.
+/// Turns the channel into the request stream of the RPC.
 fn request_stream(
     mut receiver: mpsc::Receiver<LeaseKeepAliveRequest>,
 ) -> Messages<LeaseKeepAliveRequest> {
     Box::pin(stream::poll_fn(move |context| receiver.poll_recv(context).map(|next| next.map(Ok))))
 }
 
-/// Until when to wait for an answer. If none arrives, there is time to ask another member.
+/// Returns the deadline for a response: one renewal interval from now, which leaves time to try
+/// another member, but never past the lease's expiry.
 fn response_deadline(expiry: &LeaseDeadline) -> Option<Instant> {
     Some((Instant::now() + expiry.renew_interval()).min(expiry.valid_until))
 }

@@ -1,12 +1,12 @@
-//! Keys and intervals of keys, as requests name them.
+//! Keys and key ranges, in the `key` and `range_end` form that requests use.
 
 use bytes::Bytes;
 
-/// As the end of an interval: no end. As its start: before all keys, because a key in etcd has at
-/// least one byte.
+/// As a range end, this means no upper bound. As a range start, it sorts before all keys, because
+/// an etcd key has at least one byte.
 const UNBOUNDED: &[u8] = b"\0";
 
-/// A key, or an interval of keys. Keys are ordered by their bytes.
+/// A single key or a key range. Keys are ordered bytewise.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Keys {
     pub(crate) key: Bytes,
@@ -14,29 +14,29 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// One key.
+    /// Selects one key.
     pub fn one(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), range_end: Bytes::new() }
     }
 
-    /// All keys from `key` up to, but not including, `end`.
+    /// Selects all keys from `key` up to, but not including, `end`.
     pub fn range(key: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
         Self { key: key.into(), range_end: end.into() }
     }
 
-    /// All keys that begin with `prefix`. An empty prefix means all keys.
+    /// Selects all keys that start with `prefix`. An empty prefix selects all keys.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let prefix = prefix.into();
         let range_end = prefix_end(&prefix);
         Self { key: or_unbounded(prefix), range_end }
     }
 
-    /// All keys from `key` on. An empty key means all keys.
+    /// Selects all keys greater than or equal to `key`. An empty key selects all keys.
     pub fn from_key(key: impl Into<Bytes>) -> Self {
         Self { key: or_unbounded(key.into()), range_end: Bytes::from_static(UNBOUNDED) }
     }
 
-    /// All keys.
+    /// Selects all keys.
     pub fn all() -> Self {
         Self::from_key("")
     }
@@ -70,8 +70,8 @@ impl From<Bytes> for Keys {
     }
 }
 
-/// The `range_end` that selects all keys with this prefix: the first key after them, or `"\0"` if
-/// there is no such key.
+/// Returns the `range_end` that selects all keys with this prefix: the first key after them, or
+/// `"\0"` if there is no such key.
 pub fn prefix_end(prefix: &[u8]) -> Bytes {
     proto::prefix_end(prefix)
 }

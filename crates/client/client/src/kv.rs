@@ -1,4 +1,4 @@
-//! Calls that read and write keys.
+//! Request builders and client methods for etcd's `KV` service.
 
 use bytes::Bytes;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -18,7 +18,7 @@ use crate::txn::Txn;
 /// The field by which a response is sorted.
 pub use proto::etcdserverpb::range_request::SortTarget as SortBy;
 
-/// A read of keys.
+/// A builder for a range request, which reads keys.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use]
 pub struct Get(pub(crate) RangeRequest);
@@ -33,7 +33,7 @@ pub enum Order {
 }
 
 impl Get {
-    /// Reads these keys at the newest revision. The read is linearizable.
+    /// Reads `keys` at the latest revision. The read is linearizable.
     pub fn new(keys: impl Into<Keys>) -> Self {
         let Keys { key, range_end } = keys.into();
         Self(RangeRequest { key, range_end, ..RangeRequest::default() })
@@ -45,18 +45,18 @@ impl Get {
         self
     }
 
-    /// Reads the keys as they were at this revision; 0 means the newest.
+    /// Reads the keys as they were at this revision; 0 means the latest.
     pub fn revision(mut self, revision: i64) -> Self {
         self.0.revision = revision;
         self
     }
 
-    /// Sorts the response. By default it is in ascending order of keys.
+    /// Sorts the response. The default is ascending key order.
     pub fn sorted(mut self, by: SortBy, order: Order) -> Self {
         self.0.sort_target = by.into();
         self.0.sort_order = match (by, order) {
-            // This is the default order. If a request names an order, members read all keys before
-            // they apply the limit.
+            // This is the default order, so leave it unspecified. An explicit order makes members
+            // read all keys before they apply the limit.
             (SortTarget::Key, Order::Ascending) => SortOrder::None,
             (_, Order::Ascending) => SortOrder::Ascend,
             (_, Order::Descending) => SortOrder::Descend,
@@ -65,16 +65,17 @@ impl Get {
         self
     }
 
-    /// Sorts the response by this field without naming an order, which means ascending. Unlike
-    /// [`sorted`](Self::sorted), members accept this in a stream. But they can apply a limit
-    /// before they sort.
+    /// Sorts the response by this field and leaves the order unspecified, which means ascending.
+    /// Unlike [`sorted`](Self::sorted), this is accepted in a range stream, but members may apply
+    /// the limit before they sort.
     pub fn sorted_by(mut self, by: SortBy) -> Self {
         self.0.sort_target = by.into();
         self.0.sort_order = SortOrder::None.into();
         self
     }
 
-    /// Lets the chosen member answer from what it has applied. The answer may be out of date.
+    /// Makes the read serializable: the chosen member serves it from its applied state, which may
+    /// be stale.
     pub fn serializable(mut self) -> Self {
         self.0.serializable = true;
         self
@@ -92,13 +93,13 @@ impl Get {
         self
     }
 
-    /// Returns only keys whose last change is at this revision or later.
+    /// Returns only keys that were last modified at this revision or later.
     pub fn mod_revision_min(mut self, revision: i64) -> Self {
         self.0.min_mod_revision = revision;
         self
     }
 
-    /// Returns only keys whose last change is at this revision or earlier.
+    /// Returns only keys that were last modified at this revision or earlier.
     pub fn mod_revision_max(mut self, revision: i64) -> Self {
         self.0.max_mod_revision = revision;
         self
@@ -117,7 +118,7 @@ impl Get {
     }
 }
 
-/// A write of a key.
+/// A builder for a put request, which writes one key.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use]
 pub struct Put(pub(crate) PutRequest);
@@ -129,7 +130,7 @@ impl Put {
         Self(PutRequest { key, value, ..PutRequest::default() })
     }
 
-    /// Writes a key again with its present value. This gives it a new revision, and can change its
+    /// Rewrites a key with its current value. This gives it a new revision, and can change its
     /// lease. The key must exist.
     pub fn touch(key: impl Into<Bytes>) -> Self {
         Self(PutRequest { key: key.into(), ignore_value: true, ..PutRequest::default() })
@@ -141,7 +142,7 @@ impl Put {
         self
     }
 
-    /// Leaves the key attached to its present lease. The key must exist.
+    /// Keeps the key attached to its current lease. The key must exist.
     pub fn same_lease(mut self) -> Self {
         self.0.ignore_lease = true;
         self
@@ -154,7 +155,7 @@ impl Put {
     }
 }
 
-/// A deletion of keys.
+/// A builder for a delete-range request.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use]
 pub struct Delete(pub(crate) DeleteRangeRequest);
@@ -173,12 +174,12 @@ impl Delete {
     }
 }
 
-/// When a compaction call returns.
+/// How long [`Client::compact`] waits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Compaction {
-    /// As soon as the compacted revisions cannot be read.
+    /// Returns as soon as the compacted revisions are no longer readable.
     Logical,
-    /// After the chosen member has deleted the compacted revisions from its storage.
+    /// Returns after the chosen member has deleted the compacted revisions from its storage.
     Physical,
 }
 
@@ -187,7 +188,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn get(&self, get: Get) -> Result<RangeResponse, Error> {
         self.call(get.0, send!(kv.range)).await
     }
@@ -196,7 +197,8 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// As [`Client::get`]. Some members do not support this call, or not with these options.
+    /// Fails like [`Client::get`]. Some members do not support range streams, or not with all
+    /// options.
     pub async fn get_stream(&self, get: Get) -> Result<RangeStream, Error> {
         let deadline = self.deadline();
         let chunks = self.call(get.0, send!(kv.range_stream)).await?;
@@ -207,7 +209,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn put(&self, put: Put) -> Result<PutResponse, Error> {
         self.call(put.0, send!(kv.put)).await
     }
@@ -216,7 +218,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn delete(&self, delete: Delete) -> Result<DeleteRangeResponse, Error> {
         self.call(delete.0, send!(kv.delete_range)).await
     }
@@ -225,16 +227,16 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
         self.call(txn.0, send!(kv.txn)).await
     }
 
-    /// Discards the history before a revision.
+    /// Compacts the key history, discarding it up to `revision`.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn compact(
         &self,
         revision: i64,
@@ -255,12 +257,12 @@ pub struct RangeStream {
 }
 
 impl RangeStream {
-    /// The next chunk, or `None` after the last one.
+    /// Returns the next chunk, or `None` after the last one.
     ///
     /// # Errors
     ///
-    /// When the stream breaks or the client's timeout expires. The chunks received until then are
-    /// not the whole response.
+    /// Fails if the stream breaks or the client's timeout expires. The chunks received so far are
+    /// then an incomplete response.
     pub async fn next(&mut self) -> Result<Option<RangeResponse>, Error> {
         match with_deadline(self.deadline, self.chunks.message()).await {
             Some(Ok(chunk)) => Ok(chunk.map(|chunk| chunk.range_response.unwrap_or_default())),
@@ -269,11 +271,11 @@ impl RangeStream {
         }
     }
 
-    /// Receives all chunks and joins them to one response, as [`Client::get`] returns it.
+    /// Receives all chunks and merges them into one response, as [`Client::get`] would return it.
     ///
     /// # Errors
     ///
-    /// As [`RangeStream::next`].
+    /// Fails like [`RangeStream::next`].
     pub async fn collect(mut self) -> Result<RangeResponse, Error> {
         let mut whole = RangeResponse::default();
         while let Some(chunk) = self.next().await? {

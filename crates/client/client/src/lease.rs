@@ -1,4 +1,4 @@
-//! Calls for leases. When a lease expires or is revoked, the keys attached to it are deleted.
+//! Client methods for leases. When a lease expires or is revoked, its attached keys are deleted.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ use crate::keeper::Keeper;
 use crate::pool::PoolMember;
 
 impl Client {
-    /// Grants a lease with this TTL, in seconds. If `id` is 0, the cluster chooses the id.
+    /// Grants a lease with this TTL, in seconds. If `id` is 0, the cluster chooses the lease ID.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn grant(&self, ttl_s: i64, id: i64) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl: ttl_s, id };
         self.call(request, send!(lease.lease_grant)).await
@@ -35,26 +35,26 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn revoke(&self, id: i64) -> Result<LeaseRevokeResponse, Error> {
         self.call(LeaseRevokeRequest { id }, send!(lease.lease_revoke)).await
     }
 
-    /// The remaining time of a lease, in seconds. The TTL is −1 if the lease does not exist. It is
-    /// also negative while an expired lease waits for its revocation.
+    /// Returns the remaining TTL of a lease, in seconds. The TTL is −1 if the lease does not exist.
+    /// It is also negative while an expired lease is waiting to be revoked.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn time_to_live(&self, id: i64) -> Result<LeaseTimeToLiveResponse, Error> {
         self.lease_details(LeaseTimeToLiveRequest { id, keys: false }).await
     }
 
-    /// The remaining time of a lease, and the keys attached to it.
+    /// Returns the remaining TTL of a lease, and the keys attached to it.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn time_to_live_with_keys(&self, id: i64) -> Result<LeaseTimeToLiveResponse, Error> {
         self.lease_details(LeaseTimeToLiveRequest { id, keys: true }).await
     }
@@ -70,7 +70,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
         self.call(LeaseLeasesRequest {}, send!(lease.lease_leases)).await
     }
@@ -79,15 +79,15 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] with [`Reason::LeaseNotFound`] if the lease has ended. Otherwise as in
-    /// every call.
+    /// Returns [`Error::Refused`] with [`Reason::LeaseNotFound`] if the lease has expired or was
+    /// revoked. Also fails if the request fails.
     pub async fn keep_alive_once(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let renew = |link: Arc<PoolMember>, caller: Caller, request: LeaseKeepAliveRequest| async move {
             let (requests, _guard) = keep_open(stream::iter([Ok(request)]));
             let opening = link.services.lease.lease_keep_alive(&caller, requests);
             let mut responses = ResponseStream::new(opening.await?);
             let first = responses.message().await?;
-            // `call` asks another member after an error with this code.
+            // `Unavailable` makes `call` retry at another member.
             let closed_early =
                 || Status::unavailable("the keep-alive stream closed without an answer");
             first.ok_or_else(closed_early)
@@ -99,11 +99,11 @@ impl Client {
         Ok(response)
     }
 
-    /// Renews a lease at once, and then again and again until the keeper is dropped.
+    /// Renews a lease immediately, and then periodically until the returned [`Keeper`] is dropped.
     ///
     /// # Errors
     ///
-    /// As [`Client::keep_alive_once`], if the first renewal fails.
+    /// Fails like [`Client::keep_alive_once`] if the first renewal fails.
     pub async fn keep_alive(&self, id: i64) -> Result<Keeper, Error> {
         let requested_at = Instant::now();
         let first = self.keep_alive_once(id).await?;

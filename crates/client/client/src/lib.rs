@@ -1,46 +1,48 @@
-//! A client for etcd's API.
+//! An async Rust client for etcd's v3 API.
 //!
 //! ```text
 //!   Get, Put, Txn ──► call: choose a member, send, retry if that is safe ─┐
 //!   Watcher ◄── session: one stream for all watchers, resumed on failure ─┼─► Pool ─► members
-//!   Keeper ◄── a renewal every third of the TTL, from any member ─────────┘
-//!     └── Session ──► Lock, Leadership: keys that are deleted when they are dropped
-//!   Credentials ──► Tokens: one for all requests, renewed when a member rejects it
+//!   Keeper ◄── a lease keep-alive every third of the TTL, at any member ──┘
+//!     └── Session ──► Lock, Leadership: guards that delete their key when dropped
+//!   Credentials ──► TokenCache: one auth token for all requests, refreshed when rejected
 //! ```
 //!
-//! Each member of the pool is an implementation of the contract in `services`: a gRPC connection,
-//! or the services that [`Client::over`] gets. [`Client::remote`] makes the whole pool one.
+//! The client reaches each member through `Services`, the set of traits that describes the client
+//! API. A member is either a gRPC connection, or the in-process implementation passed to
+//! [`Client::over`]. In the other direction, [`Client::remote`] exposes the whole cluster as one
+//! `Services`, for proxies.
 //!
-//! The inputs are endpoints and requests. The outputs are etcd's own messages, or an [`Error`] that
-//! says whether the request may have been executed.
+//! Calls return etcd's own protobuf messages, or an [`Error`] that says whether the request may
+//! have been executed.
 //!
 //! # Invariants
 //!
-//! - A request that may have changed something is sent again only if the first attempt certainly
-//!   did nothing: either the client could not connect, or a member rejected the request before it
-//!   processed it.
-//! - With several endpoints, reads, watchers and keepers leave a frozen member within a second, and
-//!   further calls avoid it until it answers. A write that may have been sent waits for its answer.
-//! - A [`Watcher`] yields every event from its start on, once and in order, even if connections
-//!   break. If it cannot, it ends with an error that gives the reason.
-//! - A [`Lock`] or a [`Leadership`] that is dropped, and a call that stops waiting for one, deletes
-//!   its key.
+//! - A write is retried only if the failed attempt certainly had no effect: either the client could
+//!   not connect, or a member rejected the request before processing it.
+//! - With several endpoints, reads, watches and lease keep-alives fail over from a frozen member
+//!   within a second, and later calls avoid that member until it responds again. A write that may
+//!   already have been sent waits for its response.
+//! - A [`Watcher`] yields every event from its start revision, exactly once and in order, even if
+//!   connections break. If it cannot, it ends with an error that gives the reason.
+//! - Dropping a [`Lock`] or a [`Leadership`], or canceling a call that waits for one, deletes its
+//!   key.
 //! - A [`Keeper`] reports that its lease is lost no later than one TTL after it requested the last
 //!   successful renewal.
-//! - A request that a member rejects because of its token is sent again with a new one. Concurrent
-//!   calls share one authentication.
-//! - Passwords and tokens appear in no `Debug` output and in no error.
-//! - No call takes longer than the client's timeout. Watches, keepers and snapshots have no
-//!   timeout.
+//! - If a member rejects a request's auth token, the request is retried with a new token.
+//!   Concurrent calls share one authentication.
+//! - Passwords and tokens never appear in `Debug` output or in errors.
+//! - No call takes longer than the client's timeout. Watches, lease keep-alives and snapshots have
+//!   no timeout.
 //!
-//! # What it does not know
+//! # Compatibility
 //!
-//! The server: the client works with every server that implements etcd's API.
+//! The client does not depend on etcdd. It works with any server that implements etcd's API.
 //!
 //! # Where to start
 //!
-//! The [`guide`] and [`Client`]; then `rules.rs` and `call.rs` for retrying, `liveness.rs` for
-//! frozen members, and `watch/session.rs` for resuming watches.
+//! Read the [`guide`] and [`Client`]. Then see `retry_policy.rs` and `call.rs` for retries,
+//! `liveness.rs` for detecting frozen members, and `watch/session.rs` for resuming watches.
 
 mod auth;
 mod autopilot;

@@ -1,4 +1,4 @@
-//! Calls for the quotas of prefixes and the limits of users. Only etcdd answers them.
+//! Client methods for prefix quotas and per-user limits. Only etcdd implements these RPCs.
 
 use proto::limits::{LimitChange, LimitList};
 use proto::limitspb::{ChangeRequest, ListRequest};
@@ -9,12 +9,14 @@ use crate::compat::is_unimplemented;
 use crate::error::Error;
 
 impl Client {
-    /// All quotas with their usage, and all limits of users. This needs the role `root`.
+    /// Returns all prefix quotas with their usage, and all per-user limits. Requires the `root`
+    /// role.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call. The code is
-    /// [`Unimplemented`](crate::Code) if the member runs etcd, or an etcdd without limits.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
+    /// The code is [`Unimplemented`](crate::Code) if the member runs etcd, or an etcdd release
+    /// without limits.
     pub async fn limits(&self) -> Result<LimitList, Error> {
         match self.call(ListRequest::default(), send!(limits.limits_list)).await {
             Err(error) if is_unimplemented(&error) => {
@@ -24,11 +26,11 @@ impl Client {
         }
     }
 
-    /// Sets or deletes a quota or the limits of a user. Returns all limits after this change.
+    /// Sets or deletes a prefix quota or a user's limits. Returns all limits after the change.
     ///
     /// # Errors
     ///
-    /// As [`limits`](Self::limits). The code is `NotFound` if there is nothing to delete.
+    /// Fails like [`limits`](Self::limits). The code is `NotFound` if there is nothing to delete.
     pub async fn change_limit(&self, change: &LimitChange) -> Result<LimitList, Error> {
         match self.call(ChangeRequest::from(change.clone()), send!(limits.limits_change)).await {
             Err(error) if is_unimplemented(&error) => self.legacy_limits(change.request()).await,

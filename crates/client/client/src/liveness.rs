@@ -1,9 +1,9 @@
-//! Finds out whether a member is frozen or cut off. Its connection stays open then, and a call
-//! cannot tell it from a member that works on the answer.
+//! Detects whether a member is frozen or partitioned. Its connection stays open in both cases, so a
+//! call alone cannot distinguish it from a member that is still working on the request.
 //!
-//! A probe is the call `Check` of gRPC's health service. It is not a ping of HTTP/2, because etcd
-//! closes connections that send pings often. Every answer and every status of the server shows that
-//! the member runs.
+//! A probe is a `Check` call to the gRPC health service. HTTP/2 pings cannot be used, because etcd
+//! closes connections that ping often. Any response or error status from the server shows that the
+//! member is alive.
 
 use std::error::Error as _;
 use std::io;
@@ -22,34 +22,35 @@ use tonic::{ConnectError, Status};
 
 use crate::preface::SocketCounters;
 
-/// How long a call waits for its answer before its member is probed. Nearly all calls are answered
+/// How long a call waits for its response before the member is probed. Nearly all calls complete
 /// sooner, and cause no probe.
 pub(crate) const PROBE_DELAY: Duration = Duration::from_millis(250);
 
-/// The interval between the starts of two probes. Together with the time for an answer, it is less
-/// than a second.
+/// The interval between the starts of two probes. Together with the probe timeout, it is less than
+/// a second.
 const PROBE_INTERVAL: Duration = Duration::from_millis(400);
 
-/// A member is silent if a probe is unanswered and nothing arrives for this many steps in a row,
-/// 500 ms in all. With one long timer, a stall of the client's own process would look the same.
+/// A member is unresponsive if a probe is pending and no bytes arrive for this many ticks in a row,
+/// 500 ms in total. With one long timer instead of ticks, a stall of the client's own process would
+/// be mistaken for a frozen member.
 const IDLE_TICKS_MIN: usize = 5;
 const TICK: Duration = Duration::from_millis(100);
 
-/// The most steps for a member whose answers are always late, 3 s. A round trip over a satellite
-/// takes less than half of that.
+/// The upper limit on idle ticks for a consistently slow member, 3 s in total. A satellite round
+/// trip takes less than half of that.
 const IDLE_TICKS_MAX: usize = 30;
 
-/// Why a call or a stream has left its member.
+/// The error message of a call or stream that gave up on an unresponsive member.
 const UNRESPONSIVE: &str = "the member does not answer";
 
-/// Whether one member answers. At most one probe is under way, and probes end when this value is
-/// dropped.
+/// Tracks whether one member is responsive. At most one probe is in flight, and probing stops when
+/// this value is dropped.
 #[derive(Debug)]
 pub(crate) struct LivenessMonitor {
     prober: Arc<LivenessProber>,
-    /// The runtime of the member's connection.
+    /// The runtime that runs the member's connection.
     runtime: Handle,
-    /// Started for the first observer.
+    /// The probe task, which is spawned for the first waiter.
     task: OnceLock<JoinHandle<()>>,
 }
 
@@ -58,18 +59,18 @@ struct LivenessProber {
     services: Services,
     sockets: Arc<SocketCounters>,
     is_unresponsive: AtomicBool,
-    /// Wakes the observers again and again while the member is silent.
+    /// Wakes the callers of `wait_unresponsive`, repeatedly while the member is unresponsive.
     waiters: watch::Sender<()>,
-    /// Wakes the task when there is a new observer.
+    /// Wakes the probe task when there is a new waiter.
     waiter_added: Notify,
 }
 
-/// How many quiet steps came before each of the last two answers, the older one first.
+/// The number of idle ticks before each of the last two probe responses, oldest first.
 #[derive(Clone, Copy, Debug, Default)]
 struct ProbeLatencies([usize; 2]);
 
 impl LivenessMonitor {
-    /// Call this function on a Tokio runtime.
+    /// Creates a monitor. Must be called within a Tokio runtime.
     pub(crate) fn new(services: Services, sockets: Arc<SocketCounters>) -> Self {
         let prober = LivenessProber {
             services,
@@ -81,12 +82,12 @@ impl LivenessMonitor {
         Self { prober: Arc::new(prober), runtime: Handle::current(), task: OnceLock::new() }
     }
 
-    /// Whether the member has left a probe unanswered, and has answered none since.
+    /// Returns whether a probe has timed out and no probe has succeeded since.
     pub(crate) fn is_unresponsive(&self) -> bool {
         self.prober.is_unresponsive()
     }
 
-    /// Probes the member until it is silent at a time when `can_fail_over` returns true.
+    /// Probes the member, and returns once it is unresponsive and `can_fail_over` returns true.
     pub(crate) async fn wait_unresponsive(&self, can_fail_over: impl Fn() -> bool) {
         let mut reports = self.prober.waiters.subscribe();
         self.task.get_or_init(|| self.runtime.spawn(Arc::clone(&self.prober).run()));
@@ -96,11 +97,11 @@ impl LivenessMonitor {
         }
     }
 
-    /// Connects to the member by a request that changes nothing.
+    /// Establishes the connection by sending a health check, which has no side effects.
     ///
     /// # Errors
     ///
-    /// When the connection fails.
+    /// Fails if the connection fails.
     pub(crate) async fn connect(&self) -> Result<(), Status> {
         self.prober.health_check().await
     }
@@ -119,7 +120,8 @@ impl LivenessProber {
         self.is_unresponsive.load(Ordering::Relaxed)
     }
 
-    /// Probes the member while it has observers or is silent, and once more after a late answer.
+    /// Probes the member while there are waiters or it is unresponsive, and once more after a slow
+    /// response.
     async fn run(self: Arc<Self>) {
         let mut latencies = ProbeLatencies::default();
         loop {
@@ -137,8 +139,8 @@ impl LivenessProber {
         }
     }
 
-    /// Sends one probe, and waits for as long as its connection lasts. Returns the number of quiet
-    /// steps before its answer, or `None` if the connection has failed.
+    /// Sends one probe, and waits until it completes or the connection fails. Returns the number of
+    /// idle ticks before the response, or `None` if the connection failed.
     async fn probe(&self, idle_ticks_max: usize) -> Option<usize> {
         let mut check = pin!(self.health_check());
         let (mut reads, mut idle_ticks) = (self.sockets.reads(), 0);
@@ -146,7 +148,8 @@ impl LivenessProber {
             if let Ok(outcome) = time::timeout(TICK, check.as_mut()).await {
                 break outcome;
             }
-            // On a slow network, the answer can wait behind the large answers of other calls.
+            // Any received bytes count as a sign of life: on a slow network, the probe response can
+            // be queued behind large responses to other calls.
             let previous_reads = std::mem::replace(&mut reads, self.sockets.reads());
             idle_ticks = if reads == previous_reads { idle_ticks + 1 } else { 0 };
             if idle_ticks >= idle_ticks_max {
@@ -157,7 +160,7 @@ impl LivenessProber {
         match &outcome {
             Ok(()) => self.is_unresponsive.store(false, Ordering::Relaxed),
             Err(_) if self.is_unresponsive() => self.waiters.send_replace(()),
-            // The calls on this connection fail by themselves.
+            // No failover is needed, because the calls on a broken connection fail on their own.
             Err(_) => {}
         }
         outcome.is_ok().then_some(idle_ticks)
@@ -178,8 +181,9 @@ impl ProbeLatencies {
         Self([self.0[1], ticks])
     }
 
-    /// After how many quiet steps the member is silent. One late answer ends a freeze, but two in a
-    /// row show a slow network. Without more time, streams would move between its members for ever.
+    /// Returns the number of idle ticks after which the member counts as unresponsive. One slow
+    /// response may be the end of a freeze, but two in a row indicate a slow network. The limit
+    /// then grows, or streams would bounce between members forever.
     fn idle_ticks_max(self) -> usize {
         self.0[0].min(self.0[1]).saturating_mul(2).clamp(IDLE_TICKS_MIN, IDLE_TICKS_MAX)
     }
@@ -189,16 +193,16 @@ impl ProbeLatencies {
     }
 }
 
-/// The status of a request that was not sent, because its member is silent. It counts as a failure
-/// to connect.
+/// Returns the status for a request that was not sent because the member is unresponsive. It is
+/// classified as a connect error.
 pub(crate) fn unsent_status() -> Status {
     let mut status = Status::unavailable(UNRESPONSIVE);
     status.set_source(Arc::new(ConnectError(UNRESPONSIVE.into())));
     status
 }
 
-/// The status of a call or a stream that has left a silent member. It counts as a broken
-/// connection.
+/// Returns the status for a call or stream that gave up on an unresponsive member. It is classified
+/// as a broken connection.
 pub(crate) fn abandoned_status() -> Status {
     let mut status = Status::unavailable(UNRESPONSIVE);
     status.set_source(Arc::new(io::Error::other(UNRESPONSIVE)));

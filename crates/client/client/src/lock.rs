@@ -1,4 +1,4 @@
-//! Locks that one session of the cluster holds at a time.
+//! Distributed locks, each held by one session at a time.
 
 use bytes::Bytes;
 
@@ -7,11 +7,11 @@ use crate::keeper::Lost;
 use crate::session::{HeldKey, Session};
 use crate::txn::Compare;
 
-/// A lock that a session holds. Dropping it releases the lock in the background.
+/// A guard for a lock that a session holds. Dropping it releases the lock in the background.
 ///
-/// The session can lose the lock before, for example if the program stops for longer than the TTL
-/// of the lease. Operations that must not run without the lock belong in a transaction with
-/// [`Lock::compare`].
+/// The session can lose the lock while the guard still exists, for example if the process stalls
+/// for longer than the lease TTL. Put operations that must not run without the lock in a
+/// transaction with [`Lock::compare`].
 #[derive(Debug)]
 #[must_use = "the lock is released when this value is dropped"]
 pub struct Lock {
@@ -20,15 +20,16 @@ pub struct Lock {
 }
 
 impl Session {
-    /// Waits until this session holds the lock with this name. The cluster gives the lock to
-    /// waiting sessions in the order in which they came. Calls of the same session also exclude
-    /// each other. The client's timeout applies to each request, but not to the waiting.
+    /// Waits until this session holds the lock `name`. Sessions acquire the lock in arrival order.
+    /// Calls on the same session also exclude each other. The client's timeout applies to each
+    /// request, but not to the wait.
     ///
     /// If the caller drops the future, the session stops waiting.
     ///
     /// # Errors
     ///
-    /// [`Error::NotOwner`] if the lease ended meanwhile. Otherwise as in every call.
+    /// Returns [`Error::NotOwner`] if the lease ends during the wait. Also fails if a request
+    /// fails.
     pub async fn lock(&self, name: impl AsRef<[u8]>) -> Result<Lock, Error> {
         let name = name.as_ref();
         let permit = self.local_lock(name).lock_owned().await;
@@ -36,11 +37,11 @@ impl Session {
         Ok(Lock { held_key: HeldKey::new(self, ownership, permit), revision: header.revision })
     }
 
-    /// Takes the lock with this name if it is free. Returns `None` if it is not.
+    /// Acquires the lock `name` if it is free. Returns `None` if it is not.
     ///
     /// # Errors
     ///
-    /// As in every call.
+    /// Fails if the member rejects the request, is unreachable, or times out.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>) -> Result<Option<Lock>, Error> {
         let name = name.as_ref();
         let Ok(permit) = self.local_lock(name).try_lock_owned() else { return Ok(None) };
@@ -56,22 +57,22 @@ impl Session {
 }
 
 impl Lock {
-    /// The key that holds the lock. It exists until the lock is released or lost.
+    /// Returns the key that represents the lock. It exists until the lock is released or lost.
     pub fn key(&self) -> &Bytes {
         &self.held_key.ownership().key
     }
 
-    /// The revision at which the session had the lock for the first time.
+    /// Returns the revision at which the session acquired the lock.
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// A comparison for transactions. It holds until the lock is released or lost.
+    /// Returns a transaction comparison that holds until the lock is released or lost.
     pub fn compare(&self) -> Compare {
         self.held_key.compare()
     }
 
-    /// Waits until the session has lost its lease, and thereby the lock.
+    /// Waits until the session has lost its lease, and with it the lock.
     pub async fn lost(&self) -> Lost {
         self.held_key.session().lost().await
     }
@@ -80,8 +81,8 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// [`Error::NotOwner`] if the session had lost the lock before. Another session may have held
-    /// it since. Otherwise as in every call.
+    /// Returns [`Error::NotOwner`] if the session had already lost the lock, in which case another
+    /// session may have held it since. Also fails if the request fails.
     pub async fn release(self) -> Result<(), Error> {
         self.held_key.release().await
     }

@@ -1,5 +1,6 @@
-//! Calls of etcd's maintenance service. Most of them concern one member. A client with several
-//! endpoints sends them to the next member in turn; [`Client::at`] creates a client of one member.
+//! Client methods for etcd's `Maintenance` service. Most of them concern a single member. A client
+//! with several endpoints picks that member round-robin; use [`Client::at`] to target a specific
+//! one.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -15,11 +16,11 @@ use crate::error::Error;
 use crate::incoming::ResponseStream;
 
 impl Client {
-    /// The status of a member.
+    /// Returns the status of a member.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
         self.call(StatusRequest {}, send!(maintenance.status)).await
     }
@@ -28,7 +29,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn alarms(&self) -> Result<AlarmResponse, Error> {
         self.alarm(AlarmAction::Get, AlarmMember::default()).await
     }
@@ -37,7 +38,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn alarm_raise(&self, alarm: AlarmMember) -> Result<AlarmResponse, Error> {
         self.alarm(AlarmAction::Activate, alarm).await
     }
@@ -46,7 +47,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn alarm_disarm(&self, alarm: AlarmMember) -> Result<AlarmResponse, Error> {
         self.alarm(AlarmAction::Deactivate, alarm).await
     }
@@ -60,20 +61,21 @@ impl Client {
         self.call(request, send!(maintenance.alarm)).await
     }
 
-    /// Defragments a member's database. A genuine etcd member does nothing else meanwhile.
+    /// Defragments a member's database. A member that runs etcd serves nothing else in the
+    /// meantime.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn defragment(&self) -> Result<DefragmentResponse, Error> {
         self.call(DefragmentRequest {}, send!(maintenance.defragment)).await
     }
 
-    /// A hash of all keys and their history up to a revision; 0 means the newest.
+    /// Returns a hash of all keys and their history up to a revision; 0 means the latest.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Error> {
         self.call(HashKvRequest { revision }, send!(maintenance.hash_kv)).await
     }
@@ -82,7 +84,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn move_leader(&self, target_id: u64) -> Result<MoveLeaderResponse, Error> {
         self.call(MoveLeaderRequest { target_id }, send!(maintenance.move_leader)).await
     }
@@ -91,7 +93,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn downgrade(
         &self,
         action: DowngradeAction,
@@ -101,11 +103,11 @@ impl Client {
         self.call(request, send!(maintenance.downgrade)).await
     }
 
-    /// A copy of a member's database. The client's timeout does not apply to it.
+    /// Streams a snapshot of a member's database. The client's timeout does not apply.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn snapshot(&self) -> Result<Snapshot, Error> {
         let chunks =
             self.with_timeout(None).call(SnapshotRequest {}, send!(maintenance.snapshot)).await?;
@@ -113,18 +115,18 @@ impl Client {
     }
 }
 
-/// A copy of a database, chunk by chunk.
+/// A database snapshot, received in chunks.
 #[derive(Debug)]
 pub struct Snapshot {
     chunks: ResponseStream<SnapshotResponse>,
 }
 
 impl Snapshot {
-    /// The next chunk, or `None` after the last one.
+    /// Returns the next chunk, or `None` after the last one.
     ///
     /// # Errors
     ///
-    /// When the stream breaks. The chunks received until then are not the whole copy.
+    /// Fails if the stream breaks. The chunks received so far are then an incomplete snapshot.
     pub async fn next(&mut self) -> Result<Option<SnapshotResponse>, Error> {
         self.chunks.message().await.map_err(|status| Error::from_status(&status))
     }

@@ -1,4 +1,5 @@
-//! Calls that move a cluster between etcd and etcdd. etcd refuses them.
+//! Client methods that migrate a cluster between etcd and etcdd. During a migration, the cluster is
+//! mixed: it can have members of both kinds. Members that run etcd reject these RPCs.
 
 use proto::MigrationAction;
 use proto::migratepb::{
@@ -11,11 +12,12 @@ use crate::compat::is_unimplemented;
 use crate::error::Error;
 
 impl Client {
-    /// The program of each member, and the version of etcd for which the cluster is open.
+    /// Returns whether each member runs etcd or etcdd and, for a mixed cluster, which etcd version
+    /// can join it.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn migrate_status(&self) -> Result<StatusResponse, Error> {
         match self.call(StatusRequest::default(), send!(migrate.migrate_status)).await {
             Err(error) if is_unimplemented(&error) => self.legacy_migrate_status().await,
@@ -23,11 +25,11 @@ impl Client {
         }
     }
 
-    /// Like [`hash_kv`](Self::hash_kv), for any member, also a learner.
+    /// Like [`hash_kv`](Self::hash_kv), but for any given member, including a learner.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn migrate_hash(&self, member: u64, revision: i64) -> Result<HashResponse, Error> {
         let mut request = HashRequest::default();
         (request.member_id, request.revision) = (member, revision);
@@ -39,11 +41,12 @@ impl Client {
         }
     }
 
-    /// Closes the cluster for etcd.
+    /// Finishes the migration. The cluster becomes etcdd-only, so etcd members can no longer join.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] with the reasons, or a connection error or timeout, as in every call.
+    /// Returns [`Error::Refused`] with the reasons if the migration cannot be finished. Also fails
+    /// on a connection error or timeout.
     pub async fn migrate_finish(&self) -> Result<(), Error> {
         match self.call(FinishRequest::default(), send!(migrate.migrate_finish)).await {
             Err(error) if is_unimplemented(&error) => {
@@ -53,12 +56,14 @@ impl Client {
         }
     }
 
-    /// Opens the cluster for a version of etcd, such as `3.6`. An empty one stands for the version
-    /// from which the cluster came. Returns the version without a patch.
+    /// Makes the cluster mixed again, so that the given etcd version, such as `3.6`, can join. An
+    /// empty `version` means the version that the cluster was migrated from. Returns the version as
+    /// `major.minor`.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] with the reasons, or a connection error or timeout, as in every call.
+    /// Returns [`Error::Refused`] with the reasons if the cluster cannot be reopened. Also fails on
+    /// a connection error or timeout.
     pub async fn migrate_reopen(&self, version: &str) -> Result<String, Error> {
         let mut request = ReopenRequest::default();
         version.clone_into(&mut request.version);

@@ -1,4 +1,5 @@
-//! The connections to the members, and the choice of a member for each request.
+//! The connection pool: one connection per member, and round-robin selection that avoids failed and
+//! unresponsive members.
 
 use std::future;
 use std::pin::Pin;
@@ -19,44 +20,45 @@ use crate::error::Error;
 use crate::liveness::{LivenessMonitor, PROBE_DELAY};
 use crate::preface::{PrefaceConnector, SocketCounters};
 
-/// How long a member is avoided after its last failure. It is then chosen only if all others have
-/// failed, too. A restart or an election takes about as long.
+/// How long a member is avoided after its last failure. During this time it is chosen only if all
+/// others have failed, too. A restart or an election takes about as long.
 const FAILURE_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// The shortest interval between two pings on a connection. Servers close connections that send
-/// pings more often than they allow. etcd allows one every 5 s, and Go's gRPC clients send at most
-/// one every 10 s.
+/// The minimum interval between HTTP/2 pings on a connection. Servers close connections that ping
+/// too often. etcd allows one ping every 5 s, and Go's gRPC clients send at most one every 10 s.
 const KEEP_ALIVE_INTERVAL_MIN: Duration = Duration::from_secs(10);
 
-/// Flow-control window of a stream, in bytes: a round trip of 16 ms at 1 Gbit/s.
+/// The flow-control window of a stream, in bytes. It covers a round trip of 16 ms at 1 Gbit/s.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 
-/// Flow-control window of a connection, in bytes. Each stream is limited by its own window. This
-/// one only sets the budget of `h2` for unread small frames, which is half of it. A frame of fewer
-/// than 256 bytes takes the difference to 256 from the budget, and `h2` closes a connection that
-/// exceeds the budget. With this window, the largest of HTTP/2, some 25 streams may be full of
-/// unread answers of 12 bytes. These are the shortest that etcd sends.
+/// The flow-control window of a connection, in bytes: the maximum that HTTP/2 allows.
+///
+/// Each stream is limited by its own window, so this one matters only because `h2` uses half of it
+/// as a budget for unread small frames. A frame under 256 bytes is charged its difference from 256,
+/// and `h2` closes a connection that exceeds the budget. With this window, about 25 streams can be
+/// full of unread 12-byte responses, which are the shortest that etcd sends.
 const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 
-/// The largest HTTP/2 frame of a response, in bytes. A message of a snapshot fits into one, so a
-/// member can write it to the socket without a copy.
+/// The maximum HTTP/2 frame size of a response, in bytes. A snapshot chunk fits into one frame, so
+/// a member can write it to the socket without a copy.
 const FRAME_BYTES_MAX: u32 = 64 << 10;
 
-/// The longest headers of a response, in bytes. Go's gRPC clients accept the same. The text of an
-/// error is a header.
+/// The maximum size of the response headers, in bytes, as in Go's gRPC clients. gRPC sends error
+/// messages in a header.
 const HEADER_BYTES_MAX: u32 = 16 << 20;
 
-/// The members in the order of their endpoints. Each has one connection, or runs in this process.
+/// The members, in endpoint order. Each one has a single connection, or runs in this process.
 #[derive(Debug)]
 pub(crate) struct Pool {
     round_robin: Mutex<RoundRobin>,
-    /// The caller that the client's own calls begin with. They share its connection.
+    /// The call context, without a token, that every call starts from. All calls share its
+    /// `Connection`.
     base_caller: Caller,
-    /// The rule for its certificate. Pools that are made from this one keep it.
+    /// The restriction on the client certificate. Pools derived from this one inherit it.
     pub(crate) common_name: CommonNamePolicy,
 }
 
-/// Whether the client's certificate may have a common name, which members take for its user.
+/// Whether the client certificate may have a common name, which members treat as the user name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CommonNamePolicy {
     Allowed,
@@ -67,30 +69,31 @@ pub(crate) enum CommonNamePolicy {
 struct RoundRobin {
     links: Vec<Arc<PoolMember>>,
     next: usize,
-    /// Until when to avoid each member, if it has failed.
+    /// For each member that has failed, the time until which it is avoided.
     avoided_until: Vec<Option<Instant>>,
 }
 
-/// A member of a pool.
+/// One member of a pool, and the link to it.
 #[derive(Debug)]
 pub(crate) struct PoolMember {
-    /// Its position in the pool.
+    /// The member's position in the pool.
     pub(crate) index: usize,
     pub(crate) services: Services,
-    /// Its sockets; `None` if it needs none.
+    /// The socket counters, or `None` for an in-process member.
     sockets: Option<Arc<SocketCounters>>,
-    /// `None` if the pool has no other member.
+    /// `None` if the pool has no other member to fail over to.
     pub(crate) liveness: Option<LivenessMonitor>,
 }
 
-/// Completes when a stream should leave its member.
+/// A future that completes when a stream should fail over to another member.
 pub(crate) type FailoverSignal = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl Pool {
+    /// Creates a pool that connects to each endpoint on first use.
+    ///
     /// # Errors
     ///
-    /// When there is no endpoint, when an endpoint is invalid, or when the TLS files cannot be
-    /// used.
+    /// Fails if there is no endpoint, an endpoint is invalid, or the TLS files are unusable.
     pub(crate) fn new(options: &Options, common_name: CommonNamePolicy) -> Result<Self, Error> {
         if options.endpoints.is_empty() {
             return Err(Error::Endpoint {
@@ -106,7 +109,8 @@ impl Pool {
         let connector =
             connector.with_connect_timeout(options.connect_timeout).with_proxy_of_environment();
         if options.tls.is_some() {
-            // This reports unusable files at once. Otherwise only the first call would fail.
+            // Load the TLS files now, so that a bad file is reported here instead of by the first
+            // call.
             connector.config().map_err(Error::Tls)?;
         }
         let links = options
@@ -120,18 +124,18 @@ impl Pool {
         Ok(Self::from_links(links, common_name))
     }
 
-    /// A pool whose only member is an implementation of the contract.
+    /// Creates a pool whose only member is an in-process `Services` implementation.
     pub(crate) fn in_process(services: Services) -> Self {
         let link = PoolMember { index: 0, services, sockets: None, liveness: None };
         Self::from_links(vec![Arc::new(link)], CommonNamePolicy::Allowed)
     }
 
-    /// The same pool, whose calls begin with this caller.
+    /// Sets the call context that every call starts from.
     pub(crate) fn with_base_caller(self, base_caller: Caller) -> Self {
         Self { base_caller, ..self }
     }
 
-    /// A pool of several implementations of the contract.
+    /// Creates a pool of several in-process members, with liveness probing.
     #[cfg(test)]
     pub(crate) fn in_process_members(members: impl Iterator<Item = Services>) -> Self {
         let links = members.enumerate().map(|(member, services)| {
@@ -146,7 +150,7 @@ impl Pool {
         Self { round_robin: Mutex::new(round_robin), base_caller: Caller::default(), common_name }
     }
 
-    /// Takes the members of another pool instead of its own.
+    /// Replaces this pool's members with those of `other`.
     pub(crate) fn replace(&self, other: Self) {
         *self.round_robin.lock() = other.round_robin.into_inner();
     }
@@ -155,32 +159,35 @@ impl Pool {
         self.round_robin.lock().links.len()
     }
 
-    /// A caller without a token, a timeout and requirements.
+    /// Returns a new call context without a token, a timeout or a leader requirement.
     pub(crate) fn caller(&self) -> Caller {
         self.base_caller.clone()
     }
 
-    /// Chooses the next member in turn that is not avoided. If all are avoided, chooses the one
-    /// whose last failure is the oldest. Chooses a silent member only if all are silent.
+    /// Picks the next member in round-robin order, skipping those that failed recently. If all
+    /// have, picks the one whose last failure is oldest. Picks an unresponsive member only if all
+    /// are unresponsive.
     pub(crate) fn pick(&self) -> Arc<PoolMember> {
         let now = Instant::now();
         let mut round_robin = self.round_robin.lock();
         let members = round_robin.links.len();
         let first = round_robin.next;
         let candidates = (first..first + members).map(|position| position % members);
-        // `None` is less than every time, so members that are not avoided come first.
+        // `None` sorts before any time, so members that are not avoided come first.
         let penalty = |member: &usize| {
             let until = round_robin.avoided_until[*member].filter(|until| *until > now);
             (round_robin.links[*member].is_unresponsive(), until)
         };
-        // `min_by_key` returns the first of several equal members, so they take turns.
+        // `min_by_key` returns the first of several equal members, which preserves the round-robin
+        // order.
         let member = candidates.min_by_key(penalty).expect("a pool has at least one member");
         round_robin.next = (member + 1) % members;
         Arc::clone(&round_robin.links[member])
     }
 
-    /// The output of `future`, or `None` if the member becomes silent first and another one is not.
-    /// A future that is ready within [`PROBE_DELAY`] costs only a timer.
+    /// Returns the output of `future`, or `None` if the member becomes unresponsive first while
+    /// another member is responsive. A future that completes within [`PROBE_DELAY`] costs only a
+    /// timer.
     pub(crate) async fn unless_unresponsive<F: Future>(
         &self,
         link: &PoolMember,
@@ -197,14 +204,14 @@ impl Pool {
         }
     }
 
-    /// Probes the member of a stream from the first poll on, because an idle stream expects no
-    /// answer whose absence it could notice.
+    /// Returns the failover signal for a stream. Probing starts at the first poll, without a delay,
+    /// because an idle stream has no overdue response that would reveal a frozen member.
     pub(crate) fn failover_signal(self: &Arc<Self>, link: &Arc<PoolMember>) -> FailoverSignal {
         let (pool, link) = (Arc::clone(self), Arc::clone(link));
         Box::pin(async move { pool.wait_for_failover(&link).await })
     }
 
-    /// Probes a member until it is silent and another one is not.
+    /// Probes a member, and returns once it is unresponsive while another member is responsive.
     async fn wait_for_failover(&self, link: &PoolMember) {
         match &link.liveness {
             Some(liveness) => liveness.wait_unresponsive(|| self.has_responsive_member()).await,
@@ -216,18 +223,18 @@ impl Pool {
         self.round_robin.lock().links.iter().any(|link| !link.is_unresponsive())
     }
 
-    /// Records that a member has answered.
+    /// Records that a member has responded, so that it is no longer avoided.
     pub(crate) fn record_success(&self, member: usize) {
         self.set_avoided_until(member, None);
     }
 
-    /// Records a failure that may not happen at other members.
+    /// Records a failure that may be specific to this member, so that it is avoided for a while.
     pub(crate) fn record_failure(&self, member: usize) {
         self.set_avoided_until(member, Some(Instant::now() + FAILURE_COOLDOWN));
     }
 
     fn set_avoided_until(&self, member: usize, until: Option<Instant>) {
-        // A call can end after the members were replaced by fewer ones.
+        // The index may be out of range if `replace` shrank the pool while the call was in flight.
         if let Some(avoided) = self.round_robin.lock().avoided_until.get_mut(member) {
             *avoided = until;
         }
@@ -235,7 +242,8 @@ impl Pool {
 }
 
 impl PoolMember {
-    /// Whether a request can have reached the member, and can still be answered.
+    /// Returns whether a connection is open, so that a request may have reached the member and a
+    /// response can still arrive.
     pub(crate) fn is_connected(&self) -> bool {
         self.sockets.as_ref().is_none_or(|sockets| sockets.is_any_open())
     }
@@ -265,8 +273,9 @@ fn new_member(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
-        // A server may answer requests that the client has cancelled. `h2` counts such answers as
-        // errors over the whole life of a connection, and closes it after 1,024 of them.
+        // A server may respond to requests that the client has canceled. By default, `h2` counts
+        // such responses as errors over the connection's whole lifetime, and closes it after 1,024
+        // of them.
         .http2_max_local_error_reset_streams(None);
     let sockets = Arc::new(SocketCounters::default());
     let timeout = options.connect_timeout;
@@ -284,7 +293,7 @@ fn new_member(
     Ok(PoolMember { index: member, services, sockets: Some(sockets), liveness })
 }
 
-/// How long nothing may arrive on a connection with open requests before the client sends a ping.
+/// Returns the configured HTTP/2 ping interval, raised to the minimum that servers allow.
 fn keep_alive_interval(options: &Options) -> Duration {
     options.keep_alive_every.max(KEEP_ALIVE_INTERVAL_MIN)
 }

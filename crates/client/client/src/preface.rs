@@ -1,9 +1,10 @@
-//! Completes a connection only when the server has answered the preface of HTTP/2.
+//! A connector that reports success only after the server has responded to the HTTP/2 preface.
 //!
-//! With TLS 1.3, a server rejects a client's certificate after the client has finished its
-//! handshake. `hyper` sends requests at once, so it cannot tell that rejection from a connection
-//! that broke after the server executed a write. This module first exchanges empty settings. A
-//! failure is then one of connecting: no request was sent, and every call can be repeated.
+//! With TLS 1.3, a server rejects a client certificate only after the client has finished its side
+//! of the handshake. `hyper` sends requests immediately, so it cannot distinguish that rejection
+//! from a connection that broke after the server executed a write. This module first exchanges
+//! empty SETTINGS frames. A rejection then surfaces as a connect error: no request was sent, so any
+//! call can be retried.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -20,19 +21,20 @@ use tokio::time::timeout;
 use tonic::transport::Uri;
 use tower_service::Service;
 
-/// The first bytes of a client (RFC 9113, section 3.4).
+/// The client connection preface (RFC 9113, section 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The head of a frame consists of a length of three bytes, a type, flags and a stream's id.
+/// The size of a frame header: a three-byte length, a type, flags and a stream ID.
 const FRAME_HEADER_BYTES: usize = 9;
 const SETTINGS: u8 = 4;
 const EMPTY_SETTINGS: [u8; FRAME_HEADER_BYTES] = [0, 0, 0, SETTINGS, 0, 0, 0, 0, 0];
 const SETTINGS_ACK: [u8; FRAME_HEADER_BYTES] = [0, 0, 0, SETTINGS, 1, 0, 0, 0, 0];
 
-/// Limit of the frames before the acknowledgement. Servers send fewer than a hundred bytes.
+/// The maximum size of the frames that precede the SETTINGS acknowledgement. Servers send fewer
+/// than a hundred bytes.
 const EARLY_BYTES_MAX: usize = 16 << 10;
 
-/// Counts the connections to one member, and their reads.
+/// Counts the open connections to one member, and the reads on them.
 #[derive(Debug, Default)]
 pub(crate) struct SocketCounters {
     open: AtomicUsize,
@@ -44,17 +46,17 @@ impl SocketCounters {
         self.open.load(Ordering::Relaxed) > 0
     }
 
-    /// A number that changes whenever bytes arrive.
+    /// Returns a counter that changes whenever bytes arrive.
     pub(crate) fn reads(&self) -> usize {
         self.reads.load(Ordering::Relaxed)
     }
 }
 
-/// Opens connections whose server has answered.
+/// Opens a connection, and waits for the server to acknowledge the client's SETTINGS frame.
 #[derive(Clone)]
 pub(crate) struct PrefaceConnector {
     pub(crate) connector: Connector,
-    /// How long the server has for its answer.
+    /// How long to wait for the acknowledgement.
     pub(crate) timeout: Duration,
     pub(crate) sockets: Arc<SocketCounters>,
 }
@@ -98,10 +100,12 @@ impl Service<Uri> for PrefaceConnector {
     }
 }
 
-/// Sends the preface with empty settings. Returns the frames before their acknowledgement.
+/// Sends the preface and an empty SETTINGS frame. Returns the frames that the server sent before
+/// its acknowledgement.
 async fn exchange_settings(stream: &mut Box<dyn Stream>) -> io::Result<Bytes> {
     let sent = stream.write_all(&[PREFACE, &EMPTY_SETTINGS].concat()).await;
-    // If the server has closed the connection, the error of a read tells its reason.
+    // Defer a write error: if the server has closed the connection, the read error gives the real
+    // reason.
     let sent = sent.and(stream.flush().await);
     let mut early_frames = Vec::new();
     loop {
@@ -121,12 +125,13 @@ async fn exchange_settings(stream: &mut Box<dyn Stream>) -> io::Result<Bytes> {
     }
 }
 
-/// A connection after the exchange. To `hyper`, it looks like a new one.
+/// A connection that has completed the SETTINGS exchange. To `hyper`, it looks like a fresh
+/// connection.
 pub(crate) struct ConfirmedStream {
     stream: Box<dyn Stream>,
-    /// The frames that were received during the exchange. They are read first.
+    /// The frames received during the exchange. They are replayed to the reader first.
     early_frames: Bytes,
-    /// How many bytes of the next writes are dropped, because they repeat the preface.
+    /// How many more written bytes to discard, because `hyper` sends the preface again.
     bytes_to_skip: usize,
     sockets: Arc<SocketCounters>,
 }

@@ -1,8 +1,9 @@
-//! The cluster of a client as an implementation of the contract. `table.rs` lists its calls.
+//! Exposes a client's whole cluster as a `Services` implementation, so that a proxy can forward
+//! calls with retries and failover. `table.rs` implements each RPC on top of the methods here.
 //!
-//! A watch or keep-alive stream counts as open when a connection has accepted it. etcd sends the
-//! headers of these streams with their first answer, and a client may send its first request much
-//! later. Waiting for the headers would time out idle streams.
+//! A watch or keep-alive stream counts as open as soon as a connection has accepted it. etcd sends
+//! the response headers of these streams with the first response, and a client may send its first
+//! request much later, so waiting for the headers would time out idle streams.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -26,23 +27,23 @@ use crate::pool::{FailoverSignal, Pool, PoolMember};
 use crate::retry_policy::{RequestPolicy, ResponseTime, RetryPolicy};
 use crate::tokens::{TOKEN_REFRESHES_MAX, TokenCache};
 
-/// A longer timeout of a caller counts as this one, a year. Clocks and gRPC's metadata cannot
-/// express every duration.
+/// The cap on a caller's timeout: one year. `Instant` and the gRPC timeout header cannot represent
+/// every duration.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// The requests of a stream, until an attempt reads them.
+/// Holds the request stream of a bidirectional call until an attempt starts to read it.
 type RequestSlot<Q> = Arc<Mutex<Option<Messages<Q>>>>;
 
 impl Client {
-    /// This client's cluster as an implementation of the contract, for proxies. It uses the
-    /// client's connections, and repeats calls by the client's rules. The statuses of members keep
-    /// their code and text. If no member is reached within the client's timeout, or a connection
-    /// breaks, the code is `Unavailable`. Streams of watches and keep-alives also end with this
-    /// code if their member stops answering and the client knows another one.
+    /// Returns this client's cluster as a [`Services`] implementation, for proxies. It uses the
+    /// client's connections and retry policy. A member's status is passed on with its code and
+    /// message. If no member is reached within the client's timeout, or a connection breaks, the
+    /// code is `Unavailable`. Watch and keep-alive streams also end with `Unavailable` if their
+    /// member stops responding and the client has another endpoint.
     ///
-    /// Each call has the token of its caller, and never this client's credentials. **But members
-    /// may take the common name in this client's TLS certificate for the user of a caller without a
-    /// token.** A proxy must therefore create its client with [`Client::for_proxy`].
+    /// Each call carries its caller's token, never this client's credentials. **However, if the
+    /// caller has no token, members may authenticate it as the common name in this client's TLS
+    /// certificate.** A proxy must therefore create its client with [`Client::for_proxy`].
     ///
     /// The [guide](crate::guide) describes timeouts and streams.
     #[must_use]
@@ -50,16 +51,16 @@ impl Client {
         self.remote_with(self.timeout, None)
     }
 
-    /// The same as [`Client::remote`], except that **a caller without a token acts as this client's
-    /// user**. Its token is renewed when a member rejects a call. A stream that is open keeps its
-    /// token.
+    /// Like [`Client::remote`], except that **a caller without a token acts as this client's
+    /// user**. The client's token is refreshed when a member rejects it. A stream that is already
+    /// open keeps its token.
     #[must_use]
     pub fn remote_as_user(&self) -> Services {
         self.remote_with(self.timeout, Some(Arc::clone(&self.tokens)))
     }
 
-    /// The same as [`Client::remote`], except that a call connects and makes further attempts only
-    /// for this time. A member that it has reached may take the client's whole timeout to answer.
+    /// Like [`Client::remote`], except that a call stops connecting and retrying after the given
+    /// time. A member that has been reached may still take the client's whole timeout to respond.
     #[must_use]
     pub fn remote_retrying_for(&self, retry_time: Duration) -> Services {
         self.remote_with(Some(retry_time.min(self.timeout.unwrap_or(TIMEOUT_MAX))), None)
@@ -80,19 +81,19 @@ impl Client {
     }
 }
 
-/// Forwards each call to a member. The parameter `send` of its functions makes one attempt.
+/// Forwards each call to a member. In each method, the `send` parameter makes one attempt.
 pub(crate) struct RemoteCluster {
     pool: Arc<Pool>,
     /// The client's timeout.
     timeout: Option<Duration>,
-    /// How long a call makes further attempts. It is not longer than the timeout.
+    /// How long a call keeps retrying. It is not longer than `timeout`.
     retry_time: Option<Duration>,
-    /// The tokens for callers that have none.
+    /// Supplies the client's own token to callers that have none.
     tokens: Option<Arc<TokenCache>>,
 }
 
 impl RemoteCluster {
-    /// Forwards one request, and returns its answer.
+    /// Forwards a unary call.
     pub(crate) async fn unary<Q, A, F>(
         &self,
         _method: impl Send,
@@ -111,7 +112,7 @@ impl RemoteCluster {
         Ok(slot.take())
     }
 
-    /// Forwards one request, and opens the stream of its answers.
+    /// Forwards a server-streaming call.
     pub(crate) async fn streaming<Q, A, F>(
         &self,
         method: Method,
@@ -124,8 +125,8 @@ impl RemoteCluster {
         A: 'static,
         F: Future<Output = Result<Messages<A>, Status>> + Send,
     {
-        // etcd opens this stream when the election has a leader. Its request is also that of the
-        // call `Leader`, whose wait is short.
+        // etcd does not open an `Observe` stream until the election has a leader. The request type
+        // cannot tell us that, because `Leader`, which responds quickly, uses the same type.
         let response_time = if method == Method::ElectionObserve {
             ResponseTime::Unlimited
         } else {
@@ -137,7 +138,8 @@ impl RemoteCluster {
         Ok(relay_responses(Arc::clone(&self.pool), link.index, responses))
     }
 
-    /// Opens a stream in both directions. Other members are tried until one reads the requests.
+    /// Forwards a bidirectional streaming call. Tries members until one of them starts to read the
+    /// requests.
     pub(crate) async fn duplex<Q, A, F>(
         &self,
         _method: Method,
@@ -174,7 +176,8 @@ impl RemoteCluster {
     {
         let (has_timeout, opened) = (caller.timeout.is_some(), ResponseSlot::new());
         let attempt = |link: Arc<PoolMember>, mut caller: Caller| {
-            // A member applies a timeout to the whole stream. The client's is only for the opening.
+            // A member applies the timeout header to the whole stream. The client's own timeout is
+            // only for opening the stream, so it is not sent.
             if !has_timeout {
                 caller.timeout = None;
             }
@@ -207,7 +210,7 @@ impl RemoteCluster {
         };
         let outcome = match self.tokens.as_deref().filter(|_| caller.token.is_none()) {
             None => self.pool.call(deadlines, policy, caller, attempt).await,
-            // Boxed, so that the futures of a proxy's calls stay small.
+            // Boxed, so that a proxy's call futures stay small.
             Some(tokens) => {
                 Box::pin(self.call_as_user(tokens, deadlines, policy, caller, attempt)).await
             }
@@ -225,7 +228,7 @@ impl RemoteCluster {
         })
     }
 
-    /// Makes a call with the client's token, and again with a new one if a member rejects it.
+    /// Makes a call with the client's token, and retries with a new token if a member rejects it.
     async fn call_as_user(
         &self,
         tokens: &TokenCache,
@@ -258,12 +261,12 @@ impl RemoteCluster {
     }
 }
 
-/// Makes one attempt to open a stream with the requests in `unread`. They stay there if it fails or
-/// is dropped.
+/// Makes one attempt to open a bidirectional stream with the requests in `unread`. If the attempt
+/// fails or is dropped before reading them, they remain there for the next attempt.
 ///
-/// The stream counts as open when its requests are first read, which happens only on an established
-/// connection. This function does not wait for the response headers: etcd sends them with its first
-/// answer, and a caller may send its first request only after the stream is open.
+/// The stream counts as open when its requests are first polled, which happens only on an
+/// established connection. This function does not wait for the response headers: etcd sends them
+/// with its first response, and a caller may not send its first request until the stream is open.
 async fn try_open_duplex<Q, A, F>(
     unread: &Mutex<RequestSlot<Q>>,
     send: impl FnOnce(Messages<Q>) -> F,
@@ -274,7 +277,8 @@ where
     F: Future<Output = Result<Messages<A>, Status>> + Send + 'static,
 {
     let Some(offered) = reclaim_requests(unread) else {
-        // A silent member's connection has read the requests just when its attempt was dropped.
+        // The previous attempt, at an unresponsive member, took the requests just as it was
+        // abandoned.
         return Ok(stream::iter([Err(abandoned_status())]).boxed());
     };
     let (taken_sender, taken_receiver) = oneshot::channel();
@@ -289,7 +293,7 @@ where
         Some(Ok(responses)) => Ok(responses),
         Some(Err(status)) => {
             if reclaim_requests(unread).is_none() {
-                // Another member would miss the requests that this one has read.
+                // Do not retry: another member would miss the requests that this one has consumed.
                 return Ok(stream::iter([Err(status)]).boxed());
             }
             Err(status)
@@ -297,8 +301,8 @@ where
     }
 }
 
-/// Moves the requests to a new place, so that an earlier attempt cannot take them later. Returns
-/// that place, or `None` if they have been taken.
+/// Moves the requests to a new slot, so that an earlier attempt cannot take them later. Returns the
+/// new slot, or `None` if the requests have already been taken.
 fn reclaim_requests<Q>(unread: &Mutex<RequestSlot<Q>>) -> Option<RequestSlot<Q>> {
     let mut slot = unread.lock();
     let requests = slot.lock().take()?;
@@ -307,21 +311,22 @@ fn reclaim_requests<Q>(unread: &Mutex<RequestSlot<Q>>) -> Option<RequestSlot<Q>>
     Some(fresh)
 }
 
-/// A stream that takes the offered requests when it is first read, and reports that.
+/// Returns a stream that takes the requests out of `offered` on its first poll, and then signals
+/// `taken_sender`.
 fn take_on_first_poll<Q: Send + 'static>(
     offered: RequestSlot<Q>,
     taken_sender: oneshot::Sender<()>,
 ) -> Messages<Q> {
     let take = future::lazy(move |_| {
         let requests = offered.lock().take();
-        // Sending fails if the attempt has ended, and then nothing waits for the report.
+        // Sending fails only if the attempt has ended, and then nothing waits for the signal.
         taken_sender.send(()).unwrap_or_default();
         stream::iter(requests).flatten()
     });
     stream::once(take).flatten().boxed()
 }
 
-/// The answers of a member, and an error if it becomes silent.
+/// Yields `responses`, and ends with an error if the member becomes unresponsive.
 fn until_failover<A: 'static>(responses: Messages<A>, failover: FailoverSignal) -> Messages<A> {
     let mut open = Some((responses, failover));
     Box::pin(stream::poll_fn(move |context| {
@@ -340,7 +345,7 @@ fn until_failover<A: 'static>(responses: Messages<A>, failover: FailoverSignal) 
     }))
 }
 
-/// The answers of a member, with the statuses that a caller gets.
+/// Relays a member's responses to the caller, translating errors with [`status_for_caller`].
 fn relay_responses<A: 'static>(
     pool: Arc<Pool>,
     member: usize,
@@ -357,7 +362,8 @@ fn relay_responses<A: 'static>(
     }))
 }
 
-/// A member's status without its response headers, or the status for a failure of the connection.
+/// Converts a status for the proxy's caller. Strips the response headers from a member's status,
+/// and turns a connection failure into `Unavailable`.
 fn status_for_caller(status: &Status) -> Status {
     match Error::from_status(status) {
         Error::Connect { message } => {
@@ -378,8 +384,8 @@ fn deadline_exceeded() -> Status {
     Status::deadline_exceeded(Error::Deadline { last: None }.to_string())
 }
 
-/// The status for an attempt without an answer. It must differ from that of the previous attempt,
-/// which may tell the caller that its write was not executed.
+/// Returns the status for an attempt that timed out. It must differ from the previous attempt's
+/// status, which could wrongly tell the caller that its write was not executed.
 fn timeout_status(previous: Option<&Status>) -> Status {
     let text = "the cluster is unreachable or too slow: no member answered within the timeout";
     match previous.map(status_for_caller) {

@@ -1,4 +1,5 @@
-//! For each request: when it may be sent again, and how long its answer may take.
+//! Classifies every request type by whether it is safe to retry, and by how long its response may
+//! take.
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
@@ -12,17 +13,18 @@ use tonic::Code;
 
 use crate::error::Error;
 
-/// When a call may be sent again.
+/// After which errors a request may be retried.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum RetryPolicy {
-    /// For calls that change nothing, or for which twice is as good as once: after every error that
-    /// another attempt may avoid.
+    /// For reads and other idempotent requests: retry after any error that another attempt may
+    /// avoid.
     Idempotent,
-    /// For calls that change something: only if the failed attempt certainly did nothing.
+    /// For writes: retry only if the failed attempt certainly had no effect.
     AtMostOnce,
 }
 
 impl RetryPolicy {
+    /// Returns whether a request may be retried after `error`.
     pub(crate) fn allows(self, error: &Error) -> bool {
         match error {
             Error::Connect { .. } => true,
@@ -51,27 +53,27 @@ impl RetryPolicy {
     }
 }
 
-/// How long a member needs for its answer.
+/// How long a member is expected to take to respond.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum ResponseTime {
-    /// A healthy member answers soon.
+    /// A healthy member responds quickly.
     Short,
-    /// The answer waits for other clients, or for work on all data.
+    /// The response may wait for other clients, as a lock does, or for work on the whole database.
     Unlimited,
 }
 
-/// The rules for a request.
+/// The retry policy and expected response time of a request.
 pub(crate) trait RequestPolicy {
-    /// When the request may be sent again.
+    /// Returns after which errors the request may be retried.
     fn retry_policy(&self) -> RetryPolicy;
 
-    /// How long a proxy waits for the answer if its caller has no timeout.
+    /// Returns how long a proxy waits for the response if its caller has no timeout.
     fn response_time(&self) -> ResponseTime {
         ResponseTime::Short
     }
 }
 
-/// Implements [`RequestPolicy`] for the requests whose fields do not matter.
+/// Implements [`RequestPolicy`] for request types whose policy does not depend on their fields.
 macro_rules! rules {
     ($($repeat:ident, $wait:ident: $($request:ty),+;)+) => {$($(
         impl RequestPolicy for $request {

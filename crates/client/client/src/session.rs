@@ -1,4 +1,4 @@
-//! Sessions: leases that are kept alive, for locks and elections.
+//! Sessions: leases that are kept alive, on which locks and elections are built.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,12 +18,12 @@ use crate::kv::Get;
 use crate::txn::{Compare, Txn};
 use crate::watch::{Watch, Watcher};
 
-/// A lease that is kept alive. Locks and elections use it: if the program crashes or loses its
-/// connection, the lease expires, and other sessions get their turn.
+/// A lease that is kept alive, for locks and elections. If the process crashes or loses its
+/// connection, the lease expires, and other sessions can take over.
 ///
-/// Clones share the lease. It is kept alive until the last clone is dropped, including those in
-/// [`Lock`](crate::Lock)s and [`Leadership`](crate::Leadership)s. Then it expires, unless
-/// [`Session::close`] ends it at once.
+/// Clones share the lease. It is kept alive until the last clone is dropped, including the clones
+/// inside [`Lock`](crate::Lock) and [`Leadership`](crate::Leadership) guards. It then expires,
+/// unless [`Session::close`] has revoked it.
 ///
 /// ```no_run
 /// # async fn example(client: client::Client) -> Result<(), client::Error> {
@@ -42,18 +42,18 @@ struct SessionState {
     client: Client,
     lease: i64,
     keeper: Keeper,
-    /// The turns of the calls of this session, by the name of the lock or election. The cluster
-    /// cannot distinguish these calls, because they use the same lease.
+    /// One local mutex per lock or election name, to serialize this session's own calls. The
+    /// cluster cannot distinguish these calls, because they use the same lease.
     local_locks: Mutex<BTreeMap<Bytes, Weak<sync::Mutex<()>>>>,
 }
 
 impl Client {
-    /// Starts a session whose lease has this TTL, in seconds. The TTL is also the time for which a
-    /// lock stays occupied after its holder has crashed.
+    /// Starts a session whose lease has this TTL, in seconds. The TTL is also how long a lock stays
+    /// held after its holder has crashed.
     ///
     /// # Errors
     ///
-    /// As [`Client::grant`] and [`Client::keep_alive`].
+    /// Fails like [`Client::grant`] and [`Client::keep_alive`].
     pub async fn session(&self, ttl_s: i64) -> Result<Session, Error> {
         let lease = self.grant(ttl_s, 0).await?.id;
         let keeper = self.keep_alive(lease).await?;
@@ -63,7 +63,7 @@ impl Client {
 }
 
 impl Session {
-    /// The id of the lease. Keys that a program attaches to it are deleted when the session ends.
+    /// Returns the lease ID. Keys attached to this lease are deleted when the session ends.
     pub fn lease(&self) -> i64 {
         self.0.lease
     }
@@ -73,11 +73,11 @@ impl Session {
         self.0.keeper.lost().await
     }
 
-    /// Ends the session. This releases all its locks and leaderships.
+    /// Ends the session by revoking its lease, which releases all its locks and leaderships.
     ///
     /// # Errors
     ///
-    /// As [`Client::revoke`]. The lease then expires.
+    /// Fails like [`Client::revoke`], in which case the lease is left to expire.
     pub async fn close(self) -> Result<(), Error> {
         self.0.client.revoke(self.0.lease).await.map(drop)
     }
@@ -86,7 +86,8 @@ impl Session {
         &self.0.client
     }
 
-    /// The turns of the calls of this session for the lock or the election with this name.
+    /// Returns the local mutex that serializes this session's calls for the lock or election
+    /// `name`.
     pub(crate) fn local_lock(&self, name: &[u8]) -> Arc<sync::Mutex<()>> {
         let mut local_locks = self.0.local_locks.lock();
         if let Some(local_locks) = local_locks.get(name).and_then(Weak::upgrade) {
@@ -99,12 +100,12 @@ impl Session {
     }
 }
 
-/// The key of a session that holds a lock or leads an election. Dropping this value deletes the key
-/// in the background.
+/// The key through which a session holds a lock or leads an election. Dropping this value deletes
+/// the key in the background.
 #[derive(Debug)]
 pub(crate) struct HeldKey {
     session: Session,
-    /// None after the key was deleted.
+    /// The key, and the guard of the session's local mutex for its name. `None` once released.
     held: Option<(Ownership, sync::OwnedMutexGuard<()>)>,
 }
 
@@ -126,7 +127,7 @@ impl HeldKey {
         ownership
     }
 
-    /// A comparison that holds until the session loses the key.
+    /// Returns a transaction comparison that holds until the session loses the key.
     pub(crate) fn compare(&self) -> Compare {
         Compare(self.ownership().compare())
     }
@@ -146,7 +147,8 @@ impl Drop for HeldKey {
             self.session.client().spawn(async move {
                 // If this fails, the key is deleted when the lease expires.
                 drop(locks::unlock(&client, &ownership).await);
-                // The next call of this session must not use the key that was to be deleted.
+                // Release the local mutex only now, so that the session's next call cannot reuse
+                // the key that is being deleted.
                 drop(permit);
             });
         }

@@ -1,4 +1,8 @@
-//! All calls of the contract, for the connection to one member and for the whole cluster.
+//! The RPC table. It implements every `Services` trait twice: for the connection to one member
+//! (`MemberConnection`), and for a whole cluster with retries (`RemoteCluster`).
+//!
+//! The `_spliced` methods are the same RPCs, but their responses keep key-value records in wire
+//! format.
 
 use futures_util::TryStreamExt;
 use proto::{
@@ -15,9 +19,10 @@ use crate::call::send;
 use crate::connection::MemberConnection;
 use crate::remote::RemoteCluster;
 
-/// Implements each service for both types. A row has their function for this kind of call, the
-/// [`Method`], and the function of the trait with its messages. If the answer is not what a member
-/// sends, a conversion follows after `=>`.
+/// Implements each service for both types. A row gives the call shape (`unary`, `streaming` or
+/// `duplex`, which is a method on both types), the [`Method`], and the trait method with its
+/// request and response types. If the trait's response type differs from the wire type, a
+/// conversion function follows `=>`.
 macro_rules! calls {
     ($methods:ident; $($field:ident: $service:ident {
         $(

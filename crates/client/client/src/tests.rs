@@ -74,7 +74,7 @@ fn error_messages_match_those_of_etcd_clients() {
     );
 }
 
-/// The complete table: after which errors reads and writes are sent again.
+/// Each row gives an error, whether a read is retried after it, and whether a write is.
 #[test]
 fn a_write_is_retried_only_if_it_had_no_effect() {
     let refused = |code, message: &str| Error::from_status(&Status::new(code, message));

@@ -1,8 +1,8 @@
-//! The tokens by which members recognize the user of a client.
+//! Obtains, caches and refreshes the client's auth token.
 //!
-//! A client that has a user's name and password exchanges them for a token when it first needs one.
-//! Members can reject a token later: a restart makes them forget it, it expires, or users and roles
-//! have changed. The client then gets a new one.
+//! A client with a user name and password exchanges them for a token when it first needs one. A
+//! member can reject the token later: because the member has restarted, the token has expired, or
+//! users and roles have changed. The client then authenticates again.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,21 +22,21 @@ use crate::error::Error;
 use crate::pool::{Pool, PoolMember};
 use crate::retry_policy::RequestPolicy;
 
-/// How often in a row a request is sent again with a new token. One new token is usually enough. If
-/// other clients change users or roles at the same time, it can be outdated, too.
+/// The maximum number of consecutive retries with a new token. One is usually enough, but the new
+/// token can be stale too if other clients are changing users or roles.
 pub(crate) const TOKEN_REFRESHES_MAX: usize = 3;
 
-/// How long an authentication may take for a request that has no timeout. All requests wait for the
-/// same authentication, so a member that does not answer must not stop it for ever. Members need
-/// about 0.1 s to check a password, or some seconds if its hash is very strong.
+/// The authentication timeout for a request that has no timeout of its own. All requests wait for
+/// the same authentication, so an unresponsive member must not block it forever. Members need about
+/// 0.1 s to check a password, or several seconds with a high hash cost.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// By what the members recognize the user of a client.
+/// How a client identifies its user to the cluster.
 #[derive(Clone, Eq, PartialEq)]
 pub enum Credentials {
     /// A token, for example a JWT. The client sends it with each call and never replaces it.
     Token(String),
-    /// A user's name and password. The client gets tokens for them.
+    /// A user name and password, which the client exchanges for tokens as needed.
     User {
         /// The name of the user.
         name: String,
@@ -56,12 +56,12 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// What a client adds to its requests so that members recognize its user.
+/// The auth token that a client attaches to its requests.
 #[derive(Clone, Default)]
 pub(crate) struct ClientToken {
-    /// Differs for each token that a client gets.
+    /// A unique number, by which `invalidate` distinguishes this token from a newer one.
     serial: u64,
-    /// None if the client has no credentials, or if the cluster does not use authentication.
+    /// `None` if the client has no credentials, or if the cluster has authentication disabled.
     value: Option<Arc<str>>,
 }
 
@@ -77,20 +77,20 @@ impl ClientToken {
         Ok(Self { serial: NEXT.fetch_add(1, Ordering::Relaxed), value })
     }
 
-    /// Gives the token to the caller of a request.
+    /// Attaches the token to a call.
     pub(crate) fn add_to(&self, caller: &mut Caller) {
         caller.token.clone_from(&self.value);
     }
 }
 
-/// Gets and keeps the token of a client.
+/// Obtains and caches a client's auth token.
 pub(crate) struct TokenCache {
     pool: Arc<Pool>,
     source: TokenSource,
 }
 
 enum TokenSource {
-    /// The client has no credentials. Members may recognize it by its certificate.
+    /// The client has no credentials. Members may still identify it by its certificate.
     Anonymous,
     Fixed(ClientToken),
     Password(PasswordLogin),
@@ -99,16 +99,18 @@ enum TokenSource {
 struct PasswordLogin {
     name: String,
     password: String,
-    /// None until the client needs a token, and after a member has rejected the last one.
+    /// `None` until the client needs a token, and after a member has rejected the last one.
     current: Mutex<Option<ClientToken>>,
-    /// Held during an authentication, so that concurrent calls share one.
+    /// Locked during an authentication, so that concurrent calls share one.
     authenticating: sync::Mutex<()>,
 }
 
 impl TokenCache {
+    /// Creates a cache for `credentials`, without contacting the cluster.
+    ///
     /// # Errors
     ///
-    /// When a given token contains characters that requests cannot contain.
+    /// Fails if a fixed token contains characters that are invalid in gRPC metadata.
     pub(crate) fn new(pool: &Arc<Pool>, credentials: Option<&Credentials>) -> Result<Self, Error> {
         let source = match credentials {
             None => TokenSource::Anonymous,
@@ -123,7 +125,7 @@ impl TokenCache {
         Ok(Self { pool: Arc::clone(pool), source })
     }
 
-    /// Takes the current token of another client with the same credentials.
+    /// Copies the current token of another client that has the same credentials.
     pub(crate) fn copy_from(&self, other: &Self) {
         if let (TokenSource::Password(own), TokenSource::Password(other)) =
             (&self.source, &other.source)
@@ -133,7 +135,7 @@ impl TokenCache {
         }
     }
 
-    /// The token for the next request. Authenticates the user if there is none.
+    /// Returns the token for the next request. Authenticates first if none is cached.
     pub(crate) async fn get(&self, deadline: Option<Instant>) -> Result<ClientToken, Error> {
         let user = match &self.source {
             TokenSource::Anonymous => return Ok(ClientToken::default()),
@@ -162,19 +164,19 @@ impl TokenCache {
         Ok(token)
     }
 
-    /// Forgets a token, so that the next request gets a new one. Does nothing if there is a newer
-    /// one already.
+    /// Discards `token`, so that the next request gets a new one. Does nothing if a newer token is
+    /// already cached.
     pub(crate) fn invalidate(&self, token: &ClientToken) {
         if let TokenSource::Password(user) = &self.source {
             user.current().take_if(|current| current.serial == token.serial);
         }
     }
 
-    /// Whether a request that a member rejected with this error may succeed with a new token. The
-    /// member has not executed the request, so this holds for writes, too.
+    /// Returns whether a request that failed with `error` may succeed with a new token. In that
+    /// case the member has not executed the request, so writes can be retried too.
     pub(crate) fn allows_retry(&self, error: &Error) -> bool {
         match (&self.source, error.reason()) {
-            // The member recognized the user by a certificate, and users or roles changed before it
+            // The member identified the user by a certificate, and users or roles changed before it
             // executed the request.
             (TokenSource::Anonymous, Reason::AuthOldRevision) => true,
             (TokenSource::Password(_), reason) => matches!(
@@ -198,7 +200,7 @@ impl PasswordLogin {
     }
 }
 
-/// Asks the members for a token.
+/// Exchanges a user name and password for a token, retrying across the pool's members.
 pub(crate) async fn authenticate(
     pool: &Pool,
     deadline: Option<Instant>,

@@ -11,14 +11,14 @@ use crate::kv::{Delete, Get, Put};
 /// How the stored value must relate to the given one.
 pub use proto::etcdserverpb::compare::CompareResult as Relation;
 
-/// If all comparisons hold, the first list of operations runs, otherwise the second. All changes
-/// have the same revision.
+/// A transaction. If all comparisons hold, the [`then`](Self::then) operations run, and otherwise
+/// the [`otherwise`](Self::otherwise) operations. All its changes get the same revision.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
 pub struct Txn(pub(crate) TxnRequest);
 
 impl Txn {
-    /// A transaction without comparisons and operations.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
@@ -70,32 +70,33 @@ impl From<Txn> for Operation {
     }
 }
 
-/// A comparison in a transaction. For an interval of keys, it must hold for each key.
+/// A comparison in a transaction. For a key range, it must hold for every key in the range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare(pub(crate) CompareMessage);
 
 impl Compare {
-    /// How often the key was written since it was created; 0 if it does not exist.
+    /// Compares the key's version: the number of writes since it was created, or 0 if it does not
+    /// exist.
     pub fn version(keys: impl Into<Keys>, relation: Relation, version: i64) -> Self {
         Self::new(keys, relation, CompareTarget::Version, TargetUnion::Version(version))
     }
 
-    /// The revision that created the key; 0 if it does not exist.
+    /// Compares the revision that created the key, which is 0 if it does not exist.
     pub fn create_revision(keys: impl Into<Keys>, relation: Relation, revision: i64) -> Self {
         Self::new(keys, relation, CompareTarget::Create, TargetUnion::CreateRevision(revision))
     }
 
-    /// The revision that last wrote the key; 0 if it does not exist.
+    /// Compares the revision that last modified the key, which is 0 if it does not exist.
     pub fn mod_revision(keys: impl Into<Keys>, relation: Relation, revision: i64) -> Self {
         Self::new(keys, relation, CompareTarget::Mod, TargetUnion::ModRevision(revision))
     }
 
-    /// The key's value. If the key does not exist, no comparison holds.
+    /// Compares the key's value. If the key does not exist, the comparison is always false.
     pub fn value(keys: impl Into<Keys>, relation: Relation, value: impl Into<Bytes>) -> Self {
         Self::new(keys, relation, CompareTarget::Value, TargetUnion::Value(value.into()))
     }
 
-    /// The lease that the key is attached to; 0 if there is none, or if the key does not exist.
+    /// Compares the key's lease ID, which is 0 if it has no lease or does not exist.
     pub fn lease(keys: impl Into<Keys>, relation: Relation, lease: i64) -> Self {
         Self::new(keys, relation, CompareTarget::Lease, TargetUnion::Lease(lease))
     }

@@ -1,5 +1,6 @@
-//! Calls of the service `Upgrade`. etcd, and etcdd up to 0.1.2, reject them with
-//! [`Code::Unimplemented`](crate::Code).
+//! Client methods for etcdd's `Upgrade` service, which completes a rolling upgrade by raising the
+//! command level: the set of replicated features that the cluster has enabled. etcd, and etcdd up
+//! to 0.1.2, reject these RPCs with [`Code::Unimplemented`](crate::Code).
 
 use proto::etcdserverpb::{HashKvRequest, HashKvResponse};
 use proto::upgradepb::{FinishRequest, FinishResponse, StatusRequest, StatusResponse};
@@ -9,30 +10,33 @@ use crate::client::Client;
 use crate::error::Error;
 
 impl Client {
-    /// The release of each member, and what waits for [`upgrade_finish`](Self::upgrade_finish).
+    /// Returns each member's release, and the features that are waiting for
+    /// [`upgrade_finish`](Self::upgrade_finish).
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn upgrade_status(&self) -> Result<StatusResponse, Error> {
         self.call(StatusRequest::default(), send!(upgrade.upgrade_status)).await
     }
 
-    /// Raises the cluster's command level to the one that all members know. Releases that lack this
-    /// level refuse the data afterwards.
+    /// Raises the cluster's command level to the highest one that all members support. Releases
+    /// that lack this level can no longer open the data.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`] with the obstacles, or a connection error or timeout, as in every call.
+    /// Returns [`Error::Refused`] with the reasons if the level cannot be raised. Also fails on a
+    /// connection error or timeout.
     pub async fn upgrade_finish(&self) -> Result<FinishResponse, Error> {
         self.call(FinishRequest::default(), send!(upgrade.upgrade_finish)).await
     }
 
-    /// Like [`hash_kv`](Self::hash_kv), by the rules of etcdd up to 0.1.2.
+    /// Like [`hash_kv`](Self::hash_kv), but uses the hash algorithm of etcdd up to 0.1.2. Backups
+    /// from those releases contain that hash.
     ///
     /// # Errors
     ///
-    /// [`Error::Refused`], or a connection error or timeout, as in every call.
+    /// Fails if the member rejects the request ([`Error::Refused`]), is unreachable, or times out.
     pub async fn former_hash(&self, revision: i64) -> Result<HashKvResponse, Error> {
         self.call(HashKvRequest { revision }, send!(upgrade.former_hash)).await
     }

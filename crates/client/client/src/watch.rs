@@ -18,9 +18,10 @@ use crate::tokens::TokenCache;
 pub use fragments::Fragments;
 use session::{WatchCommand, WatchRegistration};
 
-/// Limit of unread responses of a watcher. If a watcher exceeds it, the client cancels the watch at
-/// the member. When the watcher has read half of its responses, the client creates the watch again
-/// from where it stopped. A slow watcher therefore neither delays others nor fills the memory.
+/// The maximum number of unread responses per watcher. If a watcher exceeds it, the client cancels
+/// the watch at the member. Once the watcher has read half of its responses, the client recreates
+/// the watch from where it stopped. A slow watcher therefore neither delays others nor exhausts
+/// memory.
 const UNREAD_MAX: usize = 128;
 
 /// The keys to watch, and the options of the watch.
@@ -29,7 +30,7 @@ const UNREAD_MAX: usize = 128;
 pub struct Watch(pub(crate) WatchCreateRequest);
 
 impl Watch {
-    /// Watches these keys, from the next change on.
+    /// Watches `keys`, starting with the next change.
     pub fn new(keys: impl Into<Keys>) -> Self {
         let Keys { key, range_end } = keys.into();
         Self(WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() })
@@ -47,8 +48,9 @@ impl Watch {
         self
     }
 
-    /// Asks for an occasional response without events while there are no changes. It means that the
-    /// watcher has received all changes up to its revision.
+    /// Requests periodic progress notifications while there are no changes. A notification is a
+    /// response without events, and means that the watcher has received all changes up to its
+    /// revision.
     pub fn progress_notify(mut self) -> Self {
         self.0.progress_notify = true;
         self
@@ -77,15 +79,15 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// The member's revision when it created the watch. A watch without a start revision receives
-    /// all changes after it.
+    /// Returns the member's revision when it created the watch. A watch without a start revision
+    /// receives all changes after this one.
     pub fn created_revision(&self) -> i64 {
         self.created_revision
     }
 
-    /// The next response. It contains the events of one or more whole revisions. A response without
-    /// events means that the watcher has received all changes up to the header's revision. Returns
-    /// `None` after an error, and after the runtime has shut down.
+    /// Returns the next response, which contains the events of one or more whole revisions. A
+    /// response without events means that the watcher has received all changes up to the header's
+    /// revision. Returns `None` after an error, and after the runtime has shut down.
     pub async fn next(&mut self) -> Option<Result<WatchResponse, Error>> {
         self.responses.recv().await
     }
@@ -93,19 +95,21 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        // If the session has ended, the watch has ended, too.
+        // Sending fails only if the session task has exited, and then the watch is already gone.
         drop(self.commands.send(WatchCommand::Cancel(self.id)));
     }
 }
 
-/// The watch streams of a client: one for watches that require a leader, and one for the others,
-/// because the requirement applies to a whole stream. Each is opened for its first watch.
+/// A client's watch sessions: background tasks that each multiplex watchers over one stream. There
+/// is one for watches that require a leader and one for the rest, because that requirement applies
+/// to a whole stream. Each is spawned for its first watch.
 #[derive(Debug)]
 pub(crate) struct WatchSessions {
     pool: Arc<Pool>,
     tokens: Arc<TokenCache>,
-    /// These channels are unbounded. Each watcher sends only its registration, its end, and a
-    /// message when it has caught up. The session handles commands without waiting.
+    /// The command channel of each session, indexed by `require_leader`. They can be unbounded: a
+    /// watcher sends only its registration, its cancellation and a message when it has caught up,
+    /// and the session handles commands without waiting.
     commands: [OnceLock<mpsc::UnboundedSender<WatchCommand>>; 2],
 }
 
@@ -122,20 +126,20 @@ impl WatchSessions {
 }
 
 impl Client {
-    /// Creates a watch. It continues when connections break, and ends when it is dropped. This
-    /// function waits until a member has created the watch. The client's timeout does not apply.
+    /// Creates a watch, which resumes when connections break and ends when it is dropped. Waits
+    /// until a member has created the watch. The client's timeout does not apply.
     ///
     /// # Errors
     ///
-    /// When a member rejects the watch.
+    /// Fails if a member rejects the watch.
     pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let commands = self.watch_sessions.get_or_spawn(self.require_leader).clone();
         let (sender, responses) = mpsc::channel(UNREAD_MAX);
         let (created, creation) = oneshot::channel();
         let id = session::next_watcher_id();
         let registration = WatchRegistration { id, request: watch.0, responses: sender, created };
-        // The watcher exists before the member answers. If the caller drops this future, the
-        // watcher is dropped too and ends the watch.
+        // Create the `Watcher` before the member responds. If the caller drops this future, the
+        // watcher's `Drop` then cancels the watch.
         let mut watcher = Watcher { id, created_revision: 0, responses, commands };
         let shut_down = || Error::Transport {
             message: "the Tokio runtime of this client has shut down".to_owned(),
@@ -145,11 +149,11 @@ impl Client {
         Ok(watcher)
     }
 
-    /// Asks for a response that says up to which revision the watchers have received all changes.
-    /// It goes to all watchers of this client. A member does not send it while one of them is
+    /// Requests a progress notification for all watchers of this client, which gives the revision
+    /// up to which they have received all changes. A member does not send it while any of them is
     /// behind.
     pub fn request_progress(&self) {
-        // Without a session, there are no watchers, and no stream is opened.
+        // Without a session there are no watchers, so there is no need to open a stream.
         if let Some(commands) = self.watch_sessions.commands[usize::from(self.require_leader)].get()
         {
             drop(commands.send(WatchCommand::RequestProgress));

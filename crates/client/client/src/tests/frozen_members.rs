@@ -1,4 +1,4 @@
-//! Members that freeze. They have no sockets, and the clock of the tests is paused.
+//! Tests of failover from frozen members, with in-process fake members and a paused Tokio clock.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -23,20 +23,20 @@ use crate::{Client, Get, Options, Put};
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The time for each answer of a distant member. It is longer than the usual time for a probe.
+/// The response time of a high-latency member. It exceeds the default probe timeout.
 const ROUND_TRIP: Duration = Duration::from_millis(730);
 
 /// A lease with this TTL is renewed once a minute.
 const TTL_S: i64 = 180;
 
-/// The revision of each member.
+/// The revision that every member reports.
 const REVISION: i64 = 7;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum MemberState {
     #[default]
     Running,
-    /// It answers only probes.
+    /// Responds only to probes.
     Busy,
     HighLatency,
     Frozen,
@@ -57,7 +57,7 @@ impl FakeMember {
         self.received.lock().iter().filter(|received| *received == request).count()
     }
 
-    /// Records a request, and waits until the member answers it.
+    /// Records a request, and waits until the member's state lets it respond.
     async fn receive(&self, request: &str) {
         self.received.lock().push(request.to_owned());
         let mut states = self.state.subscribe();
@@ -86,7 +86,7 @@ impl FakeMember {
 
 #[async_trait]
 impl Health for FakeMember {
-    /// A status counts as an answer, too.
+    /// Returns an error status, which must also count as a sign of life.
     async fn health_check(
         &self,
         _caller: &Caller,
@@ -151,7 +151,7 @@ async fn renew(
     Ok(LeaseKeepAliveResponse { header: None, id, ttl: TTL_S })
 }
 
-/// Two members, and a client without a timeout.
+/// Returns two members, and a client without a timeout.
 fn cluster() -> ([FakeMember; 2], Client) {
     let members = [FakeMember::default(), FakeMember::default()];
     let pool = Arc::new(Pool::in_process_members(members.iter().map(FakeMember::services)));
@@ -265,7 +265,8 @@ async fn failover_is_as_fast_when_a_member_freezes_again() {
     let ([frozen, _other], client) = cluster();
     for round in 1..=3 {
         frozen.set(MemberState::Frozen);
-        // The pool remembers a failure by a clock that is not paused.
+        // Clear the failure cooldown, which the pool measures with the real clock, not the paused
+        // one.
         client.pool.record_success(0);
         timeout(SECOND, get(client.clone())).await.unwrap();
         assert_eq!(frozen.count("range"), round);

@@ -1,4 +1,4 @@
-//! A watch with a stream of its own, for reading a long history with little memory.
+//! Fragmented watches on a dedicated stream, for reading a long history with little memory.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use crate::client::Client;
 use crate::error::{Error, strip_grpc_code};
 use crate::incoming::{ResponseStream, keep_open};
 
-/// The responses of one watch. The member sends them only as fast as they are read. The watch ends
-/// when this value is dropped.
+/// The responses of one fragmented watch. Backpressure applies: the member sends them only as fast
+/// as they are read. The watch ends when this value is dropped.
 #[derive(Debug)]
 pub struct Fragments {
     responses: ResponseStream<WatchResponse>,
@@ -23,12 +23,12 @@ pub struct Fragments {
 }
 
 impl Fragments {
-    /// The next response, which is at most about as large as the largest request that the member
-    /// accepts. If its field `fragment` is set, its last revision may continue in the next one.
+    /// Returns the next response, which is at most about the member's maximum request size. If its
+    /// `fragment` field is set, its last revision may continue in the next response.
     ///
     /// # Errors
     ///
-    /// When the member cancels the watch, or when the connection breaks.
+    /// Fails if the member cancels the watch or the connection breaks.
     pub async fn next(&mut self) -> Result<WatchResponse, Error> {
         let response = receive(&mut self.responses).await?;
         if response.canceled { Err(cancel_error(&response)) } else { Ok(response) }
@@ -37,21 +37,22 @@ impl Fragments {
 
 impl Client {
     /// Creates a watch whose large responses arrive in fragments. Unlike [`Client::watch`], it does
-    /// not continue when the connection breaks. The client's timeout does not apply.
+    /// not resume when the connection breaks. The client's timeout does not apply.
     ///
     /// # Errors
     ///
-    /// When a member rejects the watch, or when no member is reachable.
+    /// Fails if a member rejects the watch or no member is reachable.
     pub async fn watch_fragments(&self, watch: Watch) -> Result<Fragments, Error> {
         self.open_fragments(watch, None).await
     }
 
-    /// Like [`watch_fragments`](Self::watch_fragments), and requests progress at this interval. A
-    /// response without events means that the watch has delivered all changes up to its revision.
+    /// Like [`watch_fragments`](Self::watch_fragments), but also requests a progress notification
+    /// at this interval. A response without events means that the watch has delivered all changes
+    /// up to its revision.
     ///
     /// # Errors
     ///
-    /// As [`watch_fragments`](Self::watch_fragments).
+    /// Fails like [`watch_fragments`](Self::watch_fragments).
     pub async fn watch_fragments_with_progress(
         &self,
         watch: Watch,
@@ -79,7 +80,8 @@ impl Client {
             let mut responses =
                 ResponseStream::new(link.services.watch.watch(&caller, requests).await?);
             match responses.message().await? {
-                // As a status, the rejection of an expired token causes a retry with a new one.
+                // Convert the cancellation to a status, so that `call` retries with a new token if
+                // the cause was an expired one.
                 Some(first) if first.canceled => {
                     Err(Status::cancelled(strip_grpc_code(&first.cancel_reason)))
                 }

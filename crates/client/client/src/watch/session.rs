@@ -1,9 +1,11 @@
-//! The task that serves all watchers on one stream. It opens the stream, and opens it again when it
-//! breaks or its member is silent. Then it creates each watch again, from the revision after the
-//! last one that its watcher has received, or after the last [resume point](proto::RESUME_POINT).
+//! A watch session: the background task that multiplexes a client's watchers over one watch stream.
+//! It reopens the stream when the stream breaks or its member becomes unresponsive. It then
+//! recreates each watch from the revision after the last one that its watcher received, or after
+//! the last [resume point](proto::RESUME_POINT), a progress notification that etcdd sends
+//! unprompted.
 //!
-//! Members answer requests in order. The answer to a request for a watch therefore belongs to the
-//! oldest such request. The watch id cannot identify it, because a rejected watch has none.
+//! Members respond to requests in order, so a create response belongs to the oldest pending create
+//! request. The watch ID cannot be used to match them, because a rejected watch has none.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -30,46 +32,46 @@ use crate::liveness::abandoned_status;
 use crate::pool::{FailoverSignal, Pool};
 use crate::tokens::{ClientToken, TOKEN_REFRESHES_MAX, TokenCache};
 
-/// The watch id in responses that concern no watch, or all of them.
+/// The watch ID in responses that apply to no watch, or to all of them.
 const NO_WATCH: i64 = -1;
 
-/// A message to a session.
+/// A message to the session task.
 #[derive(Debug)]
 pub(super) enum WatchCommand {
-    /// Create this watch.
+    /// Creates a watch.
     Create(WatchRegistration),
-    /// A slow watcher has read half of its unread responses.
+    /// The parked watcher with this ID has read half of its unread responses.
     CaughtUp(u64),
-    /// A watcher was dropped.
+    /// The watcher with this ID was dropped.
     Cancel(u64),
-    /// Ask the member for a progress response.
+    /// Requests a progress notification from the member.
     RequestProgress,
 }
 
-/// A new watch.
+/// A new watch, and the channels to its `Watcher`.
 #[derive(Debug)]
 pub(super) struct WatchRegistration {
     pub(super) id: u64,
     pub(super) request: WatchCreateRequest,
     pub(super) responses: mpsc::Sender<Result<WatchResponse, Error>>,
-    /// Receives the revision at which the watch begins.
+    /// Receives the revision at which the member created the watch, or the error.
     pub(super) created: oneshot::Sender<Result<i64, Error>>,
 }
 
-/// A new id for a watcher. Members choose other ids.
+/// Returns a new client-side watcher ID. It is unrelated to the watch ID that a member assigns.
 pub(super) fn next_watcher_id() -> u64 {
     static NEXT: AtomicU64 = AtomicU64::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Starts a session. It ends when all senders of its commands are dropped.
+/// Spawns a session task. The task exits when all its command senders are dropped.
 pub(super) fn spawn(
     pool: &Arc<Pool>,
     tokens: &Arc<TokenCache>,
     leader_required: bool,
 ) -> mpsc::UnboundedSender<WatchCommand> {
     let (sender, receiver) = mpsc::unbounded_channel();
-    // The session holds a weak sender, because with a strong one it would never end.
+    // The session holds only a weak sender, because a strong one would keep it running forever.
     let commands = sender.downgrade();
     let (pool, tokens) = (Arc::clone(pool), Arc::clone(tokens));
     tokio::spawn(WatchMultiplexer::new(pool, tokens, leader_required, commands).run(receiver));
@@ -80,12 +82,13 @@ struct WatchMultiplexer {
     pool: Arc<Pool>,
     tokens: Arc<TokenCache>,
     leader_required: bool,
-    /// For tasks that send commands to this session.
+    /// Cloned for the tasks that report a watcher as caught up.
     commands: mpsc::WeakUnboundedSender<WatchCommand>,
     watches: BTreeMap<u64, WatchEntry>,
     stream: Option<SharedWatchStream>,
-    /// Whether to ask for a progress response. The session asks once the member has created all
-    /// watches on the stream, because a watch that is created later does not receive the answer.
+    /// Whether a progress request is waiting to be sent. It is held back until the member has
+    /// created all watches on the stream, because a watch that is created later would miss the
+    /// notification.
     progress_pending: bool,
     backoff: RetryBackoff,
     /// The earliest time to open the next stream.
@@ -93,55 +96,56 @@ struct WatchMultiplexer {
 }
 
 struct WatchEntry {
-    /// The request that creates the watch again. Its start is the first revision that the watcher
-    /// has not received. If the watch starts with the next change, this is 0 until a member has
-    /// created the watch.
+    /// The request that recreates the watch. Its `start_revision` is the first revision that the
+    /// watcher has not received. For a watch that starts with the next change, it is 0 until a
+    /// member has created the watch.
     request: WatchCreateRequest,
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
     /// Present until a member creates the watch for the first time.
     created: Option<oneshot::Sender<Result<i64, Error>>>,
     state: SubscriptionState,
-    /// How often in a row a member has rejected the token with which the watch was requested.
+    /// The number of consecutive times that a member has rejected this watch's auth token.
     token_rejections: usize,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum SubscriptionState {
-    /// Not on the stream.
+    /// Not requested on the current stream.
     Detached,
-    /// Requested, but not answered yet.
+    /// The create request was sent, and its response is pending.
     Creating,
-    /// Created. The member uses this watch id.
+    /// Created. The member uses this watch ID.
     Running(i64),
-    /// Canceled until the slow watcher has caught up.
+    /// Canceled at the member until its slow watcher has caught up.
     Parked,
 }
 
-/// A stream that is open, or is being opened.
+/// A watch stream to one member, which is open or being opened.
 struct SharedWatchStream {
     member: usize,
-    /// Unbounded, but it holds at most one creation and one cancellation for each watch.
+    /// Unbounded, but holds at most one create and one cancel request per watch.
     requests: mpsc::UnboundedSender<WatchRequest>,
     responses: ResponseSource,
     failover: FailoverSignal,
-    /// The requested watches that the member has not answered, the oldest first. Some of their
+    /// The IDs of the watchers whose create responses are pending, oldest first. Some of these
     /// watchers may have been dropped since.
     pending_creates: VecDeque<u64>,
+    /// Maps the member's watch IDs to watcher IDs.
     running: BTreeMap<i64, u64>,
 }
 
 type OpenFuture = Pin<Box<dyn Future<Output = Result<OpenedStream, Error>> + Send>>;
 
 enum ResponseSource {
-    /// A member sends its response headers with its first answer. Requests are therefore sent
-    /// before the stream is open.
+    /// The RPC is waiting for response headers. A member sends them with its first response, so
+    /// requests are sent before the stream is open.
     Opening(OpenFuture),
     Open(Box<OpenedStream>),
 }
 
 struct OpenedStream {
     responses: ResponseStream<WatchResponse>,
-    /// The token with which the stream was opened. It applies to all watches on it.
+    /// The token that the stream was opened with. It applies to all watches on the stream.
     token: ClientToken,
 }
 
@@ -274,7 +278,7 @@ impl WatchMultiplexer {
         }
     }
 
-    /// Requests a watch, if there is a stream and the watch is neither on it nor slow.
+    /// Sends the create request for a watch, if there is a stream and the watch is detached.
     fn send_create(&mut self, id: u64) {
         let Some(stream) = &mut self.stream else { return };
         let Some(watch) = self.watches.get_mut(&id) else { return };
@@ -293,14 +297,14 @@ impl WatchMultiplexer {
         }
     }
 
-    /// Handles the failure of the stream. Its watches wait for the next one, or fail if every
-    /// member would reject them.
+    /// Handles a stream failure. The watches wait for the next stream, or fail if every member
+    /// would reject them.
     fn handle_stream_error(&mut self, error: Error) {
         let member = self.drop_stream();
         self.pool.record_failure(member);
         self.reopen_at = Instant::now() + self.backoff.next_delay();
-        // Like etcd's clients, the session opens another stream after `Unavailable` and `Internal`,
-        // but not if its watches require a leader and the member has none.
+        // Like etcd's clients, the session reopens the stream after `Unavailable` and `Internal`,
+        // unless its watches require a leader and the member has none.
         let leaderless = self.leader_required && error.reason() == Reason::NoLeader;
         let is_transient = !matches!(
             &error,
@@ -314,14 +318,14 @@ impl WatchMultiplexer {
         }
     }
 
-    /// Drops the stream, so that its watches wait for the next one. Returns its member.
+    /// Drops the stream and detaches its watches. Returns the pool index of the stream's member.
     fn drop_stream(&mut self) -> usize {
         let stream = self.stream.take().expect("only an open stream is dropped");
         if let ResponseSource::Open(open) = &stream.responses {
             // The member may have restarted, and members forget tokens when they restart.
             self.tokens.invalidate(&open.token);
         }
-        // Slow watches are on no stream. They return when their watchers have caught up.
+        // Parked watches stay parked. They are recreated when their watchers have caught up.
         for watch in
             self.watches.values_mut().filter(|watch| watch.state != SubscriptionState::Parked)
         {
@@ -330,8 +334,8 @@ impl WatchMultiplexer {
         stream.member
     }
 
-    /// Ends a watch that a member has rejected, unless it may be accepted with a new token. Returns
-    /// whether it may.
+    /// Fails a watch that a member has rejected, unless a new token may help. Returns `true` if the
+    /// watch should be retried with a new token.
     fn retry_or_fail(&mut self, id: u64, error: Error) -> bool {
         if let Some(watch) = self.watches.get_mut(&id)
             && self.tokens.allows_retry(&error)
@@ -360,7 +364,7 @@ impl WatchMultiplexer {
             }
         } else if response.canceled {
             if let Some(id) = stream.running.remove(&response.watch_id) {
-                // After a compaction, the member keeps the canceled watch's id in use until the
+                // After a compaction, the member keeps the canceled watch's ID reserved until the
                 // client cancels the watch, too.
                 self.send_cancel(response.watch_id);
                 self.fail(id, cancel_error(&response));
@@ -385,6 +389,7 @@ impl WatchMultiplexer {
         }
     }
 
+    /// Handles the member's response to the create request of watcher `id`.
     fn handle_created(&mut self, id: u64, response: &WatchResponse) {
         let watch_id = response.watch_id;
         let Some(watch) = self.watches.get_mut(&id) else {
@@ -408,7 +413,7 @@ impl WatchMultiplexer {
             watch.request.start_revision = revision + 1;
         }
         if let Some(created) = watch.created.take() {
-            // If the receiver is dropped, `WatchCommand::Cancel` follows.
+            // If the receiver was dropped, `WatchCommand::Cancel` follows.
             drop(created.send(Ok(revision)));
         }
         let stream = self.stream.as_mut().expect("an answer comes from a stream");
@@ -427,13 +432,13 @@ impl WatchMultiplexer {
         match watch.responses.try_send(Ok(response)) {
             Ok(()) => {
                 let start = &mut watch.request.start_revision;
-                // A watch may start at a future revision, which is above that of a progress
-                // response.
+                // Never move backwards: the watch may start at a future revision, above that of a
+                // progress notification.
                 *start = (*start).max(seen + 1);
             }
             Err(TrySendError::Full(_)) => {
-                // This response is dropped, but not lost: the start revision is unchanged, so the
-                // member sends the response again when the watch is created again.
+                // The response is dropped, but no event is lost: the start revision is unchanged,
+                // so the member resends the events when the watch is recreated.
                 watch.state = SubscriptionState::Parked;
                 tokio::spawn(notify_when_caught_up(
                     id,
@@ -454,14 +459,14 @@ impl WatchMultiplexer {
             drop(created.send(Err(error)));
             return;
         }
-        // If the queue is full, the error follows the unread responses.
+        // If the queue is full, a task delivers the error after the unread responses.
         if let Err(TrySendError::Full(last)) = watch.responses.try_send(Err(error)) {
             tokio::spawn(async move { drop(watch.responses.send(last).await) });
         }
     }
 }
 
-/// Reports when a slow watcher has read half of its responses.
+/// Sends `WatchCommand::CaughtUp` once a parked watcher has read half of its responses.
 async fn notify_when_caught_up(
     id: u64,
     responses: mpsc::Sender<Result<WatchResponse, Error>>,
@@ -473,7 +478,7 @@ async fn notify_when_caught_up(
     }
 }
 
-/// The next response. This function is cancel-safe: no response is lost if its future is dropped.
+/// Returns the next response, or an error if the member becomes unresponsive. Cancel-safe.
 async fn next_response(stream: &mut Option<SharedWatchStream>) -> Result<WatchResponse, Error> {
     let stream = stream.as_mut().expect("asked only if there is a stream");
     tokio::select! {
@@ -491,7 +496,7 @@ async fn open_and_receive(responses: &mut ResponseSource) -> Result<WatchRespons
     receive(&mut open.responses).await
 }
 
-/// The next response of an open stream. The end of the stream is an error.
+/// Returns the next response of an open stream. The end of the stream is an error.
 pub(super) async fn receive(
     responses: &mut ResponseStream<WatchResponse>,
 ) -> Result<WatchResponse, Error> {
@@ -500,7 +505,7 @@ pub(super) async fn receive(
     response.ok_or_else(ended)
 }
 
-/// The error for a response that cancels a watch.
+/// Returns the error for a response that cancels a watch.
 pub(super) fn cancel_error(response: &WatchResponse) -> Error {
     match response.compact_revision {
         0 => Error::WatchCanceled { reason: response.cancel_reason.clone() },
@@ -510,7 +515,7 @@ pub(super) fn cancel_error(response: &WatchResponse) -> Error {
 
 impl SharedWatchStream {
     fn send(&self, request: RequestUnion) {
-        // If the channel is closed, the stream has broken. Reading its answers then returns the
+        // If the channel is closed, the stream has broken, and reading its responses returns the
         // error.
         drop(self.requests.send(WatchRequest { request_union: Some(request) }));
     }

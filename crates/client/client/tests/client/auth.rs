@@ -1,4 +1,4 @@
-//! Authentication: when the client gets a token, and with which requests it sends the token.
+//! Tests of authentication: when the client obtains a token, and which requests carry it.
 
 use client::{Access, Client, Credentials, Error, Get, Keys, Options, Put, Reason, Watch};
 use futures_util::future::join_all;
@@ -21,7 +21,7 @@ fn client_with(member: &MockMember, credentials: Credentials) -> Client {
     Client::new(Options { credentials: Some(credentials), ..options }).expect("it is an endpoint")
 }
 
-/// The calls that the member received, each with its token.
+/// Returns the calls that the member received, each with its token.
 fn calls(member: &MockMember) -> Vec<(&'static str, Option<String>)> {
     member.calls().into_iter().map(|call| (call.method, call.token)).collect()
 }
@@ -120,7 +120,7 @@ async fn a_wrong_password_is_reported() {
     assert_eq!(member.methods(), ["authenticate"]);
 }
 
-/// The member recognizes the user of this client by a certificate.
+/// A member identifies such a client by its certificate.
 #[tokio::test]
 async fn a_client_without_credentials_retries_after_an_auth_revision_change() {
     let ([member], client) = cluster();
@@ -158,8 +158,8 @@ async fn reopened_streams_use_a_new_token() {
     assert_eq!(soon(keeper.renewed()).await.unwrap().ttl, TTL);
 }
 
-/// The member checks the token of a stream for each new watch on it, and rejects the watch in a
-/// response.
+/// The member checks the stream's token for each new watch, and reports a rejection in a watch
+/// response instead of a gRPC status.
 #[tokio::test]
 async fn a_watch_whose_token_is_rejected_moves_to_a_new_stream() {
     let mut member = MockMember::start();

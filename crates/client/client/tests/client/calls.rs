@@ -1,4 +1,4 @@
-//! Calls: which member receives a request, and when the client retries.
+//! Tests of unary calls: which member receives a request, and when the client retries.
 
 use std::time::Duration;
 
@@ -130,7 +130,8 @@ async fn a_non_transient_rejection_is_not_retried() {
 
 #[tokio::test]
 async fn after_a_timeout_the_next_call_goes_to_another_member() {
-    // The client avoids the member for a second. On a slow machine, two calls can take longer.
+    // The client avoids the member for only a second. On a slow machine, two calls can take longer,
+    // so repeat the scenario.
     let mut attempts = 1;
     while calls_after_a_timeout().await != [1, 2] {
         assert!(attempts < 20, "the member is not avoided");
@@ -138,7 +139,8 @@ async fn after_a_timeout_the_next_call_goes_to_another_member() {
     }
 }
 
-/// The number of calls that two members receive, if the first of three calls times out.
+/// Makes three calls, of which the first times out. Returns how many calls each of the two members
+/// received.
 async fn calls_after_a_timeout() -> [usize; 2] {
     let (members, client) = cluster::<2>();
     members[0].push_reply(ScriptedReply::Hang);

@@ -1,4 +1,5 @@
-//! Connections: endpoints, and events that must not end a connection.
+//! Tests of connections: kinds of endpoints, failures while connecting, and traffic that must not
+//! close a connection.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -36,7 +37,8 @@ async fn a_member_is_reached_at_a_unix_socket() {
     soon(relay).await.expect("it does not panic");
 }
 
-/// The kernel drops what arrives at a listener whose queue is full.
+/// The first endpoint is a listener with a full accept backlog, so the kernel drops connection
+/// attempts.
 #[tokio::test]
 async fn a_write_fails_over_if_connecting_to_the_first_member_hangs() {
     let socket = TcpSocket::new_v4().expect("a socket can be made");
@@ -55,7 +57,7 @@ async fn a_write_fails_over_if_connecting_to_the_first_member_hangs() {
     assert_eq!(member.methods(), ["put", "put"]);
 }
 
-/// The kernel accepts connections for a frozen process, and no preface follows.
+/// The kernel accepts connections on behalf of a frozen process, but no server preface follows.
 #[tokio::test]
 async fn calls_fail_over_from_a_frozen_member_before_the_connect_timeout() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
@@ -76,7 +78,8 @@ async fn calls_fail_over_from_a_frozen_member_before_the_connect_timeout() {
     assert_eq!(member.keep_alive_stream().await.request().await.id, 7);
 }
 
-/// A server that rejects a certificate closes the connection in the same way.
+/// The first two connections are closed without a server preface, as happens when a server rejects
+/// the client certificate.
 #[tokio::test]
 async fn a_write_is_sent_only_after_the_server_acknowledges_the_preface() {
     let (client, listener) = client_and_listener().await;
@@ -91,10 +94,10 @@ async fn a_write_is_sent_only_after_the_server_acknowledges_the_preface() {
     call.await.expect("the third connection is used");
 }
 
-/// Calls that are cancelled together. `h2` remembers 50 of them for a second.
+/// The number of calls that are canceled at once. `h2` remembers 50 reset streams for a second.
 const CANCELED_PER_ROUND: usize = 100;
 
-/// Enough rounds that `h2` has forgotten more than 1,024 calls.
+/// Enough rounds for `h2` to forget more than 1,024 reset streams.
 const ROUNDS: usize = 22;
 
 #[tokio::test]
@@ -104,7 +107,7 @@ async fn responses_to_canceled_calls_do_not_close_the_connection() {
     calls.spawn(put(client.clone()));
     let mut server = RawHttp2Server::accept(&listener).await;
     for _ in 0..ROUNDS {
-        // The answer to this call shows that the former round's answers were received.
+        // Once this call completes, the client has received the previous round's responses.
         server.respond_to_next().await;
         calls.join_next().await.expect("there is a call").expect("it does not panic");
         let mut open = BTreeSet::new();
@@ -126,7 +129,7 @@ async fn responses_to_canceled_calls_do_not_close_the_connection() {
     calls.join_next().await.expect("there is a call").expect("it does not panic");
 }
 
-/// A keeper reads one renewal in each third of the lease's TTL, so most answers stay unread.
+/// A keeper reads one response per third of the lease TTL, so most responses stay unread.
 #[tokio::test]
 async fn many_small_unread_responses_do_not_close_the_connection() {
     let (client, listener) = client_and_listener().await;
@@ -154,7 +157,7 @@ async fn many_small_unread_responses_do_not_close_the_connection() {
     call.await.expect("it is answered over the same connection");
 }
 
-/// A client, and the listener that it connects to.
+/// Returns a client, and the listener that it connects to.
 async fn client_and_listener() -> (Client, TcpListener) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
     let address = listener.local_addr().expect("it is bound");
@@ -165,7 +168,7 @@ async fn put(client: Client) {
     client.put(Put::new("a", "1")).await.expect("it is answered");
 }
 
-/// Kinds of HTTP/2 frames, and their flags.
+/// HTTP/2 frame types, followed by frame flags.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -174,9 +177,9 @@ const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// The server's side of one HTTP/2 connection, frame by frame. It answers cancelled calls, like a
-/// distant server that has not received the cancellation yet. It sends each message in a frame of
-/// its own, as servers in Go do.
+/// The server side of one HTTP/2 connection, driven frame by frame. It responds to canceled calls,
+/// like a distant server that has not received the cancellation yet. It sends each message in its
+/// own frame, as Go servers do.
 struct RawHttp2Server(TcpStream);
 
 impl RawHttp2Server {
@@ -189,8 +192,8 @@ impl RawHttp2Server {
         server
     }
 
-    /// Reads frames until one of this kind arrives, and returns its stream ID. Acknowledges
-    /// SETTINGS frames on the way.
+    /// Reads frames until one of this type arrives, and returns its stream ID. Acknowledges any
+    /// SETTINGS frames.
     async fn next_frame(&mut self, frame_type: u8) -> u32 {
         loop {
             let mut header = [0; 9];
@@ -224,7 +227,8 @@ impl RawHttp2Server {
     }
 }
 
-/// The headers of an answer. `:status: 200` and `content-type` have numbers in HPACK's table.
+/// Builds the response headers. `:status: 200` and the name `content-type` are encoded as indexes
+/// into HPACK's static table.
 fn headers_frame(stream: u32) -> Vec<u8> {
     let headers = [&[0x88, 0x0f, 0x10, 16][..], b"application/grpc"].concat();
     frame(HEADERS, END_HEADERS, stream, &headers)
@@ -235,7 +239,7 @@ fn data_frame(stream: u32, message: &[u8]) -> Vec<u8> {
     frame(DATA, 0, stream, &[&[0, 0, 0, 0, length][..], message].concat())
 }
 
-/// The trailers of an answer that succeeds.
+/// Builds the trailers of a successful response.
 fn trailers_frame(stream: u32) -> Vec<u8> {
     let trailers = [&[0, 11][..], b"grpc-status", &[1], b"0"].concat();
     frame(HEADERS, END_HEADERS | END_STREAM, stream, &trailers)

@@ -1,4 +1,4 @@
-//! The client without a socket.
+//! Tests of `Client::over`, which calls a `Services` implementation in process, without a socket.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use services::{Auth, Caller, Kv, Lease, Messages, Services, Status, Watch, async
 
 use crate::member::{RENEW_INTERVAL, TTL, advance_clock, response, soon};
 
-/// Accepts the puts of users who have logged in. It reads the requests of a stream only while its
-/// answers are read.
+/// A minimal `Services` implementation that accepts puts only from the user `app`. It reads a
+/// stream's requests only while its responses are being polled.
 struct StubServices;
 
 #[async_trait]

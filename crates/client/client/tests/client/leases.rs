@@ -1,11 +1,11 @@
-//! Leases: single renewals, keepers, and reports of lost leases.
+//! Tests of leases: single renewals, background keep-alives, and how lost leases are reported.
 
 use client::{Client, Code, Error, Keeper, Lost, Reason};
 use tonic::Status;
 
 use crate::member::{MockMember, RENEW_INTERVAL, TTL, advance_clock, cluster, soon};
 
-/// Starts a keeper, whose first renewal this member answers.
+/// Starts a keeper, and has `member` respond to its first renewal.
 async fn start_keeper(client: Client, member: &mut MockMember) -> Keeper {
     let (keeper, ()) = tokio::join!(client.keep_alive(7), async {
         member.keep_alive_stream().await.renew(TTL).await;
@@ -36,7 +36,7 @@ async fn a_renewal_goes_to_another_member_when_the_first_fails() {
     assert_eq!(renewal.unwrap().ttl, 30);
 }
 
-/// The keeper continues at another member when one shuts down, and reports the lease's end.
+/// The keeper continues at another member when one shuts down, and reports when the lease expires.
 #[tokio::test]
 async fn a_keeper_fails_over_between_members_until_the_lease_ends() {
     let (mut members, client) = cluster::<2>();

@@ -1,4 +1,4 @@
-//! Sessions, locks and elections: which keys a session creates, and when it deletes them.
+//! Tests of sessions, locks and elections: which keys a session creates, and when it deletes them.
 
 use client::{Client, Error, Lost, Session};
 use prost::Message;
@@ -10,7 +10,7 @@ use proto::mvccpb::KeyValue;
 
 use crate::member::{MockMember, RENEW_INTERVAL, ScriptedReply, TTL, advance_clock, cluster, soon};
 
-/// Starts a member, a client, and a session with the lease 7.
+/// Starts a member, a client, and a session with lease ID 7.
 async fn start() -> (MockMember, Client, Session) {
     let ([mut member], client) = cluster();
     let grant = LeaseGrantResponse { id: 7, ttl: TTL, ..LeaseGrantResponse::default() };
@@ -31,7 +31,8 @@ fn range(kvs: Vec<KeyValue>) -> RangeResponse {
     RangeResponse { header, kvs, ..RangeResponse::default() }
 }
 
-/// The answer to a session that creates its key at this revision, while `first` is the oldest key.
+/// Returns the reply to the transaction that creates a session's key at `revision`. `first` is the
+/// oldest key, which holds the lock.
 fn create_reply(revision: i64, first: KeyValue) -> ScriptedReply {
     let operation = |response| ResponseOp { response: Some(response) };
     let response = TxnResponse {
@@ -98,7 +99,7 @@ async fn a_lost_lock_is_reported() {
     let (member, _, session) = start().await;
     member.push_reply(create_reply(5, key("a/7", 5)));
     let lock = session.lock("a").await.unwrap();
-    // The comparison of the transaction does not hold.
+    // No reply is scripted, so the transaction gets the default response, whose comparison failed.
     let error = lock.release().await.unwrap_err();
     assert!(matches!(error, Error::NotOwner { .. }), "{error:?}");
     assert_eq!(error.to_string(), "mutex: lock has already been released");

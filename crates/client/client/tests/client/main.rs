@@ -1,7 +1,7 @@
-//! Tests of the client against scripted members.
+//! Tests of the client against scripted mock members.
 //!
-//! [`member::Member`] is a server on a socket of its own. The test decides what it answers, and can
-//! shut it down at any time.
+//! [`member::MockMember`] is a gRPC server on its own socket. Each test scripts its responses, and
+//! can shut it down at any time.
 
 mod auth;
 mod calls;

@@ -1,4 +1,4 @@
-//! A server whose answers the test decides.
+//! A mock etcd member: a gRPC server that records calls and returns scripted replies.
 
 mod auth;
 
@@ -38,7 +38,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 pub(crate) use harness::soon;
 
-/// A server on a runtime of its own, so that it can shut down with all its connections at once.
+/// A mock member. It runs on its own runtime, so that it can shut down with all its connections at
+/// once.
 pub(crate) struct MockMember {
     pub(crate) address: SocketAddr,
     script: Arc<Script>,
@@ -49,24 +50,24 @@ pub(crate) struct MockMember {
     pub(crate) keep_alives: mpsc::UnboundedReceiver<MockKeepAliveStream>,
 }
 
-/// The answers to the next calls, and the calls so far.
+/// The replies to the next calls, and the calls received so far.
 #[derive(Default)]
 pub(crate) struct Script {
     replies: Mutex<VecDeque<ScriptedReply>>,
     calls: Mutex<Vec<RecordedCall>>,
 }
 
-/// How the member answers a call.
+/// How the member replies to a call.
 pub(crate) enum ScriptedReply {
-    /// It accepts the call, as it does without a script.
+    /// Succeeds with the default response, like an unscripted call.
     Accept,
-    /// It answers with this message, which is encoded.
+    /// Responds with this encoded message.
     Message(Vec<u8>),
-    /// It rejects the call.
+    /// Rejects the call with this status.
     Reject(Status),
-    /// It never answers.
+    /// Never responds.
     Hang,
-    /// It closes the connection while it works on the call.
+    /// Aborts the call while processing it, which the client sees as a transport error.
     Abort,
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct RecordedCall {
     pub(crate) token: Option<String>,
 }
 
-/// The member's side of a stream.
+/// The server side of a bidirectional stream, which the test drives.
 pub(crate) struct MockStream<Q, A> {
     pub(crate) requests: Streaming<Q>,
     pub(crate) responses: mpsc::UnboundedSender<Result<A, Status>>,
@@ -95,7 +96,7 @@ impl MockMember {
         Self::start_at(harness::free_address().parse().expect("it is an address"))
     }
 
-    /// Starts a member at this address, for example that of one that has shut down.
+    /// Starts a member at `address`, for example to restart one that has shut down.
     pub(crate) fn start_at(address: SocketAddr) -> Self {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -128,7 +129,7 @@ impl MockMember {
         Self { address, script, runtime: Some(runtime), watches, keep_alives }
     }
 
-    /// Sets the answer to the next call that has none yet. Calls without a set answer succeed.
+    /// Queues the reply to a future call. Calls succeed when the queue is empty.
     pub(crate) fn push_reply(&self, reply: ScriptedReply) {
         self.script.replies.lock().push_back(reply);
     }
@@ -144,17 +145,17 @@ impl MockMember {
     /// Shuts the member down and closes all its sockets.
     pub(crate) fn shut_down(&mut self) {
         let runtime = self.runtime.take().expect("the member runs");
-        // A runtime cannot be shut down with a timeout on another runtime's thread.
+        // Shutting down a runtime blocks, which is not allowed on another runtime's thread.
         let shutdown = thread::spawn(move || runtime.shutdown_timeout(WAIT_MAX));
         shutdown.join().expect("a runtime ends");
     }
 
-    /// The next watch stream that a client opens here.
+    /// Waits for the next watch stream that a client opens.
     pub(crate) async fn watch_stream(&mut self) -> MockWatchStream {
         soon(self.watches.recv()).await.expect("the member serves")
     }
 
-    /// The next keep-alive stream that a client opens here.
+    /// Waits for the next keep-alive stream that a client opens.
     pub(crate) async fn keep_alive_stream(&mut self) -> MockKeepAliveStream {
         soon(self.keep_alives.recv()).await.expect("the member serves")
     }
@@ -168,7 +169,7 @@ impl Drop for MockMember {
     }
 }
 
-/// Starts `N` members and a client of them.
+/// Starts `N` members, and returns them with a client.
 pub(crate) fn cluster<const N: usize>() -> ([MockMember; N], Client) {
     let members: [MockMember; N] = std::array::from_fn(|_| MockMember::start());
     let endpoints = members.iter().map(|member| member.address.to_string());
@@ -176,7 +177,7 @@ pub(crate) fn cluster<const N: usize>() -> ([MockMember; N], Client) {
     (members, client)
 }
 
-/// Options whose timeouts only end a test that hangs. The client sends no pings.
+/// Returns options whose timeouts expire only if a test hangs, and which effectively disable pings.
 pub(crate) fn options(endpoints: impl IntoIterator<Item = String>) -> Options {
     Options {
         connect_timeout: WAIT_MAX,
@@ -186,20 +187,20 @@ pub(crate) fn options(endpoints: impl IntoIterator<Item = String>) -> Options {
     }
 }
 
-/// Advances the client's clock. Tests can thus use times that are longer than any delay of a busy
-/// machine.
+/// Advances the client's Tokio clock. This lets tests use durations far longer than any delay on a
+/// busy machine.
 pub(crate) async fn advance_clock(time: Duration) {
-    // The client's tasks set their timers first.
+    // Let the client's tasks set their timers first.
     tokio::task::yield_now().await;
     tokio::time::pause();
     tokio::time::advance(time).await;
     tokio::time::resume();
 }
 
-/// The TTL of leases that are renewed, in seconds. Only [`advance_clock`] reaches it.
+/// The lease TTL in tests, in seconds. It is so long that only [`advance_clock`] makes it elapse.
 pub(crate) const TTL: i64 = 3000;
 
-/// The time between two renewals of a lease with this [`TTL`].
+/// The interval between renewals of a lease with this [`TTL`].
 pub(crate) const RENEW_INTERVAL: Duration = Duration::from_secs(TTL.unsigned_abs() / 3);
 
 impl<Q, A> MockStream<Q, A> {
@@ -224,7 +225,7 @@ impl MockWatchStream {
         self.request().await.request_union.expect("the request is not empty")
     }
 
-    /// Waits for the request for a new watch, and creates it with this watch id at this revision.
+    /// Waits for a create request, and confirms it with this watch ID and revision.
     pub(crate) async fn accept_create(
         &mut self,
         watch_id: i64,
@@ -239,14 +240,14 @@ impl MockWatchStream {
 }
 
 impl MockKeepAliveStream {
-    /// Waits for the request for a renewal, and answers it with this TTL.
+    /// Waits for a keep-alive request, and responds with this TTL.
     pub(crate) async fn renew(&mut self, ttl: i64) {
         let LeaseKeepAliveRequest { id } = self.request().await;
         self.respond(LeaseKeepAliveResponse { header: None, id, ttl });
     }
 }
 
-/// A response for this watch at this revision, without events.
+/// Returns a response without events for this watch at this revision.
 pub(crate) fn response(watch_id: i64, revision: i64) -> WatchResponse {
     let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
     WatchResponse { header, watch_id, ..WatchResponse::default() }
@@ -295,7 +296,7 @@ fn token<M>(request: &Request<M>) -> Option<String> {
 
 type BoxedResponses<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
 
-/// Passes a stream to the test.
+/// Hands a newly opened stream to the test, and returns the RPC's response stream.
 fn hand_to_test<Q, A: Send + 'static, B: 'static>(
     request: Request<Streaming<Q>>,
     to: &mpsc::UnboundedSender<MockStream<Q, A>>,
@@ -316,7 +317,8 @@ fn spliced(response: WatchResponse) -> spliced::WatchResponse {
         .expect("both types have the same encoding")
 }
 
-/// Implements a gRPC service. Each method in the list after the block answers as the script says.
+/// Implements a gRPC service. Each method listed after the block records the call and returns the
+/// next scripted reply.
 macro_rules! scripted {
     (impl $service:ident { $($own:tt)* } $($method:ident: $request:ty => $response:ty,)*) => {
         #[tonic::async_trait]

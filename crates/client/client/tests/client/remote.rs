@@ -1,4 +1,4 @@
-//! The cluster as an implementation of the contract.
+//! Tests of `Client::remote`, which exposes a cluster as a `Services` implementation for proxies.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ use crate::member::{
     MockMember, RecordedCall, ScriptedReply, advance_clock, cluster, response, soon,
 };
 
-/// A timeout that only [`advance_clock`] reaches.
+/// A timeout so long that only [`advance_clock`] makes it expire.
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// A stream of requests, and its sender.
+/// Returns a sender, and the request stream that it feeds.
 fn requests<Q: Send + 'static>() -> (mpsc::UnboundedSender<Result<Q, Status>>, Messages<Q>) {
     let (sender, mut receiver) = mpsc::unbounded_channel::<Result<Q, Status>>();
     (sender, stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())

@@ -1,4 +1,4 @@
-//! Watches: sharing a stream, and resuming after it breaks.
+//! Tests of watches: sharing one stream, and resuming after it breaks.
 
 use client::{Client, Error, Keys, Reason, Watch, Watcher};
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -8,7 +8,7 @@ use tonic::Status;
 
 use crate::member::{MockMember, MockWatchStream, cluster, response, soon};
 
-/// A response with one event at each of these revisions.
+/// Returns a response with one event at each of these revisions.
 fn events(watch_id: i64, revisions: impl IntoIterator<Item = i64>) -> WatchResponse {
     let event = |mod_revision| Event {
         kv: Some(KeyValue { mod_revision, ..KeyValue::default() }),
@@ -73,8 +73,8 @@ async fn progress_can_be_requested_before_the_stream_is_open() {
     assert!(matches!(request, RequestUnion::ProgressRequest(_)), "{request:?}");
 }
 
-/// A progress response covers only the watches that the member has created. The client therefore
-/// waits for the answers to all requested watches, also if one is rejected.
+/// A progress notification covers only the watches that the member has created. The client
+/// therefore waits for the responses to all create requests, even if one is a rejection.
 #[tokio::test]
 async fn a_progress_request_waits_until_all_watches_are_created() {
     let ([mut member], client) = cluster();
@@ -87,7 +87,8 @@ async fn a_progress_request_waits_until_all_watches_are_created() {
                 assert!(matches!(stream.next_request().await, RequestUnion::CreateRequest(_)));
             }
             stream.respond(WatchResponse { created: true, ..response(1, 10) });
-            // A request for progress would arrive before the client's answer to this cancellation.
+            // If the client had sent the progress request too early, it would arrive before the
+            // cancel request that this response triggers.
             stream.respond(WatchResponse { canceled: true, ..response(0, 10) });
             let cancel = stream.next_request().await;
             assert!(matches!(cancel, RequestUnion::CancelRequest(_)), "{cancel:?}");
@@ -125,8 +126,8 @@ async fn the_options_of_a_watch_are_sent() {
     assert!(request.prev_kv && request.progress_notify);
 }
 
-/// After each break, the watch resumes after the last revision that it received, whether this came
-/// with its creation, with events or with progress.
+/// After each failure, the watch resumes after the last revision that it received, whether from the
+/// create response, an event or a progress notification.
 #[tokio::test]
 async fn a_watch_resumes_where_the_stream_broke() {
     let (mut members, client) = cluster::<2>();
@@ -216,7 +217,7 @@ async fn a_compacted_watch_fails_with_the_compaction_revision() {
     assert_eq!(error, Error::Compacted { revision: 8 });
     assert_eq!(error.reason(), Reason::Compacted);
     assert!(soon(watcher.next()).await.is_none());
-    // The client cancels the watch, too, so that the member can reuse its id.
+    // The client cancels the watch, too, so that the member can reuse its ID.
     let cancel = stream.next_request().await;
     assert_eq!(cancel, RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 }));
     drop(other);

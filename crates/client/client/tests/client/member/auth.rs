@@ -1,4 +1,5 @@
-//! The member's authentication service. It gives a new token for each authentication.
+//! The mock member's `Auth` service. Each authentication returns a new token: `token-1`, `token-2`
+//! and so on.
 
 use proto::etcdserverpb::auth_server::Auth;
 use proto::etcdserverpb::{
