@@ -1,5 +1,5 @@
-//! The table of commands. Finds the command that the arguments name, as the Go library `cobra`
-//! does, and runs it.
+//! The command tree. Finds the subcommand that the arguments name, as the Go library `cobra` does,
+//! and runs it.
 
 use crate::complete;
 use crate::failure::{CliFailure, ExitKind, write_stdout};
@@ -9,25 +9,26 @@ use crate::help;
 #[cfg(test)]
 mod tests;
 
-/// A command. Its function takes a `C`, which is made from the parsed arguments.
+/// A command or subcommand. Its function takes a context `C`, which is built from the parsed
+/// arguments.
 pub struct CliCommand<C: 'static> {
     /// The name of the command.
     pub name: &'static str,
-    /// This beginning of the name, and each shorter one, means this command although other names
-    /// begin with it. That keeps abbreviations valid when a command is added.
+    /// A reserved prefix of the name. This prefix and all shorter ones select this command even if
+    /// other names start with them, so that adding a command does not break existing abbreviations.
     pub abbreviation: &'static str,
-    /// Like `short`, but shorter beginnings stay ambiguous.
+    /// Like `abbreviation`, but only this exact prefix is reserved. Shorter ones stay ambiguous.
     pub alias: Option<&'static str>,
-    /// The arguments that the command takes, as its help shows them.
+    /// The positional arguments, as shown in the usage line.
     pub arguments: &'static str,
-    /// The first line says what the command does. Lists of commands show only this line. Details
+    /// The description. The first line is a summary, which is all that command lists show. Details
     /// may follow after a blank line.
     pub about: &'static str,
-    /// Complete command lines for the help.
+    /// Example command lines for the help.
     pub examples: &'static [&'static str],
-    /// The flags of this command alone.
+    /// The flags that apply only to this command.
     pub flags: &'static [Flag],
-    /// The flags of this command and of all its subcommands.
+    /// The flags that apply to this command and all its subcommands.
     pub persistent_flags: &'static [Flag],
     /// What happens when the command is called.
     pub action: CommandAction<C>,
@@ -50,7 +51,7 @@ pub enum CommandAction<C: 'static> {
 }
 
 impl<C> CliCommand<C> {
-    /// A command that calls a function. It has no flags until [`Self::flags()`] adds them.
+    /// Creates a command that calls a function. It has no flags until [`Self::flags()`] adds them.
     #[must_use]
     pub const fn new(
         name: &'static str,
@@ -61,7 +62,7 @@ impl<C> CliCommand<C> {
         Self { arguments, ..Self::with_action(name, about, CommandAction::Run(run)) }
     }
 
-    /// A command that only has subcommands.
+    /// Creates a command that only has subcommands.
     #[must_use]
     pub const fn group(
         name: &'static str,
@@ -71,7 +72,7 @@ impl<C> CliCommand<C> {
         Self::with_action(name, about, CommandAction::Group(children))
     }
 
-    /// The command that prints the help of other commands.
+    /// Creates the `help` command, which prints the help of other commands.
     #[must_use]
     pub const fn help() -> Self {
         let about = "Shows the help of a command.";
@@ -96,14 +97,14 @@ impl<C> CliCommand<C> {
         }
     }
 
-    /// Reserves an abbreviation.
+    /// Reserves a prefix of the name, and all shorter ones, for this command.
     #[must_use]
     pub const fn abbreviation(mut self, abbreviation: &'static str) -> Self {
         self.abbreviation = abbreviation;
         self
     }
 
-    /// Reserves exactly this abbreviation.
+    /// Reserves exactly this prefix for this command.
     #[must_use]
     pub const fn alias(mut self, alias: &'static str) -> Self {
         self.alias = Some(alias);
@@ -117,21 +118,21 @@ impl<C> CliCommand<C> {
         self
     }
 
-    /// Sets the flags of this command alone.
+    /// Sets the flags that apply only to this command.
     #[must_use]
     pub const fn flags(mut self, flags: &'static [Flag]) -> Self {
         self.flags = flags;
         self
     }
 
-    /// Sets the flags of this command and of all its subcommands.
+    /// Sets the flags that apply to this command and all its subcommands.
     #[must_use]
     pub const fn persistent_flags(mut self, persistent_flags: &'static [Flag]) -> Self {
         self.persistent_flags = persistent_flags;
         self
     }
 
-    /// The subcommands of all groups.
+    /// Returns the subcommands of all groups.
     pub(crate) fn children(&self) -> impl Iterator<Item = &'static Self> {
         let groups: CommandGroups<C> = match self.action {
             CommandAction::Group(groups) => groups,
@@ -140,7 +141,8 @@ impl<C> CliCommand<C> {
         groups.iter().flat_map(|(_, commands)| commands.iter())
     }
 
-    /// The subcommand with this name, or else the only one whose name has this prefix.
+    /// Returns the subcommand with this name or reserved abbreviation, or else the only one whose
+    /// name has this prefix.
     fn child(&self, name: &[u8]) -> Option<&'static Self> {
         let is_abbreviation =
             |child: &Self| !name.is_empty() && child.abbreviation.as_bytes().starts_with(name);
@@ -152,8 +154,7 @@ impl<C> CliCommand<C> {
         if let Some(child) = self.children().find(is_match) {
             return Some(child);
         }
-        // etcd's programs also accept the beginning of a name if no other name begins in the same
-        // way.
+        // etcd's tools also accept any unambiguous prefix of a name.
         let mut candidates =
             self.children().filter(|child| child.name.as_bytes().starts_with(name));
         let child = candidates.next()?;
@@ -161,21 +162,21 @@ impl<C> CliCommand<C> {
     }
 }
 
-/// A command and the commands that contain it, outermost first.
+/// The chain of commands from the root to a subcommand.
 pub type CommandPath<C> = Vec<&'static CliCommand<C>>;
 
-/// The flags that the last command of a path accepts: its own flags, and the shared flags of every
-/// command of the path.
+/// Returns the flags that the last command in `path` accepts: its own flags, and the persistent
+/// flags of every command in the path.
 pub(crate) fn accepted_flags<C>(path: &CommandPath<C>) -> impl Iterator<Item = &'static Flag> {
     let own = path.last().map_or(&[][..], |command| command.flags);
     own.iter().chain(path.iter().flat_map(|command| command.persistent_flags))
 }
 
-/// Finds the command that the arguments name, reads its flags and runs it.
+/// Finds the command that the arguments name, parses its flags and runs it.
 ///
 /// # Errors
 ///
-/// If the command is unknown, if its flags are invalid, or if the command fails.
+/// Fails if the command is unknown, its flags are invalid, or the command itself fails.
 pub fn run<C: From<ParsedArgs>>(
     root: &'static CliCommand<C>,
     arguments: &[Vec<u8>],
@@ -207,7 +208,8 @@ pub fn run<C: From<ParsedArgs>>(
     }
 }
 
-/// The flags of the command that [`run`] would call; `None` if it would print a help or a mistake.
+/// Parses the flags of the command that [`run`] would call. Returns `None` if [`run`] would print
+/// help or a usage error instead.
 #[must_use]
 pub fn parse<C>(root: &'static CliCommand<C>, arguments: &[Vec<u8>]) -> Option<ParsedArgs> {
     let (path, rest) = find(root, arguments);
@@ -221,8 +223,8 @@ fn parse_flags<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Result<Parsed
     Ok(flags)
 }
 
-/// Follows the arguments from the root to a subcommand. Returns the path to it and the arguments
-/// that remain for it.
+/// Follows the arguments from the root to a subcommand. Returns the command path and the remaining
+/// arguments.
 pub(crate) fn find<C>(
     root: &'static CliCommand<C>,
     arguments: &[Vec<u8>],
@@ -238,7 +240,7 @@ pub(crate) fn find<C>(
     (path, rest)
 }
 
-/// The position of the first argument that is neither a flag nor the value of a flag. As in
+/// Returns the position of the first argument that is neither a flag nor a flag's value. As in
 /// `cobra`, an unknown flag is assumed to take the next argument as its value.
 pub(crate) fn first_argument<C>(path: &CommandPath<C>, arguments: &[Vec<u8>]) -> Option<usize> {
     let takes_value = |argument: &[u8]| match argument {
@@ -284,7 +286,7 @@ fn unknown_command<C>(root: &CliCommand<C>, name: &[u8]) -> String {
     text
 }
 
-/// The Levenshtein distance of two words.
+/// Returns the Levenshtein distance between two words.
 fn edit_distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();
@@ -300,8 +302,8 @@ fn edit_distance(a: &str, b: &str) -> usize {
     row[b.len()]
 }
 
-/// Prints the help of the command that the words name. An unknown command is no failure, because
-/// etcd's programs exit with 0 in this case too.
+/// Prints the help of the command that `words` names. An unknown command is not a failure, because
+/// etcd's tools also exit with 0 in that case.
 fn run_help_command<C>(root: &'static CliCommand<C>, words: &[Vec<u8>]) -> Result<(), CliFailure> {
     let (path, rest) = find(root, words);
     if path.len() == 1 && !rest.is_empty() {

@@ -1,19 +1,17 @@
-//! Completion of commands and flags in shells.
+//! Shell completion for commands and flags.
 //!
-//! The scripts contain no list of commands. Each script runs the program itself with the words that
-//! were typed so far, and the program prints the candidates. So the candidates always match the
-//! installed program.
+//! The scripts contain no list of commands. Each script runs the binary with the words typed so
+//! far, and the binary prints the candidates, so they always match the installed version.
 
 use crate::command::{CliCommand, CommandFn, accepted_flags, find, first_argument};
 use crate::failure::CliFailure;
 
-/// The first argument with which the scripts call the program. The words that were typed follow it.
-/// The last of them, which is to be completed, is prefixed with an equals sign, because some shells
-/// drop empty arguments.
+/// The hidden subcommand that the scripts call, followed by the words typed so far. The last word,
+/// which is being completed, is prefixed with `=` because some shells drop empty arguments.
 pub const COMPLETE_COMMAND: &[u8] = b"__complete";
 
-/// Bash splits `COMP_WORDS` at `=` and `:`, so the script splits the line itself. The dot keeps an
-/// empty last word.
+/// Bash splits `COMP_WORDS` at `=` and `:`, so the script splits the line itself. The appended dot
+/// preserves an empty last word.
 const BASH: &str = r#"_NAME() {
     local -a words
     IFS=$' \t' read -a words <<<"${COMP_LINE:0:COMP_POINT}."
@@ -48,18 +46,18 @@ _NAME() {
 if [ "$funcstack[1]" = _NAME ]; then _NAME "$@"; else compdef _NAME NAME; fi
 "#;
 
-/// The command `completion`, whose function prints a [`script`].
+/// Creates the `completion` command. `run` is expected to print a [`script`].
 #[must_use]
 pub const fn command<C>(run: CommandFn<C>) -> CliCommand<C> {
     let about = "Prints a completion script for a shell.";
     CliCommand::new("completion", "<bash|fish|powershell|zsh>", about, run)
 }
 
-/// The completion script of this program for a shell. The only argument names the shell.
+/// Returns the completion script of `binary` for the shell that the only argument names.
 ///
 /// # Errors
 ///
-/// If there is not exactly one argument, or if it names an unknown shell.
+/// Fails unless there is exactly one argument and it names a supported shell.
 pub fn script(binary: &str, arguments: &[Vec<u8>]) -> Result<String, CliFailure> {
     let script = match arguments {
         [shell] => match shell.as_slice() {
@@ -80,8 +78,8 @@ fn unknown_shell(binary: &str) -> CliFailure {
     ))
 }
 
-/// The candidates for the last word, one per line: flags if it begins with a dash, and subcommands
-/// if not.
+/// Returns the candidates for the last word, one per line: flags if the word starts with a dash,
+/// and subcommands otherwise.
 pub(crate) fn candidates<C>(root: &'static CliCommand<C>, words: &[Vec<u8>]) -> String {
     let Some(([b'=', word @ ..], before)) =
         words.split_last().map(|(word, before)| (word.as_slice(), before))

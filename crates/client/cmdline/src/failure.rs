@@ -1,14 +1,14 @@
-//! Failures of a command, with etcd's exit codes.
+//! Command failures, and the exit codes that etcd's tools use for them.
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use crate::flags::FlagError;
 
-/// The exit codes of etcd's programs.
+/// The exit codes of `etcdctl` and `etcdutl`, as in etcd.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ExitKind {
-    /// Every failure without a code of its own, such as a request that a member rejects.
+    /// Any failure without a more specific code, such as a request that a member rejects.
     Error = 1,
     /// The client cannot be created, or leases cannot be listed, read or renewed.
     BadConnection = 2,
@@ -22,27 +22,28 @@ pub enum ExitKind {
     Io = 6,
     /// Arguments are missing, superfluous or invalid.
     BadArguments = 128,
-    /// The reader of standard output has gone. Shells report this status for a death by SIGPIPE.
+    /// The reader of standard output closed the pipe. Shells report the same status for a process
+    /// killed by SIGPIPE.
     BrokenPipe = 141,
 }
 
-/// Why a command failed, and what the program prints before it exits.
+/// Why a command failed, and what the process prints before it exits.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CliFailure {
     /// The exit code.
     pub exit: ExitKind,
-    /// The error message; none if the command has already printed it.
+    /// The error message, or `None` if the command has already printed it.
     pub message: Option<String>,
-    /// Log lines to print first, where etcd's program writes to its log.
+    /// Log lines to print before the message, for cases where etcd's tool writes to its log.
     pub log_lines: Option<String>,
-    /// The usage text of the command, if its flags were wrong.
+    /// The command's usage text, if its flags were invalid.
     pub usage: Option<String>,
-    /// The long name of the flag that the command does not have, if that is the reason.
+    /// The long name of the unknown flag, if that is the cause.
     pub unknown_flag: Option<String>,
 }
 
 impl CliFailure {
-    /// A failure with an error message.
+    /// Creates a failure with an error message.
     #[must_use]
     pub fn new(exit: ExitKind, message: impl Into<String>) -> Self {
         Self {
@@ -54,7 +55,7 @@ impl CliFailure {
         }
     }
 
-    /// A failure to parse the flags of the command with this usage text.
+    /// Creates a failure for a flag parsing error, which also prints the command's usage text.
     #[must_use]
     pub fn bad_flags(error: FlagError, usage: String) -> Self {
         let failure = Self { usage: Some(usage), ..Self::new(ExitKind::Error, error.to_string()) };
@@ -64,37 +65,38 @@ impl CliFailure {
         }
     }
 
-    /// A failure whose error message has already been printed.
+    /// Creates a failure that prints nothing, for example because its message has already been
+    /// printed.
     #[must_use]
     pub fn silent(exit: ExitKind) -> Self {
         Self { exit, message: None, log_lines: None, usage: None, unknown_flag: None }
     }
 
-    /// A failure that prints log lines and no error message.
+    /// Creates a failure that prints log lines and no error message.
     #[must_use]
     pub fn log_lines(exit: ExitKind, lines: String) -> Self {
         Self { exit, message: None, log_lines: Some(lines), usage: None, unknown_flag: None }
     }
 
-    /// A failure with the exit code [`ExitKind::BadArguments`].
+    /// Creates a failure with the exit code [`ExitKind::BadArguments`].
     #[must_use]
     pub fn bad_arguments(message: impl Into<String>) -> Self {
         Self::new(ExitKind::BadArguments, message)
     }
 
-    /// A failure with the exit code [`ExitKind::BadFeature`].
+    /// Creates a failure with the exit code [`ExitKind::BadFeature`].
     #[must_use]
     pub fn bad_feature(message: impl Into<String>) -> Self {
         Self::new(ExitKind::BadFeature, message)
     }
 
-    /// A failure with the exit code [`ExitKind::InvalidInput`].
+    /// Creates a failure with the exit code [`ExitKind::InvalidInput`].
     #[must_use]
     pub fn invalid_input(message: impl Into<String>) -> Self {
         Self::new(ExitKind::InvalidInput, message)
     }
 
-    /// Prints the failure to standard error, and returns the exit code of the program.
+    /// Prints the failure to standard error, and returns the process's exit code.
     pub fn report(self) -> ExitCode {
         if let Some(lines) = &self.log_lines {
             eprintln!("{lines}");
@@ -119,8 +121,8 @@ impl<E: std::error::Error> From<E> for CliFailure {
 ///
 /// # Errors
 ///
-/// If standard output cannot be written. The failure has no message, because the usual reason is a
-/// pipe that the reader has closed on purpose.
+/// Fails if standard output cannot be written. The failure has no message, because the usual cause
+/// is a reader that closed the pipe on purpose.
 pub fn write_stdout(bytes: &[u8]) -> Result<(), CliFailure> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {

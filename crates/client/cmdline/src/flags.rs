@@ -1,7 +1,7 @@
-//! Reads flags as the Go library `pflag` does.
+//! Parses flags as the Go library `pflag` does.
 //!
 //! A value is given as `--name value`, `--name=value`, `-n value` or `-nvalue`. Several short flags
-//! may be written as one argument. Flags may stand before and after other arguments, up to `--`.
+//! can be combined in one argument. Flags and positional arguments can be mixed, up to `--`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,11 +32,12 @@ pub enum FlagType {
     Duration,
     /// A signed integer.
     Int,
-    /// A duration that may begin with days, such as `7d`. Its value is that of a duration.
+    /// A duration that may start with a number of days, such as `7d`. It parses to
+    /// [`FlagValue::Duration`].
     Period,
     /// Any text.
     String,
-    /// A list, separated by commas. If the flag is used again, the new values are appended.
+    /// A comma-separated list. If the flag is repeated, the new values are appended.
     Strings,
 }
 
@@ -56,7 +57,7 @@ pub struct Flag {
 }
 
 impl Flag {
-    /// A flag without a short name, whose default is empty.
+    /// Creates a flag with no short name and an empty default.
     #[must_use]
     pub const fn new(name: &'static str, kind: FlagType, about: &'static str) -> Self {
         Self { name, short: None, kind, default: "", about }
@@ -100,15 +101,15 @@ impl Flag {
 /// The value of a flag.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum FlagValue {
-    /// Of [`FlagType::Bool`].
+    /// The value of a [`FlagType::Bool`] flag.
     Bool(bool),
-    /// Of [`FlagType::Duration`].
+    /// The value of a [`FlagType::Duration`] or [`FlagType::Period`] flag.
     Duration(Duration),
-    /// Of [`FlagType::Int`].
+    /// The value of a [`FlagType::Int`] flag.
     Int(i64),
-    /// Of [`FlagType::String`].
+    /// The value of a [`FlagType::String`] flag.
     String(String),
-    /// Of [`FlagType::Strings`].
+    /// The value of a [`FlagType::Strings`] flag.
     Strings(Vec<String>),
 }
 
@@ -124,7 +125,7 @@ impl fmt::Display for FlagValue {
     }
 }
 
-/// Why reading the arguments stopped.
+/// Why parsing the arguments stopped.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FlagError {
     /// The arguments contain `--help` or `-h`.
@@ -142,12 +143,12 @@ pub enum FlagError {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ParsedArgs {
     flags: BTreeMap<&'static str, FlagState>,
-    /// The names that lead from the program to the command, such as `user` and `get`. Only the
-    /// table of commands sets them.
+    /// The subcommand names that lead to the command, such as `user` and `get`. They are filled in
+    /// by the `command` module, and stay empty otherwise.
     pub command: Vec<&'static str>,
-    /// The arguments that are not flags.
+    /// The positional arguments.
     pub arguments: Vec<Vec<u8>>,
-    /// How many of these arguments stand before `--`; none if there is no `--`.
+    /// The number of positional arguments before `--`, or `None` if there is no `--`.
     pub dash_position: Option<usize>,
 }
 
@@ -159,7 +160,7 @@ struct FlagState {
 }
 
 impl ParsedArgs {
-    /// Every flag at its default value, and no arguments.
+    /// Starts with every flag at its default value, and no positional arguments.
     pub fn new(flags: impl IntoIterator<Item = &'static Flag>) -> Self {
         let settings = flags.into_iter().map(|flag| {
             let setting = FlagState { flag, value: flag.default_value(), is_set: false };
@@ -173,11 +174,11 @@ impl ParsedArgs {
         }
     }
 
-    /// Reads flags and arguments.
+    /// Parses flags and positional arguments.
     ///
     /// # Errors
     ///
-    /// If the arguments ask for help, or if a flag is unknown or has an invalid value.
+    /// Fails if the arguments request help, or if a flag is unknown or has an invalid value.
     pub fn parse(mut self, arguments: &[Vec<u8>]) -> Result<Self, FlagError> {
         let mut rest = arguments.iter();
         while let Some(argument) = rest.next() {
@@ -236,8 +237,7 @@ impl ParsedArgs {
         while let Some(letter) = letters.next() {
             let mut flags = self.flags.values().map(|setting| setting.flag);
             let Some(flag) = flags.find(|flag| flag.short == Some(letter)) else {
-                // A command may have a flag `-h` of its own, so `-h` only means help if there is
-                // none.
+                // A command may define its own `-h`, so `-h` means help only if it does not.
                 if letter == 'h' {
                     return Err(FlagError::Help);
                 }
@@ -274,19 +274,19 @@ impl ParsedArgs {
         })
     }
 
-    /// Sets a flag to a value that is given as text.
+    /// Parses `text`, and sets the flag to that value.
     ///
     /// # Errors
     ///
-    /// If the text is not a valid value of this flag; with the reason.
+    /// Returns the reason if `text` is not a valid value for this flag.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag.
+    /// Panics if the command has no such flag.
     pub fn assign(&mut self, name: &str, text: &str) -> Result<(), InvalidValue> {
         let setting = self.flags.get_mut(name).expect("the flag exists");
         let mut value = setting.flag.parse_value(text)?;
-        // The first use of a list replaces its default. Only further uses append to it.
+        // The first use of a list flag replaces its default. Only later uses append.
         if let (FlagValue::Strings(new), FlagValue::Strings(old)) = (&mut value, &mut setting.value)
             && setting.is_set
         {
@@ -299,27 +299,27 @@ impl ParsedArgs {
         Ok(())
     }
 
-    /// Whether the command accepts this flag.
+    /// Returns whether the command accepts this flag.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
         self.flags.contains_key(name)
     }
 
-    /// Whether the flag was set explicitly, even if to its default value.
+    /// Returns whether the flag was set explicitly, even if to its default value.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag.
+    /// Panics if the command has no such flag.
     #[must_use]
     pub fn is_set(&self, name: &str) -> bool {
         self.setting(name).is_set
     }
 
-    /// The value of a flag of [`FlagType::Bool`].
+    /// Returns the value of a [`FlagType::Bool`] flag.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag, or the flag has another kind.
+    /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn bool(&self, name: &str) -> bool {
         match &self.setting(name).value {
@@ -328,11 +328,11 @@ impl ParsedArgs {
         }
     }
 
-    /// The value of a flag of [`FlagType::Duration`].
+    /// Returns the value of a [`FlagType::Duration`] or [`FlagType::Period`] flag.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag, or the flag has another kind.
+    /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn duration(&self, name: &str) -> Duration {
         match &self.setting(name).value {
@@ -341,11 +341,11 @@ impl ParsedArgs {
         }
     }
 
-    /// The value of a flag of [`FlagType::Int`].
+    /// Returns the value of a [`FlagType::Int`] flag.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag, or the flag has another kind.
+    /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn int(&self, name: &str) -> i64 {
         match &self.setting(name).value {
@@ -354,11 +354,11 @@ impl ParsedArgs {
         }
     }
 
-    /// The value of a flag of [`FlagType::String`].
+    /// Returns the value of a [`FlagType::String`] flag.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag, or the flag has another kind.
+    /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn string(&self, name: &str) -> &str {
         match &self.setting(name).value {
@@ -367,11 +367,11 @@ impl ParsedArgs {
         }
     }
 
-    /// The value of a flag of [`FlagType::Strings`].
+    /// Returns the value of a [`FlagType::Strings`] flag.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag, or the flag has another kind.
+    /// Panics if the command has no such flag, or the flag has a different type.
     #[must_use]
     pub fn strings(&self, name: &str) -> &[String] {
         match &self.setting(name).value {
@@ -380,11 +380,11 @@ impl ParsedArgs {
         }
     }
 
-    /// The value of a flag of any kind.
+    /// Returns the value of a flag of any type.
     ///
     /// # Panics
     ///
-    /// When the command has no such flag.
+    /// Panics if the command has no such flag.
     #[must_use]
     pub fn value(&self, name: &str) -> &FlagValue {
         &self.setting(name).value

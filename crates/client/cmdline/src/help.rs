@@ -1,4 +1,4 @@
-//! Help and usage texts, made from the table of commands.
+//! Help and usage texts, generated from the command tree.
 
 use go::quote;
 
@@ -6,20 +6,20 @@ use crate::command::{CliCommand, CommandAction, CommandPath};
 use crate::failure::{CliFailure, write_stdout};
 use crate::flags::{Flag, FlagType};
 
-/// The output of the command `version`: the release of etcd with which the program is compatible,
-/// and the version of the API, which is that release without its patch number.
+/// Returns the output of the `version` command: the etcd version that the binary is compatible
+/// with, and the API version, which is the same without the patch number.
 #[must_use]
 pub fn version(binary: &str, etcd_version: &str) -> String {
     let api = etcd_version.rsplit_once('.').map_or(etcd_version, |(api, _)| api);
     format!("{binary} version: {etcd_version}\nAPI version: {api}\n")
 }
 
-/// Prints [`version`], and then etcdd's release. That line goes to standard error, because scripts
-/// for etcd parse the output.
+/// Prints [`version`], and then etcdd's own release number. The release goes to standard error,
+/// because scripts written for etcd parse standard output.
 ///
 /// # Errors
 ///
-/// If the output cannot be written.
+/// Fails if standard output cannot be written.
 pub fn print_version(binary: &str, etcd_version: &str, release: &str) -> Result<(), CliFailure> {
     write_stdout(version(binary, etcd_version).as_bytes())?;
     eprintln!("etcdd release: {release}");
@@ -28,18 +28,18 @@ pub fn print_version(binary: &str, etcd_version: &str, release: &str) -> Result<
 
 static HELP: Flag = Flag::new("help", FlagType::Bool, "print help").short('h');
 
-/// The names of all commands of a path, as they are typed.
+/// Returns the command names in `path` as a user types them, such as `etcdctl user get`.
 #[must_use]
 pub fn title<C>(path: &CommandPath<C>) -> String {
     let names: Vec<&str> = path.iter().map(|command| command.name).collect();
     names.join(" ")
 }
 
-/// The [`description`] of a command, and a pointer to the global flags.
+/// Returns the [`description`] of a command, followed by a hint on how to list the global flags.
 ///
 /// # Panics
 ///
-/// When the path is empty.
+/// Panics if the path is empty.
 #[must_use]
 pub fn help<C>(path: &CommandPath<C>) -> String {
     let root = path[0].name;
@@ -47,11 +47,11 @@ pub fn help<C>(path: &CommandPath<C>) -> String {
         + &format!("Run '{root} options' to list the flags that all commands accept.\n")
 }
 
-/// What a command does, its usage and its examples.
+/// Returns a command's description, usage and examples.
 ///
 /// # Panics
 ///
-/// When the path is empty.
+/// Panics if the path is empty.
 #[must_use]
 pub fn description<C>(path: &CommandPath<C>) -> String {
     let command = path.last().expect("a path has at least the root command");
@@ -62,11 +62,11 @@ pub fn description<C>(path: &CommandPath<C>) -> String {
     text
 }
 
-/// The usage of a command: its arguments, subcommands and flags.
+/// Returns the usage text of a command: its arguments, subcommands and flags.
 ///
 /// # Panics
 ///
-/// When the path is empty.
+/// Panics if the path is empty.
 #[must_use]
 pub fn usage<C>(path: &CommandPath<C>) -> String {
     let command = path.last().expect("a path has at least the root command");
@@ -81,7 +81,7 @@ pub fn usage<C>(path: &CommandPath<C>) -> String {
             list_commands(&mut text, heading, commands);
         }
     }
-    // The shared flags of the root are left out, because the command `options` lists them.
+    // Skip the root's persistent flags, because the `options` command lists them.
     let inherited = path.iter().skip(1).flat_map(|command| command.persistent_flags);
     let mut flags: Vec<&Flag> = command.flags.iter().chain(inherited).chain([&HELP]).collect();
     flags.sort_by_key(|flag| flag.name);
@@ -91,14 +91,14 @@ pub fn usage<C>(path: &CommandPath<C>) -> String {
     text
 }
 
-/// The output of the command `options`: the flags that all commands accept.
+/// Returns the output of the `options` command: the global flags, which all commands accept.
 #[must_use]
 pub fn options<C>(root: &CliCommand<C>) -> String {
     let flags: Vec<&Flag> = root.persistent_flags.iter().collect();
     format!("All commands accept these flags:\n\n{}", list_flags(&flags))
 }
 
-/// The width of a command's name in most lists, so that the groups of a program line up.
+/// The minimum width of the name column in command lists, so that most groups line up.
 const NAME_COLUMNS_MIN: usize = 11;
 
 fn list_commands<C>(text: &mut String, heading: &str, commands: &[CliCommand<C>]) {

@@ -1,21 +1,22 @@
-//! Command lines that behave like those of etcd's `etcdctl` and `etcdutl`.
+//! A command-line framework that behaves like that of etcd's `etcdctl` and `etcdutl`.
 //!
 //! ```text
-//!   arguments ─► command: finds it ─► flags: reads them ─► the command's function
-//!                    └─► help, complete                        └─► failure: an exit code
+//!   arguments ─► command: find subcommand ─► flags: parse ─► the command's function
+//!                    └─► help, complete                          └─► failure: exit code
 //! ```
 //!
-//! A program passes its table of commands and its arguments to [`command::run`], which calls the
-//! function of one command. Mistakes in the arguments are reported with the same words as in etcd's
-//! programs, which use the Go libraries `cobra` and `pflag`.
+//! A binary passes its command tree and its arguments to [`command::run`], which calls the function
+//! of one command. Usage errors have the same wording as in etcd's tools, which use the Go
+//! libraries `cobra` and `pflag`.
 //!
 //! # Invariants
 //!
-//! - Help and completion are made from the table, so they show exactly the commands that exist.
+//! - Help and shell completion are generated from the command tree, so they list exactly the
+//!   commands that exist.
 //!
-//! # What it does not know
+//! # Scope
 //!
-//! Which commands a program has, and what they do.
+//! This crate defines no commands. Each binary supplies its own.
 //!
 //! # Where to start
 //!

@@ -1,6 +1,6 @@
-//! Tables with borders, as etcd's programs print them.
+//! Tables with borders, as etcd's tools print them.
 
-/// Draws a table. Titles are centred, cells are aligned to the right.
+/// Draws a table with centered titles and right-aligned cells.
 pub fn draw<const N: usize>(
     titles: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,

@@ -32,7 +32,7 @@ fn words(text: &str) -> Vec<Vec<u8>> {
     text.split_whitespace().map(|word| word.as_bytes().to_vec()).collect()
 }
 
-/// The command that is found, and the arguments that remain for it.
+/// Resolves a command line, and formats the result as `command path: remaining arguments`.
 fn resolve(text: &str) -> String {
     let (path, rest) = find(&ROOT, &words(text));
     let names: Vec<&str> = path.iter().skip(1).map(|command| command.name).collect();

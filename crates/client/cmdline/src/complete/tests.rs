@@ -17,7 +17,7 @@ static ROOT: CliCommand<ParsedArgs> =
     CliCommand::group("tool", "A tool.", &[("Commands:", &CHILDREN)])
         .persistent_flags(&PERSISTENT_FLAGS);
 
-/// The candidates for the last word of a line.
+/// Returns the candidates for the last word of a line.
 fn completions(line: &str) -> Vec<String> {
     let mut words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     if let Some(last) = words.last_mut() {
