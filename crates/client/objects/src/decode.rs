@@ -1,4 +1,4 @@
-//! Decodes an object from protobuf into a tree.
+//! Decodes a protobuf-encoded Kubernetes object into a YAML tree.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,15 @@ use serde_json::Value;
 use crate::schema::{Cardinality, FieldSchema, FieldType, MESSAGES};
 use crate::yaml::{YamlNode, document, needs_escape};
 
-/// The beginning of each object that Kubernetes stores in protobuf.
+/// The prefix of every object that Kubernetes stores as protobuf.
 const MAGIC: &[u8] = b"k8s\0";
 
-/// Deeper messages are shown as bytes. The deepest field of a CronJob is at about half of this.
+/// Messages nested deeper than this are shown as bytes. The deepest field of a CronJob is at about
+/// half this depth.
 const DEPTH_MAX: usize = 32;
 
-/// The fields of a binary Kubernetes object as lines of YAML. Each line has its end. The result is
-/// `None` for any other value, also for an encrypted object.
+/// Renders a protobuf-encoded Kubernetes object as YAML, with every line ending in a newline.
+/// Returns `None` for any other value, including an encrypted object.
 ///
 /// As with `kubectl`, keys are sorted, and bytes such as the data of a Secret are in base64.
 #[must_use]
@@ -42,7 +43,7 @@ pub fn to_yaml(value: &[u8]) -> Option<String> {
     Some(document(&object))
 }
 
-/// A value as protobuf encodes it.
+/// A raw protobuf field value, by wire type.
 #[derive(Clone, Copy)]
 enum RawProtoValue<'a> {
     Bytes(&'a [u8]),
@@ -68,7 +69,7 @@ impl<'a> RawProtoValue<'a> {
     }
 }
 
-/// The values of each field of a message; `None` if the bytes are not a message.
+/// Groups a message's values by field number. Returns `None` if the bytes are not a valid message.
 fn parse_fields(mut bytes: &[u8]) -> Option<BTreeMap<u32, Vec<RawProtoValue<'_>>>> {
     let mut fields = BTreeMap::<_, Vec<_>>::new();
     while !bytes.is_empty() {
@@ -92,7 +93,7 @@ fn parse_fields(mut bytes: &[u8]) -> Option<BTreeMap<u32, Vec<RawProtoValue<'_>>
     Some(fields)
 }
 
-/// The fields 1 to `N` of a message; `None` if it has another field, or one of these twice.
+/// Returns fields 1 to `N` of a message, or `None` if it has any other field or a repeated one.
 fn fixed_fields<const N: usize>(bytes: &[u8]) -> Option<[Option<RawProtoValue<'_>>; N]> {
     let mut found = [None; N];
     for (number, values) in parse_fields(bytes)? {
@@ -102,7 +103,7 @@ fn fixed_fields<const N: usize>(bytes: &[u8]) -> Option<[Option<RawProtoValue<'_
     Some(found)
 }
 
-/// The fields of a message, with the names that the table has for them.
+/// Decodes the message type `name`, using the field names from `fields.txt`.
 fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<String, YamlNode>> {
     if depth >= DEPTH_MAX {
         return None;
@@ -113,7 +114,8 @@ fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<Str
         let field = known.iter().find(|field| field.number == number);
         match field.and_then(|field| Some((field, decode_field(field, &values, depth + 1)?))) {
             Some((field, YamlNode::Map(inner))) if field.name.is_empty() => {
-                // The numbers of the inner message could equal those of this one.
+                // This message is inlined into its parent. Prefix the numbers of its unknown
+                // fields, which could collide with the parent's.
                 map.extend(inner.into_iter().map(|(key, node)| match key.parse::<u32>() {
                     Ok(inner) => (format!("{number}/{inner}"), node),
                     Err(_) => (key, node),
@@ -135,7 +137,8 @@ fn decode_message(name: &str, bytes: &[u8], depth: usize) -> Option<BTreeMap<Str
     Some(map)
 }
 
-/// Kubernetes encodes most fields even if they are not set, and omits them in JSON.
+/// Returns whether `kubectl` would omit the field. Kubernetes encodes most fields in protobuf even
+/// if they are unset, but omits them in JSON.
 fn is_omitted(field: &FieldSchema, values: &[RawProtoValue<'_>]) -> bool {
     !field.shows_zero
         && matches!(field.shape, Cardinality::One)
@@ -143,7 +146,7 @@ fn is_omitted(field: &FieldSchema, values: &[RawProtoValue<'_>]) -> bool {
         && values.iter().all(|value| value.is_zero())
 }
 
-/// The values of a known field; `None` if they do not fit its type.
+/// Decodes the values of a known field. Returns `None` if they do not match its type.
 fn decode_field(
     field: &FieldSchema,
     values: &[RawProtoValue<'_>],
@@ -181,7 +184,7 @@ fn decode_list(
         .map(YamlNode::List)
 }
 
-/// A value as Kubernetes shows its type; `None` if it is not of this type.
+/// Decodes one value as Kubernetes displays `field_type`. Returns `None` if it is not of that type.
 fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -> Option<YamlNode> {
     Some(match field_type {
         FieldType::Bool => literal(value.int()? != 0),
@@ -218,7 +221,7 @@ fn decode_value(field_type: FieldType, value: RawProtoValue<'_>, depth: usize) -
     })
 }
 
-/// A time, to the microsecond.
+/// Decodes a timestamp with microsecond precision.
 fn decode_time(value: RawProtoValue<'_>) -> Option<Timestamp> {
     let [seconds, nanos] = fixed_fields(value.bytes()?)?;
     let (seconds, nanos) =
@@ -226,7 +229,8 @@ fn decode_time(value: RawProtoValue<'_>) -> Option<Timestamp> {
     Timestamp::from_microsecond(seconds.checked_mul(1_000_000)?.checked_add(nanos / 1000)?).ok()
 }
 
-/// The parser of JSON limits the depth of the value.
+/// Converts JSON to a YAML tree. The recursion is bounded, because the JSON parser limits the
+/// depth.
 fn json_to_node(value: Value) -> YamlNode {
     match value {
         Value::Array(items) => YamlNode::List(items.into_iter().map(json_to_node).collect()),
@@ -238,8 +242,8 @@ fn json_to_node(value: Value) -> YamlNode {
     }
 }
 
-/// A value without a known type. Protobuf encodes strings, bytes and messages alike, so this
-/// guesses: most messages contain a control character, and few strings are valid messages.
+/// Decodes a value of unknown type. Protobuf encodes strings, bytes and messages alike, so this
+/// uses a heuristic: most messages contain a control character, and few strings are valid messages.
 fn decode_unknown(value: RawProtoValue<'_>, depth: usize) -> YamlNode {
     match value {
         RawProtoValue::Bytes(bytes)
@@ -255,7 +259,7 @@ fn decode_unknown(value: RawProtoValue<'_>, depth: usize) -> YamlNode {
     }
 }
 
-/// Bytes that are not a message.
+/// Shows bytes as text if they are valid UTF-8, and as `!!binary` otherwise.
 fn text_or_binary(bytes: &[u8]) -> YamlNode {
     match str::from_utf8(bytes) {
         Ok(text) => YamlNode::Text(text.to_owned()),

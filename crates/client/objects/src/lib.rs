@@ -1,22 +1,23 @@
-//! Shows the binary objects of Kubernetes as YAML, like `kubectl get -o yaml`.
+//! Renders protobuf-encoded Kubernetes objects as YAML, like `kubectl get -o yaml`.
 //!
 //! ```text
 //!   k8s\0, envelope, protobuf ──► fields, named by fields.txt ──► tree ──► lines of YAML
 //! ```
 //!
-//! The fields are in a text table, because that needs no generated code.
+//! The field names and types come from a text file, so no generated code is needed.
 //!
 //! # Invariants
 //!
-//! - A field that the table lacks, or that does not fit its type, is shown by its number. Only
-//!   the empty fields that `kubectl` omits are left out.
-//! - A YAML parser reads each string as the same string. The output has no control characters
-//!   other than the ends of lines.
-//! - No value causes a panic, and the depth of messages is limited.
+//! - A field that is missing from `fields.txt`, or that does not match its declared type, is shown
+//!   by its number. The only fields left out are the empty ones that `kubectl` omits.
+//! - Every string round-trips through a YAML parser. The output has no control characters other
+//!   than newlines.
+//! - No input causes a panic, and the nesting depth is limited.
 //!
-//! # What it does not know
+//! # Scope
 //!
-//! etcd, the keys of encrypted values, and the objects that Kubernetes stores as JSON.
+//! This crate does not talk to etcd, decrypt encrypted values, or handle objects that Kubernetes
+//! stores as JSON.
 //!
 //! # Where to start
 //!

@@ -1,9 +1,10 @@
-//! The names and types of fields, from `fields.txt`. That file describes its format.
+//! The schema of the Kubernetes messages: field names and types, parsed from `fields.txt`. That
+//! file documents its own format.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// The fields of each message.
+/// The fields of each message type, by message name.
 pub(crate) static MESSAGES: LazyLock<HashMap<&str, Vec<FieldSchema>>> = LazyLock::new(|| {
     let mut messages = HashMap::<_, Vec<_>>::new();
     let mut message = "";
@@ -21,15 +22,15 @@ pub(crate) static MESSAGES: LazyLock<HashMap<&str, Vec<FieldSchema>>> = LazyLock
 /// A field of a message.
 pub(crate) struct FieldSchema {
     pub(crate) number: u32,
-    /// Empty if the fields of its message are shown in its place.
+    /// Empty for an inlined message, whose fields are shown directly in the parent.
     pub(crate) name: &'static str,
-    /// Whether the field is also shown if it is "", 0, false or null.
+    /// Whether the field is shown even if it is "", 0, false or null.
     pub(crate) shows_zero: bool,
     pub(crate) shape: Cardinality,
     pub(crate) field_type: FieldType,
 }
 
-/// How many values a field has.
+/// Whether a field is singular, repeated or a map.
 #[derive(Clone, Copy)]
 pub(crate) enum Cardinality {
     One,
@@ -57,7 +58,7 @@ pub(crate) enum FieldType {
 }
 
 impl FieldSchema {
-    /// Returns `None` if the word is the name of a message.
+    /// Parses one word of `fields.txt`. Returns `None` if the word is a message name, not a field.
     fn parse(word: &'static str) -> Option<Self> {
         let (number, rest) = word.split_once(':')?;
         let (name, field_type) = rest.split_once(':').unwrap_or((rest, ""));

@@ -1,4 +1,4 @@
-//! Objects in the encoding of Kubernetes, malformed ones, and the quoting of strings.
+//! Tests of well-formed and malformed Kubernetes objects, and of string quoting.
 
 use prost::encoding::{WireType, encode_key, encode_varint};
 

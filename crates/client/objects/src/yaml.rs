@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-/// YAML limits a key to 1024 characters, unless `?` marks it.
+/// YAML limits an implicit key to 1024 characters. Keys longer than this are marked with `?`.
 const KEY_BYTES_MAX: usize = 1000;
 
-/// The words that YAML 1.1 or 1.2 does not read as strings, in lower case.
+/// The words that YAML 1.1 or 1.2 does not parse as strings, in lower case.
 const RESERVED: [&str; 12] =
     ["<<", "=", "false", "n", "no", "null", "off", "on", "true", "y", "yes", "~"];
 
-/// A string as a YAML scalar on one line, for a key or a value outside of brackets. It is quoted if
-/// a parser of YAML 1.1 or 1.2 could read it as something else. Control characters are escaped.
+/// Formats a string as a single-line YAML scalar, for a key or value in block context. The string
+/// is quoted if a YAML 1.1 or 1.2 parser could read it as another type. Control characters are
+/// escaped.
 #[must_use]
 pub fn scalar(text: &str) -> String {
     if is_plain(text) {
@@ -34,20 +35,20 @@ pub fn scalar(text: &str) -> String {
 /// A value in a document.
 pub(crate) enum YamlNode {
     List(Vec<YamlNode>),
-    /// A number, a boolean, null or tagged bytes, which is written as it is.
+    /// A number, a boolean, null or `!!binary` data, which is written verbatim.
     Literal(String),
     Map(BTreeMap<String, YamlNode>),
     Text(String),
 }
 
-/// The lines of a map that is not empty.
+/// Renders a non-empty map as a YAML document.
 pub(crate) fn document(map: &BTreeMap<String, YamlNode>) -> String {
     let mut out = String::new();
     write_map(&mut out, map, 0);
     out
 }
 
-/// Whether YAML forbids the character, or it changes how a terminal shows other text.
+/// Returns whether YAML forbids the character, or it changes how a terminal displays other text.
 pub(crate) fn needs_escape(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}')
@@ -65,7 +66,8 @@ fn is_plain(text: &str) -> bool {
     !(is_syntax || would_be_altered || is_reserved || may_be_number(text) || may_be_date(text))
 }
 
-/// This is also true for the empty string and for a lone sign, which need quotes too.
+/// Returns whether a parser could read `text` as a number. Also true for the empty string and a
+/// lone sign, which need quotes too.
 fn may_be_number(text: &str) -> bool {
     // Go's parser ignores underscores anywhere in a number.
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text).replace('_', "").to_lowercase();
@@ -86,7 +88,7 @@ fn may_be_date(text: &str) -> bool {
     is_number(4) && is_number(2)
 }
 
-/// Whether a text has several lines, and a literal block shows it exactly.
+/// Returns whether `text` has several lines and a literal block (`|`) can represent it exactly.
 fn fits_block(text: &str) -> bool {
     let is_visible = |line: &str| !line.contains(needs_escape) && !line.ends_with(' ');
     text.contains('\n')
@@ -126,7 +128,7 @@ fn write_map(out: &mut String, map: &BTreeMap<String, YamlNode>, indent: usize) 
     }
 }
 
-/// Writes a value and ends its last line. The first line is already begun.
+/// Writes a value and a final newline. The caller has already written the start of the first line.
 fn write(out: &mut String, node: &YamlNode, indent: usize) {
     match node {
         YamlNode::List(list) if list.is_empty() => out.push_str("[]\n"),
