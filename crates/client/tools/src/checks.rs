@@ -1,7 +1,8 @@
-//! Measures a cluster under a load of puts, as etcd's `check perf` and `check datascale` do.
+//! Load tests that measure a cluster with puts, like etcd's `check perf` and `check datascale`.
 //!
-//! [`LoadTest::prepare`] accepts a prefix without keys. [`LoadTest::start`] begins a [`Load`] below it,
-//! and [`RunningLoad::finish`] completes the [`LoadResults`]. [`LoadTest::delete`] removes the keys.
+//! [`LoadTest::prepare`] verifies that a prefix has no keys. [`LoadTest::start`] starts a [`Load`]
+//! under that prefix, and [`RunningLoad::finish`] runs it to the end and collects the
+//! [`LoadResults`]. [`LoadTest::delete`] removes the keys.
 
 mod check;
 mod error;

@@ -1,15 +1,16 @@
-//! Examines the health of a cluster of etcdd or etcd.
+//! Health checks for an etcdd or etcd cluster: the logic of `etcdctl doctor`.
 //!
 //! ```text
-//!   Access ─► survey ─► Survey ─┐ twice
-//!     └─► hashes, sizes, traffic, certificates ─► Evidence ─► rules ─► Report
+//!   ClusterAccess ─► sample_cluster ─► ClusterSample ─┐ twice
+//!     └─► hashes, sizes, traffic, certificates ────► Evidence ─► rules ─► DoctorReport
 //! ```
 //!
-//! [`sample_cluster()`] is cheap enough to be repeated every few seconds. [`examine()`] gathers all
-//! evidence, and then decides without further requests. Both use only the public API and the pages
-//! of members, and propose nothing to the raft log, except for the client's own login.
+//! [`sample_cluster()`] polls the status and metrics of every member, and is cheap enough to call
+//! every few seconds. [`examine()`] first collects all evidence, and then evaluates the rules
+//! without sending more requests. Both use only the members' public API and HTTP endpoints. They
+//! propose nothing to the Raft log, apart from the client's own login.
 //!
-//! A check that lacks its evidence is listed as [`Unchecked`], and is no [`Finding`].
+//! A check whose evidence is unavailable is reported as [`Unchecked`], not as a [`Finding`].
 
 mod access;
 mod cluster_sample;

@@ -1,4 +1,4 @@
-//! Reads an HTTP page of a member.
+//! Sends HTTP GET requests to a member's endpoints, such as `/metrics` and `/health`.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use urls::EndpointTarget;
 
 use crate::QueryError;
 
-/// The page of metrics has less than 1 MiB, even with `--metrics=extensive`.
+/// The limit on a response body. `/metrics` is under 1 MiB, even with `--metrics=extensive`.
 const BODY_BYTES_MAX: usize = 16 << 20;
 
-/// The status and the text of a page, or why it cannot be read in the time `time_limit`.
+/// Requests `path`, and returns the status code and the body. Fails after `time_limit`.
 pub(crate) async fn get(
     endpoint: &str,
     path: &str,
@@ -27,7 +27,7 @@ pub(crate) async fn get(
     Ok((head.status, text))
 }
 
-/// The same as [`get`], with the headers and a typed error.
+/// Like [`get`], but also returns the headers, and fails with a typed error.
 pub(crate) async fn get_with_head(
     endpoint: &str,
     path: &str,

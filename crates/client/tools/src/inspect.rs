@@ -1,8 +1,9 @@
-//! Inspects and copies keys.
+//! Tools that inspect and copy keys: the logic of `etcdctl du`, `tree`, `top`, `diff`, `export`,
+//! `import`, `history` and `rollback`.
 //!
-//! A [`RevisionView`] reads keys at one revision. [`usage()`], [`Diff`] and [`Export`] read views.
-//! [`import()`] writes what an export has read, and a [`TrafficMonitor`] reports the traffic of members.
-//! [`KeyHistory`] lists past changes, and [`rollback`] reverts them.
+//! A [`RevisionView`] reads keys at one revision, and is the input of [`usage()`], [`Diff`] and
+//! [`Export`]. [`import()`] writes exported keys back, and a [`TrafficMonitor`] reports the
+//! members' traffic. [`KeyHistory`] lists past changes, and [`rollback`] reverts them.
 
 mod cursor;
 mod diff;

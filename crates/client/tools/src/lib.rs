@@ -1,32 +1,34 @@
-//! What the larger commands of `etcdctl` do, for use in any program.
+//! The logic behind the larger `etcdctl` commands, as a library for any application.
 //!
 //! ```text
 //!   inspect: du, tree, top, diff, export, import ─┐            ┌─► a cluster
-//!   checks:  loads of puts, and their verdict ────┼─► Client ──┼─► a member in this process
-//!   migrate: a move from etcd, and back ──────────┤            │
-//!   doctor:  the health of a cluster ─────────────┤            │
+//!   checks:  load tests and their results ────────┼─► Client ──┼─► a member in this process
+//!   migrate: migration from etcd, and back ───────┤            │
+//!   doctor:  cluster health checks ───────────────┤            │
 //!   mirror:  copies keys and their changes ───────┘            └─► a snapshot or a directory
 //! ```
 //!
-//! Each module has a Cargo feature of its name, and none is on by default. The inputs are a
-//! [`client::Client`] and options; `probe` takes an endpoint instead, and reads its pages. The
-//! outputs are values and typed errors. Backups are in the crate `backup`.
+//! Each module is behind a Cargo feature of the same name, and none is enabled by default. The
+//! modules take a [`client::Client`] and options, except for `probe`, which takes a member's
+//! address and queries its HTTP endpoints. They return values and typed errors. Backups are in the
+//! `backup` crate.
 //!
 //! # Invariants
 //!
-//! - All pages of a read come from one revision.
-//! - An import checks its whole input before its first write.
-//! - A rollback writes only keys that are still as its plan found them.
-//! - A check writes only below a prefix that had no keys.
+//! - All pages of a paginated read come from the same revision.
+//! - An import validates its whole input before its first write.
+//! - A rollback writes only keys that have not changed since it was planned.
+//! - A load test writes only under a prefix that had no keys.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Flags, terminals, signals and exit codes, and which implementation of etcd's API answers.
+//! This crate does not deal with flags, terminals, signals or exit codes. It does not depend on
+//! which implementation of etcd's API is behind the client.
 //!
 //! # Where to start
 //!
-//! `inspect/cursor.rs`, then `inspect/diff.rs`. Most tests run `etcdctl`, because they need
-//! members: see `integration/tests/etcdctl` and `integration/tests/blackbox`.
+//! Read `inspect/cursor.rs`, then `inspect/diff.rs`. Most tests need running members, so they go
+//! through `etcdctl`: see `integration/tests/etcdctl` and `integration/tests/blackbox`.
 
 #[cfg(feature = "checks")]
 pub mod checks;

@@ -1,14 +1,14 @@
-//! What `doctor` and `migrate` ask the members of a cluster, and what the answers mean.
+//! Member queries that `doctor` and `migrate` share, and the interpretation of their responses.
 
 use client::{Client, Error, Reason};
 use futures_util::future::join_all;
 use proto::etcdserverpb::{MemberListResponse, StatusResponse};
 
-/// How a cluster is asked whether authentication is enabled.
+/// A way to find out whether authentication is enabled.
 pub(crate) enum AuthProbe {
-    /// `AuthStatus`. etcd sends it through its log, where it stops some releases of 3.4.
+    /// Send `AuthStatus`. etcd proposes it through its Raft log, where it stops some 3.4 releases.
     Status,
-    /// A login without a name. It fails before it is proposed.
+    /// Log in with an empty user name. This fails before anything is proposed.
     Login,
 }
 
@@ -26,8 +26,9 @@ impl AuthProbe {
     }
 }
 
-/// Asks each client URL of the members and each of the client's `client_endpoints` endpoints once. Those come
-/// last, because a proxy can stand for several members. Returns the endpoints with their answers.
+/// Runs `query` concurrently for every distinct client URL of the members and for
+/// `client_endpoints`, and returns each endpoint with its result. The client's endpoints come last,
+/// because a proxy can front several members. An endpoint is skipped if `query` returns `None`.
 pub(crate) async fn query_all<F: Future>(
     list: &MemberListResponse,
     client_endpoints: &[String],
@@ -47,26 +48,28 @@ pub(crate) async fn query_all<F: Future>(
     endpoints.into_iter().zip(join_all(requests).await).collect()
 }
 
-/// Whether a status comes from this member of this cluster. An endpoint can lead to another one.
+/// Returns whether `status` came from the given member and cluster. An endpoint can lead elsewhere.
 pub(crate) fn is_from(status: &StatusResponse, cluster_id: u64, member_id: u64) -> bool {
     status
         .header
         .is_some_and(|header| (header.cluster_id, header.member_id) == (cluster_id, member_id))
 }
 
-/// The error of a status with which a member says that it is out of service.
+/// Returns the status error in which a member reports that it is out of service, which means that
+/// it still votes but serves no clients.
 pub(crate) fn find_out_of_service(errors: &[String]) -> Option<&String> {
     errors.iter().find(|error| error.starts_with(proto::OUT_OF_SERVICE))
 }
 
-/// What to do about a member that cannot dial a peer.
+/// The advice for a member that cannot dial a peer.
 pub(crate) const ONE_WAY_REMEDY: &str = "snapshots, repairs and forwarded keep-alives need both \
     directions, so check the peer URLs, the firewall and the peer certificates";
 
-/// Whether a member cannot dial a running peer. `metric` takes the name of one of the member's
-/// metrics and the label with the peer's ID, and returns the value.
+/// Returns whether a member's metrics show that it cannot dial a running peer. `metric(name,
+/// label)` returns the value of the series of `name` whose `label` is the peer's ID.
 pub(crate) fn cannot_dial(metric: impl Fn(&str, &str) -> Option<f64>) -> bool {
-    /// etcd's two probers each record a round trip of 0 every 5 s, until they first reach the peer.
+    /// Each of etcd's two probers records a round trip of 0 every 5 s until it first reaches the
+    /// peer.
     const FAILED_PROBES_MIN: f64 = 4.0;
     let probes =
         |suffix| metric(&format!("etcd_network_peer_round_trip_time_seconds_{suffix}"), "To");

@@ -1,10 +1,13 @@
-//! Guides the move of a running cluster from etcd to etcdd, and back.
+//! Guides the live migration of a cluster from etcd to etcdd, and back: the logic of `etcdctl
+//! migrate`.
 //!
-//! A cluster is *open* while etcd may be a member. [`check`] examines a cluster of etcd before the
-//! first member is replaced, and [`status`] names each further step. [`finish`] closes the cluster,
-//! and [`reopen`] opens it again. Only these two change anything.
+//! During the migration, the cluster is *mixed*: both etcd and etcdd can be members. [`check`]
+//! verifies an etcd cluster before its first member is replaced, and [`status`] shows the next step
+//! after that. [`finish`] makes the cluster etcdd-only, and [`reopen`] makes it mixed again. Only
+//! those last two change anything.
 //!
-//! All of them ask each member at its client URLs, or at an endpoint of the client.
+//! All of these functions query each member at its client URLs, or at one of the client's
+//! endpoints.
 
 mod examine;
 mod findings;

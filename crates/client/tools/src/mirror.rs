@@ -1,4 +1,5 @@
-//! Copies keys to another cluster, and then all their changes. Leases are not copied.
+//! The logic of `etcdctl make-mirror`: copies keys to another cluster, and then streams all changes
+//! to them. Leases are not copied.
 
 use std::convert::Infallible;
 use std::num::NonZero;
@@ -10,7 +11,7 @@ use client::{Client, Delete, Error, Get, Keys, Operation, Put, Txn, Watch, prefi
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 
-/// The keys of one request to the source, as in etcd.
+/// The number of keys per range request to the source, as in etcd.
 const PAGE_KEYS: i64 = 1000;
 
 /// What a [`Mirror`] copies. By default it copies all keys under their own names.
@@ -21,26 +22,28 @@ pub struct MirrorOptions {
     pub prefix: Bytes,
     /// The prefix that replaces `prefix` at the destination.
     pub new_prefix: Bytes,
-    /// The most changes in one transaction. Without a limit, each revision is one transaction.
+    /// The maximum number of changes per transaction. Without a limit, each revision is one
+    /// transaction.
     pub operations_max: Option<NonZero<usize>>,
-    /// If above 1, only the changes from this revision on are copied.
+    /// If above 1, the initial copy is skipped, and only the changes from this revision on are
+    /// copied.
     pub start_revision: i64,
 }
 
-/// Why a mirror has ended.
+/// The error that stopped a mirror.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MirrorError {
-    /// The watch has ended, because the runtime of the source's client has shut down.
+    /// The watch ended because the source client's runtime shut down.
     #[error("context canceled")]
     Canceled,
-    /// A request or the watch has failed.
+    /// A request or the watch failed.
     #[error(transparent)]
     Request(#[from] Error),
 }
 
-/// A one-way copy of keys. It waits for a cluster that is down only if the client of that cluster
-/// has no timeout; see [`verify_and_remove_timeout`].
+/// One-way replication of keys between two clusters. It waits for a cluster that is down only if
+/// that cluster's client has no timeout; see [`verify_and_remove_timeout`].
 #[derive(Debug)]
 pub struct Mirror {
     source: Client,
@@ -49,36 +52,36 @@ pub struct Mirror {
     copied: AtomicUsize,
 }
 
-/// The client without its timeout, once a member has answered.
+/// Checks that a member responds, and returns a copy of `client` that has no timeout.
 ///
 /// # Errors
 ///
-/// If no member answers, for example because the address is wrong.
+/// Fails if no member responds, for example because the address is wrong.
 pub async fn verify_and_remove_timeout(client: &Client) -> Result<Client, Error> {
     match client.status().await {
-        // The user may lack the permission for this request.
+        // A rejection also proves that the member is reachable: the user may just lack permission.
         Ok(_) | Err(Error::Refused { .. }) => Ok(client.with_timeout(None)),
         Err(error) => Err(error),
     }
 }
 
 impl Mirror {
-    /// A mirror that has not started.
+    /// Creates a mirror. It does nothing until [`Self::run`] is called.
     pub fn new(source: Client, destination: Client, options: MirrorOptions) -> Self {
         Self { source, destination, options, copied: AtomicUsize::new(0) }
     }
 
-    /// The puts and deletions that the destination has acknowledged.
+    /// Returns the number of puts and deletes that the destination has acknowledged.
     pub fn copied(&self) -> usize {
         self.copied.load(Relaxed)
     }
 
-    /// Copies keys and changes. While a cluster is down, this function repeatedly calls `on_retry`
-    /// with the reason.
+    /// Copies the keys, and then their changes. While a cluster is down, this calls `on_retry` with
+    /// the reason for each failed attempt.
     ///
     /// # Errors
     ///
-    /// It ends only with an error, when a request fails.
+    /// Runs until a request fails, and returns that error.
     pub async fn run(&self, on_retry: impl Fn(&str)) -> Result<Infallible, MirrorError> {
         let start = self.options.start_revision;
         let start = if start > 1 { start } else { self.copy_keys(&on_retry).await? + 1 };
@@ -94,7 +97,7 @@ impl Mirror {
         }
     }
 
-    /// Splits events at each new revision, and at the limit of a transaction.
+    /// Splits events into transactions, at each new revision and at the operation limit.
     fn split_into_txns<'a>(&self, events: &'a [Event]) -> Vec<&'a [Event]> {
         let operations_max = self.options.operations_max.map_or(usize::MAX, NonZero::get);
         let revision = |event: &Event| event.kv.as_ref().map(|record| record.mod_revision);
@@ -102,7 +105,7 @@ impl Mirror {
         revisions.flat_map(|events| events.chunks(operations_max)).collect()
     }
 
-    /// Copies the keys of the newest revision, and returns this revision.
+    /// Copies all keys at the current revision, and returns that revision.
     async fn copy_keys(&self, on_retry: &impl Fn(&str)) -> Result<i64, Error> {
         let (mut keys, mut revision) = (Keys::prefix(self.options.prefix.clone()), 0);
         loop {
@@ -136,8 +139,8 @@ impl Mirror {
     }
 }
 
-/// Repeats a call for as long as its cluster is down. The call itself pauses between its attempts.
-/// A write that was sent is not repeated, because it could be applied after a later one.
+/// Retries a call for as long as it cannot connect. The call backs off between attempts itself. A
+/// write that was already sent is not retried, because it could be applied after a later one.
 async fn retry_until_sent<T, F>(on_retry: &impl Fn(&str), call: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,

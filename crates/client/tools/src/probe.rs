@@ -1,4 +1,4 @@
-//! Finds out from its HTTP pages what answers at an endpoint. These pages need no login.
+//! Probes a server's HTTP endpoints for its release and its v2 API support. No login is needed.
 
 use std::time::Duration;
 
@@ -11,34 +11,36 @@ use tokio::time::{Instant, timeout_at};
 use crate::QueryError;
 use crate::http_client;
 
-/// A key of the v2 API that need not exist. A proxy may pass only the paths of keys.
+/// A v2 key to request, which need not exist. It is a key because a proxy may forward only key
+/// paths.
 const V2_PATH: &str = "/v2/keys/_etcdctl";
 
-/// How long the other endpoints may take after one has answered without the v2 API. A frozen member
-/// delays each command by this time.
+/// How long to wait for the other endpoints once one has responded without the v2 API. A hung
+/// member delays each command by this long.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Whether members serve the v2 API. A later variant at one endpoint overrides an earlier one.
+/// Whether the members serve the v2 API. If endpoints differ, the variant declared last wins.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[non_exhaustive]
 pub enum V2Support {
-    /// Each endpoint refuses connections.
+    /// Every endpoint refuses connections.
     Unreachable,
-    /// An endpoint does not speak HTTP with these settings, or its answer decides nothing.
+    /// An endpoint does not speak HTTP with these settings, or its response is inconclusive.
     Unknown,
-    /// An endpoint has not answered in time.
+    /// An endpoint did not respond in time.
     TimedOut,
-    /// An endpoint lacks the API, and none that answers has it.
+    /// An endpoint lacks the v2 API, and no responding endpoint has it.
     Absent,
-    /// An endpoint serves it.
+    /// An endpoint serves the v2 API.
     Served,
 }
 
-/// The release and the commit of etcdd at an endpoint; `None` for etcd, and for etcdd before 0.1.3.
+/// Returns the etcdd release and commit at `endpoint`, or `None` for etcd and for etcdd before
+/// 0.1.3.
 ///
 /// # Errors
 ///
-/// Why the page `/version` cannot be read in the time `timeout`.
+/// Returns an error message if `/version` cannot be read within `timeout`.
 pub async fn release(
     endpoint: &str,
     tls: Option<&tls::Settings>,
@@ -54,7 +56,7 @@ pub async fn release(
     Ok(release.map(str::to_owned))
 }
 
-/// Asks all endpoints at once whether they serve the v2 API.
+/// Probes all endpoints concurrently for the v2 API.
 pub async fn v2_support(
     endpoints: &[String],
     tls: Option<&tls::Settings>,
@@ -90,7 +92,7 @@ mod tests {
 
     use super::*;
 
-    /// A stalled member may have the API, so it must not count as one that serves only gRPC.
+    /// A stalled member may have the v2 API, so it must not be mistaken for a gRPC-only member.
     #[tokio::test]
     async fn an_unresponsive_member_is_reported_as_timed_out() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("there are free ports");

@@ -1,23 +1,23 @@
-//! Words of commands that an operator pastes into a shell.
+//! Builds `etcdctl` command lines that an operator can paste into a shell.
 
 use std::env;
 
 const ENDPOINTS_FLAG: &str = "--endpoints=";
 
-/// The flag that makes a command act on the cluster at these endpoints.
+/// Returns the `--endpoints` flag for `endpoints`.
 #[cfg(feature = "migrate")]
 pub(crate) fn endpoints_flag(endpoints: &[String]) -> String {
     format!("{ENDPOINTS_FLAG}{}", endpoints.join(","))
 }
 
-/// Adds flags to each `etcdctl` of a command, or of the commands between the backticks of a text. A
-/// command keeps its own endpoints.
+/// Inserts `flags` into each `etcdctl` command in `text`, which is either a command line or prose
+/// with commands in backticks. A command that already has `--endpoints` keeps its own.
 pub(crate) fn with_flags(text: &str, flags: &[String]) -> String {
     with_flags_in_env(text, flags, &|name| env::var_os(name).is_some())
 }
 
-/// An `etcdctl` command for a shell, with the flags that reach its cluster. It contains no control
-/// characters.
+/// Returns a shell-quoted `etcdctl` command, with the `flags` that connect it to its cluster. The
+/// result contains no control characters.
 #[cfg(feature = "inspect")]
 pub fn command_line(flags: &[String], arguments: &[&[u8]]) -> String {
     let quote_argument = |bytes: &&[u8]| match str::from_utf8(bytes) {
@@ -28,8 +28,10 @@ pub fn command_line(flags: &[String], arguments: &[&[u8]]) -> String {
         + &arguments.iter().map(quote_argument).collect::<Vec<_>>().join(" ")
 }
 
-/// `etcdctl` refuses a flag beside its variable. So the variable with endpoints is removed, and
-/// other variables stay in place of their flags.
+/// Implements [`with_flags`]. `is_set` returns whether an environment variable is set.
+///
+/// `etcdctl` rejects a flag whose environment variable is also set. So the command unsets
+/// `ETCDCTL_ENDPOINTS`, and omits any other flag whose environment variable is set.
 fn with_flags_in_env(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool) -> String {
     let has_env_var = |flag: &str| {
         let name = flag.trim_start_matches('-').split('=').next().unwrap_or_default();
@@ -48,7 +50,7 @@ fn with_flags_in_env(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool
             if has_env_var(ENDPOINTS_FLAG) { "env -u ETCDCTL_ENDPOINTS " } else { "" };
         format!("{unset_prefix}etcdctl {added}{rest}")
     };
-    // A quoted word, such as a key, ends the text that is searched.
+    // Stop at the first `$'...'` word, such as a key, so that its contents are never rewritten.
     let (searched, rest) = text.split_at(text.find("$'").unwrap_or(text.len()));
     let rewrite_and_list =
         |text_span: &str| text_span.split(" && ").map(add_flags).collect::<Vec<_>>().join(" && ");
@@ -58,7 +60,7 @@ fn with_flags_in_env(text: &str, flags: &[String], is_set: &dyn Fn(&str) -> bool
     searched.split('`').map(rewrite_sequence).collect::<Vec<_>>().join("`") + rest
 }
 
-/// The text as one word.
+/// Quotes `text` as a single shell word, if it needs quoting.
 fn quote(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "%+,-./:=@_".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {

@@ -1,4 +1,4 @@
-//! The steps before and after a load.
+//! Setup and cleanup for the load tests of `etcdctl check`.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use client::{Client, Compaction, Delete, Error, Get, Keys};
 use super::error::CheckError;
 use super::load::{Load, RunningLoad};
 
-/// The shortest timeout of a check's requests. etcd allows this time for each step of its cleanup.
+/// The minimum timeout for a load test's requests. etcd allows this long for each cleanup step.
 const TIMEOUT_MIN: Duration = Duration::from_secs(30);
 
-/// A prefix that had no keys, so that a check can write and delete keys below it.
+/// A load test on a prefix that had no keys, so that writing and deleting keys under it is safe.
 #[derive(Debug)]
 pub struct LoadTest {
     client: Client,
@@ -18,11 +18,11 @@ pub struct LoadTest {
 }
 
 impl LoadTest {
-    /// Checks that the prefix has no keys. Later requests have this timeout, but at least 30 s.
+    /// Verifies that `prefix` has no keys. Later requests use `timeout`, raised to at least 30 s.
     ///
     /// # Errors
     ///
-    /// If the prefix has keys, or if the request fails.
+    /// Fails if the prefix has keys, or if the request fails.
     pub async fn prepare(
         client: &Client,
         prefix: &str,
@@ -35,40 +35,40 @@ impl LoadTest {
         Ok(Self { client: client.with_timeout(Some(timeout.max(TIMEOUT_MIN))), prefix })
     }
 
-    /// Connects the clients of a load, and starts its clock. Each client opens a file for each
-    /// endpoint. The connections and the puts run on the current runtime.
+    /// Connects the load's clients, and starts timing it. Each client uses one file descriptor per
+    /// endpoint. The connections and the puts run on the current Tokio runtime.
     ///
     /// # Errors
     ///
-    /// If a client cannot read from the cluster.
+    /// Fails if a client cannot read from the cluster.
     pub async fn start(&self, load: Load) -> Result<RunningLoad, CheckError> {
         Ok(RunningLoad::start(&self.client, &self.prefix, load).await?)
     }
 
-    /// Deletes the keys of all loads, and returns the revision of the deletion.
+    /// Deletes all keys under the prefix, and returns the revision of the deletion.
     ///
     /// # Errors
     ///
-    /// If the request fails.
+    /// Returns an error if the request fails.
     pub async fn delete(&self) -> Result<i64, Error> {
         let response = self.client.delete(Delete::new(Keys::prefix(self.prefix.clone()))).await?;
         Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// Discards the history of all keys before a revision, also outside the prefix.
+    /// Compacts the history before `revision`. This affects all keys, not only the test's prefix.
     ///
     /// # Errors
     ///
-    /// If the request fails.
+    /// Returns an error if the request fails.
     pub async fn compact(&self, revision: i64) -> Result<(), Error> {
         self.client.compact(revision, Compaction::Physical).await.map(drop)
     }
 
-    /// Defragments the member at this endpoint.
+    /// Defragments the member at `endpoint`.
     ///
     /// # Errors
     ///
-    /// If the endpoint is invalid, or if the request fails.
+    /// Returns an error if the endpoint is invalid, or if the request fails.
     pub async fn defragment(&self, endpoint: &str) -> Result<(), Error> {
         self.client.separate(vec![endpoint.to_owned()])?.defragment().await.map(drop)
     }

@@ -1,36 +1,36 @@
-//! The errors of checks.
+//! Error types for the load tests of `etcdctl check`.
 
 use std::num::ParseFloatError;
 
 use go::quote;
 use tokio::task::JoinError;
 
-/// Why a check could not run. A put that fails is a result, and not such an error.
+/// An error that kept a load test from running. Failed puts are counted in its results instead.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckError {
-    /// This prefix has keys, and the cleanup would delete them.
+    /// The prefix already has keys, which the cleanup would delete.
     #[error("prefix {} has keys", quote(.0.as_bytes()))]
     PrefixInUse(String),
-    /// A request before the load has failed.
+    /// A request failed before the load started.
     #[error(transparent)]
     Request(#[from] client::Error),
-    /// The task of a put has panicked, or its runtime has shut down.
+    /// A put's task panicked, or its runtime shut down.
     #[error(transparent)]
     Task(#[from] JoinError),
 }
 
-/// Why the memory of a member is unknown. The texts are etcd's.
+/// An error from reading a member's memory usage. The messages match etcd's.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemoryError {
-    /// The page `/metrics` cannot be read, for this reason.
+    /// The request to `/metrics` failed for the given reason.
     #[error("fetch error: {0}")]
     Fetch(String),
-    /// The page does not have this metric.
+    /// The response does not contain the named metric.
     #[error("could not find: {0}")]
     Missing(&'static str),
-    /// This value of the metric is not a number.
+    /// The metric's value is not a number.
     #[error("parse error: {0:?}: {1}")]
     Parse(String, ParseFloatError),
 }

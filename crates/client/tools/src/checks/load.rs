@@ -1,4 +1,4 @@
-//! Sends the puts of a check from many clients.
+//! The load generator for `etcdctl check`: sends puts from many concurrent clients.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -11,10 +11,10 @@ use tokio::time::{Interval, interval};
 use super::error::CheckError;
 use super::results::LoadResults;
 
-/// The length of a load with a fixed rate, as in etcd.
+/// How long a fixed-rate load runs, in seconds. The value matches etcd's.
 const PACED_DURATION_S: u64 = 60;
 
-/// One of etcd's four sizes of loads.
+/// One of etcd's four preset load sizes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct LoadSize {
     clients: u32,
@@ -23,7 +23,8 @@ pub struct LoadSize {
 }
 
 impl LoadSize {
-    /// The size with this name in etcd: `s`, `m`, `l`, `xl`, or their long forms.
+    /// Returns the preset with the given etcd name: `s`, `m`, `l`, `xl`, or one of their long
+    /// forms.
     pub fn from_name(name: &str) -> Option<Self> {
         match name {
             "s" | "small" => Some(Self { clients: 50, rate: 150, keys: 10_000 }),
@@ -34,44 +35,44 @@ impl LoadSize {
         }
     }
 
-    /// The puts per second of [`Self::perf`].
+    /// Returns the rate of the [`Self::perf`] load, in puts per second.
     pub fn rate(self) -> u32 {
         self.rate
     }
 
-    /// The puts of [`Self::datascale`].
+    /// Returns the number of puts in the [`Self::datascale`] load.
     pub fn keys(self) -> u32 {
         self.keys
     }
 
-    /// The load that measures throughput and latency.
+    /// Returns the load for `check perf`, which measures throughput and latency.
     pub fn perf(self) -> Load {
         let amount = PutCount::PerSecond(self.rate);
         Load { clients: self.clients, amount, key_bytes: 256, value_bytes: 1024 }
     }
 
-    /// The load that measures memory.
+    /// Returns the load for `check datascale`, which measures memory usage.
     pub fn datascale(self) -> Load {
         let amount = PutCount::Total(self.keys);
         Load { clients: self.clients, amount, key_bytes: 512, value_bytes: 512 }
     }
 }
 
-/// How many puts a load has.
+/// How many puts a load sends.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum PutCount {
-    /// At most this many per second, for one minute. 0 counts as 1.
+    /// At most this many puts per second, for one minute. A rate of 0 is treated as 1.
     PerSecond(u32),
-    /// This many, as fast as the cluster answers.
+    /// This many puts in total, as fast as the cluster responds.
     Total(u32),
 }
 
-/// Puts of random keys. A [`LoadSize`] creates it.
+/// A workload of puts to random keys. Create one from a [`LoadSize`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Load {
-    /// Each client has its own connections, and one put in flight.
+    /// The number of clients. Each has its own connections, and at most one put in flight.
     pub clients: u32,
     /// The number of puts.
     pub amount: PutCount,
@@ -88,7 +89,7 @@ pub struct RunningLoad {
     prefix: String,
     idle: VecDeque<Client>,
     puts: JoinSet<(Client, Result<Duration, Error>)>,
-    /// The puts that wait for an idle client.
+    /// The number of puts that are waiting for an idle client.
     queued: u32,
     ticker: Interval,
     started: Instant,
@@ -116,12 +117,12 @@ impl RunningLoad {
         })
     }
 
-    /// Sends the remaining puts, and waits for their answers. If this future is dropped, the next
-    /// call continues the load.
+    /// Sends the remaining puts, and waits for their responses. This is cancel safe: if the future
+    /// is dropped, the next call continues the load.
     ///
     /// # Errors
     ///
-    /// If the task of a put fails.
+    /// Fails if a put's task panics or is cancelled.
     pub async fn finish(&mut self) -> Result<(), CheckError> {
         let is_paced = matches!(self.load.amount, PutCount::PerSecond(_));
         loop {
@@ -144,7 +145,8 @@ impl RunningLoad {
                     self.idle.push_back(client);
                     self.results.record(outcome);
                 }
-                // As in etcd, a stalled cluster can make up for only one queued put per client.
+                // As in etcd, the backlog is capped at one put per client, which limits the burst
+                // after a stall.
                 _ = self.ticker.tick(), if is_pacing => {
                     self.queued = self.load.clients.min(self.queued + 1);
                 }
@@ -152,14 +154,14 @@ impl RunningLoad {
         }
     }
 
-    /// Sends no further puts. [`Self::finish`] still waits for those in flight, so that no key is
+    /// Stops sending puts. [`Self::finish`] still waits for the puts in flight, so that no key is
     /// written after the cleanup.
     pub fn interrupt(&mut self) {
         self.queued = 0;
         self.results.is_interrupted = true;
     }
 
-    /// The length of the load: seconds if it has a fixed rate, and otherwise puts.
+    /// Returns the total for a progress bar: seconds for a fixed-rate load, and puts otherwise.
     pub fn total(&self) -> u64 {
         match self.load.amount {
             PutCount::PerSecond(_) => PACED_DURATION_S,
@@ -167,7 +169,7 @@ impl RunningLoad {
         }
     }
 
-    /// How much of [`Self::total`] is done.
+    /// Returns the progress so far, in the same unit as [`Self::total`].
     pub fn done(&self) -> u64 {
         match self.load.amount {
             PutCount::PerSecond(_) => self.started.elapsed().as_secs(),
@@ -175,7 +177,7 @@ impl RunningLoad {
         }
     }
 
-    /// The results of the puts that have ended.
+    /// Returns the results of the puts that have completed so far.
     pub fn results(&self) -> &LoadResults {
         &self.results
     }
@@ -183,7 +185,7 @@ impl RunningLoad {
 
 async fn connect(cluster: &Client, prefix: &str, key_bytes: usize) -> Result<Client, Error> {
     let client = cluster.separate(cluster.endpoints().to_vec())?;
-    // A client uses its endpoints in turn.
+    // The client picks endpoints round-robin, so one read per endpoint opens every connection.
     for _ in cluster.endpoints() {
         client.get(Get::new(random_key(prefix, key_bytes)).serializable()).await?;
     }

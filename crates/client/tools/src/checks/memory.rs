@@ -1,18 +1,19 @@
-//! Reads the resident memory of a member from its page `/metrics`.
+//! Reads a member's resident memory from its `/metrics` endpoint.
 
 use std::time::Duration;
 
 use super::error::MemoryError;
 use crate::http_client;
 
-/// The metric with the resident memory of a process.
+/// The name of the Prometheus metric for a process's resident memory.
 pub const MEMORY_METRIC: &str = "process_resident_memory_bytes";
 
-/// The resident memory of the member at an endpoint. The request can take the time `timeout`.
+/// Returns the resident memory of the member at `endpoint`, in bytes.
 ///
 /// # Errors
 ///
-/// If the page cannot be read, or if it has no number for [`MEMORY_METRIC`].
+/// Fails if `/metrics` cannot be read within `timeout`, or if it has no numeric value for
+/// [`MEMORY_METRIC`].
 pub async fn resident_bytes(
     endpoint: &str,
     tls: Option<&tls::Settings>,

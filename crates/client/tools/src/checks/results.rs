@@ -1,4 +1,4 @@
-//! The latencies and errors of a load, and etcd's verdict on them.
+//! Collects the latencies and errors of a load test, and evaluates them by etcd's pass criteria.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use client::Error;
 
-/// etcd's limits for a pass: the share of the requested rate, and two times in seconds.
+/// etcd's pass criteria: the fraction of the requested rate that must be reached, and upper limits
+/// for the slowest latency and the standard deviation.
 const THROUGHPUT_RATIO_MIN: f64 = 0.9;
 const SLOWEST_MAX_S: f64 = 0.5;
 const DEVIATION_MAX_S: f64 = 0.1;
 
-/// The results of a load. Latencies are in seconds, and only successful puts have one.
+/// The results of a load. Latencies are in seconds, and are recorded only for successful puts.
 #[derive(Clone, Debug, Default)]
 pub struct LoadResults {
     pub(super) elapsed: Duration,
@@ -20,19 +21,19 @@ pub struct LoadResults {
     sum: f64,
     sum_of_squares: f64,
     slowest: f64,
-    /// The number of errors with each text.
+    /// The number of failed puts for each error message.
     errors: BTreeMap<String, u64>,
 }
 
-/// The puts of a load that have failed. Its text is etcd's report about them.
+/// The failed puts of a load. Its `Display` output matches etcd's error report.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct FailedPuts {
-    /// The number of errors with each text.
+    /// The number of failed puts for each error message.
     pub errors: BTreeMap<String, u64>,
 }
 
-/// The figures of a load with a fixed rate. Its text is the report of etcd's `check perf`.
+/// The statistics of a fixed-rate load. Its `Display` output matches etcd's `check perf` report.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct PerfResult {
@@ -44,7 +45,7 @@ pub struct PerfResult {
     pub slowest_s: f64,
     /// The standard deviation of the latencies.
     pub deviation_s: f64,
-    /// The puts that have failed, if there are any.
+    /// The failed puts, if any.
     pub failed: Option<FailedPuts>,
 }
 
@@ -61,22 +62,22 @@ impl LoadResults {
         }
     }
 
-    /// The number of puts that have ended.
+    /// Returns the number of completed puts, successful or not.
     pub(super) fn completed_puts(&self) -> u64 {
         u64::from(self.successes) + self.errors.values().sum::<u64>()
     }
 
-    /// Whether the load was interrupted.
+    /// Returns whether the load was interrupted.
     pub fn is_interrupted(&self) -> bool {
         self.is_interrupted
     }
 
-    /// The puts that have failed, if there are any.
+    /// Returns the failed puts, if any.
     pub fn failed(&self) -> Option<FailedPuts> {
         (!self.errors.is_empty()).then(|| FailedPuts { errors: self.errors.clone() })
     }
 
-    /// The verdict on a load of `rate` puts per second.
+    /// Computes the statistics for a load that requested `rate` puts per second.
     pub fn evaluate(&self, rate: u32) -> PerfResult {
         let mean = |sum: f64| sum / f64::from(self.successes.max(1));
         PerfResult {
@@ -90,7 +91,7 @@ impl LoadResults {
 }
 
 impl PerfResult {
-    /// Whether no put has failed, and all figures are within etcd's limits.
+    /// Returns whether all puts succeeded and all statistics are within etcd's limits.
     pub fn has_passed(&self) -> bool {
         self.failed.is_none()
             && self.is_throughput_ok()

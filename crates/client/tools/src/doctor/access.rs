@@ -1,4 +1,4 @@
-//! How the members of a cluster are reached.
+//! How `etcdctl doctor` connects to individual members, and reads their status and metrics.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use crate::QueryError;
 use crate::http_client;
 use crate::query_error::{describe_error, last_attempt_error};
 
-/// How the problem of a member begins that runs, but does not serve clients yet.
+/// The start of the problem description for a member that is running but not yet serving clients.
 pub(super) const STARTING_PREFIX: &str = "it runs, but is";
 
-/// The default timeout of a client.
+/// The default timeout for requests.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The default timeout of a status, which costs a member almost nothing.
+/// The default timeout for a status request, which is very cheap for a member to serve.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Parts of the errors of TLS. Such an error shows that a process listens, and nothing else.
+/// Substrings that identify a TLS error. Such an error only shows that some process is listening.
 const TLS_ERROR_MARKERS: [&str; 3] = ["authentication handshake failed", "tls: ", "x509: "];
 
 type ConnectFn = dyn Fn(&str) -> Result<Client, QueryError> + Send + Sync;
 type LocalMetricsFn = dyn Fn() -> BoxFuture<'static, String> + Send + Sync;
 
-/// The way to the members of a cluster, with the login of one user.
+/// The connection settings and the login for reaching the members of a cluster.
 #[derive(Clone)]
 pub struct ClusterAccess {
     client: Client,
@@ -44,37 +44,37 @@ pub struct ClusterAccess {
     status_timeout: Duration,
 }
 
-/// A client of one member.
+/// A client that talks to a single member.
 #[derive(Clone, Debug)]
 pub(super) struct MemberClient {
-    /// `None` for a client without a socket.
+    /// The member's endpoint, or `None` for an in-process client.
     pub(super) endpoint: Option<String>,
     pub(super) client: Client,
 }
 
-/// What a member has answered at one time.
+/// The status and metrics that were read from one endpoint at one point in time.
 #[derive(Clone)]
 pub(super) struct EndpointSample {
     pub(super) member_client: MemberClient,
     pub(super) status: StatusResponse,
     pub(super) latency: Duration,
     pub(super) metrics: Result<ScrapedMetrics, QueryError>,
-    /// The bounds, in milliseconds, of the time by which the member's clock is ahead of this one.
+    /// Lower and upper bounds on how far the member's clock is ahead of the local clock.
     pub(super) clock_offset_ms: Option<RangeInclusive<i64>>,
 }
 
-/// Why an endpoint has given no status.
+/// The reason why an endpoint returned no status.
 #[derive(Clone)]
 pub(super) enum SampleError {
-    /// The connection has failed, or no answer has arrived in time.
+    /// The connection failed, or the request timed out.
     Down(String),
-    /// The member cannot be asked, or has rejected this user. It may be healthy.
+    /// The member cannot be queried from here, or it rejected this user. It may be healthy.
     Inconclusive(String),
 }
 
 impl ClusterAccess {
-    /// `client` lists the members. Each member is then asked at its client URLs, with the options
-    /// and the login of `client`. The settings `tls` are for pages and certificates.
+    /// Uses `client` to list the members. Each member is then queried at its client URLs, with the
+    /// options and login of `client`. `tls` is used for HTTP requests and certificate checks.
     pub fn new(client: Client, tls: Option<tls::Settings>) -> Self {
         Self {
             client,
@@ -86,8 +86,9 @@ impl ClusterAccess {
         }
     }
 
-    /// Lets `connect` supply the client of each URL. If it returns an error, the state of that
-    /// member is unknown. A client from [`Client::over`] reaches other members only in this way.
+    /// Uses `connect` to create the client for each URL. If `connect` returns an error, that
+    /// member's state is reported as unknown. An in-process client from [`Client::over`] needs this
+    /// to reach other members.
     #[must_use]
     pub fn with_connect(
         self,
@@ -96,7 +97,8 @@ impl ClusterAccess {
         Self { connect: Some(Arc::new(connect)), ..self }
     }
 
-    /// Lets `render_metrics` supply the metrics of the member that a client from [`Client::over`] calls.
+    /// Uses `render_metrics` to read the metrics of the local member, which a client from
+    /// [`Client::over`] calls in-process.
     #[must_use]
     pub fn with_local_metrics(
         self,
@@ -105,14 +107,14 @@ impl ClusterAccess {
         Self { local_metrics: Some(Arc::new(render_metrics)), ..self }
     }
 
-    /// Limits the time of each call and of each page. The default is five seconds, and three for a
-    /// status.
+    /// Sets the timeout for each RPC and HTTP request. The default is five seconds, or three
+    /// seconds for a status request.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, status_timeout: timeout, ..self }
     }
 
-    /// The client of the whole cluster.
+    /// Returns the client for the whole cluster.
     pub(super) fn client(&self) -> Client {
         self.client.with_timeout(Some(self.timeout))
     }
@@ -122,8 +124,8 @@ impl ClusterAccess {
         target.is_ok_and(|target| target.uri.starts_with("https://"))
     }
 
-    /// Whether the login may be sent to a URL: not without TLS, if all endpoints of the client use
-    /// TLS.
+    /// Returns whether the login may be sent to `url`. If all of the client's endpoints use TLS,
+    /// the login is never sent in plaintext.
     pub(super) fn can_send_login(&self, url: &str) -> bool {
         let endpoints = self.client.endpoints();
         endpoints.is_empty()
@@ -131,7 +133,7 @@ impl ClusterAccess {
             || !endpoints.iter().all(|endpoint| self.is_encrypted(endpoint))
     }
 
-    /// Asks the member at an endpoint, or the member that the client reaches without a socket.
+    /// Samples the member at `endpoint`, or the in-process member if `endpoint` is `None`.
     pub(super) async fn sample_at(
         &self,
         endpoint: Option<String>,
@@ -148,7 +150,7 @@ impl ClusterAccess {
         self.sample(MemberClient { endpoint, client }).await
     }
 
-    /// Asks a member for its status and its metrics at once.
+    /// Requests a member's status and metrics concurrently.
     pub(super) async fn sample(
         &self,
         member_client: MemberClient,
@@ -159,7 +161,8 @@ impl ClusterAccess {
             let status = client.status().await.map_err(|error| SampleError::classify(&error))?;
             Ok::<_, SampleError>((status, start.elapsed()))
         };
-        // A client repeats a refused connection until its timeout. The page ends that wait.
+        // The gRPC client retries a refused connection until its timeout. The HTTP request fails
+        // immediately, which ends that wait early.
         let scrape = async {
             match &member_client.endpoint {
                 None => Ok(self.read_local_metrics().await.map(|metrics| (metrics, Some(0..=0)))),
@@ -169,6 +172,8 @@ impl ClusterAccess {
                 },
             }
         };
+        // If the status is slow to arrive, check whether the member is still starting. This future
+        // never completes: it only records the reason for the error message.
         let mut wait_reason = None;
         let startup_probe = async {
             if let Some(endpoint) = &member_client.endpoint {
@@ -187,7 +192,8 @@ impl ClusterAccess {
             }
             (miss, _) => miss,
         })?;
-        // The page has a connection of its own, which a load balancer can give to another member.
+        // The metrics come over a separate connection, which a load balancer may have routed to a
+        // different member.
         let id = status.header.unwrap_or_default().member_id;
         let scrape = scrape.and_then(|(metrics, clock_offset_ms)| match metrics.can_be_from(id) {
             true => Ok((metrics, clock_offset_ms)),
@@ -199,7 +205,8 @@ impl ClusterAccess {
         Ok(EndpointSample { member_client, status, latency, metrics, clock_offset_ms })
     }
 
-    /// What the member at an endpoint waits for, if it is starting. It responds to nothing else.
+    /// Returns what the member at `endpoint` is waiting for, if it is still starting. A starting
+    /// member responds only on `/health`.
     pub(super) async fn startup_wait_reason(&self, endpoint: &str) -> Option<String> {
         let (_, text) =
             http_client::get(endpoint, "/health", self.tls.as_ref(), self.timeout).await.ok()?;
@@ -216,7 +223,7 @@ impl ClusterAccess {
         Ok(ScrapedMetrics::parse(&text.map_err(|_| QueryError::Timeout)?))
     }
 
-    /// The metrics at an endpoint, and the bounds of the offset of its clock.
+    /// Reads the metrics at `endpoint`, and bounds its clock offset using the `Date` header.
     pub(super) async fn scrape_metrics(
         &self,
         endpoint: &str,
@@ -230,7 +237,7 @@ impl ClusterAccess {
         }
         let date = head.headers.get(header::DATE);
         let date = date.and_then(|date| DateTimeParser::new().parse_timestamp(date).ok());
-        // The header omits the fraction of the second.
+        // The header is truncated to whole seconds.
         let date_ms = date.map(jiff::Timestamp::as_millisecond);
         let clock_offset_ms = date_ms.map(|date_ms| date_ms - now_ms()..=date_ms + 1_000 - sent_ms);
         Ok((ScrapedMetrics::parse(&text), clock_offset_ms))
@@ -258,7 +265,7 @@ impl SampleError {
     }
 }
 
-/// The milliseconds since 1970.
+/// Returns the current time in milliseconds since the Unix epoch.
 pub(super) fn now_ms() -> i64 {
     unix_ms(SystemTime::now())
 }

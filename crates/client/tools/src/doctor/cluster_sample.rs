@@ -1,4 +1,5 @@
-//! The members of a cluster at one time, with their states and counters.
+//! Samples a cluster for `etcdctl doctor`: lists its members, reads the status and metrics of each,
+//! and derives the leader and the state of the quorum.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -13,28 +14,29 @@ use super::access::{ClusterAccess, EndpointSample, MemberClient, SampleError, no
 use super::metrics::{MemberCounters, ScrapedMetrics};
 use crate::member_queries::{find_out_of_service, is_from, query_all};
 
-/// The members of a cluster at one time.
+/// The state of a cluster's members at one point in time.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterSample {
-    /// When the members were asked, in milliseconds since 1970.
+    /// When the members were queried, in milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// The ID of the cluster, in hexadecimal.
+    /// The cluster ID, in hexadecimal.
     pub cluster_id: String,
-    /// The member that has listed the members.
+    /// The member that served the member list.
     pub answered_by: MemberId,
-    /// The leader of the highest term in which a member knows one.
+    /// The leader in the highest term for which any member knows a leader.
     pub leader: Option<MemberId>,
-    /// Whether the metrics of a member show that a journal orders the entries.
+    /// Whether the metrics show that the cluster uses a journal, which is a shared log in
+    /// PostgreSQL that replaces Raft.
     pub has_journal: bool,
     /// How many voters are needed and available.
     pub quorum: QuorumStatus,
-    /// The members, in the order of their names.
+    /// The members, sorted by name.
     pub members: Vec<SampledMember>,
 }
 
-/// The ID of a member. It is shown and serialized in hexadecimal.
+/// A member ID. It is displayed and serialized in hexadecimal.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct MemberId(pub u64);
 
@@ -45,87 +47,88 @@ pub struct MemberId(pub u64);
 pub struct QuorumStatus {
     /// The number of voters.
     pub voters: usize,
-    /// Their majority. A cluster with a journal needs one member.
+    /// The size of a quorum: a majority of the voters, or 1 if the cluster uses a journal.
     pub needed: usize,
-    /// The voters that are not known to be down, unstarted or cut off from the leader.
+    /// The number of voters not known to be down, unstarted or partitioned from the leader.
     pub available: usize,
     /// How many more voters may fail.
     pub may_fail: usize,
-    /// Whether enough voters are available, and no answer says that they lack a leader.
+    /// Whether enough voters are available, and there is a leader if any member responded.
     pub exists: bool,
 }
 
-/// A member, and what it has answered.
+/// A member's entry in the member list, with the status and metrics that it reported.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
 pub struct SampledMember {
-    /// Its ID.
+    /// The member ID.
     pub id: MemberId,
-    /// Its name; empty if it has never started.
+    /// The member's name. Empty if it has never started.
     pub name: String,
-    /// The URLs at which its peers reach it.
+    /// The advertised peer URLs.
     pub peer_urls: Vec<String>,
-    /// The URLs that it advertises to clients.
+    /// The advertised client URLs.
     pub client_urls: Vec<String>,
-    /// Whether it is a learner.
+    /// Whether the member is a learner.
     pub is_learner: bool,
-    /// Whether it is a learner whose metrics show `--learner-serves`.
+    /// Whether the member is a read replica: a learner whose metrics show `--learner-serves`.
     pub is_replica: bool,
-    /// Whether it is [`ClusterSample::leader`].
+    /// Whether the member is [`ClusterSample::leader`].
     pub is_leader: bool,
-    /// Whether it answers.
+    /// Whether the member responded.
     pub state: MemberState,
-    /// Whether it cannot be asked, but the member in this process has a connection to it.
+    /// Whether the in-process member has a peer connection to this one. Set only for a member that
+    /// cannot be queried directly.
     #[serde(skip)]
     pub is_connected: bool,
-    /// Why it is down, or why its state is unknown.
+    /// Why the member is down, or why its state is unknown.
     pub problem: Option<String>,
-    /// The endpoint at which it has answered.
+    /// The endpoint at which the member responded.
     pub endpoint: Option<String>,
-    /// The program that it runs, if its metrics can be read.
+    /// Whether the member runs etcd or etcdd. `None` if its metrics cannot be read.
     pub program: Option<Implementation>,
-    /// Its release of etcdd with the commit. Releases before 0.1.3 do not name theirs.
+    /// The etcdd release and commit. Releases before 0.1.3 do not report them.
     pub release: Option<String>,
-    /// The committed entries that it has not applied.
+    /// The number of committed entries that the member has not applied yet.
     pub lag: Option<u64>,
-    /// How long its status has taken, including the connection.
+    /// The latency of the status request, including the time to connect.
     pub response_ms: Option<f64>,
-    /// Its status, if it is up.
+    /// The member's status, if it is up.
     pub status: Option<MemberStatus>,
-    /// Figures from its metrics.
+    /// Selected values from the member's metrics.
     pub counters: Option<MemberCounters>,
-    /// Why a member that is up has no counters.
+    /// Why [`Self::counters`] is missing although the member is up.
     pub counters_problem: Option<String>,
-    /// Whether another member has the same name, as the members of a journal often have.
+    /// Whether another member has the same name, which is common in clusters that use a journal.
     #[serde(skip)]
     pub(super) shares_name: bool,
     #[serde(skip)]
     pub(super) contact: Option<MemberClient>,
     #[serde(skip)]
     pub(super) metrics: Option<ScrapedMetrics>,
-    /// The bounds of the time by which its clock is ahead of this machine's.
+    /// Lower and upper bounds on how far the member's clock is ahead of the local clock.
     #[serde(skip)]
     pub(super) clock_ms: Option<RangeInclusive<i64>>,
 }
 
-/// Whether a member answers.
+/// Whether a member responds to status requests.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "lowercase")]
 pub enum MemberState {
-    /// It has given its status.
+    /// The member returned its status.
     Up,
-    /// It refuses connections, or does not answer in time.
+    /// The member refuses connections, or does not respond in time.
     Down,
-    /// It was added, and has never joined.
+    /// The member was added, but has never joined.
     Unstarted,
-    /// It cannot be asked from here, or not by this user. It may be healthy.
+    /// The member cannot be queried from this machine, or by this user. It may be healthy.
     #[default]
     Unknown,
 }
 
-/// The program that a member runs.
+/// The server implementation that a member runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "lowercase")]
@@ -136,32 +139,32 @@ pub enum Implementation {
     Etcdd,
 }
 
-/// The status of a member.
+/// A member's response to the `Status` RPC.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
-    /// The version of etcd that it is, or that it can replace.
+    /// The etcd version. For etcdd, this is the etcd version that it can replace.
     pub version: String,
-    /// The leader that it knows.
+    /// The leader, as known to this member.
     pub leader: Option<MemberId>,
-    /// Its term.
+    /// The current Raft term.
     pub term: u64,
-    /// The last index that it knows to be committed.
+    /// The commit index.
     pub index: u64,
-    /// The last index that it has applied.
+    /// The applied index.
     pub applied: u64,
-    /// Its newest revision.
+    /// The current revision.
     pub revision: i64,
-    /// The size of its database.
+    /// The size of the database.
     pub size_bytes: u64,
-    /// The part of that size that is in use.
+    /// How much of the database is in use.
     pub used_bytes: u64,
-    /// The quota of its database, if it has one and says so.
+    /// The database quota, if the member has one and reports it.
     pub quota_bytes: Option<u64>,
     /// The alarms of the whole cluster.
     pub alarms: Vec<Alarm>,
-    /// Its alarms and other problems, in its own words.
+    /// The alarms and other problems, exactly as the member reported them.
     pub errors: Vec<String>,
 }
 
@@ -169,25 +172,25 @@ pub struct MemberStatus {
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[non_exhaustive]
 pub struct Alarm {
-    /// The member that it concerns; 0 if it names none.
+    /// The member that the alarm was raised for, or 0 if it names none.
     pub member: MemberId,
     /// `NOSPACE` or `CORRUPT`.
     pub kind: String,
 }
 
-/// Lists the members, and asks all of them at once for their status and their metrics.
+/// Lists the members, and requests the status and metrics of all of them concurrently.
 ///
 /// # Errors
 ///
-/// If the members cannot be listed.
+/// Fails if the members cannot be listed.
 pub async fn sample_cluster(access: &ClusterAccess) -> Result<ClusterSample, Error> {
     let client = access.client();
-    // This list needs no quorum.
+    // A serializable member list works without a quorum.
     let list = client.members(Consistency::Serializable).await?;
     let header = list.header.unwrap_or_default();
     let time_ms = now_ms();
     let request = |url: String| access.can_send_login(&url).then(|| access.sample_at(Some(url)));
-    // A client without a socket has no endpoint.
+    // An in-process client has no endpoint, so its member is sampled directly.
     let in_process =
         OptionFuture::from(client.endpoints().is_empty().then(|| access.sample_at(None)));
     let (results, in_process) =
@@ -207,7 +210,7 @@ pub async fn sample_cluster(access: &ClusterAccess) -> Result<ClusterSample, Err
 }
 
 impl ClusterSample {
-    /// Asks the members that are up again. The others cost no second timeout.
+    /// Samples the running members again. The others are skipped, to avoid a second timeout.
     pub(super) async fn resample(&self, access: &ClusterAccess) -> Self {
         let time_ms = now_ms();
         let requests: Vec<_> = self.members.iter().map(|member| member.resample(access)).collect();
@@ -218,7 +221,7 @@ impl ClusterSample {
             .with_members(members)
     }
 
-    /// Sets the members, and all that follows from their answers.
+    /// Sets the members, and derives the leader, the quorum status and each member's lag from them.
     pub(super) fn with_members(self, mut members: Vec<SampledMember>) -> Self {
         mark_disconnected(&mut members);
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
@@ -256,7 +259,7 @@ impl ClusterSample {
         Self { leader, has_journal, quorum, members, ..self }
     }
 
-    /// The time since the slowest member that is up has answered.
+    /// Returns the time since the slowest running member responded.
     pub(super) fn time_since_last_response(&self) -> Duration {
         let slowest_ms =
             self.members.iter().filter_map(|member| member.response_ms).fold(0.0, f64::max);
@@ -264,17 +267,18 @@ impl ClusterSample {
         Duration::from_millis(age_ms.try_into().unwrap_or_default())
     }
 
-    /// The members that are up, with their statuses.
+    /// Returns the members that are up, each with its status.
     pub(super) fn running_members(&self) -> impl Iterator<Item = (&SampledMember, &MemberStatus)> {
         self.members.iter().filter_map(|member| Some((member, member.status.as_ref()?)))
     }
 
-    /// The members whose metrics are known.
+    /// Returns the members whose metrics could be read, each with its metrics.
     pub(super) fn member_metrics(&self) -> impl Iterator<Item = (&SampledMember, &ScrapedMetrics)> {
         self.members.iter().filter_map(|member| Some((member, member.metrics.as_ref()?)))
     }
 
-    /// Whether metrics are known, and all of them show `--autopilot`.
+    /// Returns whether every member with readable metrics runs with `--autopilot` (automatic
+    /// membership management). Returns `false` if no metrics could be read.
     pub(super) fn has_autopilot(&self) -> bool {
         self.member_metrics().map(|(_, metrics)| metrics.setting("autopilot").is_some()).min()
             == Some(true)
@@ -286,7 +290,8 @@ impl ClusterSample {
 }
 
 impl SampledMember {
-    /// Its name, or its ID if it has no name, or both if another member has the same name.
+    /// Returns the name to display: the member's name, its ID if it has no name, or both if the
+    /// name is not unique.
     pub fn label(&self) -> String {
         match self.name.as_str() {
             "" => self.id.to_string(),
@@ -295,18 +300,19 @@ impl SampledMember {
         }
     }
 
-    /// Whether it answers all calls, unlike an ordinary learner.
+    /// Returns whether the member serves all RPCs: it is a voter or read replica, and in service.
     pub(super) fn can_serve(&self) -> bool {
         (!self.is_learner || self.is_replica) && self.out_of_service_reason().is_none()
     }
 
-    /// Whether it sends clients to other members.
+    /// Returns whether the member is sending its clients to other members.
     pub(super) fn is_diverting(&self) -> bool {
         self.metrics.as_ref().and_then(|metrics| metrics.value("etcdd_diverting_clients"))
             > Some(0.0)
     }
 
-    /// Its own words, if it is out of service.
+    /// Returns the member's own explanation if it is out of service (it votes, but serves no
+    /// client).
     pub(super) fn out_of_service_reason(&self) -> Option<&String> {
         find_out_of_service(&self.status.as_ref()?.errors)
     }
@@ -326,7 +332,7 @@ impl SampledMember {
         self.with_sample(result)
     }
 
-    /// The same member, with only this answer.
+    /// Returns this member with all sampled fields replaced by those from `result`.
     fn with_sample(&self, result: Result<EndpointSample, SampleError>) -> Self {
         let listed = Self {
             id: self.id,
@@ -344,7 +350,7 @@ impl SampledMember {
             clock_offset_ms: clock_ms,
         } = match result {
             Ok(sample) => sample,
-            // A member publishes its client URLs when it has joined.
+            // A member publishes its client URLs only after it has joined.
             Err(_) if self.client_urls.is_empty() => {
                 return Self { state: MemberState::Unstarted, ..listed };
             }
@@ -377,7 +383,7 @@ impl SampledMember {
 
 impl MemberStatus {
     fn from_response(status: StatusResponse, metrics: Option<&ScrapedMetrics>) -> Self {
-        // The status of etcd has the quota from version 3.6.
+        // etcd's status includes the quota only since version 3.6, so prefer the metric.
         let quota = metrics.and_then(|metrics| metrics.value("etcd_server_quota_backend_bytes"));
         let quota = quota.map_or(status.db_size_quota, |quota| quota as i64);
         Self {
@@ -397,8 +403,8 @@ impl MemberStatus {
 }
 
 impl Alarm {
-    /// Reads an error of a status, such as `memberID:10 alarm:NOSPACE`. The call that lists alarms
-    /// would need a quorum, and would append an entry to the log.
+    /// Parses an entry of a status's `errors`, such as `memberID:10 alarm:NOSPACE`. The `Alarm` RPC
+    /// is avoided because it needs a quorum and appends an entry to the Raft log.
     fn parse(error: &str) -> Option<Self> {
         let field = |name: &str| error.split_once(name)?.1.split_whitespace().next();
         let member = field("memberID:").and_then(|id| id.parse().ok()).unwrap_or_default();
@@ -418,8 +424,8 @@ impl Serialize for MemberId {
     }
 }
 
-/// A member that cannot be asked is down if the member in this process has no connection to it.
-/// Without such a member, the leader decides.
+/// Marks a member of unknown state as down if the in-process member has no peer connection to it.
+/// Without an in-process member, the leader's connections are used.
 fn mark_disconnected(members: &mut [SampledMember]) {
     let local = members.iter().find(|member| member.endpoint.is_none() && member.metrics.is_some());
     let is_leader =
@@ -439,7 +445,7 @@ fn mark_disconnected(members: &mut [SampledMember]) {
     }
 }
 
-/// The first answer that this member has given, or the reason why its own URLs have given none.
+/// Returns the first sample that came from `listed`, or else the error from its client URLs.
 fn find_sample(
     listed: &etcdserverpb::Member,
     cluster_id: u64,

@@ -1,4 +1,6 @@
-//! What is known about a cluster. An error says why a fact is unknown.
+//! The data that `etcdctl doctor` collects about a cluster before it evaluates any rule.
+//!
+//! Where a field is a `Result`, the error explains why that data could not be collected.
 
 use std::collections::BTreeMap;
 
@@ -8,42 +10,45 @@ use recovery::Timeline;
 use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use crate::QueryError;
 
-/// Settings by the names of their flags, without dashes in front.
+/// Flag values by flag name, without the leading dashes.
 pub(super) type Flags = BTreeMap<String, String>;
 
+/// The input of the rules.
 pub(super) struct Evidence {
+    /// The first sample of the members.
     pub(super) before: ClusterSample,
-    /// The same members, an interval later.
+    /// The second sample of the same members, taken one interval later.
     pub(super) latest: ClusterSample,
-    /// Whether a linearizable read has reached a quorum.
+    /// The result of a linearizable read, which succeeds only with a quorum.
     pub(super) linearizable_read: Result<(), QueryError>,
-    /// The hashes of the voters and replicas that are up.
+    /// The `HashKV` results of the voters and read replicas that are up.
     pub(super) hashes: Vec<(MemberId, Result<KvHash, QueryError>)>,
-    /// The command lines of the members that show them.
+    /// The command-line flags of the members that expose them.
     pub(super) flags: BTreeMap<MemberId, Flags>,
     pub(super) has_auth: Result<bool, QueryError>,
-    /// The version of etcd for which the cluster is open.
+    /// The etcd version that may still join the cluster, if it is a mixed cluster.
     pub(super) open_for_etcd: Result<Option<String>, QueryError>,
-    /// What `upgrade finish` would enable. Empty if it would be refused.
+    /// The features that `upgrade finish` would enable. Empty if that command would be refused.
     pub(super) pending_features: Result<Vec<String>, QueryError>,
     /// The IDs of the drained members.
     pub(super) drained: Result<Vec<u64>, QueryError>,
-    /// The largest first.
+    /// The sizes of the top prefixes, largest first.
     pub(super) prefixes: Result<Vec<PrefixSize>, QueryError>,
-    /// The bytes of all current keys and values, without their history.
+    /// The total size of all current keys and values, excluding older revisions.
     pub(super) live_bytes: Option<u64>,
-    /// The cluster's timeline. It is only read to be compared with that of a backup.
+    /// The cluster's timeline, which identifies its history since the last bootstrap, restore or
+    /// forced start. It is read only for comparison with a backup's timeline.
     pub(super) timeline: Result<Timeline, QueryError>,
-    /// What the members' backup schedules need an operator for.
+    /// The problems with each member's scheduled backups that need an operator.
     pub(super) backup_problems: Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)>,
-    /// The timelines that each member with a conflict knows, beginning with its own.
+    /// For each member involved in a timeline conflict, the timelines that it knows, its own first.
     pub(super) timelines: BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>,
-    /// The requests a second of each client, the busiest first. An empty name stands for the rest.
+    /// Requests per second for each client, busiest first. An empty name stands for all others.
     pub(super) client_rates: Result<Vec<(String, f64)>, QueryError>,
     pub(super) certificates: Vec<CertificateSource>,
 }
 
-/// A hash, and the part of the history that it covers.
+/// A `HashKV` result, with the revision range that it covers.
 #[derive(Clone, Copy)]
 pub(super) struct KvHash {
     pub(super) compacted: i64,
@@ -52,39 +57,39 @@ pub(super) struct KvHash {
 }
 
 pub(super) struct PrefixSize {
-    /// With Go's escapes.
+    /// The prefix, escaped like a Go string.
     pub(super) prefix: String,
     pub(super) keys: u64,
     pub(super) bytes: u64,
     pub(super) is_estimated: bool,
 }
 
-/// The certificates at a URL or in a file.
+/// The certificates that a URL presents or a file contains.
 pub(super) struct CertificateSource {
     pub(super) location: String,
-    /// `None` for a file of this client.
+    /// The member that serves the URL, or `None` for one of this client's files.
     pub(super) member: Option<MemberId>,
-    /// Whether this is the file of the authorities that this client trusts.
+    /// Whether this is the client's trusted CA file.
     pub(super) is_ca_file: bool,
-    /// The common name of each one, and its last valid time in milliseconds since 1970.
+    /// The common name and expiry time of each certificate, in milliseconds since the Unix epoch.
     pub(super) expiries: Result<Vec<(String, i64)>, QueryError>,
 }
 
 impl Evidence {
-    /// The time between the two surveys.
+    /// Returns the time between the two samples.
     pub(super) fn elapsed_s(&self) -> f64 {
         (self.latest.time_ms - self.before.time_ms).max(1) as f64 / 1e3
     }
 
-    /// For how long the process of a member has run, by its own clock.
+    /// Returns the uptime of a member's process, measured on the member's own clock.
     pub(super) fn uptime_s(&self, member: &SampledMember) -> Option<f64> {
         let start_s = member.metrics.as_ref()?.value("process_start_time_seconds")?;
         let ahead_ms = member.clock_ms.as_ref().map_or(0, |ahead| *ahead.start());
         Some(((self.latest.time_ms + ahead_ms) as f64 / 1e3 - start_s).max(0.0))
     }
 
-    /// The value of a flag that a member is known to have. etcdd publishes its shared settings.
-    /// Of etcd, only the command line and the quota are known.
+    /// Returns the value of a member's flag, if it is known. etcdd publishes its shared settings as
+    /// metrics. For etcd, only the command line and the quota are visible.
     pub(super) fn setting(&self, member: &SampledMember, name: &str) -> Option<String> {
         if let Some(value) = member.metrics.as_ref().and_then(|metrics| metrics.setting(name)) {
             return Some(value.to_owned());
@@ -96,7 +101,7 @@ impl Evidence {
     }
 }
 
-/// Reads a command line. A flag without a value is `true`.
+/// Parses command-line arguments into flags. A flag without a value is set to `true`.
 pub(super) fn parse_flags(arguments: &[&str]) -> Flags {
     let mut flags = Flags::new();
     for (index, argument) in arguments.iter().enumerate().filter(|(_, one)| one.starts_with('-')) {

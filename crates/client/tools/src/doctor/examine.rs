@@ -1,4 +1,4 @@
-//! Gathers the evidence about a cluster, from all members at once.
+//! Collects the evidence for `etcdctl doctor` from all members concurrently, and runs the rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,16 +29,17 @@ use crate::shell::with_flags;
 /// The default port of `https`.
 const HTTPS_PORT: u16 = 443;
 
-/// After a wait for silent members, a further wait is shortened, but at most by this factor.
+/// Time that was already spent on unresponsive members shortens later waits, by at most this
+/// factor.
 const SHORTENING_FACTOR_MAX: u32 = 4;
 
-/// Examines a cluster. This takes at least [`DoctorOptions::interval`], and each voter hashes its
-/// keys, unless they are too many.
+/// Runs all health checks on a cluster. This takes at least [`DoctorOptions::interval`], and makes
+/// each voter hash its keyspace, unless a database exceeds the size threshold.
 ///
 /// # Errors
 ///
-/// If the members cannot be listed, unless the pages of the endpoints show that the reason is a
-/// lost quorum or a fault of the journal.
+/// Fails if the members cannot be listed. If the HTTP endpoints show that the cause is a lost
+/// quorum or a journal fault, that is reported as a finding instead.
 pub async fn examine(
     access: &ClusterAccess,
     options: &DoctorOptions,
@@ -55,21 +56,21 @@ async fn gather(access: &ClusterAccess, options: &DoctorOptions) -> Result<Docto
     let start = Instant::now();
     let before = match sample_cluster(access).await {
         Ok(before) => before,
-        // A learner without a leader says nothing about the quorum.
+        // An error from a leaderless learner is no evidence that the quorum is lost.
         Err(error) if error.reason() == Reason::NotSupportedForLearner => return Err(error),
         Err(error) => {
             let access = access.clone().with_timeout(time_left(access.timeout, start.elapsed()));
             return diagnose_without_members(&access, &error).await.ok_or(error);
         }
     };
-    // The time since the last answer was spent waiting for silent members.
+    // The time since the last response was spent waiting for unresponsive members.
     let waited = before.time_since_last_response();
     let interval = time_left(options.interval, waited);
     let reader = best_voter(&before).map_or_else(|| access.client(), |(_, client)| client.clone());
     // Without enough voters, the calls that need a quorum are expected to time out as well.
     let has_voters = before.quorum.available >= before.quorum.needed;
     let call_timeout = if has_voters { access.timeout } else { time_left(access.timeout, waited) };
-    // The second sample comes before the hashes and the sizes, so that it does not measure them.
+    // Take the second sample before hashing and sizing, so that it excludes their load.
     let second_sample = async {
         sleep(interval).await;
         let latest = before.resample(access).await;
@@ -123,12 +124,13 @@ async fn gather(access: &ClusterAccess, options: &DoctorOptions) -> Result<Docto
     Ok(rules::build_report(evidence, options))
 }
 
-/// What remains of a wait, if this time counts toward it.
+/// Returns what is left of `total` after `waited`, but never less than a fixed fraction of it.
 fn time_left(total: Duration, waited: Duration) -> Duration {
     total.saturating_sub(waited).max(total / SHORTENING_FACTOR_MAX)
 }
 
-/// Without a quorum, no user can log in to list the members. The metrics need no login.
+/// Diagnoses a cluster whose members cannot be listed, using only its HTTP endpoints. Logging in
+/// needs a quorum, but reading the metrics does not need a login.
 async fn diagnose_without_members(access: &ClusterAccess, error: &Error) -> Option<DoctorReport> {
     let client = access.client();
     let requests: Vec<_> =
@@ -140,7 +142,7 @@ async fn diagnose_without_members(access: &ClusterAccess, error: &Error) -> Opti
     for (endpoint, response) in client.endpoints().iter().zip(scrapes) {
         let Ok((metrics, _)) = response else { continue };
         match metrics.value("etcd_server_has_leader") {
-            // With a full journal, a login can fail although a member leads.
+            // If the journal's database is full, a login can fail even though there is a leader.
             Some(has_leader) if has_leader > 0.0 && metrics.journal_fault().is_none() => {
                 return None;
             }
@@ -154,12 +156,13 @@ async fn diagnose_without_members(access: &ClusterAccess, error: &Error) -> Opti
     let waits = client.endpoints().iter().zip(waits);
     let waits =
         Vec::from_iter(waits.filter_map(|(endpoint, wait)| Some((endpoint.clone(), wait?))));
-    // A member with a journal, or one that is still busy, says nothing about a quorum.
+    // Only a member that waits for a Raft leader reports where its log ends. A member that uses a
+    // journal, or is still busy starting, is no evidence of a lost quorum.
     let lacks_quorum = waits.iter().any(|(_, wait)| wait.contains("its raft log ends at"));
     lacks_quorum.then(|| rules::report_while_starting(&waits, &describe_error(error)))
 }
 
-/// The voter or replica that is up and most likely to answer reads.
+/// Returns the running voter or read replica that is most likely to serve reads.
 fn best_voter(sample: &ClusterSample) -> Option<(&SampledMember, &Client)> {
     let voters = sample.running_members().filter(|(member, _)| member.can_serve());
     let (member, _) = voters.min_by_key(|(member, status)| {
@@ -168,7 +171,7 @@ fn best_voter(sample: &ClusterSample) -> Option<(&SampledMember, &Client)> {
     Some((member, &member.contact.as_ref()?.client))
 }
 
-/// A member that runs etcdd, or else one whose program is unknown.
+/// Returns a client for a member that runs etcdd, or else for one whose implementation is unknown.
 fn etcdd_client(sample: &ClusterSample) -> Option<&Client> {
     let others =
         sample.running_members().filter(|(member, _)| member.program != Some(Implementation::Etcd));
@@ -176,7 +179,8 @@ fn etcdd_client(sample: &ClusterSample) -> Option<&Client> {
     Some(&member.contact.as_ref()?.client)
 }
 
-/// The same read as in `etcdctl endpoint health`. Permissions are checked after the read index.
+/// Sends the same linearizable read as `etcdctl endpoint health`. A permission error counts as
+/// success, because permissions are checked after the read index is confirmed.
 async fn try_read(client: &Client, call_timeout: Duration) -> Result<(), QueryError> {
     match client.with_timeout(Some(call_timeout)).get(Get::new("health").count_only()).await {
         Err(error) if error.reason() != Reason::PermissionDenied => Err(error.into()),
@@ -184,8 +188,11 @@ async fn try_read(client: &Client, call_timeout: Duration) -> Result<(), QueryEr
     }
 }
 
-/// The newest revision of the first survey, or the lowest one of the voters that have since applied
-/// its entries. A member with other data can be at another revision after the same entries.
+/// Chooses the revision at which all members are hashed.
+///
+/// This is the first sample's newest revision, or a lower one if a member is still below it after
+/// applying that sample's committed entries. A member with divergent data can be at a different
+/// revision after the same entries.
 fn common_revision(before: &ClusterSample, latest: &ClusterSample) -> i64 {
     let newest =
         before.running_members().map(|(_, status)| status.revision).max().unwrap_or_default();
@@ -197,7 +204,8 @@ fn common_revision(before: &ClusterSample, latest: &ClusterSample) -> i64 {
     current.map(|(_, status)| status.revision).fold(newest, i64::min)
 }
 
-/// The survey to report. A member stops if its hash reads damaged data, and must then show as down.
+/// Returns the sample to report, taking a new one if a hash failed. A member stops if hashing reads
+/// corrupt data, and must then be reported as down.
 async fn resample_after_hashing(
     access: &ClusterAccess,
     sample: ClusterSample,
@@ -210,7 +218,8 @@ async fn resample_after_hashing(
     if newer.running_members().count() < sample.running_members().count() { newer } else { sample }
 }
 
-/// The hashes at a common revision. Learners refuse to hash, unless they are replicas.
+/// Requests the members' hashes at a common revision. Learners are skipped because they refuse to
+/// hash, unless they are read replicas.
 async fn fetch_hashes(
     before: &ClusterSample,
     latest: &ClusterSample,
@@ -237,7 +246,7 @@ async fn fetch_hashes(
 
 async fn fetch_hash(client: &Client, requested: i64) -> Result<KvHash, QueryError> {
     let (response, is_newest) = match client.hash_kv(requested).await {
-        // Some releases of etcd refuse the compacted revision, even if it is the newest.
+        // Some etcd releases reject the compacted revision, even if it is also the newest one.
         Err(error) if error.reason() == Reason::Compacted => (client.hash_kv(0).await, true),
         response => (response, false),
     };
@@ -262,14 +271,15 @@ async fn open_for_etcd(
     call_timeout: Duration,
 ) -> Result<Option<String>, QueryError> {
     let Some(client) = etcdd_client(sample) else {
-        // A cluster of etcd alone has not begun to move.
+        // A cluster that runs only etcd has not started a migration.
         return sample.running_members().next().map(|_| None).ok_or(QueryError::NoMember);
     };
     let response = client.with_timeout(Some(call_timeout)).migrate_status().await;
     Ok(response?.open_for)
 }
 
-/// An upgrade can only be finished if all members are up and name their release.
+/// Returns the features that `upgrade finish` would enable. An upgrade can be finished only if all
+/// members are up and report their release.
 async fn pending_features(sample: &ClusterSample) -> Result<Vec<String>, QueryError> {
     let is_upgraded = sample.members.iter().all(|member| member.release.is_some());
     let Some((_, client)) = best_voter(sample).filter(|_| is_upgraded && sample.quorum.exists)
@@ -295,7 +305,8 @@ async fn fetch_timeline(
     facts.timeline.parse::<Timeline>().map_err(QueryError::other)
 }
 
-/// The call waits for silent members, so it is only made if a member sends its clients away.
+/// Returns the IDs of the drained members. The RPC waits for unresponsive members, so it is sent
+/// only if some member is diverting its clients.
 async fn drained_members(sample: &ClusterSample, client: &Client) -> Result<Vec<u64>, QueryError> {
     if sample.has_journal
         || !sample.quorum.exists
@@ -313,8 +324,8 @@ async fn fetch_flags(access: &ClusterAccess, sample: &ClusterSample) -> BTreeMap
     join_all(requests).await.into_iter().flatten().collect()
 }
 
-/// The command line of a member that is up. `--client-cert-auth` often comes from a file or from a
-/// variable, so it is also concluded from the member's behavior.
+/// Returns the flags of a running member. `--client-cert-auth` is often set in a configuration file
+/// or an environment variable, so it is also inferred from the member's behavior.
 async fn member_flags(access: &ClusterAccess, member: &SampledMember) -> Option<(MemberId, Flags)> {
     let endpoint = member.endpoint.as_ref()?;
     let mut flags = fetch_command_line(access, endpoint).await.unwrap_or_default();
@@ -328,20 +339,22 @@ async fn member_flags(access: &ClusterAccess, member: &SampledMember) -> Option<
     Some((member.id, flags))
 }
 
-/// Whether an endpoint whose pages this client can read rejects a client without a certificate.
+/// Returns whether `endpoint` rejects clients without a certificate. The caller has already read
+/// its metrics with one, so a failure here is caused by the missing certificate.
 async fn needs_certificate(access: &ClusterAccess, endpoint: &str) -> bool {
     let Some(mut settings) = access.tls.clone() else { return false };
     let pairs = [settings.client.take(), settings.own.take()];
     if pairs.iter().all(Option::is_none) || !access.is_encrypted(endpoint) {
         return false;
     }
-    // A rejection can arrive as an alert or as a closed connection. Silence is none.
+    // A rejection can arrive as a TLS alert or as a closed connection. A timeout does not count.
     let response =
         http_client::get(endpoint, "/version", Some(&settings), access.timeout.saturating_mul(2));
     matches!(timeout(access.timeout, response).await, Ok(Err(_)))
 }
 
-/// `None` if the member does not show it. The rules then say what they cannot check.
+/// Reads a member's command line from `/debug/vars`. Returns `None` if the member does not expose
+/// it, in which case the rules report what they could not check.
 async fn fetch_command_line(access: &ClusterAccess, endpoint: &str) -> Option<Flags> {
     let response =
         http_client::get(endpoint, "/debug/vars", access.tls.as_ref(), access.timeout).await;
@@ -351,7 +364,8 @@ async fn fetch_command_line(access: &ClusterAccess, endpoint: &str) -> Option<Fl
     Some(parse_flags(&arguments))
 }
 
-/// The certificates at all URLs of the members that may run, and in this client's files.
+/// Collects the certificates from all HTTPS URLs of the members that may be running, and from this
+/// client's certificate and CA files.
 async fn fetch_certificates(
     access: &ClusterAccess,
     sample: &ClusterSample,
@@ -371,7 +385,7 @@ async fn fetch_certificates(
     for file in own.map(|pair| &pair.certificate).into_iter().chain(&settings.trusted) {
         let mut expiries = Expiry::of_file(file).map(to_unix_ms).map_err(QueryError::other);
         let is_ca_file = settings.trusted.as_ref() == Some(file);
-        // A file of authorities may keep old ones beside the current one.
+        // A CA file may still contain old CAs, so only the latest expiry counts.
         if is_ca_file {
             let last = |all: Vec<(String, i64)>| all.into_iter().max_by_key(|(_, end_ms)| *end_ms);
             expiries = expiries.map(|all| Vec::from_iter(last(all)));

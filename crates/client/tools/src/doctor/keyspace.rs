@@ -1,4 +1,4 @@
-//! Finds the largest prefixes, and the busiest clients.
+//! Finds the largest prefixes and the busiest clients, for `etcdctl doctor`.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -17,18 +17,20 @@ use crate::inspect::{
     UsageEntryKind, UsageOptions, escape, usage,
 };
 
-/// The entries that are measured below each prefix. Kubernetes has about 60 kinds of objects.
+/// The maximum number of entries measured under each prefix. Kubernetes has about 60 resource
+/// types.
 const ENTRIES_MAX: usize = 100;
 
-/// The values from which the size of a large prefix in etcd is estimated. With etcd's limit for
-/// requests, they are at most 24 MiB.
+/// How many keys are sampled to estimate the size of a large prefix on etcd. With etcd's request
+/// size limit, the sample is at most 24 MiB.
 const SAMPLE_KEYS: i64 = 16;
 
-/// The shortest and the longest period for which a member reports its traffic.
+/// The limits on the interval over which a member reports its traffic.
 const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL_MAX: Duration = Duration::from_hours(1);
 
-/// The prefixes of the first two levels, the largest first, and the bytes of all keys and values.
+/// Returns the sizes of the prefixes in the first two levels, largest first, and the total size of
+/// all keys and values.
 pub(super) async fn largest_prefixes(
     client: &Client,
     time_limit: Duration,
@@ -37,7 +39,7 @@ pub(super) async fn largest_prefixes(
     timeout(time_limit, measure_prefixes(client)).await.unwrap_or_else(timed_out)
 }
 
-/// The requests a second of each client during one interval, summed over the members that are up.
+/// Returns each client's requests per second during one interval, summed over the running members.
 pub(super) async fn client_rates(
     access: &ClusterAccess,
     sample: &ClusterSample,
@@ -60,14 +62,15 @@ async fn measure_prefixes(client: &Client) -> Result<(Vec<PrefixSize>, u64), Que
         sizes.push(prefix_size(client, entry).await?);
     }
     sizes.sort_by_key(|size| Reverse(size.bytes));
-    // Both are estimates in etcd, and the prefixes leave out keys without a separator.
+    // Use the larger number: on etcd both are estimates, and the sum over the prefixes omits keys
+    // without a separator.
     let total =
         prefix_size(client, &root).await?.bytes.max(sizes.iter().map(|size| size.bytes).sum());
     Ok((sizes, total))
 }
 
-/// The prefixes of the first level. One whose keys are mostly in further prefixes is replaced by
-/// those, so that `/registry/pods/` is named instead of `/registry/`.
+/// Selects the top-level prefixes to report. A prefix whose keys are mostly in nested prefixes is
+/// replaced by those, so that the report names `/registry/pods/` instead of `/registry/`.
 fn select_prefixes(root: &UsageEntry) -> Vec<&UsageEntry> {
     let is_prefix = |entry: &&UsageEntry| matches!(entry.kind, UsageEntryKind::Prefix(_));
     let mut selected = Vec::new();

@@ -1,28 +1,28 @@
-//! Reads a page of metrics in the text format of Prometheus.
+//! Parses a member's `/metrics` response, in the Prometheus text format, for `etcdctl doctor`.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// Only the members of a journal have this metric.
+/// Only members that use a journal (a shared log in PostgreSQL) export this metric.
 const JOURNAL_HEALTHY: &str = "etcdd_journal_healthy";
 
-/// The figures of a member for plots. Totals count from the start of its process.
+/// A member's metrics for plotting. Totals count from the start of its process.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 #[serde(rename_all = "camelCase")]
 pub struct MemberCounters {
-    /// The total of calls.
+    /// The total number of RPCs.
     pub requests: u64,
-    /// The watchers that exist.
+    /// The current number of watchers.
     pub watchers: u64,
-    /// The total of the changes of leader, including the first election.
+    /// The total number of leader changes, including the first election.
     pub leader_changes: u64,
-    /// The mean round trip to each peer, by its hexadecimal ID.
+    /// The mean round-trip time to each peer, keyed by hexadecimal member ID.
     pub round_trips_ms: BTreeMap<String, f64>,
-    /// The durations of requests. Older releases of etcd need `--metrics=extensive` for them.
+    /// The request latencies. Older etcd releases export them only with `--metrics=extensive`.
     pub latency: Option<DurationHistogram>,
-    /// The durations of the syncs of the raft log.
+    /// The fsync latencies of the Raft log.
     pub syncs: Option<DurationHistogram>,
 }
 
@@ -30,15 +30,15 @@ pub struct MemberCounters {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct DurationHistogram {
-    /// Ascending bounds, each with the number of samples up to it.
+    /// The buckets in ascending order, each as its upper bound and its cumulative count.
     pub buckets: Vec<(f64, u64)>,
-    /// The number of all samples, also of those above the last bound.
+    /// The total number of samples, including those above the last bound.
     pub count: u64,
     /// The sum of all samples.
     pub sum: f64,
 }
 
-/// The series of a page, by their names.
+/// All series of one `/metrics` response, by metric name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ScrapedMetrics(BTreeMap<String, Vec<Series>>);
 
@@ -49,7 +49,7 @@ pub(super) struct Series {
 }
 
 impl ScrapedMetrics {
-    /// Skips comments, and lines that are not series.
+    /// Parses a `/metrics` response, skipping comments and malformed lines.
     pub(super) fn parse(text: &str) -> Self {
         let mut all = BTreeMap::<String, Vec<Series>>::new();
         for (name, series) in
@@ -64,23 +64,23 @@ impl ScrapedMetrics {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// The sum of all series with this name.
+    /// Returns the sum of all series of the metric `name`.
     pub(super) fn value(&self, name: &str) -> Option<f64> {
         self.series(name).iter().map(|series| series.value).reduce(|sum, value| sum + value)
     }
 
-    /// The value of the first series with this label.
+    /// Returns the value of the first series of the metric `name` whose `label` equals `value`.
     pub(super) fn value_with_label(&self, name: &str, label: &str, value: &str) -> Option<f64> {
         let series = self.series(name).iter().find(|series| series.label(label) == value);
         series.map(|series| series.value)
     }
 
-    /// Whether the page has a metric that only etcdd has.
+    /// Returns whether any metric is specific to etcdd.
     pub(super) fn is_from_etcdd(&self) -> bool {
         self.0.keys().any(|name| name.starts_with("etcdd_"))
     }
 
-    /// The release of etcdd with its commit, such as `0.1.3+1a2b3c4d5`.
+    /// Returns the etcdd release with its commit, such as `0.1.3+1a2b3c4d5`.
     pub(super) fn release(&self) -> Option<String> {
         let build = self.series("etcdd_build_info").first()?;
         Some(match (build.label("release"), build.label("commit")) {
@@ -89,25 +89,26 @@ impl ScrapedMetrics {
         })
     }
 
-    /// Whether the page is that of a journal's member.
+    /// Returns whether the member uses a journal.
     pub(super) fn has_journal(&self) -> bool {
         self.value(JOURNAL_HEALTHY).is_some()
     }
 
-    /// The kind of the journal's present fault, such as `full`; empty if the page does not name it.
+    /// Returns the kind of the journal's current fault, such as `full`, or `None` if there is no
+    /// fault. The string is empty if the metrics do not name the kind.
     pub(super) fn journal_fault(&self) -> Option<&str> {
         let active = self.series("etcdd_journal_fault").iter().find(|series| series.value > 0.0);
         let is_faulty = self.value(JOURNAL_HEALTHY)? < 1.0;
         is_faulty.then(|| active.map_or("", |series| series.label("kind")))
     }
 
-    /// The value of a flag that etcdd publishes.
+    /// Returns the value of a flag that etcdd publishes in its metrics.
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         let series = self.series("etcdd_setting").iter().find(|one| one.label("name") == name)?;
         Some(series.label("value"))
     }
 
-    /// Whether the page names this member, or none.
+    /// Returns whether the metrics identify their member as `id`, or do not identify it at all.
     pub(super) fn can_be_from(&self, id: u64) -> bool {
         let ids = self.series("etcd_server_id");
         let is_same =
@@ -123,7 +124,7 @@ impl ScrapedMetrics {
         self.histogram("etcdd_journal_append_duration_seconds", |_| true)
     }
 
-    /// The round trips to each peer, by its hexadecimal ID.
+    /// Returns the round-trip times to each peer, keyed by hexadecimal member ID.
     pub(super) fn round_trips(&self) -> BTreeMap<String, DurationHistogram> {
         let name = "etcd_network_peer_round_trip_time_seconds";
         let to_peer = |series: &Series| {
@@ -148,7 +149,7 @@ impl ScrapedMetrics {
         }
     }
 
-    /// The sum of the chosen histograms with this name.
+    /// Sums all histograms of the metric `name` whose series pass `filter`.
     fn histogram(&self, name: &str, filter: impl Fn(&Series) -> bool) -> Option<DurationHistogram> {
         let matching = |suffix: &str| -> Vec<&Series> {
             self.series(&format!("{name}_{suffix}")).iter().filter(|one| filter(one)).collect()
@@ -171,14 +172,14 @@ impl ScrapedMetrics {
 }
 
 impl Series {
-    /// The value of a label; empty if the series does not have it.
+    /// Returns the value of a label, or an empty string if the series does not have it.
     pub(super) fn label(&self, name: &str) -> &str {
         self.labels.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
     }
 }
 
 impl DurationHistogram {
-    /// The number of samples that were certainly above a duration.
+    /// Returns a lower bound on the number of samples that took longer than `seconds`.
     pub(super) fn count_above(&self, seconds: f64) -> u64 {
         let bucket = self.buckets.iter().find(|(bound, _)| *bound >= seconds);
         bucket.map_or(0, |(_, count)| self.count.saturating_sub(*count))
@@ -205,7 +206,7 @@ fn parse_line(line: &str) -> Option<(&str, Series)> {
     Some((name, Series { labels, value }))
 }
 
-/// The text before the closing quote, and the rest after it.
+/// Unescapes `text` up to the closing quote. Returns the value and the text after that quote.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let (mut value, mut characters) = (String::new(), text.chars());
     loop {

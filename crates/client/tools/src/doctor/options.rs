@@ -1,4 +1,4 @@
-//! The options of an examination.
+//! The options and thresholds of `etcdctl doctor`.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,17 +8,17 @@ use recovery::Timeline;
 
 use crate::QueryError;
 
-/// How a cluster is examined.
+/// Options for [`examine`](super::examine()).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct DoctorOptions {
-    /// The time between the two samples from which rates follow.
+    /// The time between the two samples that rates are computed from.
     pub interval: Duration,
-    /// From which values on something is a finding.
+    /// The limits at which a measurement becomes a finding.
     pub thresholds: Thresholds,
-    /// The backups of the cluster, if they are to be checked.
+    /// The state of the cluster's backup target, or `None` to skip checking it.
     pub backups: Option<BackupTargetInfo>,
-    /// The flags that lead `etcdctl` to this cluster. Each advised command gets them.
+    /// The flags that connect `etcdctl` to this cluster. They are added to each suggested command.
     pub etcdctl_flags: Vec<String>,
 }
 
@@ -33,7 +33,7 @@ impl Default for DoctorOptions {
     }
 }
 
-/// What a target of backups contains.
+/// A summary of a backup target and its newest backup.
 #[derive(Clone, Debug)]
 pub struct BackupTargetInfo {
     pub(super) target: String,
@@ -42,70 +42,72 @@ pub struct BackupTargetInfo {
     pub(super) timeline: Timeline,
     /// The revision of the newest backup.
     pub revision: i64,
-    /// The flags with which `etcdctl backup save` reaches the target, and encrypts like before.
+    /// The flags that `etcdctl backup save` needs to reach the target and keep the same encryption.
     pub save_flags: Vec<String>,
-    /// What blocks the target's retention, or why that is unknown.
+    /// The problem that blocks the target's retention, if any. An error says why it is unknown.
     pub problem: Result<Option<BackupProblem>, QueryError>,
 }
 
 impl BackupTargetInfo {
-    /// A target with the time of its newest backup, or with the reason why it has none.
+    /// Describes `target`. `newest` is the time of its newest backup, or the reason why it has
+    /// none.
     pub fn new(target: String, newest: Result<SystemTime, QueryError>) -> Self {
         let (timeline, revision, save_flags) = Default::default();
         Self { target, newest, cluster_id: None, timeline, revision, save_flags, problem: Ok(None) }
     }
 
-    /// Names the timeline of the newest backup.
+    /// Sets the timeline (the cluster history) that the newest backup belongs to.
     #[must_use]
     pub fn with_timeline(self, timeline: &Timeline) -> Self {
         Self { timeline: timeline.clone(), ..self }
     }
 
-    /// Names the cluster of the newest backup by its ID, in hexadecimal.
+    /// Sets the cluster ID of the newest backup, in hexadecimal.
     #[must_use]
     pub fn with_cluster_id(self, id: &str) -> Self {
         Self { cluster_id: Some(id.to_owned()), ..self }
     }
 }
 
-/// From which values on something is a finding.
+/// The limits at which a measurement becomes a finding.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Thresholds {
     /// The age of the newest backup. The default allows a daily backup to be an hour late.
     pub backup_age: Duration,
-    /// The remaining life of a certificate. The default of 30 days leaves time to replace it.
+    /// A certificate's remaining validity. The default of 30 days leaves time to replace it.
     pub certificate_life: Duration,
-    /// The requests a second of a client that dominates. The default of 1,000 is a load that a
-    /// small cluster notices.
+    /// The requests per second of a client that sends most of the load. The default of 1,000 is
+    /// noticeable on a small cluster.
     pub client_rate: u64,
-    /// The difference between clocks. etcd warns at the default of one second, too.
+    /// The clock difference between members. The default is one second, at which etcd also warns.
     pub clock_skew: Duration,
-    /// The free bytes of a disk. The default of 1 GB is about twice what etcdd keeps free.
+    /// The free disk space. The default of 1 GB is about twice what etcdd keeps free.
     pub disk_free_bytes: u64,
-    /// The largest database that is hashed. A member reads all of it, also after a timeout. The
-    /// default of 1 GB takes seconds.
+    /// The size of the largest database that is hashed. A member reads the whole database, even
+    /// after the request has timed out. Hashing the default of 1 GB takes seconds.
     pub hash_bytes: u64,
-    /// The revisions that are kept without automatic compaction. Kubernetes compacts long before
-    /// the default of 100,000 is half of its history.
+    /// The number of revisions retained without automatic compaction. The default is 100,000.
+    /// Kubernetes compacts long before that many are half of its history.
     pub history_revisions: u64,
-    /// The time in which a quota or a disk fills. etcd's own alerts look four hours ahead, too.
+    /// How far ahead to warn that a quota or disk will be full. The default is four hours, as in
+    /// etcd's own alerts.
     pub horizon: Duration,
-    /// The entries that a member has not applied an interval after they were committed. The default
-    /// of 1,000 is a fifth of the lag at which etcd rejects requests.
+    /// The number of entries that a member has still not applied one interval after they were
+    /// committed. The default of 1,000 is a fifth of the lag at which etcd rejects requests.
     pub lag_entries: u64,
-    /// The changes of leader in an hour. A rolling restart of three members stays below the
-    /// default of 4.
+    /// The leader changes per hour. A rolling restart of three members stays below the default of
+    /// 4.
     pub leader_changes: u64,
     /// The age of a learner. The default of an hour is enough to copy a large database.
     pub learner_age: Duration,
-    /// The bytes of a prefix. The default of 500 MB is a quarter of the default quota.
+    /// The size of a prefix. The default of 500 MB is a quarter of the default quota.
     pub prefix_bytes: u64,
-    /// The used part of the quota. The default of 80% leaves time to compact.
+    /// The percentage of the quota in use. The default of 80% leaves time to compact.
     pub quota_percent: u64,
-    /// The time of a round trip between members. The default is the member's heartbeat interval.
+    /// The round-trip time between members. The default is the member's heartbeat interval.
     pub round_trip_time: Option<Duration>,
-    /// The time of a sync of the raft log. The default is the member's heartbeat interval.
+    /// The fsync latency of the Raft log. The default is the member's heartbeat interval.
     pub sync_time: Option<Duration>,
 }
 
@@ -131,19 +133,19 @@ impl Default for Thresholds {
     }
 }
 
-/// Why a threshold cannot be set.
+/// An error from [`Thresholds::set`].
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ThresholdError {
     /// No threshold has this name.
     #[error("unknown threshold {0:?}")]
     Name(String),
-    /// The value does not fit the threshold.
+    /// The value is not valid for the threshold.
     #[error("the threshold {name} must be {expected}, not {value:?}")]
     Value {
         /// The name of the threshold.
         name: String,
-        /// The value, as it was given.
+        /// The rejected value.
         value: String,
         /// The kind of value that the threshold takes.
         expected: &'static str,
@@ -155,7 +157,7 @@ impl Thresholds {
     ///
     /// # Errors
     ///
-    /// If the name is unknown, or if the value does not fit it.
+    /// Fails if the name is unknown, or if the value is not valid for that threshold.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), ThresholdError> {
         let invalid = |expected| ThresholdError::Value {
             name: name.to_owned(),

@@ -1,4 +1,4 @@
-//! The result of an examination.
+//! The report of `etcdctl doctor`: its findings, and the list of checks that produce them.
 
 use std::fmt;
 
@@ -6,42 +6,42 @@ use serde::{Serialize, Serializer};
 
 use super::cluster_sample::{ClusterSample, SampledMember};
 
-/// The result of an examination.
+/// The result of [`examine`](super::examine()).
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct DoctorReport {
-    /// What is wrong or remarkable, the most severe first.
+    /// The problems and notable conditions, most severe first.
     pub findings: Vec<Finding>,
-    /// Sentences that also describe a healthy cluster, such as its largest prefixes.
+    /// Informational lines that a healthy cluster has too, such as its largest prefixes.
     pub facts: Vec<String>,
-    /// The checks that lack their evidence.
+    /// The checks that were skipped because their evidence is unavailable.
     pub unchecked: Vec<Unchecked>,
-    /// The members. `None` if they cannot be listed, because the login needs a quorum.
+    /// The state of the members. `None` if they cannot be listed, because the login needs a quorum.
     pub survey: Option<ClusterSample>,
 }
 
-/// Something that is wrong or remarkable. Its texts contain names and errors from the members.
+/// A problem or notable condition. Its strings contain names and errors that members supplied.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Finding {
-    /// The check that has found it.
+    /// The check that produced this finding.
     pub id: Check,
-    /// How urgent it is.
+    /// How urgent the finding is.
     pub severity: Severity,
     /// What was found.
     pub summary: String,
-    /// The [labels](SampledMember::label) of the members that it concerns; none for the whole cluster.
+    /// The [labels](SampledMember::label) of the affected members. Empty for the whole cluster.
     pub members: Vec<String>,
-    /// The observations from which it follows.
+    /// The observations that support the finding.
     pub evidence: Vec<String>,
     /// What to do.
     pub advice: String,
-    /// The command for that. Words in capitals are placeholders, and `...` stands for the member's
+    /// The suggested command. Words in capitals are placeholders, and `...` stands for the member's
     /// other flags.
     pub command: String,
 }
 
-/// How urgent a finding is. The most urgent is the lowest.
+/// How urgent a finding is. More urgent values sort first.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Severity {
     /// Requests fail, data is in danger, or a voter is lost.
@@ -52,19 +52,20 @@ pub enum Severity {
     Info,
 }
 
-/// A check that lacks its evidence.
+/// A check that was skipped because its evidence is unavailable.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Unchecked {
     /// What was not checked, such as `the hash of m1`.
     pub check: String,
-    /// The reason.
+    /// Why the check was skipped.
     pub why: String,
 }
 
 macro_rules! checks {
     ($($(#[$doc:meta])* $variant:ident $id:literal,)*) => {
-        /// A kind of finding. It is shown and serialized as its ID, which never changes.
+        /// A kind of finding. It is displayed and serialized as its ID, which is stable across
+        /// releases.
         #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
         #[non_exhaustive]
         pub enum Check {
@@ -75,7 +76,7 @@ macro_rules! checks {
             /// All checks.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The ID, such as `member-down`.
+            /// Returns the ID, such as `member-down`.
             pub fn id(self) -> &'static str {
                 match self {
                     $(Self::$variant => $id,)*
@@ -88,15 +89,15 @@ macro_rules! checks {
 checks! {
     /// The cluster cannot commit.
     QuorumLost "quorum-lost",
-    /// A member does not answer.
+    /// A member does not respond.
     MemberDown "member-down",
-    /// A member answers, but is cut off from the leader.
+    /// A member responds, but is partitioned from the leader.
     MemberIsolated "member-isolated",
-    /// A member has not applied many committed entries.
+    /// A member's applied index lags far behind the commit index.
     MemberBehind "member-behind",
-    /// A member was added, and has never joined.
+    /// A member was added, but has never joined.
     MemberUnstarted "member-unstarted",
-    /// The next failure of a voter stops the cluster.
+    /// One more voter failure would stop the cluster.
     NoFaultTolerance "no-fault-tolerance",
     /// The number of voters is even.
     EvenVoters "even-voters",
@@ -104,25 +105,25 @@ checks! {
     LearnerForLong "learner-for-long",
     /// The leader changes often.
     LeaderChanges "leader-changes",
-    /// A disk is too slow for the timers.
+    /// A disk's fsyncs are too slow for the heartbeat interval.
     SlowSyncs "slow-syncs",
-    /// The network is too slow for the timers.
+    /// The round trips between members are too slow for the heartbeat interval.
     SlowRoundTrips "slow-round-trips",
-    /// The clocks of members differ.
+    /// The members' clocks differ.
     ClockSkew "clock-skew",
-    /// The versions of members differ.
+    /// The members run different versions.
     VersionsDiffer "versions-differ",
-    /// A setting differs that should be equal on all members.
+    /// A setting that should be equal on all members differs.
     SettingsDiffer "settings-differ",
-    /// The keys of members differ.
+    /// The members' keyspace hashes differ.
     HashesDiffer "hashes-differ",
-    /// The alarm CORRUPT is active.
+    /// The CORRUPT alarm is active.
     AlarmCorrupt "alarm-corrupt",
-    /// The alarm NOSPACE is active.
+    /// The NOSPACE alarm is active.
     AlarmNospace "alarm-nospace",
-    /// A database is near its quota, or reaches it soon.
+    /// A database is near its quota, or will reach it soon.
     QuotaFilling "quota-filling",
-    /// A disk is nearly full, or is full soon.
+    /// A disk is nearly full, or will be full soon.
     DiskFilling "disk-filling",
     /// The history is not compacted.
     HistoryUncompacted "history-uncompacted",
@@ -136,29 +137,30 @@ checks! {
     AuthDisabled "auth-disabled",
     /// Members connect to each other without TLS.
     PeersWithoutTls "peers-without-tls",
-    /// The target has no readable backup.
+    /// The backup target has no readable backup.
     BackupMissing "backup-missing",
     /// The newest backup is old.
     BackupOld "backup-old",
-    /// The cluster is still open for etcd.
+    /// The cluster is still a mixed cluster, which etcd members can join.
     MigrationUnfinished "migration-unfinished",
-    /// The journal's database cannot be reached, is full or read-only, or has another fault.
+    /// The database of the journal (the shared log in PostgreSQL) is unreachable, full or
+    /// read-only, or has another fault.
     JournalFault "journal-fault",
-    /// No member of a journal leads, although none reports a fault.
+    /// A cluster that uses a journal has no leader, although no member reports a fault.
     NoLeader "no-leader",
-    /// The journal's database is slow, or another client of it is about to make it so.
+    /// The journal's database is slow, or another client's long transaction will slow it down.
     JournalSlow "journal-slow",
     /// A member votes, but serves no client.
     MemberOutOfService "member-out-of-service",
-    /// A quota, the limit of a user or the memory limit has refused requests.
+    /// A prefix quota, a per-user rate limit or the memory limit has rejected requests.
     RequestsRefused "requests-refused",
-    /// All members support more than the cluster uses.
+    /// All members support features that the cluster has not enabled yet.
     UpgradeUnfinished "upgrade-unfinished",
     /// An operator has moved the clients and the leadership away from a member.
     MemberDrained "member-drained",
     /// A member runs, but some of its peers cannot dial it.
     OneWayLink "one-way-link",
-    /// Members are on different timelines.
+    /// Members are on different timelines: their histories forked at a restore or a forced start.
     SplitBrain "split-brain",
     /// A file of the newest backup chain was missing or damaged.
     BackupBroken "backup-broken",
@@ -170,16 +172,17 @@ checks! {
     BackupRetention "backup-retention",
     /// A member runs with `--force-new-cluster`.
     ForceFlagSet "force-flag-set",
-    /// A member has dropped records of its audit log.
+    /// A member has dropped audit log records.
     AuditDropped "audit-dropped",
 }
 
 impl DoctorReport {
-    /// Whether a finding is critical or a warning.
+    /// Returns whether any finding is critical or a warning.
     pub fn needs_action(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity != Severity::Info)
     }
 
+    /// Records that `check` was skipped, and why.
     pub(super) fn skip(&mut self, check: impl Into<String>, why: impl ToString) {
         self.unchecked.push(Unchecked { check: check.into(), why: why.to_string() });
     }

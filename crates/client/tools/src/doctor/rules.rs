@@ -1,4 +1,5 @@
-//! Turns evidence into findings. These functions send no request, and read no clock.
+//! The rules of `etcdctl doctor`, which turn the collected evidence into findings. They are pure
+//! functions: they send no requests and read no clock.
 
 mod agreement;
 mod backups;
@@ -28,13 +29,14 @@ pub(super) fn build_report(evidence: Evidence, options: &DoctorOptions) -> Docto
     refusals::check(&evidence, &mut report);
     safety::check(&evidence, options, &mut report);
     report.findings.sort_by_key(|finding| (finding.severity, finding.id));
+    // This runs after the sort, because it puts a split brain first and overrides other advice.
     timelines::check(&evidence, &mut report);
     report.survey = Some(evidence.latest);
     report
 }
 
-/// The report if the members cannot be listed. The pages of these endpoints show that they have no
-/// leader, or a fault of the journal.
+/// Builds the report for a cluster whose members cannot be listed. `scrapes` has the endpoints
+/// whose metrics show no leader or a journal fault.
 pub(super) fn report_without_members(
     scrapes: &[(String, ScrapedMetrics)],
     why: &str,
@@ -52,7 +54,8 @@ pub(super) fn report_without_members(
     report
 }
 
-/// The report if no member serves yet. Each of these endpoints says what it waits for.
+/// Builds the report for a cluster in which no member serves yet. `wait_reasons` has each endpoint
+/// with what its member is waiting for.
 pub(super) fn report_while_starting(wait_reasons: &[(String, String)], why: &str) -> DoctorReport {
     let mut report = DoctorReport::default();
     let evidence = wait_reasons.iter().map(|(endpoint, wait)| format!("{endpoint} is {wait}"));

@@ -1,4 +1,4 @@
-//! The backups that members save by themselves, as their metrics show them.
+//! Reads the state of the members' scheduled backups from their metrics, for `etcdctl doctor`.
 
 use futures_util::future::join_all;
 use proto::autopilotpb::BackupProblem;
@@ -8,10 +8,11 @@ use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use super::metrics::ScrapedMetrics;
 use crate::QueryError;
 
-/// The time that one backup may take if no attempt has failed. It covers a full one of gigabytes.
+/// How long a backup may take before it counts as overdue, if no attempt has failed. This is enough
+/// for a full backup of several gigabytes.
 const BACKUP_GRACE_S: f64 = 600.0;
 
-/// The state of the backups of members with `--backup-target`.
+/// The state of the scheduled backups of the members that run with `--backup-target`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct BackupSchedule {
@@ -19,21 +20,21 @@ pub struct BackupSchedule {
     pub age_s: Option<f64>,
     /// The longest `--backup-interval`.
     pub interval_s: f64,
-    /// The attempts that have failed since the members have started.
+    /// The number of failed attempts since the members started.
     pub failures: u64,
     /// Whether a newer backup should exist.
     pub is_overdue: bool,
 }
 
 impl BackupSchedule {
-    /// `None` if no member shows a schedule.
+    /// Derives the state from the members' metrics. Returns `None` if no member has a schedule.
     pub fn from_sample(sample: &ClusterSample) -> Option<Self> {
         let all_scrapes = || sample.member_metrics().map(|(_, metrics)| metrics);
         let values = |name| all_scrapes().filter_map(move |scrape| scrape.value(name));
         let age = |scrape: &ScrapedMetrics| scrape.value("etcdd_backup_age_seconds");
         let interval_s = values("etcdd_backup_interval_seconds").reduce(f64::max)?;
         let failures = values("etcdd_backup_failures_total").sum::<f64>() as u64;
-        // A member that has seen no backup shows the time since its start instead of an age.
+        // A member that has seen no backup reports its uptime as the age.
         let with_backup =
             all_scrapes().filter(|scrape| scrape.value("etcdd_backup_exists") > Some(0.0));
         let age_s = with_backup.filter_map(age).reduce(f64::min);
@@ -46,7 +47,8 @@ impl BackupSchedule {
     }
 }
 
-/// Asks the members whose metrics show a problem. Metrics need no login, so they have no details.
+/// Requests the details from each member whose metrics show a backup problem. The metrics omit the
+/// details, because they can be read without a login.
 pub(super) async fn fetch_problems(
     sample: &ClusterSample,
 ) -> Vec<(MemberId, Result<Vec<BackupProblem>, QueryError>)> {
@@ -54,7 +56,7 @@ pub(super) async fn fetch_problems(
     join_all(requests).await.into_iter().flatten().collect()
 }
 
-/// Whether a member's metrics show a problem with this reason.
+/// Returns whether a member's metrics show a backup problem with this `reason`.
 pub(super) fn has_backup_problem(scrape: &ScrapedMetrics, reason: BackupProblemKind) -> bool {
     scrape.value_with_label("etcdd_backup_blocked", "reason", reason.name()) > Some(0.0)
 }

@@ -1,4 +1,6 @@
-//! Finds the sides of a split brain.
+//! Detects a split brain for `etcdctl doctor`, by collecting the members' timelines.
+//!
+//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +13,18 @@ use super::cluster_sample::{ClusterSample, MemberId, SampledMember};
 use super::metrics::ScrapedMetrics;
 use crate::QueryError;
 
-/// The timelines that each member with a conflict knows, beginning with its own.
+/// For each member involved in a conflict, the timelines that it knows, its own first.
 pub(super) type TimelinesByMember = BTreeMap<MemberId, Result<Vec<TimelineStatus>, QueryError>>;
 
-/// The conflicts that the members have found themselves.
+/// Returns the timeline conflicts that the members have detected themselves.
 pub(super) async fn reported_conflicts(sample: &ClusterSample) -> TimelinesByMember {
     let requests = Vec::from_iter(sample.members.iter().map(fetch_conflicts));
     join_all(requests).await.into_iter().flatten().collect()
 }
 
-/// The timelines at the members and at all other endpoints, if two of them are forks of one
-/// cluster. During a partition, only a client may reach both sides.
+/// Reads the timelines of the members and of the client's other endpoints, and returns them if any
+/// two are forks of the same cluster. During a partition, a client may be the only one that can
+/// reach both sides.
 pub(super) async fn observed_conflicts(
     access: &ClusterAccess,
     sample: &ClusterSample,
@@ -54,7 +57,7 @@ pub(super) async fn observed_conflicts(
     let mut conflicts = TimelinesByMember::new();
     if timelines.iter().any(|one| timelines.iter().any(|other| one.compare(other).is_fork())) {
         for (id, side) in sides {
-            // The two sides can have a member with the same ID.
+            // Both sides can have a member with the same ID, so append instead of replacing.
             conflicts
                 .entry(id)
                 .or_insert(Ok(Vec::new()))

@@ -1,4 +1,4 @@
-//! Reads keys in order, page by page, at one revision.
+//! Paginated reads of keys in key order, all at the same revision.
 
 use std::collections::VecDeque;
 
@@ -9,40 +9,41 @@ use proto::mvccpb::KeyValue;
 
 use super::error::KeyReadError;
 
-/// Keys in a page. Kubernetes lists with the same limit.
+/// The maximum number of keys in a page. Kubernetes uses the same limit for its lists.
 const PAGE_KEYS_MAX: usize = 500;
-/// The intended size of a page. A range has no limit in bytes, so the sizes in each page decide the
-/// number of keys in the next.
+/// The target size of a page. A range request cannot be limited in bytes, so the record sizes in
+/// each page determine the key limit of the next.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The memory of a streamed page. What the server has sent ahead of its end is read twice.
+/// How much is buffered from a range stream before the stream is dropped. Data that the server had
+/// already sent beyond this point is read again for the next page.
 const STREAMED_PAGE_BYTES: usize = 16 << 20;
 
-/// The keys of a cluster or a file at one revision.
+/// A read-only view of the keys in a cluster or a snapshot file, pinned to one revision.
 #[derive(Debug)]
 pub struct RevisionView {
     pub(super) client: Client,
     name: String,
     revision: i64,
-    /// Whether the caller has asked for the current revision.
+    /// Whether the view was opened at the current revision instead of an explicit one.
     pub(super) is_current: bool,
     pub(super) scope: KeyScope,
     pub(super) cluster_id: u64,
 }
 
-/// Which keys a name selects.
+/// Whether a key argument is a prefix or a single key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum KeyScope {
-    /// All keys that start with it.
+    /// Selects all keys that start with the argument.
     #[default]
     Prefix,
-    /// Only the key with exactly that name.
+    /// Selects only the key that equals the argument.
     Exact,
 }
 
 impl KeyScope {
-    /// The selected keys, from `start` on.
+    /// Returns the range of keys that `name` selects, from `start` on.
     pub(super) fn keys(self, name: &Bytes, start: &Bytes) -> Keys {
         match self {
             Self::Prefix => keys_from(name, start),
@@ -51,7 +52,7 @@ impl KeyScope {
     }
 }
 
-/// A position among the keys with a prefix.
+/// An iterator over the keys under a prefix, which fetches one page at a time.
 #[derive(Debug)]
 pub(super) struct KeyCursor<'a> {
     view: &'a RevisionView,
@@ -61,33 +62,34 @@ pub(super) struct KeyCursor<'a> {
     prefix: Bytes,
     page_keys: usize,
     uses_streams: bool,
-    /// Whether a range without an end has found no keys. At a revision, kine never finds any.
+    /// Set once an unbounded range has returned no keys, to retry with an explicit range end. kine,
+    /// an etcd shim for SQL databases, returns nothing for an unbounded range at a fixed revision.
     needs_range_end: bool,
 }
 
-/// The keys with a prefix, from `start` on.
+/// Returns the range of keys under `prefix`, from `start` on.
 pub(super) fn keys_from(prefix: &[u8], start: &Bytes) -> Keys {
     if start.is_empty() { Keys::all() } else { Keys::range(start.clone(), prefix_end(prefix)) }
 }
 
-/// The keys from `start` on that are text. kine stores no others.
+/// Returns a bounded range that covers the text keys from `start` on. kine stores only text keys.
 fn text_keys_from(start: &Bytes) -> Keys {
     let start = if start.is_empty() { Bytes::from_static(&[1]) } else { start.clone() };
     Keys::range(start, char::MAX.to_string())
 }
 
-/// The length of a key and its value.
+/// Returns the combined length of a key and its value.
 pub(super) fn record_size(record: &KeyValue) -> usize {
     record.key.len() + record.value.len()
 }
 
 impl RevisionView {
-    /// Checks that the prefix can be read at the revision; 0 means the current one. Errors call the
-    /// source of the keys `name`.
+    /// Opens a view at `revision`, or at the current revision if it is 0, and checks that `prefix`
+    /// is readable. `name` identifies the data source in error messages.
     ///
     /// # Errors
     ///
-    /// If the request fails, for example because the revision is compacted.
+    /// Fails if the request fails, for example because the revision is compacted.
     pub async fn open(
         client: Client,
         name: String,
@@ -97,11 +99,12 @@ impl RevisionView {
         Self::open_scoped(client, name, (KeyScope::Prefix, prefix), revision).await
     }
 
-    /// Like [`open`](Self::open). The scope applies to each prefix that is read from the view.
+    /// Like [`open`](Self::open), with a [`KeyScope`] that applies to every prefix read from the
+    /// view.
     ///
     /// # Errors
     ///
-    /// As [`open`](Self::open).
+    /// Fails in the same cases as [`open`](Self::open).
     pub async fn open_scoped(
         client: Client,
         name: String,
@@ -110,7 +113,7 @@ impl RevisionView {
     ) -> Result<Self, KeyReadError> {
         let (client, is_current) = (client.waiting_at_rate_limit(), revision == 0);
         let mut view = Self { client, name, revision, is_current, scope, cluster_id: 0 };
-        // Counting a whole prefix at an old revision can take seconds.
+        // At an old revision, probe only one key, because counting a whole prefix can take seconds.
         let first_key = if prefix.is_empty() { Bytes::from_static(&[0]) } else { prefix.clone() };
         let keys = if is_current { scope.keys(prefix, prefix) } else { Keys::one(first_key) };
         let header = view.get(Get::new(keys).count_only()).await?.header;
@@ -121,12 +124,12 @@ impl RevisionView {
         Ok(view)
     }
 
-    /// The revision of all reads.
+    /// Returns the revision at which all reads are made.
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// The same source at another revision.
+    /// Returns a view of the same source at another revision.
     pub(super) fn at_revision(&self, revision: i64) -> Self {
         Self {
             client: self.client.clone(),
@@ -143,7 +146,7 @@ impl RevisionView {
         result.map_err(|source| KeyReadError::Range { name: self.name.clone(), revision, source })
     }
 
-    /// A cursor before the first key with this prefix.
+    /// Returns a cursor positioned before the first key under `prefix`.
     pub(super) fn cursor(&self, prefix: &Bytes) -> KeyCursor<'_> {
         let (start, prefix) = (Some(prefix.clone()), prefix.clone());
         KeyCursor {
@@ -157,14 +160,16 @@ impl RevisionView {
         }
     }
 
-    /// A cursor for reading all keys. A range counts the remaining keys, which takes
-    /// quadratic time at an old revision, and on etcd. A stream does not count them.
+    /// Returns a cursor that is suited to reading every key under `prefix`.
+    ///
+    /// It uses range streams, because each paginated range request counts all remaining keys. That
+    /// takes quadratic time in total on etcd, and at an old revision.
     pub(super) fn scan(&self, prefix: &Bytes) -> KeyCursor<'_> {
         KeyCursor { uses_streams: true, ..self.cursor(prefix) }
     }
 
-    /// Reads the start of a stream. It is not kept open, because unread data could delay others.
-    /// `None` means that it has failed before its first key.
+    /// Reads one page from a range stream, and drops the stream, because its unread data could
+    /// delay other requests. Returns `None` if the stream fails before its first key.
     async fn streamed_page(&self, keys: Keys) -> Option<RangeResponse> {
         let mut stream =
             self.client.get_stream(Get::new(keys).revision(self.revision)).await.ok()?;
@@ -191,7 +196,8 @@ impl KeyCursor<'_> {
             };
             let streamed =
                 if self.uses_streams { self.view.streamed_page(keys.clone()).await } else { None };
-            // A range works on servers without streams, and reports any other error.
+            // Fall back to a plain range request. It works on servers without streams, and reports
+            // any other error that made the stream fail.
             let RangeResponse { kvs, more, .. } = match streamed {
                 Some(page) => page,
                 None => self.view.get(Get::new(keys).limit(self.page_keys as i64)).await?,
@@ -216,7 +222,8 @@ impl KeyCursor<'_> {
         self.page.drain(..self.page.partition_point(|record| record.key < key));
         if let Some(start) = self.next_start.as_mut().filter(|start| **start < key) {
             *start = key;
-            // Most keys of a larger page would probably be skipped, too.
+            // Reset the page size, because the caller would probably skip most of a larger page
+            // too.
             self.page_keys = 1;
         }
     }

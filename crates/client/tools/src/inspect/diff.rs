@@ -1,4 +1,7 @@
-//! The keys that differ between two views.
+//! Finds the keys that differ between two views, for `etcdctl diff` and rollbacks.
+//!
+//! The default method merges two ordered scans. If both views are of the same cluster and few keys
+//! have changed, it reads only the keys that appear in the history between the two revisions.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -12,19 +15,19 @@ use super::cursor::{KeyCursor, RevisionView};
 use super::error::KeyReadError;
 use super::history::{HistoryError, HistoryItem, KeyHistory};
 
-/// Scanning fewer keys takes no longer than finding the end of a history.
+/// With fewer keys than this, a full scan is as fast as waiting for a history replay to finish.
 const SCANNED_KEYS_MIN: i64 = 20_000;
 
-/// A scan reads about this many keys in the round trip of one get on a local network.
+/// Roughly how many keys a scan reads during the round trip of one get on a local network.
 const SCANNED_KEYS_PER_GET: i64 = 500;
 
-/// What a [`Diff`] compares. It never compares revisions or versions.
+/// Options for a [`Diff`]. Revisions and versions are never compared.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct DiffOptions {
-    /// Whether keys with equal values are equal even if their leases differ.
+    /// Whether to compare only values, and ignore leases.
     pub ignores_leases: bool,
-    /// Whether both views read the same cluster, whose history can then name the changed keys.
+    /// Whether both views read the same cluster, so that its history can identify the changed keys.
     pub is_one_cluster: bool,
 }
 
@@ -40,23 +43,23 @@ pub struct KeyDiff {
     pub new: Option<KeyValue>,
 }
 
-/// Compares two views while it reads them. It holds one page of each.
+/// A streaming comparison of two views. It buffers one page of each.
 #[derive(Debug)]
 pub struct Diff<'a> {
-    /// The old side, then the new one.
+    /// The cursors of the old and the new view, in that order.
     cursors: [KeyCursor<'a>; 2],
-    /// The record of each side that is read but not yet compared.
+    /// For each side, the record that was read but not yet compared.
     heads: [Option<KeyValue>; 2],
     options: DiffOptions,
     views: [&'a RevisionView; 2],
-    /// The prefix, until its history has been tried.
+    /// The prefix whose history is searched on the first call to `next`, if any.
     pending_history_prefix: Option<Bytes>,
-    /// The remaining keys that can differ. Without them, the cursors read all keys.
+    /// The remaining keys that the history shows as written. If `None`, the cursors scan all keys.
     candidate_keys: Option<BTreeSet<Bytes>>,
 }
 
 impl<'a> Diff<'a> {
-    /// Starts before the first key with this prefix.
+    /// Creates a comparison of the keys under `prefix`.
     pub fn new(
         old: &'a RevisionView,
         new: &'a RevisionView,
@@ -73,11 +76,11 @@ impl<'a> Diff<'a> {
         }
     }
 
-    /// The next change in the order of keys, or `None` after the last one.
+    /// Returns the next difference in key order, or `None` after the last one.
     ///
     /// # Errors
     ///
-    /// If a page cannot be read. The comparison cannot continue then.
+    /// Fails if a page cannot be read. The comparison cannot be resumed after that.
     pub async fn next(&mut self) -> Result<Option<KeyDiff>, KeyReadError> {
         if let Some(prefix) = self.pending_history_prefix.take() {
             self.candidate_keys = written_keys(self.views, &prefix).await;
@@ -93,7 +96,7 @@ impl<'a> Diff<'a> {
         Ok(None)
     }
 
-    /// The records of the next key, which may be equal or missing on both sides.
+    /// Returns both records of the next key to compare. They may be equal, or both missing.
     async fn next_key(&mut self) -> Result<Option<KeyDiff>, KeyReadError> {
         if let Some(candidate_keys) = &mut self.candidate_keys {
             let Some(key) = candidate_keys.pop_first() else { return Ok(None) };
@@ -119,7 +122,7 @@ impl<'a> Diff<'a> {
     }
 }
 
-/// The history is incomplete, or has too many changes.
+/// Signals a fallback to a full scan, because the history is incomplete or has too many changes.
 struct NeedsScan;
 
 impl From<HistoryError> for NeedsScan {
@@ -128,12 +131,14 @@ impl From<HistoryError> for NeedsScan {
     }
 }
 
-/// The keys that were written between the revisions of two views, if reading only those is faster.
-/// After any error, a scan gives the same result or reports the cause.
+/// Returns the keys that were written between the revisions of the two views, or `None` if a full
+/// scan is faster. Errors also return `None`: the scan then gives the same result, or reports the
+/// cause.
 async fn written_keys(mut views: [&RevisionView; 2], prefix: &Bytes) -> Option<BTreeSet<Bytes>> {
     views.sort_by_key(|view| view.revision());
     let [earlier, later] = views;
-    // Only etcdd has this call. etcd counts slowly, and its proxy cannot confirm a history's end.
+    // This RPC succeeds only on etcdd. Other servers are scanned, because etcd counts keys slowly,
+    // and its proxy cannot confirm the end of a history.
     later.client.revision_times().await.ok()??;
     let count = Get::new(later.scope.keys(prefix, prefix)).count_only();
     let keys = later.at_revision(0).get(count).await.ok()?.count;

@@ -1,7 +1,9 @@
-//! Finds Kubernetes objects that the API server may be unable to decrypt once they are written.
+//! Warns about Kubernetes objects that the API server may be unable to decrypt after an import or a
+//! rollback writes them.
 //!
-//! One such object makes every list of its resource type fail. etcd cannot see the API server's
-//! configuration, so the current objects show which encryption keys it has.
+//! A single such object makes every list request for its resource type fail. The API server's
+//! encryption configuration is not visible from etcd, so the available encryption keys are inferred
+//! from the objects that are currently stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +15,19 @@ use super::error::KeyReadError;
 use super::json::escape;
 use super::kubernetes::{ENCRYPTED_PREFIX, is_object};
 
-/// The most combinations of a resource type and a key that are checked. A cluster has a few dozen
-/// resource types, and each check is a scan.
+/// The maximum number of (resource type, encryption key) pairs to check. A cluster has a few dozen
+/// resource types, and each check needs a scan.
 const COMBINATIONS_MAX: usize = 256;
 
-/// The name of a provider and its key, such as `aescbc:v1:key1`; `None` for plaintext.
+/// An encryption provider and key name, such as `aescbc:v1:key1`, or `None` for plaintext.
 type EncryptionKeyName = Option<Bytes>;
 
 /// The encryption keys of the values that are about to be written.
 #[derive(Debug, Default)]
 pub struct EncryptionKeys {
-    /// The number of values for each resource prefix and key.
+    /// The number of values for each pair of resource prefix and encryption key.
     counts: BTreeMap<(Bytes, EncryptionKeyName), u64>,
-    /// The values whose combination is beyond the limit.
+    /// The number of values that were not tracked because `counts` was full.
     unchecked: u64,
 }
 
@@ -43,7 +45,7 @@ impl EncryptionKeys {
         }
     }
 
-    /// A warning for each key that the current objects do not use.
+    /// Returns a warning for each recorded encryption key that no stored object uses.
     pub async fn warnings(&self, client: &Client) -> Vec<String> {
         let mut warnings = Vec::new();
         for ((prefix, name), count) in &self.counts {
@@ -76,7 +78,8 @@ impl EncryptionKeys {
     }
 }
 
-/// Encryption is configured for each resource type, so its own objects decide if it has any.
+/// Returns whether stored objects use the encryption key `name`. Encryption is configured per
+/// resource type, so other types are consulted only if this one has no objects.
 async fn is_in_use(
     client: &Client,
     prefix: &Bytes,
@@ -89,7 +92,8 @@ async fn is_in_use(
     Ok(found.contains(name) || found.is_empty() && name.is_none())
 }
 
-/// The keys of the current objects with a prefix. The scan ends when it finds the `wanted` one.
+/// Returns the encryption keys of the objects under `prefix`, stopping as soon as it finds
+/// `wanted`.
 async fn scan_key_names(
     client: &Client,
     prefix: &Bytes,
@@ -105,21 +109,22 @@ async fn scan_key_names(
     Ok(found)
 }
 
-/// An encrypted value starts with `k8s:enc:PROVIDER:VERSION:NAME:`.
+/// Extracts the encryption key's name from a value that starts with
+/// `k8s:enc:PROVIDER:VERSION:NAME:`.
 fn encryption_key_name(value: &[u8]) -> EncryptionKeyName {
     let rest = value.strip_prefix(ENCRYPTED_PREFIX)?;
     let fields: Vec<&[u8]> = rest.splitn(4, |byte| *byte == b':').take(3).collect();
     Some(fields.join(&b':').into())
 }
 
-/// The prefix of a key's resource type. That of a custom resource includes its API group, which has
-/// a dot.
+/// Returns the prefix of a key's resource type. For a custom resource, this includes the API group,
+/// which is recognized by its dot.
 fn resource_prefix(key: &[u8]) -> Bytes {
     let (root, prefix) = (first_segments(key, 1), first_segments(key, 2));
     if prefix[root.len()..].contains(&b'.') { first_segments(key, 3) } else { prefix }
 }
 
-/// The start of a key with this many segments, such as `/registry/secrets/` for two.
+/// Returns the first `count` path segments of a key, such as `/registry/secrets/` for two.
 fn first_segments(key: &[u8], count: usize) -> Bytes {
     let slashes = (1..key.len()).filter(|index| key[*index] == b'/');
     Bytes::copy_from_slice(slashes.take(count).last().map_or(key, |last| &key[..=last]))

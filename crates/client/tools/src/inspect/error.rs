@@ -1,52 +1,52 @@
-//! The errors of inspection.
+//! Error types for reading keys, importing them, and monitoring traffic.
 
 use std::io;
 
 use client::{Code, Error};
 use go::os_error_message;
 
-/// Why keys could not be read.
+/// An error from reading the keys of a view.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyReadError {
-    /// The request for the TTL of a lease failed.
+    /// A lease TTL request failed.
     #[error(transparent)]
     Lease(Error),
-    /// A request for keys failed.
+    /// A range request failed.
     #[error("cannot read {}from {name}: {source}", revision_phrase(*.revision))]
     Range {
         /// The name of the view.
         name: String,
         /// The requested revision; 0 means the current one.
         revision: i64,
-        /// The error of the request.
+        /// The underlying error.
         source: Error,
     },
-    /// The request for the size of a prefix failed.
+    /// A request for a prefix's size failed.
     #[error(transparent)]
     Usage(Error),
 }
 
-/// Why an import failed. Keys were written only before [`Self::Stopped`], or before the copy of
-/// the input became unreadable.
+/// An error from an import. Keys may already have been written only if the error is
+/// [`Self::Stopped`], or if the temporary copy of the input became unreadable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImportError {
     /// The temporary copy of the input cannot be written or rewound.
     #[error("cannot copy the input to TMPDIR: {0}")]
     Copy(io::Error),
-    /// The first lines that are not records.
+    /// The input has invalid lines. This lists the first few.
     #[error("the input is invalid")]
     Invalid(Vec<LineError>),
-    /// A line at which reading has ended.
+    /// An error on this line stopped the reading of the input.
     #[error(transparent)]
     Line(#[from] LineError),
     /// A request failed.
     #[error("import stopped at line {line}, and is safe to repeat: {source}")]
     Stopped {
-        /// The first line whose key may not be written.
+        /// The first line whose key might not have been written.
         line: u64,
-        /// The error of the request.
+        /// The underlying error.
         source: Error,
     },
 }
@@ -56,9 +56,9 @@ pub enum ImportError {
 #[error("line {number}: {problem}")]
 #[non_exhaustive]
 pub struct LineError {
-    /// The number of the line, from 1.
+    /// The line number, starting at 1.
     pub number: u64,
-    /// Why it cannot be imported.
+    /// Why the line cannot be imported.
     pub problem: LineProblem,
 }
 
@@ -66,13 +66,13 @@ pub struct LineError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LineProblem {
-    /// The line is not a record, for this reason.
+    /// The line is not a valid record, for the given reason.
     #[error("{0}")]
     Malformed(String),
-    /// The line with this number has the same key.
+    /// The earlier line with this number has the same key.
     #[error("same key as line {0}")]
     DuplicateKey(u64),
-    /// The key and the value exceed this number of bytes.
+    /// The key and the value together exceed this many bytes.
     #[error("larger than {0} bytes")]
     TooLarge(usize),
     /// The input cannot be read.
@@ -80,19 +80,19 @@ pub enum LineProblem {
     Unreadable(io::Error),
 }
 
-/// Why a member does not report its traffic.
+/// An error from monitoring a member's traffic.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopError {
-    /// A request failed, or the reports have ended.
+    /// A request failed, or the report stream ended.
     #[error("{endpoint}: {source}")]
     Request {
         /// The endpoint of the member.
         endpoint: String,
-        /// The error of the request.
+        /// The underlying error.
         source: Error,
     },
-    /// The server does not have the service `Inspect`.
+    /// The server does not implement the `Inspect` service.
     #[error("{endpoint}: this server does not report its traffic; top needs etcdd")]
     Unsupported {
         /// The endpoint of the server.
@@ -100,7 +100,7 @@ pub enum TopError {
     },
 }
 
-/// Whether the server does not have the service `Inspect`.
+/// Returns whether `error` shows that the server does not implement the `Inspect` service.
 pub(super) fn is_unimplemented(error: &Error) -> bool {
     matches!(error, Error::Refused { code: Code::Unimplemented, .. })
 }

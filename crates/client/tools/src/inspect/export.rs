@@ -1,4 +1,4 @@
-//! Reads the keys of a view with the TTLs of their leases.
+//! Reads the keys of a view together with their lease TTLs, for `etcdctl export`.
 
 use std::collections::HashMap;
 
@@ -9,13 +9,13 @@ use super::cursor::{KeyCursor, RevisionView};
 use super::error::KeyReadError;
 use super::lines::{ExportRecord, ExportedLease};
 
-/// Leases whose TTL is remembered. They take a few megabytes.
+/// The maximum number of cached lease TTLs. A full cache takes a few megabytes.
 const CACHED_LEASES_MAX: usize = 100_000;
 
-/// kine's answer to a question about a lease.
+/// The error with which kine, an etcd shim for SQL databases, rejects `LeaseTimeToLive`.
 const KINE_UNSUPPORTED: &str = "lease time to live is not supported";
 
-/// The records of all keys with a prefix.
+/// An iterator over the export records of all keys under a prefix.
 #[derive(Debug)]
 pub struct Export<'a> {
     view: &'a RevisionView,
@@ -24,16 +24,16 @@ pub struct Export<'a> {
 }
 
 impl<'a> Export<'a> {
-    /// Starts before the first key with this prefix.
+    /// Creates an export of the keys under `prefix`.
     pub fn new(view: &'a RevisionView, prefix: &Bytes) -> Self {
         Self { view, cursor: view.scan(prefix), ttl_cache: HashMap::new() }
     }
 
-    /// The next record in the order of keys, or `None` after the last one.
+    /// Returns the next record in key order, or `None` after the last one.
     ///
     /// # Errors
     ///
-    /// If a page or a lease cannot be read. The export cannot continue then.
+    /// Fails if a page or a lease cannot be read. The export cannot be resumed after that.
     pub async fn next(&mut self) -> Result<Option<ExportRecord>, KeyReadError> {
         let Some(record) = self.cursor.next().await? else { return Ok(None) };
         let lease = if record.lease == 0 { None } else { Some(self.lease(record.lease).await?) };
@@ -49,7 +49,7 @@ impl<'a> Export<'a> {
         }
         let ttl_s = match self.view.client.time_to_live(id).await {
             Ok(response) => response.granted_ttl,
-            // kine grants the TTL as the ID of a lease.
+            // kine uses the granted TTL as the lease ID.
             Err(Error::Refused { message, .. }) if message == KINE_UNSUPPORTED => id,
             Err(error) => return Err(KeyReadError::Lease(error)),
         };

@@ -1,4 +1,5 @@
-//! The past changes of keys. Only a watch reports deletions, so this replays one.
+//! Lists the past changes of keys. Only a watch reports deletions, so the history is read by
+//! replaying a watch from an old revision.
 
 use std::time::Duration;
 use std::vec;
@@ -12,31 +13,32 @@ use tokio::time::timeout;
 use super::cursor::RevisionView;
 use super::error::KeyReadError;
 
-/// A server ignores a progress request while the watch is behind, so the request is repeated.
+/// How often progress is requested. A server ignores the request while the watch is still behind.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The same for an etcd whose progress can overtake events. It sends old events every 100 ms.
+/// The progress interval for etcd versions whose progress notifications can overtake events. Those
+/// send past events in batches, every 100 ms.
 const UNORDERED_PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a server may search its history without sending anything.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An entry of a history.
+/// An item in a [`KeyHistory`].
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum HistoryItem {
-    /// Changes before this revision are compacted. The versions that have survived follow, in key
-    /// order.
+    /// The changes before this revision are compacted. The versions that survived the compaction
+    /// follow, in key order.
     Compacted(i64),
     /// A key was written.
     Put(KeyValue),
     /// A key was deleted. The record has only the key and the revision.
     Delete(KeyValue),
-    /// This version of etcd cannot confirm that it has sent all changes.
+    /// The server runs this etcd version, which cannot confirm that it has sent all changes.
     UnconfirmedEnd(String),
 }
 
-/// Why a history is incomplete.
+/// An error that left a history incomplete.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HistoryError {
@@ -46,12 +48,12 @@ pub enum HistoryError {
     /// The watch failed.
     #[error("the history is incomplete: {0}")]
     Watch(#[from] Error),
-    /// The server sends neither changes nor progress.
+    /// The server sent neither events nor progress notifications before the timeout.
     #[error("the history may be incomplete: the server has sent nothing for a minute")]
     Silent,
 }
 
-/// The changes up to the revision of a view, oldest first.
+/// The changes to some keys up to a view's revision, oldest first.
 #[derive(Debug)]
 pub struct KeyHistory<'a> {
     view: &'a RevisionView,
@@ -60,16 +62,17 @@ pub struct KeyHistory<'a> {
 }
 
 impl<'a> KeyHistory<'a> {
-    /// The changes of a prefix or a key, as the view's scope says, from a revision on.
+    /// Selects the changes under `prefix` from `first_revision` on. If the view's scope is exact,
+    /// `prefix` is a single key.
     pub fn new(view: &'a RevisionView, prefix: &Bytes, first_revision: i64) -> Self {
         Self { view, prefix: prefix.clone(), first_revision: first_revision.max(1) }
     }
 
-    /// Calls `visit` for every entry, and returns at the end of the history.
+    /// Calls `visit` for every item, and returns at the end of the history.
     ///
     /// # Errors
     ///
-    /// If `visit` or a request fails, or if a compaction overtakes the listing.
+    /// Fails if `visit` or a request fails, or if a compaction overtakes the listing.
     pub async fn list<E: From<HistoryError>>(
         &self,
         mut visit: impl FnMut(HistoryItem) -> Result<(), E>,
@@ -78,7 +81,7 @@ impl<'a> KeyHistory<'a> {
         if start > end {
             return Ok(());
         }
-        // Only newer versions restrict this call, so a failure does not indicate an old one.
+        // Only newer etcd versions restrict `Status`, so a failure does not indicate an old one.
         let version = self.view.client.status().await.ok().map(|status| status.version);
         let unordered_version = version.filter(|version| has_unordered_progress(version));
         let interval = if unordered_version.is_some() {
@@ -113,7 +116,8 @@ impl<'a> KeyHistory<'a> {
         unordered_version.map_or(Ok(()), |version| visit(HistoryItem::UnconfirmedEnd(version)))
     }
 
-    /// Starts a watch and reads its first change, because only that reveals a compaction.
+    /// Starts a watch and reads its first event, because a compaction is reported only at that
+    /// point.
     async fn start_replay(
         &self,
         start: i64,
@@ -135,17 +139,18 @@ impl<'a> KeyHistory<'a> {
     }
 }
 
+/// A watch that yields past events up to the revision `end`.
 struct WatchReplay {
     responses: Fragments,
     events: vec::IntoIter<Event>,
     end: i64,
-    /// Progress responses in a row that have reached the end.
+    /// The number of consecutive progress notifications at or after `end`.
     end_confirmations: u8,
 }
 
 impl WatchReplay {
     async fn next(&mut self) -> Result<Option<HistoryItem>, HistoryError> {
-        // One progress response may have overtaken events, so the end takes two.
+        // One progress notification may have overtaken events, so wait for two in a row.
         let receive = async {
             while self.events.len() == 0 && self.end_confirmations < 2 {
                 let response = self.responses.next().await?;
@@ -168,7 +173,7 @@ impl WatchReplay {
     }
 }
 
-/// Whether this version of etcd responds to a progress request before it has sent older events.
+/// Returns whether this etcd version can respond to a progress request before sending older events.
 fn has_unordered_progress(version: &str) -> bool {
     let numbers: Vec<u32> = version.split('.').map_while(|number| number.parse().ok()).collect();
     matches!(numbers[..], [3, ..4, _] | [3, 4, ..31] | [3, 5, ..13])

@@ -1,8 +1,8 @@
-//! Writes the keys in a file of JSON lines.
+//! Imports keys from a JSON Lines file, for `etcdctl import`.
 //!
-//! All lines are checked before the first write. Only keys that differ are written, so a repeated
-//! import changes nothing, and completes an interrupted one. Each Kubernetes object gets a revision
-//! of its own.
+//! All lines are validated before the first write. Only keys that differ are written, so an import
+//! is idempotent, and running it again completes an interrupted one. Each Kubernetes object is
+//! written in its own revision.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
@@ -18,43 +18,44 @@ use super::error::{ImportError, LineError, LineProblem};
 use super::kubernetes::is_object;
 use super::lines::{ExportRecord, RecordReader};
 
-/// Keys in a transaction: the default of `--max-txn-ops`.
+/// The maximum number of keys in a transaction, which is the default of `--max-txn-ops`.
 const BATCH_KEYS_MAX: usize = 128;
-/// Bytes in a transaction of several keys; a third of the default of `--max-request-bytes`.
+/// The maximum size of a multi-key transaction, which is a third of the default
+/// `--max-request-bytes`.
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// Larger input is copied to a temporary file instead of memory.
+/// The most input that is buffered in memory. Larger input spills to a temporary file.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
-/// Invalid lines that are reported. If there are more, the whole file has another format.
+/// The most invalid lines to report. Any more suggest that the whole file is in another format.
 const INVALID_LINES_MAX: usize = 10;
 
-/// How keys are imported.
+/// Options for [`import()`].
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct ImportOptions {
-    /// Whether the changes are only counted.
+    /// Whether to count the changes without writing them.
     pub is_dry_run: bool,
-    /// Whether all keys are written without leases.
+    /// Whether to write all keys without leases.
     pub ignores_leases: bool,
-    /// Whether only keys that do not exist are written.
+    /// Whether to leave existing keys unchanged.
     pub keeps_existing: bool,
 }
 
-/// The numbers of keys in an import.
+/// The number of keys in an import, by outcome.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct ImportStats {
     /// Keys that did not exist.
     pub created: u64,
-    /// Keys that had another value or lease.
+    /// Keys that had a different value or lease.
     pub updated: u64,
-    /// Keys that were equal, or that were kept.
+    /// Keys that were already equal, or that were left alone because they exist.
     pub unchanged: u64,
-    /// Keys that were skipped, because their lease had ended at the time of the export.
+    /// Keys that were skipped because their lease had already expired at export time.
     pub expired: u64,
 }
 
-/// Valid lines with distinct keys. They are a copy of the input, because a pipe cannot be read
-/// again and a file can change.
+/// Validated input: every line is a record, and all keys are distinct. It holds a copy of the
+/// input, because a pipe cannot be read twice and a file can change.
 #[derive(Debug)]
 pub struct CheckedInput {
     copy: SpooledTempFile,
@@ -65,12 +66,12 @@ pub struct CheckedInput {
 }
 
 impl CheckedInput {
-    /// Reads and checks all lines, with blocking calls. A key and its value can have
-    /// `record_bytes_max` bytes together.
+    /// Reads and validates all lines, using blocking I/O. `record_bytes_max` limits the combined
+    /// size of a key and its value.
     ///
     /// # Errors
     ///
-    /// If a line is invalid, or if the input cannot be read or copied.
+    /// Fails if a line is invalid, or if the input cannot be read or copied.
     pub fn read(input: impl BufRead, record_bytes_max: usize) -> Result<Self, ImportError> {
         let mut lines = RecordReader::new(input, record_bytes_max);
         let mut copy = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
@@ -88,7 +89,7 @@ impl CheckedInput {
                 }
                 Err(error) => invalid.push(error),
             }
-            // Empty lines are kept, so that the copy has the same line numbers.
+            // Preserve empty lines, so that the copy has the same line numbers.
             let gap = (copied + 1..lines.number).try_for_each(|_| copy.write_all(b"\n"));
             gap.and_then(|()| copy.write_all(&lines.text)).map_err(ImportError::Copy)?;
             copied = lines.number;
@@ -105,23 +106,23 @@ impl CheckedInput {
         Ok(checked)
     }
 
-    /// Whether the input contains no keys.
+    /// Returns whether the input contains no keys.
     pub fn is_empty(&self) -> bool {
         self.is_empty
     }
 
-    /// The number of Kubernetes objects.
+    /// Returns the number of Kubernetes objects in the input.
     pub fn kubernetes_objects(&self) -> u64 {
         self.objects
     }
 
-    /// The keys with which those objects are encrypted.
+    /// Returns the encryption keys that the input's Kubernetes objects use.
     pub fn encryption_keys(&self) -> &EncryptionKeys {
         &self.encryption_keys
     }
 
-    /// A key with two values would be written in every run. Only unsorted input needs memory for
-    /// this check.
+    /// Fails if a key occurs twice, because a key with two values would be rewritten on every run.
+    /// This holds all keys in memory, so it runs only for unsorted input.
     fn reject_duplicate_keys(&mut self) -> Result<(), ImportError> {
         let (mut lines, mut seen) = (self.lines()?, HashMap::new());
         while let Some(record) = lines.next()? {
@@ -140,11 +141,12 @@ impl CheckedInput {
 }
 
 /// Writes the keys that are missing or differ, and grants their leases. Large input is read from a
-/// temporary file with blocking calls.
+/// temporary file with blocking I/O.
 ///
 /// # Errors
 ///
-/// If a request fails, or if the copy of the input cannot be read. The import is safe to repeat.
+/// Fails if a request fails, or if the copy of the input cannot be read. The import is safe to
+/// retry.
 pub async fn import(
     client: &Client,
     mut input: CheckedInput,
@@ -171,7 +173,8 @@ struct Importer<'a> {
     client: &'a Client,
     options: ImportOptions,
     stats: ImportStats,
-    /// The Kubernetes objects that a prefix quota has refused. Later lines may free the space.
+    /// The Kubernetes objects that a prefix quota rejected, with their line numbers. They are
+    /// retried at the end, because later lines may free up space.
     deferred: Vec<(u64, ExportRecord)>,
     deferred_bytes: usize,
 }
@@ -215,8 +218,9 @@ impl Importer<'_> {
         }
     }
 
-    /// Writes records with the numbers of their lines. A rejected batch is halved. That adapts to a
-    /// server with lower limits, and finds the line that causes any other rejection.
+    /// Writes a batch of records, each paired with its line number. A rejected batch is split in
+    /// half and retried. This adapts to a server with lower limits, and isolates the line that
+    /// causes any other rejection.
     async fn write(&mut self, batch: &[(u64, ExportRecord)]) -> Result<(), ImportError> {
         let mut pending = vec![batch];
         while let Some(batch) = pending.pop() {
@@ -239,7 +243,8 @@ impl Importer<'_> {
         Ok(())
     }
 
-    /// Returns the new tally, or `None` if another client has created a key that must be kept.
+    /// Writes the records that differ, and returns the updated statistics. Returns `None` if
+    /// `keeps_existing` is set and another client has created one of the keys in the meantime.
     async fn try_write(&self, batch: &[(u64, ExportRecord)]) -> Result<Option<ImportStats>, Error> {
         let keeps_existing = self.options.keeps_existing;
         let reads = batch.iter().map(|(_, record)| Get::new(record.key.clone()).into());
@@ -280,7 +285,8 @@ impl Importer<'_> {
             }
         }
         if let ([put], []) = (&puts[..], &guards[..]) {
-            // The largest value that a put accepts does not fit into a transaction.
+            // Use a plain put, because the largest value that it accepts does not fit in a
+            // transaction.
             return self.client.put(put.clone()).await.map(|_| Some(stats));
         }
         let txn = Txn::new().when(guards).then(puts.into_iter().map(Into::into));

@@ -1,13 +1,13 @@
-//! Keys and values as JSON and as escaped text. Neither contains control characters.
+//! Formats keys and values as JSON or as escaped text. Neither output contains control characters.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use go::quote;
 
-/// A value in a row.
+/// One value in a row of output.
 #[derive(Clone, Copy, Debug)]
 pub enum Cell<'a> {
-    /// The row has no such value.
+    /// No value. The field is omitted from JSON.
     Absent,
     /// True or false.
     Bool(bool),
@@ -19,19 +19,21 @@ pub enum Cell<'a> {
     Text(&'a str),
 }
 
-/// Escapes like a string in Go, but without the quotes around it.
+/// Escapes `bytes` like a Go string literal, without the surrounding quotes.
 pub fn escape(bytes: &[u8]) -> String {
     let quoted = quote(bytes);
     quoted[1..quoted.len() - 1].to_owned()
 }
 
-/// The bytes as text, if they are UTF-8 whose only control characters are tabs and line ends.
+/// Returns `bytes` as a string if they are UTF-8 with no control characters except tabs and line
+/// breaks.
 pub fn as_text(bytes: &[u8]) -> Option<&str> {
     let is_binary = |character: char| character.is_control() && !"\t\n\r".contains(character);
     str::from_utf8(bytes).ok().filter(|text| !text.contains(is_binary))
 }
 
-/// A JSON object on one line. Bytes that are not text are in a field whose name ends in `_base64`.
+/// Formats named cells as a single-line JSON object. Binary data is Base64-encoded, and its field
+/// name gets the suffix `_base64`.
 pub fn json_line<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> String {
     let fields = cells.into_iter().filter_map(|(name, cell)| {
         let (suffix, value) = match cell {
@@ -49,7 +51,8 @@ pub fn json_line<'a>(cells: impl IntoIterator<Item = (&'a str, Cell<'a>)>) -> St
     format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
 }
 
-/// Also escapes the unprintable characters that JSON allows, such as those that reverse a line.
+/// Encodes `text` as a JSON string. It also escapes unprintable characters that JSON allows, such
+/// as bidirectional overrides.
 fn json_string(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len() + 2);
     for character in serde_json::Value::from(text).to_string().chars() {

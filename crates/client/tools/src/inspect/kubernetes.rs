@@ -1,10 +1,10 @@
-//! Recognizes the values that the API server of Kubernetes stores.
+//! Recognizes the objects that the Kubernetes API server stores in etcd.
 
 use bytes::Bytes;
 use prost::Message;
 use serde::Deserialize;
 
-/// Longer descriptions are not from Kubernetes, whose names have at most 253 bytes.
+/// A longer description cannot be from Kubernetes, whose names are at most 253 bytes.
 const DESCRIPTION_BYTES_MAX: usize = 512;
 
 /// The prefix of the API server's keys, unless `--etcd-prefix` changes it.
@@ -13,10 +13,10 @@ const KEY_PREFIX: &[u8] = b"/registry/";
 /// The first bytes of an encrypted value.
 pub(super) const ENCRYPTED_PREFIX: &[u8] = b"k8s:enc:";
 
-/// The first bytes of values in protobuf, in CBOR, and with encryption.
+/// The magic bytes of protobuf, CBOR and encrypted values.
 const VALUE_PREFIXES: [&[u8]; 3] = [b"k8s\0", b"\xd9\xd9\xf7", ENCRYPTED_PREFIX];
 
-/// Kubernetes' `runtime.Unknown`, the envelope of every object in protobuf.
+/// Kubernetes' `runtime.Unknown`, the envelope around every protobuf-encoded object.
 #[derive(Message)]
 struct Envelope {
     #[prost(message, required, tag = "1")]
@@ -31,7 +31,7 @@ struct TypeMeta {
     kind: String,
 }
 
-/// The field that all stored objects have in protobuf.
+/// The one field that all protobuf-encoded objects have in common.
 #[derive(Message)]
 struct StoredObject {
     #[prost(message, required, tag = "1")]
@@ -56,22 +56,23 @@ struct CustomResource {
     metadata: Metadata,
 }
 
-/// Whether a key belongs to Kubernetes. The API server's watch cache assumes that a revision
-/// changes one object, so such keys must not share a transaction.
+/// Returns whether a key belongs to Kubernetes. The API server's watch cache assumes that each
+/// revision changes one object, so such keys must not share a transaction.
 pub(super) fn is_object(key: &[u8], value: &Bytes) -> bool {
     key.starts_with(KEY_PREFIX)
         || VALUE_PREFIXES.iter().any(|prefix| value.starts_with(prefix))
         || describe_object(value).is_some()
 }
 
-/// The kind and the name of an object, such as `Pod default/web`. The text is not escaped.
+/// Returns an object's kind and name, such as `Pod default/web`, or `None` if `value` is not a
+/// Kubernetes object. The result is not escaped.
 pub fn describe_object(value: &Bytes) -> Option<String> {
     let description = if let Some(rest) = value.strip_prefix(ENCRYPTED_PREFIX) {
         let provider = &rest[..rest.iter().position(|byte| *byte == b':')?];
         format!("encrypted with {}", str::from_utf8(provider).ok()?)
     } else if let Some(rest) = value.strip_prefix(b"k8s\0") {
         let Envelope { type_meta, raw } = Envelope::decode(value.slice_ref(rest)).ok()?;
-        // The kind is known even if the object itself has another encoding.
+        // The envelope gives the kind even if the object inside uses another encoding.
         format_name(&type_meta.kind, &StoredObject::decode(raw).unwrap_or_default().metadata)?
     } else if value.starts_with(b"{") {
         let resource: CustomResource = serde_json::from_slice(value).ok()?;

@@ -1,5 +1,5 @@
-//! The format of `export` and `import`: one JSON object for each key. Every line stands on its own,
-//! so that files can be filtered, split and joined.
+//! The JSON Lines format of `etcdctl export` and `import`, with one JSON object per key. Every line
+//! is self-contained, so files can be filtered, split and concatenated.
 
 use std::io::{BufRead, Read};
 
@@ -14,17 +14,17 @@ use super::error::{LineError, LineProblem};
 use super::json::{Cell, escape, json_line};
 use super::kubernetes;
 
-/// etcd's limit for the TTL of a lease.
+/// etcd's maximum lease TTL.
 pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
 
-/// The longest escape in JSON, such as `\u0000`, takes this many bytes for one.
+/// The worst-case expansion of one byte by JSON escaping, as in `\u0000`.
 const ESCAPE_BYTES: usize = 6;
-/// Room in a line for the fields besides key and value.
+/// The allowance in a line for all fields other than the key and the value.
 const FIELDS_BYTES_MAX: usize = 8 << 10;
-/// Characters of the parser's message that are shown. The message can quote a whole value.
+/// The most characters of a parser error to display. The error can quote a whole value.
 const MESSAGE_CHARS_MAX: usize = 200;
 
-/// The content of a line: a key with its value and its lease.
+/// One line of an export: a key with its value and lease.
 #[derive(Debug)]
 pub struct ExportRecord {
     pub(super) key: Bytes,
@@ -35,7 +35,7 @@ pub struct ExportRecord {
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct ExportedLease {
     pub(super) id: i64,
-    /// The granted TTL; 0 if the lease had ended at the time of the export.
+    /// The granted TTL, or 0 if the lease had already expired at export time.
     pub(super) ttl_s: i64,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct ExportedLease {
 pub(super) struct RecordReader<R> {
     input: R,
     record_bytes_max: usize,
-    /// The number of the last line that was read, and its text.
+    /// The number of the line that was read last. `text` holds its contents.
     pub(super) number: u64,
     pub(super) text: Vec<u8>,
 }
@@ -90,10 +90,10 @@ enum RecordSyntaxError {
 }
 
 impl ExportRecord {
-    /// The JSON object, with a line feed after it.
+    /// Formats the record as a JSON object, followed by a newline.
     pub fn to_line(&self) -> String {
         let object = kubernetes::describe_object(&self.value);
-        // A string, because many programs round numbers of 64 bits.
+        // The ID is a string, because many JSON parsers round 64-bit integers.
         let lease = self.lease.map(|lease| format!("{:016x}", lease.id));
         let ttl = self.lease.map(|lease| lease.ttl_s.unsigned_abs());
         json_line([
@@ -147,7 +147,8 @@ impl<R: BufRead> RecordReader<R> {
         Self { input, record_bytes_max, number: 0, text: Vec::new() }
     }
 
-    /// The next record, or why its line is invalid. After a failure, reading cannot continue.
+    /// Returns the next record, or `None` at the end of the input. The inner error is for an
+    /// invalid line that can be skipped. After the outer error, reading cannot continue.
     pub(super) fn next(&mut self) -> Result<Option<Result<ExportRecord, LineError>>, LineError> {
         let max = self.record_bytes_max;
         let line_bytes_max = max.saturating_mul(ESCAPE_BYTES).saturating_add(FIELDS_BYTES_MAX);
@@ -162,7 +163,7 @@ impl<R: BufRead> RecordReader<R> {
                 Ok(_) => return Err(invalid(LineProblem::TooLarge(max))),
                 Err(error) => return Err(invalid(LineProblem::Unreadable(error))),
             }
-            // Joined files can have a mark on any line.
+            // Concatenated files can have a byte order mark on any line.
             let line = self.text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&self.text);
             if !line.trim_ascii_end().is_empty() {
                 return Ok(Some(match ExportRecord::parse(line.trim_ascii_end()) {
@@ -176,8 +177,8 @@ impl<R: BufRead> RecordReader<R> {
     }
 }
 
-/// A whole number. The JSON gateway writes numbers in quotes, and programs for tables write `60.0`
-/// in a column that has gaps.
+/// Parses an integer leniently. The JSON gateway quotes numbers, and tools for tabular data write
+/// `60.0` in a column that has missing values.
 fn parse_integer(value: &Value) -> Option<i64> {
     let number = value.as_str().map_or(value.as_f64(), |quoted| quoted.parse().ok())?;
     (number.fract() == 0.0).then_some(number as i64)
@@ -199,7 +200,7 @@ fn decode_field(
     }
 }
 
-/// The parser's message without its line number, because the parser sees only one line.
+/// Formats a parser error without its line number, because the parser sees only one line at a time.
 fn describe_parse_error(error: &serde_json::Error) -> String {
     if error.is_eof() {
         return "the JSON object does not end on this line".to_owned();

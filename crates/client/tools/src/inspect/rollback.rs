@@ -1,13 +1,13 @@
-//! Returns keys to an earlier state with ordinary, conditional writes.
+//! Rolls keys back to an earlier state, using ordinary conditional writes.
 //!
 //! ```text
-//!   earlier view ─┐                       ┌─► apply ─► transactions
-//!                 ├─► Plan ◄──► plan file ┤
-//!   current view ─┘                       └─► undo ─► another Plan
+//!   earlier view ─┐                               ┌─► apply ─► transactions
+//!                 ├─► RollbackPlan ◄──► plan file ┤
+//!   current view ─┘                               └─► undo ─► another RollbackPlan
 //! ```
 //!
-//! A plan contains the old and the new value of each key, so neither resuming nor undoing it needs
-//! the cluster's history. Large plans are on disk, and are accessed with blocking calls.
+//! A plan contains the old and the new value of each key, so it can be resumed or undone without
+//! the cluster's history. Large plans are stored on disk, and accessed with blocking I/O.
 
 mod apply;
 mod file;
@@ -20,32 +20,32 @@ pub use self::apply::{KeyOutcome, Rollback, RollbackBatch};
 pub use self::plan::{PlanOptions, PlanStep, RollbackPlan, StepAction};
 use super::error::KeyReadError;
 
-/// Why a rollback cannot be planned or continued.
+/// An error from planning or applying a rollback.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RollbackError {
     /// Keys cannot be read.
     #[error(transparent)]
     Read(#[from] KeyReadError),
-    /// A request failed. Unless it was refused, its writes may have been applied.
+    /// A request failed. Unless the server rejected it, its writes may have been applied.
     #[error(transparent)]
     Request(#[from] client::Error),
-    /// The caller may not write one of the keys from the first to the second.
+    /// The user lacks write permission for some key between these two, inclusive.
     #[error("permission denied for a key from {} to {}", go::quote(.0), go::quote(.1))]
     Denied(bytes::Bytes, bytes::Bytes),
-    /// The server's limits do not allow the one transaction that was planned.
+    /// The rollback was planned as one transaction, but exceeds the server's limits.
     #[error("the rollback does not fit one transaction on this server: {0}")]
     NotAtomic(client::Error),
     /// The plan file, or a temporary file in `TMPDIR`, cannot be accessed.
     #[error("cannot read or write the plan: {}", go::os_error_message(.0))]
     File(#[from] io::Error),
-    /// The file is no plan, or is incomplete.
+    /// The file is not a plan, or is truncated or corrupt.
     #[error("the file is not a rollback plan, or is damaged")]
     Damaged,
-    /// This key proves that the earlier view is not the past of the current one.
+    /// This key proves that the earlier view is not an ancestor of the current one.
     #[error("the source is not this cluster's past: its {} has another history", go::quote(.0))]
     OtherHistory(bytes::Bytes),
-    /// The plan is for other data.
+    /// The plan was made for another cluster, or before a restore or forced start of this one.
     #[error("the plan was made for another cluster, or before this one was restored or forced")]
     OtherCluster,
 }

@@ -1,4 +1,4 @@
-//! The prefixes and clients with the most traffic, summed over several members.
+//! Finds the prefixes and clients with the most traffic across several members, for `etcdctl top`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,11 +10,11 @@ use proto::inspectpb::{Source, TopRequest, Traffic};
 
 use super::error::{TopError, is_unimplemented};
 
-/// The figure by which prefixes and clients are ranked.
+/// The metric by which prefixes and clients are ranked.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum RankBy {
-    /// The bytes in both directions.
+    /// The bytes sent and received.
     Bytes,
     /// The number of requests.
     Requests,
@@ -22,31 +22,31 @@ pub enum RankBy {
     Watchers,
 }
 
-/// What a [`TrafficMonitor`] reports.
+/// Options for a [`TrafficMonitor`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TopOptions {
     /// What each member counts, and how often it reports.
     pub request: TopRequest,
-    /// The order of each list.
+    /// The metric by which each list is sorted.
     pub rank_by: RankBy,
-    /// The number of names in each list.
+    /// The maximum number of names in each list.
     pub limit: usize,
 }
 
 impl TopOptions {
-    /// Ranks all names by their requests.
+    /// Creates options that list all names, ranked by their number of requests.
     pub fn new(request: TopRequest) -> Self {
         Self { request, rank_by: RankBy::Requests, limit: usize::MAX }
     }
 }
 
-/// The traffic between two reports. Each list has the busiest names first, and then the sum of all
-/// others under an empty name.
+/// The combined traffic of one reporting period. Each list has the busiest names first, followed by
+/// the sum of all others under an empty name.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TrafficReport {
-    /// The number of members that have reported.
+    /// The number of members that reported.
     pub members: usize,
     /// The length of the period; at least 1.
     pub elapsed_ms: u64,
@@ -56,12 +56,13 @@ pub struct TrafficReport {
     pub clients: Vec<(Bytes, Traffic)>,
 }
 
-/// Sums the reports of members. The members count their traffic until this value is dropped.
+/// Merges the traffic reports of several members. The members count their traffic until this is
+/// dropped.
 #[derive(Debug)]
 pub struct TrafficMonitor {
     options: TopOptions,
     streams: Vec<MemberReportStream>,
-    /// The names of the members by their IDs, once they are requested.
+    /// The member names by ID. They are fetched on the first call to `next`.
     names: Option<BTreeMap<u64, String>>,
 }
 
@@ -73,18 +74,18 @@ struct MemberReportStream {
 }
 
 impl TrafficMonitor {
-    /// A monitor without members.
+    /// Creates a monitor without members.
     pub fn new(options: TopOptions) -> Self {
         Self { options, streams: Vec::new(), names: None }
     }
 
-    /// Starts the reports of a member. The client must connect to this endpoint only.
+    /// Subscribes to a member's reports. `client` must connect to `endpoint` only.
     ///
     /// # Errors
     ///
-    /// If the member cannot be reached, or if it refuses to report.
+    /// Fails if the member is unreachable, or if it refuses to report.
     pub async fn add(&mut self, endpoint: &str, client: Client) -> Result<(), TopError> {
-        // Only a call with a timeout of its own reports why connecting has failed.
+        // Request the status first, because only a call with a timeout reports connection errors.
         client.status().await.map_err(|source| request_error(endpoint, source))?;
         let reports = client.top(self.options.request.clone()).await;
         let reports = reports.map_err(|source| stream_error(endpoint, source))?;
@@ -96,12 +97,12 @@ impl TrafficMonitor {
     ///
     /// # Errors
     ///
-    /// If a member stops or refuses to report.
+    /// Fails if a member stops reporting, or refuses to report.
     pub async fn next(&mut self) -> Result<TrafficReport, TopError> {
         if self.names.is_none() {
             self.names = Some(member_names(&mut self.streams).await?);
         }
-        // By member, because a member can have several endpoints.
+        // Deduplicate by member ID, because several endpoints can lead to the same member.
         let mut reports = BTreeMap::new();
         for stream in &mut self.streams {
             let report = stream.reports.next().await;
@@ -126,7 +127,7 @@ impl TrafficMonitor {
         })
     }
 
-    /// The busiest sources, and then the sum of all others under an empty name.
+    /// Returns the busiest sources, followed by the sum of all others under an empty name.
     fn rank<'a>(&self, sources: impl Iterator<Item = &'a Source>) -> Vec<(Bytes, Traffic)> {
         let mut sums = BTreeMap::<Bytes, Traffic>::new();
         for source in sources {
@@ -148,8 +149,10 @@ impl TrafficMonitor {
     }
 }
 
-/// The names of the members by their IDs, if there are several endpoints and one is a voter's. The
-/// borrow is exclusive, so that the future is `Send` even if a stream of reports is not `Sync`.
+/// Fetches the member names by ID. The map is empty unless there are several endpoints, and one of
+/// them is a voter's.
+///
+/// The borrow is exclusive so that the future is `Send` even if a report stream is not `Sync`.
 async fn member_names(
     streams: &mut [MemberReportStream],
 ) -> Result<BTreeMap<u64, String>, TopError> {
@@ -175,7 +178,8 @@ fn request_error(endpoint: &str, source: Error) -> TopError {
     TopError::Request { endpoint: endpoint.to_owned(), source }
 }
 
-/// etcd refuses the call when it begins. With TLS, it does so in place of the first report.
+/// Converts an error from the report stream. etcd rejects the RPC when it starts or, with TLS, in
+/// place of the first report.
 fn stream_error(endpoint: &str, source: Error) -> TopError {
     match is_unimplemented(&source) {
         true => TopError::Unsupported { endpoint: endpoint.to_owned() },
@@ -183,8 +187,8 @@ fn stream_error(endpoint: &str, source: Error) -> TopError {
     }
 }
 
-/// Whether a client is on the machine of its member. At another member, the same address belongs to
-/// another client.
+/// Returns whether a client runs on its member's machine. Such an address needs the member's name
+/// added, because it means a different client on each member.
 fn is_local(client: &[u8]) -> bool {
     let client = String::from_utf8_lossy(client);
     let address = client.rsplit('@').next().unwrap_or_default();

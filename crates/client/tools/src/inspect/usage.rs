@@ -1,10 +1,11 @@
-//! The keys and bytes below each prefix.
+//! Measures the keys and bytes under each prefix, for `etcdctl du` and `tree`.
 //!
-//! The walk reads the first key of a prefix, has the server measure the prefix, and continues
-//! behind it. So its cost depends on the number of entries that it returns.
+//! The walk reads the first key of a prefix, asks the server for the size of that prefix, and then
+//! skips past it. Its cost therefore depends on the number of entries that it returns, not on the
+//! number of keys.
 //!
-//! A server knows the exact size of a prefix with a quota, but only at its newest revision. This
-//! size replaces an estimate, even if the keys have changed since the walk began.
+//! The server tracks the exact size of a prefix that has a quota, but only at its latest revision.
+//! That size replaces an estimate, even if keys have changed since the walk started.
 
 use bytes::Bytes;
 use client::{Get, prefix_end};
@@ -13,27 +14,28 @@ use super::cursor::{RevisionView, keys_from, record_size};
 use super::error::{KeyReadError, is_unimplemented};
 use super::kubernetes;
 
-/// The most levels below a prefix. It bounds the recursion of the walk.
+/// The maximum number of levels under a prefix. It bounds the walk's recursion.
 pub const DEPTH_MAX: u64 = 64;
 
-/// From etcd, prefixes up to this many keys are read. etcdd is exact up to the same number.
+/// On etcd, a prefix with up to this many keys is read to get its size. etcdd's sizes are exact up
+/// to the same limit.
 const SMALL_KEYS_MAX: u64 = 1_000;
 
-/// Which entries [`usage()`] returns.
+/// Options for [`usage()`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct UsageOptions {
     /// The byte that ends each level of a key.
     pub separator: u8,
-    /// The levels below the prefix. More than [`DEPTH_MAX`] count as that number.
+    /// The number of levels under the prefix, capped at [`DEPTH_MAX`].
     pub depth: u64,
-    /// The entries of each prefix. One more entry sums the rest.
+    /// The maximum number of entries per prefix. One extra entry sums up the rest.
     pub limit: usize,
-    /// Whether all values are read, so that no size is estimated.
+    /// Whether to read all values, so that no size is estimated.
     pub is_exact: bool,
 }
 
-/// One level of all entries, separated by slashes.
+/// The default lists all entries of one level, with `/` as the separator.
 impl Default for UsageOptions {
     fn default() -> Self {
         Self { separator: b'/', depth: 1, limit: usize::MAX, is_exact: false }
@@ -46,46 +48,46 @@ impl Default for UsageOptions {
 pub struct UsageEntry {
     /// The whole key or prefix.
     pub name: Bytes,
-    /// The levels between the requested prefix and this entry.
+    /// The number of levels between the requested prefix and this entry.
     pub depth: u64,
-    /// The keys of this entry, and their bytes.
+    /// The number of keys in this entry, and their size.
     pub size: UsageSize,
-    /// What the name stands for.
+    /// Whether the entry is a key, a prefix or the remainder of a prefix.
     pub kind: UsageEntryKind,
 }
 
-/// What the name of an [`UsageEntry`] stands for.
+/// The kind of a [`UsageEntry`].
 #[derive(Clone, Debug)]
 pub enum UsageEntryKind {
-    /// A key, with the description of its Kubernetes object.
+    /// A key, with a description if it holds a Kubernetes object.
     Key(Option<String>),
-    /// A prefix, with its entries in the order of keys. The last level has none.
+    /// A prefix, with its entries in key order. At the deepest level, the list is empty.
     Prefix(Vec<UsageEntry>),
-    /// All entries of a prefix beyond the limit.
+    /// The sum of a prefix's entries beyond the limit.
     Remainder,
 }
 
-/// A number of keys, and their bytes.
+/// A number of keys, and their total size.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct UsageSize {
     /// The exact number of keys.
     pub keys: u64,
-    /// The length of the keys and their values.
+    /// The total length of the keys and their values.
     pub bytes: u64,
     /// The accuracy of `bytes`.
     pub accuracy: Accuracy,
 }
 
-/// The accuracy of a number of bytes. A sum has the worst accuracy of its terms.
+/// The accuracy of a size. A sum has the worst accuracy of its terms.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Accuracy {
     /// Every key was measured.
     #[default]
     Exact,
-    /// The server has measured a sample.
+    /// The server extrapolated from a sample.
     Estimated,
-    /// The prefix is large, and the server can only count.
+    /// The size is unknown, because the prefix is large and the server can only count keys.
     Unknown,
 }
 
@@ -93,7 +95,7 @@ pub enum Accuracy {
 ///
 /// # Errors
 ///
-/// If a request fails.
+/// Returns an error if a request fails.
 pub async fn usage(
     view: &RevisionView,
     prefix: Bytes,
@@ -106,7 +108,7 @@ pub async fn usage(
 }
 
 impl UsageEntry {
-    /// The entries of a prefix; none for a key.
+    /// Returns the entries of a prefix, or an empty slice for other kinds.
     pub fn entries(&self) -> &[Self] {
         match &self.kind {
             UsageEntryKind::Prefix(entries) => entries,
@@ -116,7 +118,7 @@ impl UsageEntry {
 }
 
 impl UsageSize {
-    /// The bytes, unless they are unknown.
+    /// Returns the size in bytes, unless it is unknown.
     pub fn known_bytes(self) -> Option<u64> {
         (self.accuracy != Accuracy::Unknown).then_some(self.bytes)
     }
@@ -137,16 +139,18 @@ struct UsageWalk<'a> {
     method: SizingMethod,
     /// Whether the server has a newer revision than the view.
     is_outdated: bool,
-    /// The prefixes with quotas, once the server has been asked for them.
+    /// The prefixes that have quotas, fetched on first use.
     quotas: Option<Result<Vec<Bytes>, client::Error>>,
 }
 
-/// How the bytes of a prefix are measured.
+/// How the size of a prefix is measured.
 #[derive(Clone, Copy, PartialEq)]
 enum SizingMethod {
+    /// Send etcdd's `Usage` RPC.
     UsageRpc,
+    /// Read every key and value.
     ReadAll,
-    /// For servers that can only count.
+    /// Read only small prefixes. This is the fallback for servers without the `Usage` RPC.
     ReadSmall,
 }
 
@@ -162,7 +166,8 @@ impl UsageWalk<'_> {
                 entries,
             )
         };
-        // On the last level, the same request was just answered, unless the keys have changed.
+        // Try to replace an estimate with a quota's exact size. At the deepest level, the request
+        // above would already have returned it, unless the view is outdated.
         if size.accuracy == Accuracy::Estimated
             && (!is_last || self.is_outdated)
             && self.may_have_quota(&name).await
@@ -180,7 +185,7 @@ impl UsageWalk<'_> {
         let (view, separator) = (self.view, self.options.separator);
         let (mut cursor, mut entries) = (view.cursor(prefix), Vec::new());
         while let Some(record) = cursor.next().await? {
-            // A copy, because the key would keep its whole page in memory.
+            // Copy the key, because a slice would keep its whole page in memory.
             let key = Bytes::copy_from_slice(&record.key);
             if entries.len() == self.options.limit {
                 let size = self.measure(prefix, &key).await?;
@@ -192,7 +197,7 @@ impl UsageWalk<'_> {
                 });
                 break;
             }
-            // A leading separator ends no level, so the first level of `/a/b` is `/a/`.
+            // A leading separator does not end a level, so the first level of `/a/b` is `/a/`.
             if let Some(end) = (prefix.len() + 1..key.len()).find(|index| key[*index] == separator)
             {
                 cursor.seek(prefix_end(&key[..=end]));
@@ -210,7 +215,8 @@ impl UsageWalk<'_> {
         Ok(entries)
     }
 
-    /// Only root may list the quotas. For other users, any prefix may have one.
+    /// Returns whether `prefix` may have a quota. Only root can list quotas, so for other users
+    /// this is always true.
     async fn may_have_quota(&mut self, prefix: &Bytes) -> bool {
         if self.quotas.is_none() {
             let list = self.view.client.limits().await;
@@ -220,7 +226,7 @@ impl UsageWalk<'_> {
         !matches!(&self.quotas, Some(Ok(prefixes)) if !prefixes.contains(prefix))
     }
 
-    /// The size of a prefix, if the server knows it exactly.
+    /// Returns the size of a prefix, if the server knows it exactly.
     async fn exact_size(&self, prefix: &Bytes) -> Result<Option<UsageSize>, KeyReadError> {
         let view = self.view;
         let revision = if view.is_current { 0 } else { view.revision() };
@@ -230,11 +236,12 @@ impl UsageWalk<'_> {
         Ok((!usage.estimated).then_some(size))
     }
 
-    /// Measures the keys with a prefix, from `start` on.
+    /// Measures the keys under `prefix`, from `start` on.
     async fn measure(&mut self, prefix: &Bytes, start: &Bytes) -> Result<UsageSize, KeyReadError> {
         let view = self.view;
         if self.method == SizingMethod::UsageRpc {
-            // A walk of one request needs no fixed revision, so a quota's count can answer it.
+            // A walk with a single request needs no pinned revision. At the latest revision, the
+            // server can use a quota's exact counters.
             let is_newest = view.is_current && self.options.depth == 0;
             let revision = if is_newest { 0 } else { view.revision() };
             match view.client.usage(keys_from(prefix, start), revision).await {

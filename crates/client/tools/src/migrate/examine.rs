@@ -1,4 +1,5 @@
-//! Collects the facts about a cluster that decide whether it can move to etcdd.
+//! Collects the facts that `etcdctl migrate check` needs to decide whether a cluster can migrate to
+//! etcdd.
 
 use client::{Client, Error, Reason};
 use futures_util::future::join_all;
@@ -19,12 +20,12 @@ use crate::http_client;
 use crate::member_queries::AuthProbe;
 use crate::shell::with_flags;
 
-/// Examines a running cluster, and says what to mend before its members are replaced. Some of them
-/// may run etcdd already.
+/// Checks a running cluster, and reports what to fix before its members are replaced. Some members
+/// may already run etcdd.
 ///
 /// # Errors
 ///
-/// If the members cannot be listed, or if the user lacks a permission.
+/// Fails if the members cannot be listed, or if the user lacks a permission.
 pub async fn check(
     client: &Client,
     options: &MigrateOptions,
@@ -36,7 +37,7 @@ pub async fn check(
             .await;
     let to_message = |error: Error| QueryError::other(error);
     let has_auth = auth_probe(&inventory).is_auth_enabled(client).await.map_err(to_message);
-    // With authentication, etcd 3.4 is a problem anyway.
+    // Skip this if authentication is enabled, because etcd 3.4 then blocks the migration anyway.
     let has_users_of_3_4 =
         if has_auth == Ok(false) { has_users_of_3_4(client, &inventory).await } else { Ok(false) };
     let progress = MigrationProgress::from_inventory(&inventory).await?;
@@ -57,9 +58,9 @@ pub async fn check(
     Ok(results)
 }
 
-/// The differences between the members, and why others could not be compared.
+/// Returns the differences between the members, and the reasons why any could not be compared.
 fn comparison_problems(progress: MigrationProgress) -> Vec<String> {
-    // The topic about health has the errors that members report.
+    // Omit the errors that members report, because the health check already lists them.
     let uncompared = progress.problems.into_iter().filter(|one| !one.contains(" reports: "));
     let advised = progress.differences.into_iter().map(|difference| {
         format!("{difference}: save a snapshot of each member, and replace the one that is wrong")
@@ -121,7 +122,7 @@ fn parse_v2_listing(response: Result<(StatusCode, String), QueryError>) -> V2Key
     }
 }
 
-/// The most levels of a key below this node of a listing.
+/// Returns the number of levels under a node of a v2 listing.
 fn depth(node: &Value) -> usize {
     node["nodes"].as_array().into_iter().flatten().map(|child| 1 + depth(child)).max().unwrap_or(0)
 }
@@ -148,8 +149,8 @@ async fn is_downgrading(inventory: &ClusterInventory) -> Result<bool, Error> {
     if downgrades.any(|downgrade| downgrade.enabled) {
         return Ok(true);
     }
-    // The status of 3.5 does not tell. It refuses to validate a downgrade while one is enabled, and
-    // when one has lowered the cluster's version.
+    // etcd 3.5 does not include this in its status. However, it refuses to validate a downgrade
+    // while one is enabled, or after one has lowered the cluster version.
     let mut voters = inventory.connections().filter(|connection| !connection.status.is_learner);
     let Some(voter) = voters.find(|connection| connection.status.version.starts_with("3.5."))
     else {

@@ -1,4 +1,4 @@
-//! Decides from the facts about a cluster whether it can move to etcdd.
+//! Evaluates the facts about a cluster, to decide whether it can migrate from etcd to etcdd.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,56 +16,56 @@ use crate::member_queries::{ONE_WAY_REMEDY, cannot_dial};
 #[cfg(test)]
 mod tests;
 
-/// The versions of etcd beside which etcdd can run.
+/// The etcd versions that can share a cluster with etcdd.
 const COMPATIBLE_VERSIONS: RangeInclusive<[u16; 2]> = [3, 4]..=[3, 7];
 
 /// With fewer voters, the cluster has no quorum while one of them is stopped.
 const VOTERS_MIN: usize = 3;
 
-/// A member that receives etcd's snapshot has the data so many times: the file, its converted copy,
-/// and the engine. A conversion in place needs less.
+/// A member that receives a snapshot from etcd stores the data this many times: as the received
+/// file, as its converted copy, and in the storage engine. An in-place conversion needs less.
 const SNAPSHOT_COPIES: u64 = 3;
 
-/// What etcd does during an alarm depends on when it has restarted, and etcdd cannot know that.
+/// etcd's behavior during an alarm depends on when it last restarted, which etcdd cannot know.
 const ALARM_REMEDY: &str = "after an alarm, compare the hashes with `etcdctl migrate status`, \
     because etcdd can miss a difference, or raise CORRUPT without one";
 
-/// etcdd applies the v2 writes of etcd, but has no v2 API in an open cluster.
+/// etcdd applies etcd's v2 writes, but does not serve the v2 API in a mixed cluster.
 const V2_REMEDY: &str = "etcdd keeps v2 keys, but serves them only with --enable-v2 after \
     `etcdctl migrate finish`; until then, clients of the v2 API need a member that runs etcd";
 
-/// A repair compares the stored users of the voters. The checks for corruption do not.
+/// A repair compares the voters' stored users, although the corruption checks do not.
 const PASSWORD_REMEDY: &str = "each member hashes their passwords differently, so `etcdctl member \
     repair` would find no majority: after `etcdctl migrate finish`, set each password again with \
     `etcdctl user passwd`";
 
-/// One result of a check.
+/// One result of `etcdctl migrate check`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MigrationFinding {
-    /// Whether it prevents the move.
+    /// Whether the finding blocks the migration.
     pub severity: MigrationSeverity,
     /// What was found, and what to do about it.
     pub text: String,
 }
 
 impl MigrationFinding {
-    /// A finding that must be mended before the move.
+    /// Creates a finding that must be fixed before the migration.
     #[must_use]
     pub fn problem(text: String) -> Self {
         problem(text)
     }
 }
 
-/// Whether a finding prevents the move.
+/// Whether a finding blocks the migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MigrationSeverity {
     /// There is nothing to do.
     Ok,
-    /// The move is possible, but needs care.
+    /// The migration is possible, but needs care.
     Warning,
-    /// It must be mended first.
+    /// The finding must be fixed first.
     Problem,
 }
 
@@ -79,10 +79,10 @@ impl fmt::Display for MigrationSeverity {
     }
 }
 
-/// What is known about a cluster. An error says why a fact is unknown.
+/// The facts collected about a cluster. An error explains why a fact could not be determined.
 pub(super) struct MigrationFacts {
     pub(super) members: Vec<MemberFacts>,
-    /// A sentence for each member that differs, or could not be compared.
+    /// A message for each member that differs, or could not be compared.
     pub(super) differences: Vec<String>,
     pub(super) has_auth: Result<bool, QueryError>,
     /// Whether users exist, authentication is disabled, and a member runs etcd 3.4.
@@ -95,22 +95,22 @@ pub(super) struct MigrationFacts {
 pub(super) struct MemberFacts {
     pub(super) listed: Member,
     pub(super) software: MemberSoftware,
-    /// `None` if the member does not answer.
+    /// `None` if the member does not respond.
     pub(super) status: Option<StatusResponse>,
     pub(super) v2_keys: V2Keys,
-    /// The text of `/metrics`; empty if the member does not answer.
+    /// The body of the `/metrics` response. Empty if the member does not respond.
     pub(super) metrics: Result<String, QueryError>,
 }
 
-/// What a member tells about keys of the v2 API.
+/// The result of listing a member's v2 keys.
 pub(super) enum V2Keys {
-    /// It does not answer, or does not serve such keys beside etcdd.
+    /// The member does not respond, or does not serve the v2 API.
     NotServed,
-    /// It serves the v2 API, and lists so many nodes in the root.
+    /// The member serves the v2 API, and its root directory has this many nodes.
     Listed(usize),
-    /// One of them has too many levels.
+    /// A key is nested too deeply.
     TooDeep,
-    /// They cannot be listed, for this reason.
+    /// The keys could not be listed, for the given reason.
     Unknown(String),
 }
 
@@ -203,7 +203,7 @@ fn check_versions(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     findings
 }
 
-/// The releases that would apply an entry differently than etcdd.
+/// Reports the etcd releases that would apply some log entry differently from etcdd.
 fn check_apply_rules(facts: &MigrationFacts) -> Vec<MigrationFinding> {
     let has_auth = match &facts.has_auth {
         Ok(has_auth) => *has_auth,
@@ -218,7 +218,8 @@ fn check_apply_rules(facts: &MigrationFacts) -> Vec<MigrationFinding> {
                 .to_owned(),
         )];
     }
-    // Each rule, whether it can decide an entry of this cluster, and what its absence means.
+    // Each row has a rule, whether it can affect this cluster, and the severity if a release lacks
+    // it.
     let rules = [
         (ApplyRule::PermissionsInTransactions, has_auth, MigrationSeverity::Problem),
         (ApplyRule::PermissionsDuringAlarms, has_auth, MigrationSeverity::Warning),
@@ -277,7 +278,8 @@ fn check_one_way_links(members: &[MemberFacts]) -> Vec<MigrationFinding> {
 
 fn check_status_login(facts: &MigrationFacts) -> Option<MigrationFinding> {
     let oldest = facts.members.iter().filter_map(|member| member.software.release()).min()?;
-    // Authentication must be disabled to migrate from 3.4, but its users show that it will return.
+    // Migrating from 3.4 requires disabling authentication, but existing users suggest that it will
+    // be enabled again.
     let has_auth = facts.has_auth == Ok(true) || facts.has_users_of_3_4 == Ok(true);
     (has_auth && oldest < [3, 6, 0]).then(|| {
         warning(
@@ -302,7 +304,7 @@ fn check_v2(members: &[MemberFacts]) -> Vec<MigrationFinding> {
         let name = member.display_name();
         match &member.v2_keys {
             V2Keys::NotServed => None,
-            // The list leaves out keys that begin with an underscore.
+            // The listing omits keys that start with an underscore, so there may be keys anyway.
             V2Keys::Listed(0) => Some(warning(format!("{name} serves the v2 API: {V2_REMEDY}"))),
             V2Keys::Listed(_) => Some(warning(format!("{name} has v2 keys: {V2_REMEDY}"))),
             V2Keys::TooDeep => Some(problem(format!(

@@ -1,4 +1,4 @@
-//! Gets the hashes of all members at one revision.
+//! Fetches the keyspace hashes of all members at the same revision, for `etcdctl migrate`.
 
 use std::time::Duration;
 
@@ -12,25 +12,25 @@ use super::inventory::{
 };
 use crate::QueryError;
 
-/// How often all members are asked. Compactions are minutes apart, so one repetition is usually
-/// enough.
+/// The maximum number of rounds of requests to all members. Compactions are minutes apart, so one
+/// retry is usually enough.
 const ROUNDS_MAX: usize = 6;
 
-/// How often a member is asked for a revision that it has not reached. With [`RETRY_DELAY`], it has as
-/// long as an election and the following catch-up take.
+/// The maximum number of requests to a member that has not reached the revision yet. With
+/// [`RETRY_DELAY`], this allows for an election and the catch-up after it.
 const ATTEMPTS_MAX: usize = 20;
 
-/// The pause before members are asked again.
+/// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// Hashes that can be compared.
+/// The members' hashes, all covering the same revision range.
 pub(super) struct ComparableHashes {
     pub(super) revision: i64,
-    /// In the order of the inventory's members. An error says why a member has no hash.
+    /// One result per member, in inventory order. An error explains why a member has no hash.
     pub(super) by_member: Vec<Result<u32, QueryError>>,
 }
 
-/// The hash of a member, with its compacted and its newest revision.
+/// A member's hash, with its compacted revision and its current revision.
 #[derive(Clone, Copy, Debug)]
 struct MemberHash {
     hash: u32,
@@ -38,7 +38,7 @@ struct MemberHash {
     newest: i64,
 }
 
-/// The answer of a member; `None` if there is no way to ask it.
+/// The outcome of a hash request to a member, or `None` if the member cannot be queried.
 type HashOutcome = Option<Result<MemberHash, MigrateError>>;
 
 pub(super) async fn fetch_hashes(
@@ -48,8 +48,9 @@ pub(super) async fn fetch_hashes(
     let headers = serving.filter_map(|contact| contact.status.header);
     let mut newest = headers.map(|header| header.revision).max().unwrap_or_default();
     for round in 0..ROUNDS_MAX {
-        // If the newest revision is the compacted one, some releases of etcd refuse its number, and
-        // others answer with a hash from before the compaction. All accept 0 for it.
+        // Alternate between the explicit revision and 0. If the newest revision is also the
+        // compacted one, some etcd releases reject it, and others return a hash from before the
+        // compaction. All of them handle 0 correctly.
         let requested = if round.is_multiple_of(2) { newest } else { 0 };
         let requests =
             inventory.members.iter().map(|member| fetch_with_retry(inventory, member, requested));
@@ -71,7 +72,7 @@ pub(super) async fn fetch_hashes(
     Err(MigrateError::Compacting)
 }
 
-/// The revision of the hashes, if they all cover the same part of the history.
+/// Returns the revision of the hashes, if they all cover the same revision range.
 fn common_revision(requested: i64, outcomes: &[HashOutcome]) -> Option<i64> {
     let mut errors = outcomes.iter().flatten().filter_map(|outcome| outcome.as_ref().err());
     if errors.any(|error| has_reason(error, Reason::Compacted)) {
@@ -92,7 +93,7 @@ fn has_reason(error: &MigrateError, reason: Reason) -> bool {
     matches!(error, MigrateError::Client(error) if error.reason() == reason)
 }
 
-/// Asks a member until it has reached the revision.
+/// Requests a member's hash, retrying while the member has not reached `revision`.
 async fn fetch_with_retry(
     inventory: &ClusterInventory,
     member: &InventoryEntry,
@@ -109,8 +110,8 @@ async fn fetch_with_retry(
     fetch_hash(inventory, member, revision).await
 }
 
-/// Learners refuse `HashKV`, and client URLs can be out of this program's reach. A member that runs
-/// etcdd then asks for the hash.
+/// Requests a member's hash once. Learners reject `HashKV`, and a client URL may be unreachable
+/// from here. In those cases, the request is relayed through a member that runs etcdd.
 async fn fetch_hash(
     inventory: &ClusterInventory,
     member: &InventoryEntry,

@@ -1,4 +1,5 @@
-//! Finds the members of a cluster, the endpoints at which they answer, and their programs.
+//! Builds the member inventory for `etcdctl migrate`: the endpoint at which each member responds,
+//! and whether it runs etcd or etcdd.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,21 +14,22 @@ use crate::shell::endpoints_flag;
 /// Enough for a member to hash 8 GiB.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How the members are examined. The client's own timeout decides which of them are reachable.
+/// Options for the migration commands. The client's own timeout decides which members are
+/// reachable.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MigrateOptions {
-    /// How long a reachable member may take for a hash, or to close or open the cluster.
+    /// The timeout for slow operations: hashing, and finishing or reopening the migration.
     pub work_timeout: Duration,
-    /// How long a member may take for an HTTP page.
+    /// The timeout for an HTTP request to a member.
     pub http_timeout: Duration,
-    /// The TLS settings for HTTP pages.
+    /// The TLS settings for HTTP requests.
     pub tls: Option<tls::Settings>,
-    /// The free space on the disk of a member, if it is known.
+    /// The free disk space of a member, if known.
     pub free_bytes: Option<u64>,
-    /// The free space that a member needs on that disk to accept writes.
+    /// The space that must stay free on that disk for a member to accept writes.
     pub reserved_bytes: u64,
-    /// The flags of the commands in remedies. If there are none, these name the client's endpoints.
+    /// The flags to add to suggested `etcdctl` commands. If empty, the client's endpoints are used.
     pub etcdctl_flags: Vec<String>,
 }
 
@@ -45,42 +47,42 @@ impl Default for MigrateOptions {
     }
 }
 
-/// Why a cluster cannot be examined, closed or opened.
+/// An error from checking, finishing or reopening a migration.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MigrateError {
-    /// A request has failed.
+    /// A request failed.
     #[error(transparent)]
     Client(#[from] Error),
-    /// The answer of a member is invalid.
+    /// A member sent an invalid response.
     #[error("cannot read the answer of a member: {0}")]
     InvalidResponse(String),
-    /// The members never had the same compacted revision.
+    /// The members had different compacted revisions on every attempt to compare their hashes.
     #[error(
         "cannot compare hashes, because the members have compacted different revisions: repeat \
          the command when the compaction has ended"
     )]
     Compacting,
-    /// The member that has answered is out of service. The text is from its status.
+    /// The responding member is out of service. The message is from its status.
     #[error("{0}; repeat this command at another member")]
     OutOfService(String),
-    /// The cluster stays open, for these reasons.
+    /// The migration cannot be finished, for the given reasons. The cluster stays mixed.
     #[error("cannot finish: {0}")]
     CannotFinish(String),
-    /// The cluster is not opened, for these reasons.
+    /// The cluster cannot be reopened to etcd, for the given reasons.
     #[error("cannot reopen: {0}")]
     CannotReopen(String),
 }
 
-/// The program that a member runs.
+/// The server software that a member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberSoftware {
-    /// etcd, with its version. A release of etcdd without these commands looks the same.
+    /// etcd, with its version. An etcdd release without migration support looks the same.
     Etcd(String),
     /// etcdd.
     Etcdd,
-    /// The member does not answer.
+    /// The member does not respond.
     Unreachable,
 }
 
@@ -93,7 +95,7 @@ impl MemberSoftware {
         }
     }
 
-    /// The three numbers of etcd's version, without a suffix such as `-rc.1`.
+    /// Returns etcd's major, minor and patch version, ignoring a suffix such as `-rc.1`.
     pub(super) fn release(&self) -> Option<[u16; 3]> {
         let Self::Etcd(version) = self else { return None };
         let numbers = version.split(['-', '+']).next()?.split('.');
@@ -115,32 +117,33 @@ impl fmt::Display for MemberSoftware {
 /// All members of a cluster.
 pub(super) struct ClusterInventory {
     pub(super) members: Vec<InventoryEntry>,
-    /// A member that runs etcdd. It is a learner only if no voter that answers runs etcdd.
+    /// A member that runs etcdd. It is a learner only if no responding voter runs etcdd.
     pub(super) etcdd: Option<RespondingEndpoint>,
-    /// The version of etcd for which that member says that the cluster is open.
+    /// The etcd version that may join, if that etcdd member reports a mixed cluster.
     pub(super) open_for_etcd: Option<String>,
-    /// The flags that make a command act on this cluster.
+    /// The flags that direct an `etcdctl` command to this cluster.
     pub(super) flags: Vec<String>,
 }
 
 pub(super) struct InventoryEntry {
     pub(super) listed: Member,
     pub(super) software: MemberSoftware,
-    /// `None` if the member answers at no known endpoint.
+    /// `None` if the member responds at no known endpoint.
     pub(super) connection: Option<RespondingEndpoint>,
 }
 
-/// An endpoint that has answered.
+/// An endpoint that has responded, with its status.
 #[derive(Clone)]
 pub(super) struct RespondingEndpoint {
     pub(super) endpoint: String,
-    /// Has the timeout for work.
+    /// A client for this endpoint only, with [`MigrateOptions::work_timeout`] as its timeout.
     pub(super) client: Client,
     pub(super) status: StatusResponse,
 }
 
 impl ClusterInventory {
-    /// Asks all members for their status. Each one that answers counts as etcd.
+    /// Requests the status of all members. Every member that responds is assumed to run etcd, until
+    /// [`Self::find_etcdd`] corrects that.
     pub(super) async fn collect(
         client: &Client,
         options: &MigrateOptions,
@@ -171,10 +174,10 @@ impl ClusterInventory {
         Ok(Self { members, etcdd: None, open_for_etcd: None, flags })
     }
 
-    /// Looks for a member that runs etcdd, and takes the programs of all members from it.
+    /// Finds a member that runs etcdd, and asks it which software each member runs.
     pub(super) async fn find_etcdd(&mut self) -> Result<(), MigrateError> {
         let mut connections: Vec<RespondingEndpoint> = self.connections().cloned().collect();
-        // Such a member runs etcdd, and answers nothing else.
+        // Only etcdd goes out of service, and it then serves no RPC but `Status`.
         for member in &mut self.members {
             if member.connection.as_ref().is_some_and(is_out_of_service) {
                 member.software = MemberSoftware::Etcdd;
@@ -209,12 +212,12 @@ impl ClusterInventory {
     }
 }
 
-/// Whether the member says that its data is wrong.
+/// Returns whether the member is out of service, because it has detected that its data is wrong.
 pub(super) fn is_out_of_service(connection: &RespondingEndpoint) -> bool {
     find_out_of_service(&connection.status.errors).is_some()
 }
 
-/// A member in a sentence.
+/// Formats a member's ID and name for use in a message.
 pub(super) fn display_name(id: u64, name: &str) -> String {
     match name {
         "" => format!("member {id:x}"),
@@ -224,7 +227,7 @@ pub(super) fn display_name(id: u64, name: &str) -> String {
 
 async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateError> {
     let result = client.members(Consistency::Linearizable).await;
-    // A member that is out of service refuses each attempt.
+    // A member that is out of service rejects every attempt, so report that as the cause.
     if matches!(result, Err(Error::Deadline { last: Some(_) } | Error::Refused { .. }))
         && let Ok(status) = client.status().await
         && let Some(notice) = find_out_of_service(&status.errors)
@@ -232,7 +235,7 @@ async fn list_members(client: &Client) -> Result<MemberListResponse, MigrateErro
         return Err(MigrateError::OutOfService(notice.replace(char::is_control, " ")));
     }
     match result {
-        // The cluster may have no quorum.
+        // The cluster may have no quorum, so fall back to a serializable read.
         Err(Error::Deadline { .. }) => Ok(client.members(Consistency::Serializable).await?),
         result => Ok(result?),
     }
@@ -252,7 +255,7 @@ async fn connect(
     })
 }
 
-/// Whether this is how etcd rejects a call about a migration.
+/// Returns whether `error` is how etcd rejects a migration RPC, which it does not implement.
 fn is_unsupported(error: &Error) -> bool {
     let Error::Refused { code, message, reason } = error else { return false };
     *code == Code::Unimplemented

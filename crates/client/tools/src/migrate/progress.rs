@@ -1,4 +1,4 @@
-//! How far the move of a cluster has come, and its next step.
+//! The progress of a migration from etcd to etcdd, and the operator's next step.
 
 use client::Client;
 
@@ -10,63 +10,63 @@ use super::state::{self, describe_outliers};
 use crate::QueryError;
 use crate::shell::with_flags;
 
-/// The next step in a closed cluster. Scripts may wait for these words.
+/// The next step in an etcdd-only cluster. Scripts may wait for this exact text.
 const NOTHING_TO_DO: &str = "nothing; to go back to etcd, run `etcdctl migrate reopen`";
 
-/// The programs and the hashes of all members.
+/// The state of a migration, with the software and the keyspace hash of each member.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MigrationProgress {
-    /// Which programs can be members.
+    /// Which software can join the cluster.
     pub state: MigrationState,
     /// The revision of the hashes.
     pub revision: i64,
-    /// The members, in the order of their ids.
+    /// The members, sorted by ID.
     pub members: Vec<MemberProgress>,
-    /// A sentence for each member that differs in its keys, revision, leases, users or roles.
+    /// A message for each member that differs in its keys, revision, leases, users or roles.
     pub differences: Vec<String>,
-    /// A sentence for each error that a member reports, or that has prevented the comparison.
+    /// A message for each error that a member reports, or that prevented the comparison.
     pub problems: Vec<String>,
-    /// The flags that make a command act on this cluster.
+    /// The flags that direct an `etcdctl` command to this cluster.
     flags: Vec<String>,
 }
 
-/// Which programs can be members of a cluster.
+/// Which server software a cluster's members can run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MigrationState {
-    /// No member that answers runs etcdd.
+    /// No responding member runs etcdd.
     EtcdOnly,
-    /// etcdd, and etcd with this version, such as `3.5`.
+    /// Members can run etcdd, or this etcd version, such as `3.5`.
     Mixed(String),
-    /// Only etcdd.
+    /// Members can run only etcdd.
     EtcddOnly,
 }
 
-/// The program and the hash of a member.
+/// The migration status of one member.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct MemberProgress {
-    /// The id of the member.
+    /// The member ID.
     pub id: u64,
-    /// Its name; empty if it has never started.
+    /// The member's name. Empty if it has never started.
     pub name: String,
-    /// The program that it runs.
+    /// The software that the member runs.
     pub software: MemberSoftware,
-    /// The hash of its keys, or why there is none.
+    /// The member's keyspace hash, or the reason why there is none.
     pub hash: Result<u32, QueryError>,
-    /// Whether it is a learner.
+    /// Whether the member is a learner.
     pub is_learner: bool,
-    /// Whether it says that it leads.
+    /// Whether the member reports itself as the leader.
     pub is_leader: bool,
 }
 
-/// Finds out which program each member runs, and compares their states.
+/// Determines which software each member runs, and compares the members' data.
 ///
 /// # Errors
 ///
-/// If the members cannot be listed, if the user is not root, or if they have compacted different
-/// revisions for several seconds.
+/// Fails if the members cannot be listed, if the user is not root, or if the members' compacted
+/// revisions keep differing for several seconds.
 pub async fn status(
     client: &Client,
     options: &MigrateOptions,
@@ -77,7 +77,7 @@ pub async fn status(
 }
 
 impl MigrationProgress {
-    /// Whether all members that have a hash have the same one.
+    /// Returns whether all members that have a hash have the same one.
     #[must_use]
     pub fn has_equal_hashes(&self) -> bool {
         let mut hashes = self.members.iter().filter_map(|member| member.hash.as_ref().ok());
@@ -85,7 +85,8 @@ impl MigrationProgress {
         hashes.all(|hash| Some(hash) == first)
     }
 
-    /// Whether all members serve and are known to be equal, so that one of them may be stopped.
+    /// Returns whether it is safe to stop a member: all members serve, and are known to be
+    /// consistent.
     #[must_use]
     pub fn is_safe(&self) -> bool {
         let is_healthy =
@@ -93,13 +94,13 @@ impl MigrationProgress {
         self.has_equal_states() && self.problems.is_empty() && self.members.iter().all(is_healthy)
     }
 
-    /// Whether no difference was found.
+    /// Returns whether the comparison found no difference between the members.
     #[must_use]
     pub fn has_equal_states(&self) -> bool {
         self.has_equal_hashes() && self.differences.is_empty()
     }
 
-    /// What the operator does next.
+    /// Returns the instruction for the operator's next step.
     #[must_use]
     pub fn next_step(&self) -> String {
         let advice = self.advice();
@@ -134,7 +135,7 @@ impl MigrationProgress {
     /// Names the next member to replace. The state of a mixed cluster does not show in which
     /// direction it is being migrated, so this gives the step for each.
     fn next_replacement(&self) -> String {
-        // The leader comes last, so that there is only one election.
+        // Replace the leader last, so that there is only one election.
         let next_running = |runs: fn(&MemberSoftware) -> bool| {
             let running = self.members.iter().filter(|member| runs(&member.software));
             running.min_by_key(|member| member.is_leader).map(MemberProgress::display_name)
@@ -190,8 +191,9 @@ impl MigrationProgress {
         Ok(Self { state, revision, members: members.collect(), differences, problems, flags })
     }
 
-    /// Why the cluster must not be closed, as far as the comparison tells. The cluster itself
-    /// refuses members that are unreachable or run etcd.
+    /// Returns the reasons, from the comparison, why the migration must not be finished. Members
+    /// that are unreachable or still run etcd are not listed, because the server checks for those
+    /// itself.
     pub(super) fn obstacles_to_finish(&self) -> Vec<String> {
         let mismatch = (!self.has_equal_hashes())
             .then(|| format!("the hashes differ at revision {}", self.revision));
@@ -205,8 +207,8 @@ impl MigrationProgress {
             .collect()
     }
 
-    /// The next step if hashes differ. While etcd is a member, a majority proves nothing, because
-    /// all members that run one program can be wrong in the same way.
+    /// Returns the next step if the members differ. While etcd is a member, a majority proves
+    /// nothing, because all members that run the same software can be wrong in the same way.
     fn divergence_remedy(&self) -> String {
         if self.state == MigrationState::EtcddOnly {
             return "run `etcdctl member repair ID` for each member that differs".to_owned();
@@ -217,7 +219,7 @@ impl MigrationProgress {
     }
 }
 
-/// A sentence for each error in the status of a member.
+/// Returns a message for each error in a member's status.
 fn reported_errors(member: &InventoryEntry) -> impl Iterator<Item = String> {
     let errors = member.connection.iter().flat_map(|contact| &contact.status.errors);
     errors.map(|error| {
@@ -237,7 +239,8 @@ impl MemberProgress {
     }
 }
 
-/// The version of the members that run etcd, if a member runs etcdd but is out of service.
+/// Returns the oldest etcd minor version among the members, if some member runs etcdd. This is the
+/// fallback for when that member is out of service, and so cannot report the cluster's state.
 fn oldest_etcd_version(inventory: &ClusterInventory) -> Option<String> {
     inventory.members.iter().find(|member| member.software == MemberSoftware::Etcdd)?;
     let [major, minor, _] =
@@ -249,7 +252,7 @@ fn oldest_etcd_version(inventory: &ClusterInventory) -> Option<String> {
 mod tests {
     use super::{MemberProgress, MemberSoftware, MigrationProgress, MigrationState};
 
-    /// An open cluster in which the first member leads. The first `etcd_count` members run etcd.
+    /// Returns a mixed cluster that member 1 leads. The first `etcd_count` members run etcd.
     fn cluster(etcd_count: u64) -> MigrationProgress {
         let member = |id| MemberProgress {
             id,

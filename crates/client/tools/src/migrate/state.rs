@@ -1,7 +1,7 @@
-//! Compares what the hash of keys does not cover: revisions, leases, users and roles.
+//! Compares the member state that `HashKV` does not cover: revisions, leases, users and roles.
 //!
-//! Each voter answers from its own state, after a linearizable read. So a member that only lags
-//! does not differ. etcd's learners answer none of these requests.
+//! Each voter responds from its own state after a linearizable read, so a member that merely lags
+//! does not count as different. Learners are skipped, because etcd's serve none of these requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,11 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::inventory::{ClusterInventory, InventoryEntry, display_name, is_out_of_service};
 
-/// How often users and roles are read while they differ. An administrator may be changing them.
+/// How many times users and roles are read while they differ, since an administrator may be
+/// changing them.
 const ROUNDS_MAX: usize = 3;
 
-/// So many users or roles are read at once. etcd sends each request through its log.
+/// How many users or roles are read concurrently. etcd sends each request through its Raft log.
 const CONCURRENT_READS_MAX: usize = 32;
 
 const NON_UTF8_NAME_ERROR: &str = "the name of a user or a role is not UTF-8, and etcdd cannot store it: list \
@@ -22,14 +23,14 @@ const NON_UTF8_NAME_ERROR: &str = "the name of a user or a role is not UTF-8, an
 /// The users and roles of a member.
 #[derive(PartialEq, Eq)]
 struct AuthState {
-    /// Whether they are enabled, and their revision. etcd 3.4 does not tell.
+    /// Whether authentication is enabled, and the auth revision. etcd 3.4 does not report these.
     status: Option<(bool, u64)>,
     users: BTreeMap<String, Vec<String>>,
-    /// The order of permissions depends on the build of etcd.
+    /// The permissions of each role, as a set, because their order depends on the etcd build.
     roles: BTreeMap<String, BTreeSet<RolePermission>>,
 }
 
-/// The key, the end of the range, and the kind of access.
+/// The key, the range end and the permission type.
 type RolePermission = (Vec<u8>, Vec<u8>, i32);
 
 /// Why the members' leases, users and roles cannot be compared.
@@ -41,11 +42,11 @@ pub(super) enum ComparisonError {
     Request { member: String, why: Error },
 }
 
-/// A sentence for each difference between the voters that serve.
+/// Returns a message for each difference between the voters that are in service.
 ///
 /// # Errors
 ///
-/// A sentence that says which member could not be asked.
+/// Fails with a message that names the member that could not be queried.
 pub(super) async fn find_differences(
     inventory: &ClusterInventory,
 ) -> Result<Vec<String>, ComparisonError> {
@@ -62,11 +63,12 @@ pub(super) async fn find_differences(
         (query_voters(&voters, fetch_leases).await?, query_voters(&voters, fetch_leases).await?);
     let newest = first.iter().map(|(revision, _)| *revision).max();
     let is_current: Vec<_> = second.iter().map(|(revision, _)| Some(*revision) >= newest).collect();
-    // A lease that any member has before and after the second round has existed all the time.
+    // Leases come and go, so compare only those that some member has in both the first and the
+    // third round. They existed throughout the second round, so every member must list them there.
     let stable = first.iter().zip(&third).flat_map(|(one, other)| one.1.intersection(&other.1));
     let stable: BTreeSet<i64> = stable.copied().collect();
     let stable_leases: Vec<_> = second.iter().map(|(_, lease_ids)| lease_ids & &stable).collect();
-    // The request for the revision stops some releases of etcd 3.4.
+    // `AuthStatus` stops some etcd 3.4 releases, so send it only if no member is that old.
     let supports_auth_status =
         inventory.members.iter().all(|one| one.software.release().is_none_or(|it| it >= [3, 5, 0]));
     let mut auth_differences = Vec::new();
@@ -86,8 +88,8 @@ pub(super) async fn find_differences(
     .concat())
 }
 
-/// A sentence for each member whose value is not that of most members. Without such a value, all
-/// members are named.
+/// Returns a message for each member whose value differs from the majority's. If there is no
+/// majority, every member is reported.
 pub(super) fn describe_outliers<T: PartialEq>(
     members: &[&InventoryEntry],
     values: &[T],
@@ -123,7 +125,8 @@ async fn query_voters<'a, T, F: Future<Output = Result<T, Error>>>(
     with_context.collect()
 }
 
-/// The revision and the leases of a member that has applied all that is committed.
+/// Returns a member's revision and lease IDs. The linearizable read first makes sure that the
+/// member has applied all committed entries.
 async fn fetch_leases(client: &Client) -> Result<(i64, BTreeSet<i64>), Error> {
     let revision =
         client.get(Get::new("\0").count_only()).await?.header.unwrap_or_default().revision;
@@ -145,7 +148,8 @@ async fn fetch_auth_state(client: &Client, supports_auth_status: bool) -> Result
         });
         roles.extend(names.iter().cloned().zip(permissions));
     }
-    // Up to 3.5, etcd shows the stored permissions of this role, and from 3.6 on, one for all keys.
+    // Ignore the root role's permissions. etcd up to 3.5 returns the stored ones, while 3.6 and
+    // later return a single permission for all keys.
     roles.entry("root".to_owned()).and_modify(BTreeSet::clear);
     Ok(AuthState { status: status.map(|one| (one.enabled, one.auth_revision)), users, roles })
 }

@@ -1,15 +1,17 @@
-//! Closes a cluster for etcd, and opens it again.
+//! Finishes or reopens a migration, which switches a cluster between mixed (etcd can join) and
+//! etcdd-only.
 
 use client::{Client, Code, Error, Reason};
 
 use super::inventory::{ClusterInventory, MigrateError, MigrateOptions};
 use super::progress::MigrationProgress;
 
-/// Closes the cluster, if all members run etcdd and have the same state.
+/// Makes the cluster etcdd-only, if all members run etcdd and have the same state.
 ///
 /// # Errors
 ///
-/// [`MigrateError::CannotFinish`] with the reasons, or as [`status`](super::status).
+/// Returns [`MigrateError::CannotFinish`] with the reasons if they do not. Also fails in the same
+/// cases as [`status`](super::status).
 pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), MigrateError> {
     let (inventory, voter) = find_voter(client, options, MigrateError::CannotFinish).await?;
     let obstacles = MigrationProgress::from_inventory(&inventory).await?.obstacles_to_finish();
@@ -19,12 +21,13 @@ pub async fn finish(client: &Client, options: &MigrateOptions) -> Result<(), Mig
     voter.migrate_finish().await.map_err(|error| map_rejection(error, MigrateError::CannotFinish))
 }
 
-/// Opens the cluster for a version of etcd, such as `3.6`. An empty one stands for the version from
-/// which the cluster came. Returns the version without a patch.
+/// Lets etcd members of the given `version`, such as `3.6`, join the cluster again. An empty string
+/// means the version that the cluster migrated from. Returns the version as `major.minor`.
 ///
 /// # Errors
 ///
-/// [`MigrateError::CannotReopen`] with the reasons, or if a request fails.
+/// Returns [`MigrateError::CannotReopen`] with the reasons if the cluster cannot be reopened, and
+/// another error if a request fails.
 pub async fn reopen(
     client: &Client,
     version: &str,
@@ -35,7 +38,7 @@ pub async fn reopen(
     result.map_err(|error| map_rejection(error, MigrateError::CannotReopen))
 }
 
-/// The members, and a client of a voter that runs etcdd.
+/// Returns the member inventory, and a client for a voter that runs etcdd.
 async fn find_voter(
     client: &Client,
     options: &MigrateOptions,

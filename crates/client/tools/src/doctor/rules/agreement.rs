@@ -1,4 +1,4 @@
-//! What must be equal on all members: versions, settings and keys.
+//! Doctor rules for what must be equal on all members: versions, settings and keyspace hashes.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +29,10 @@ const SHARED_FLAGS: [&str; 15] = [
     "tls-san",
 ];
 
-/// Stands for an empty value.
+/// The text that is displayed for an empty value.
 const UNSET: &str = "no value";
 
-/// Members, by a value that they have in common.
+/// Members grouped by a value, such as their version or hash.
 #[derive(Default)]
 struct MembersByValue<'a>(BTreeMap<String, Vec<&'a SampledMember>>);
 
@@ -50,7 +50,7 @@ pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
     check_hashes(evidence, report);
 }
 
-/// A sentence for each release of etcdd that members run.
+/// Returns one line per etcdd release, listing the members that run it.
 fn release_facts(evidence: &Evidence) -> impl Iterator<Item = String> {
     let mut groups = MembersByValue::default();
     for member in &evidence.latest.members {
@@ -66,8 +66,8 @@ fn release_facts(evidence: &Evidence) -> impl Iterator<Item = String> {
 }
 
 fn check_versions(evidence: &Evidence) -> Option<Finding> {
-    // Several releases of etcdd can report one version of etcd. They are compared only if no
-    // member's metrics are missing, because that member would seem to differ.
+    // Several etcdd releases can report the same etcd version. Releases are compared only if every
+    // member's metrics are available, because a member without metrics would seem to differ.
     let has_releases =
         evidence.latest.running_members().all(|(member, _)| member.program.is_some());
     let mut groups = MembersByValue::default();
@@ -92,7 +92,8 @@ fn check_versions(evidence: &Evidence) -> Option<Finding> {
 fn check_setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     let mut groups = MembersByValue::default();
     for member in &evidence.latest.members {
-        // Release 0.1.3 shows these only on its command line, where they have another form.
+        // Use only the published values of these flags. Release 0.1.3 has them only on its command
+        // line, in a different format.
         let published = |name: &str| member.metrics.as_ref()?.setting(name);
         let value = match name {
             "audit-log-outputs" | "backup-target" | "tls-san" => published(name).map(str::to_owned),
@@ -108,7 +109,7 @@ fn check_setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     let finding = groups.finding(Check::SettingsDiffer, &format!("--{name} differs"))?;
     let majority =
         groups.majority().filter(|value| *value != UNSET && !value.starts_with("sha256:"));
-    // Members report only whether they have an audit log, because its path is their own choice.
+    // Members report only whether they have an audit log, because its path can differ per member.
     let majority = majority.filter(|_| name != "audit-log-outputs");
     let value = shell_quote(&escape(majority.unwrap_or("VALUE").as_bytes()));
     let command = reconfigure_command(&evidence.latest, &format!("--{name}={value}"));
@@ -119,7 +120,7 @@ fn check_setting(evidence: &Evidence, name: &str) -> Option<Finding> {
     Some(finding.with_advice(advice, command))
 }
 
-/// One spelling for values that mean the same.
+/// Converts a flag value to a canonical form, so that equivalent values compare equal.
 fn normalize_value(
     evidence: &Evidence,
     member: &SampledMember,
@@ -130,7 +131,7 @@ fn normalize_value(
         || evidence.setting(member, "auto-compaction-mode").is_none_or(|mode| mode != "revision");
     match name {
         "auto-compaction-retention" if value != "0" && is_periodic() => {
-            // A number counts hours.
+            // A number without a unit means hours.
             let period = parse_duration(&value).or_else(|_| parse_duration(&format!("{value}h")));
             period.map_or(value, format_duration)
         }
@@ -141,7 +142,7 @@ fn normalize_value(
 }
 
 fn check_hashes(evidence: &Evidence, report: &mut DoctorReport) {
-    // Only hashes of the same part of the history can be compared.
+    // Hashes are comparable only if they cover the same revision range.
     let mut by_range = BTreeMap::<(i64, i64), MembersByValue<'_>>::new();
     for (id, hash) in &evidence.hashes {
         let Some(member) = evidence.latest.member(*id) else { continue };
@@ -160,7 +161,8 @@ fn check_hashes(evidence: &Evidence, report: &mut DoctorReport) {
         let summary = format!("the keys of the members differ at revision {revision}");
         let Some(finding) = groups.finding(Check::HashesDiffer, &summary) else { continue };
         let finding = Finding { severity: Severity::Critical, ..finding };
-        // Beside etcd, all members that run one program can be wrong in the same way.
+        // In a mixed cluster, all members of one implementation can be wrong in the same way, so
+        // the majority is trusted only in an etcdd-only cluster.
         let is_etcdd_only = matches!(evidence.open_for_etcd, Ok(None))
             && groups.0.values().flatten().all(|one| one.program != Some(Implementation::Etcd));
         let outlier = groups.majority().and_then(|_| groups.outliers().first().copied());
@@ -188,8 +190,8 @@ impl<'a> MembersByValue<'a> {
         self.0.entry(value).or_default().push(member);
     }
 
-    /// The value that more than half of the members have. Replicas do not count, because many of
-    /// them can have copied the data of one leader.
+    /// Returns the value that more than half of the members have. Read replicas are not counted,
+    /// because many of them may have copied their data from the same leader.
     fn majority(&self) -> Option<&str> {
         let count =
             |members: &[&SampledMember]| members.iter().filter(|one| !one.is_replica).count();
@@ -198,14 +200,14 @@ impl<'a> MembersByValue<'a> {
         group.map(|(value, _)| value.as_str())
     }
 
-    /// The members outside of the majority; all if there is none.
+    /// Returns the members outside the majority, or all members if there is no majority.
     fn outliers(&self) -> Vec<&'a SampledMember> {
         let majority = self.majority();
         let others = self.0.iter().filter(|(value, _)| Some(value.as_str()) != majority);
         others.flat_map(|(_, members)| members).copied().collect()
     }
 
-    /// A warning that lists the groups, if there are several.
+    /// Returns a warning that lists the groups, or `None` if all members agree.
     fn finding(&self, id: Check, summary: &str) -> Option<Finding> {
         let lines = self.0.iter().map(|(value, members)| {
             let labels: Vec<String> = members.iter().map(|member| member.label()).collect();

@@ -1,4 +1,4 @@
-//! Scheduled backups, and the target that `--backup` names.
+//! Doctor rules for backups: the members' scheduled backups, and the target passed to `--backup`.
 
 use proto::autopilotpb::BackupProblem;
 use recovery::succession::BackupProblemKind;
@@ -12,7 +12,7 @@ use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 use crate::doctor::schedule::{BackupSchedule, has_backup_problem};
 use crate::inspect::escape;
 
-/// After so many seconds, each member that shares the target has seen its first backup.
+/// The time within which every member that shares the target notices its first backup.
 const DISCOVERY_TIME_S: f64 = 15.0;
 
 pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut DoctorReport) {
@@ -111,12 +111,13 @@ fn check_schedule(schedule: BackupSchedule, report: &mut DoctorReport) {
     );
 }
 
-/// Backups would end when such a member leads.
+/// Reports members that cannot read the newest backup. Backups would stop if one became leader.
 fn check_backup_visibility(latest: &ClusterSample, schedule: BackupSchedule) -> Option<Finding> {
     let limit_s = schedule.age_s.filter(|_| !schedule.is_overdue)? + 2.0 * schedule.interval_s;
     let failing = latest.member_metrics().filter(|(_, metrics)| {
         let age_s = metrics.value("etcdd_backup_age_seconds");
-        // A member without a backup shows its uptime, and looks for one every few seconds.
+        // A member that has seen no backup reports its uptime as the age, and polls the target
+        // every few seconds.
         let has_polled = age_s.is_some_and(|uptime_s| uptime_s > DISCOVERY_TIME_S)
             && schedule.age_s > Some(DISCOVERY_TIME_S)
             || metrics.value("etcdd_backup_failures_total") > Some(0.0);
@@ -157,12 +158,13 @@ fn check_target(
     if let Err(why) = &evidence.timeline {
         report.skip("the timeline of the backups", why);
     }
-    // A target without any readable backup is a finding.
+    // A target without a readable backup is reported as a finding below, not as a skipped check.
     if let (Ok(_), Err(why)) = (&backups.newest, &backups.problem) {
         report.skip("the holds of the backups", why);
     }
     let is_foreign = backups.cluster_id.as_ref().is_some_and(|id| *id != latest.cluster_id);
-    // The backups were read before the members, and only a leader has every revision.
+    // The target was read before the members, so a leader cannot be behind its newest backup unless
+    // writes were lost. A follower may just be lagging.
     let has_lost_writes = latest
         .running_members()
         .any(|(member, it)| it.leader == Some(member.id) && it.revision < backups.revision);
@@ -201,7 +203,8 @@ fn check_target(
         }
     };
     if BackupSchedule::from_sample(latest).is_some() {
-        // A backup by hand could put plain data into a target for encrypted backups.
+        // Do not suggest a manual backup: it could put plaintext into a target for encrypted
+        // backups.
         let advice =
             "compare this target with --backup-target of the members, and read their events";
         return report.findings.push(finding.with_advice(advice, "etcdctl autopilot events"));

@@ -1,9 +1,9 @@
-//! Numbers and names in the texts of findings.
+//! Formats the durations, counts and suggested commands in the doctor's findings.
 
 use crate::doctor::cluster_sample::{ClusterSample, Implementation, MemberId, SampledMember};
 use crate::inspect::escape;
 
-/// A time in the largest unit of which it has two, such as `90 minutes`.
+/// Formats a duration in the largest unit that fits at least twice, such as `90 minutes`.
 pub(super) fn format_seconds(seconds: f64) -> String {
     let units = [(86_400.0, "day"), (3_600.0, "hour"), (60.0, "minute")];
     let unit = units.into_iter().find(|(length, _)| seconds >= 2.0 * length);
@@ -11,17 +11,17 @@ pub(super) fn format_seconds(seconds: f64) -> String {
     pluralize((seconds / length) as u64, unit)
 }
 
-/// A number with a noun, such as `1 voter` or `3 voters`.
+/// Formats a count with its noun, such as `1 voter` or `3 voters`.
 pub(super) fn pluralize(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// The label of a member that may not be listed.
+/// Returns a member's label, or its ID if it is not in the member list.
 pub(super) fn member_label(sample: &ClusterSample, id: MemberId) -> String {
     sample.member(id).map_or_else(|| id.to_string(), SampledMember::label)
 }
 
-/// The command that starts a member of this cluster with further flags.
+/// Returns the command that starts a member of this cluster with additional `flags`.
 pub(super) fn restart_command(sample: &ClusterSample, flags: &str) -> String {
     let runs =
         |implementation| sample.members.iter().any(|member| member.program == Some(implementation));
@@ -29,7 +29,8 @@ pub(super) fn restart_command(sample: &ClusterSample, flags: &str) -> String {
     format!("{} ... {flags}", if is_etcd { "etcd" } else { "etcdd" })
 }
 
-/// Like [`restart_command`], unless `etcdctl config set` can change these flags in this cluster.
+/// Returns an `etcdctl config set` command if this cluster can change `flags` at runtime, and the
+/// [`restart_command`] otherwise.
 pub(super) fn reconfigure_command(sample: &ClusterSample, flags: &str) -> String {
     let is_dynamic = ["--auto-compaction-", "--backup-", "--quota-", "--tls-san"]
         .iter()
@@ -42,18 +43,19 @@ pub(super) fn reconfigure_command(sample: &ClusterSample, flags: &str) -> String
     }
 }
 
-/// The command that asks these URLs. `--cluster` would need a quorum.
+/// Returns the command that shows the status of `urls`. It avoids `--cluster`, which needs a
+/// quorum.
 pub(super) fn status_command<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
     format!("etcdctl endpoint status -w table {}", endpoints_flag(urls))
 }
 
-/// The flag that names these URLs.
+/// Returns an `--endpoints` flag for `urls`.
 pub(super) fn endpoints_flag<'a>(urls: impl IntoIterator<Item = &'a String>) -> String {
     let urls: Vec<_> = urls.into_iter().map(|url| shell_quote(&escape(url.as_bytes()))).collect();
     format!("--endpoints={}", urls.join(","))
 }
 
-/// A text with Go's escapes as one word for a shell.
+/// Quotes a Go-escaped string as a single shell word.
 pub(super) fn shell_quote(escaped: &str) -> String {
     let is_plain =
         |character: char| character.is_ascii_alphanumeric() || "/._-:".contains(character);

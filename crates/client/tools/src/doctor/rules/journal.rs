@@ -1,4 +1,5 @@
-//! The journal of a cluster that has one. It takes the place of the quorum.
+//! Doctor rules for a cluster that uses a journal: a shared log in PostgreSQL that replaces Raft.
+//! These rules take the place of the quorum checks.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +9,15 @@ use crate::doctor::evidence::Evidence;
 use crate::doctor::metrics::ScrapedMetrics;
 use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
-/// The evidence of a fault whose words are unknown.
+/// The evidence to show for a fault whose error message is unavailable.
 const GENERIC_FAULT_EVIDENCE: &str = "its metric etcdd_journal_healthy is 0";
 
-/// After this many transactions, a search for the journal's head reads about 70 pages instead of 3.
+/// The limit on the age of the database's oldest snapshot, in transactions. At this age, finding
+/// the journal's head reads about 70 database pages instead of 3.
 const SNAPSHOT_AGE_MAX: f64 = 5_000.0;
 
-/// Half of the default election timeout, in seconds. An idle leader writes that often.
+/// The mean append latency that counts as slow, in seconds. It is half of the default election
+/// timeout, which is how often an idle leader writes.
 const SLOW_APPEND_S: f64 = 0.5;
 
 pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
@@ -68,7 +71,8 @@ fn check_latency(evidence: &Evidence) -> Option<Finding> {
     })
 }
 
-/// The faults that the pages of these endpoints show, if the members cannot be listed.
+/// Returns a finding for each kind of fault in these endpoints' metrics. Used when the members
+/// cannot be listed.
 pub(super) fn faults_from_metrics(scrapes: &[(String, ScrapedMetrics)]) -> Vec<Finding> {
     let mut kinds = BTreeMap::<&str, Vec<&String>>::new();
     for (endpoint, metrics) in scrapes {
@@ -91,7 +95,7 @@ pub(super) fn no_leader_finding<'a>(urls: impl IntoIterator<Item = &'a String>) 
         .with_advice(advice, status_command(urls))
 }
 
-/// No other member needs this one, so its loss is not critical.
+/// Reports a member that is down. This is only a warning, because no other member depends on it.
 pub(super) fn member_down_finding(member: &SampledMember, why: &str) -> Finding {
     let summary = format!("{} does not answer", member.label());
     let advice = "if it runs, add its address to --endpoints; otherwise start another member, and \
@@ -102,7 +106,7 @@ pub(super) fn member_down_finding(member: &SampledMember, why: &str) -> Finding 
         .with_advice(advice, status_command(&member.client_urls))
 }
 
-/// A finding for each kind of fault that members report.
+/// Returns a finding for each kind of journal fault that the members report.
 fn fault_findings(latest: &ClusterSample) -> Vec<Finding> {
     let mut kinds = BTreeMap::<&str, Vec<&SampledMember>>::new();
     for (member, metrics) in latest.member_metrics() {
@@ -111,7 +115,8 @@ fn fault_findings(latest: &ClusterSample) -> Vec<Finding> {
         }
     }
     let findings = kinds.into_iter().map(|(kind, members)| {
-        // A follower gets its entries from the leader.
+        // A follower gets its entries from the leader, so a fault on a follower does not block
+        // writes.
         let writes_fail = !latest.quorum.exists || members.iter().any(|member| member.is_leader);
         let severity = if writes_fail { Severity::Critical } else { Severity::Warning };
         let lines = members.iter().copied().map(reported_error);
@@ -120,14 +125,14 @@ fn fault_findings(latest: &ClusterSample) -> Vec<Finding> {
     findings.collect()
 }
 
-/// The database's own words, from the member's status.
+/// Returns the database's error message from the member's status, prefixed with the member's label.
 fn reported_error(member: &SampledMember) -> String {
     let mut errors = member.status.iter().flat_map(|status| &status.errors);
     let message = errors.find(|error| error.contains("journal"));
     format!("{}: {}", member.label(), message.map_or(GENERIC_FAULT_EVIDENCE, String::as_str))
 }
 
-/// The finding for a value of the label `kind`.
+/// Builds the finding for a fault. `kind` is the `kind` label of the `etcdd_journal_fault` metric.
 fn finding_for_fault(kind: &str, severity: Severity) -> Finding {
     let (summary, advice, command) = match kind {
         "unreachable" => (

@@ -1,4 +1,4 @@
-//! The quorum, and the state of each member.
+//! Doctor rules for the Raft quorum and for the state of each member.
 
 use super::format::{format_seconds, restart_command, status_command};
 use super::journal;
@@ -13,7 +13,8 @@ const ADD_COMMAND: &str = "etcdctl member add NAME --learner --peer-urls=URL";
 const AUTOPILOT_COMMAND: &str = "etcdctl autopilot status";
 const HEALTH_COMMAND: &str = "etcdctl endpoint health --cluster";
 
-/// The autopilot would remove a voter that an operator adds beyond the wanted number.
+/// The advice for a cluster with `--autopilot`, which manages membership itself. It would remove a
+/// voter that an operator adds beyond the target number.
 const RESIZE_ADVICE: &str = "add machines until the autopilot has its wanted voters; if it wants one or \
                       an even number, run `etcdctl autopilot set --voters=NUMBER`";
 
@@ -49,7 +50,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
             let topics = "syncs, round trips, elections, clock, disk, history and settings";
             report.skip(format!("{topics} of {label}"), why);
         }
-        // With the autopilot, a learner that does not answer is a replica, too.
+        // With the autopilot, an unresponsive learner is also assumed to be a read replica.
         if member.is_learner && !member.is_replica && !evidence.latest.has_autopilot() {
             check_learner_age(evidence, member, thresholds, report);
         }
@@ -103,7 +104,7 @@ fn check_quorum(evidence: &Evidence, report: &mut DoctorReport) {
         (true, Err(why)) => report.skip("a linearizable read", why),
         (true, Ok(())) => {}
     }
-    // A voter on another timeline looks available, but is no part of the quorum.
+    // In a split brain, a voter with a different history looks available, but is not in the quorum.
     if !evidence.timelines.is_empty() {
         return report.skip("how many voters may fail", "members are on different timelines");
     }
@@ -113,7 +114,7 @@ fn check_quorum(evidence: &Evidence, report: &mut DoctorReport) {
     report.facts.push(format!("{leader_text}{count}: {may_fail} more may fail"));
     if may_fail == 0 {
         let summary = "the cluster stops if one more voter fails";
-        // A single voter is a choice, and no failure.
+        // A single-voter cluster is a deliberate choice, not a failure.
         let severity = if voters == 1 { Severity::Info } else { Severity::Warning };
         let finding = Finding::new(Check::NoFaultTolerance, severity, summary);
         let finding = finding.with_members(absent).with_evidence([count]);
@@ -146,7 +147,8 @@ fn check_even_voters(latest: &ClusterSample) -> Option<Finding> {
     })
 }
 
-/// etcdd shows the flag as `once` where a repetition has no effect.
+/// Reports members that still run with `--force-new-cluster`. etcdd publishes the flag as `once`
+/// instead of `true` if restarting with it has no further effect.
 fn check_force_flag(evidence: &Evidence) -> Option<Finding> {
     let is_set = |member: &&SampledMember| {
         let value = evidence.setting(member, "force-new-cluster");
@@ -178,7 +180,7 @@ fn report_down(evidence: &Evidence, member: &SampledMember, why: &str, report: &
             .value_with_label("etcd_network_active_peers", "Remote", &id)
             .is_some_and(|count| count > 0.0)
     });
-    // Behind a load balancer, a quorum answers the read although few members can be reached.
+    // Behind a load balancer, the read can succeed although few members are directly reachable.
     if connected.is_some() && evidence.linearizable_read.is_ok() && !latest.quorum.exists {
         let why = format!("its peers reach it, but this machine does not: {why}");
         return report.skip(format!("the state of {}", member.label()), why);
@@ -195,9 +197,10 @@ fn report_down(evidence: &Evidence, member: &SampledMember, why: &str, report: &
             .push(finding.with_advice(advice, status_command(&member.client_urls)));
     }
     let mut advice = "restart it, or add its address to --endpoints".to_owned();
-    // A removal needs a quorum, and a member that its peers reach may be part of that quorum.
+    // Suggest removal only if it is safe: it needs a quorum, and a member that its peers can reach
+    // may be part of that quorum.
     if latest.quorum.exists && connected.is_none() {
-        // A removal by an operator would keep the machine from returning.
+        // With the autopilot, a manual removal would keep the machine from rejoining.
         advice += &match latest.has_autopilot() {
             true => {
                 format!("; if it is lost for good, `{AUTOPILOT_COMMAND}` shows how it is replaced")
@@ -221,7 +224,8 @@ fn report_down(evidence: &Evidence, member: &SampledMember, why: &str, report: &
     );
 }
 
-/// A learner needs time to join. If its age is known, `learner-for-long` says when that is over.
+/// Reports a member that has never started. A learner needs time to join, so it is only
+/// informational if its age is known: the `learner-for-long` check warns once it is overdue.
 fn unstarted_finding(evidence: &Evidence, member: &SampledMember) -> Finding {
     let may_wait = member.is_learner && learner_age_s(evidence, member).is_some();
     let severity = if may_wait { Severity::Info } else { Severity::Warning };
@@ -261,7 +265,8 @@ fn check_out_of_service(member: &SampledMember) -> Option<Finding> {
     )
 }
 
-/// Both surveys must agree, because one direction of a link connects before the other.
+/// Reports peers that cannot dial `member`. Both samples must show the failure, because one
+/// direction of a link connects before the other.
 fn check_one_way_links(evidence: &Evidence, member: &SampledMember) -> Option<Finding> {
     let id = member.id.to_string();
     let has_dial_failure = |peer: &SampledMember| {
@@ -286,7 +291,8 @@ fn check_one_way_links(evidence: &Evidence, member: &SampledMember) -> Option<Fi
         .then(|| finding.with_evidence(lines).with_advice(advice, "etcdctl member list -w table"))
 }
 
-/// Both surveys must agree, because a member has no leader during each election.
+/// Reports a member that has no leader while the others have one. Both samples must show this,
+/// because a member has no leader during an election.
 fn check_isolated(evidence: &Evidence, member: &SampledMember) -> Option<Finding> {
     let is_isolated = |sample: &ClusterSample| {
         let status = sample.member(member.id).and_then(|member| member.status.as_ref());
@@ -316,8 +322,9 @@ fn check_isolated(evidence: &Evidence, member: &SampledMember) -> Option<Finding
     })
 }
 
-/// Under load, statuses of the same moment differ by many entries. So the member's later status is
-/// compared with what was committed at the earlier one.
+/// Reports a member that lags behind. Under load, statuses taken at the same moment differ by many
+/// entries, so the applied index in the second sample is compared with the commit index in the
+/// first.
 fn check_lag(
     evidence: &Evidence,
     member: &SampledMember,
@@ -331,7 +338,7 @@ fn check_lag(
     let line =
         format!("it has applied index {applied}; {committed} was committed {elapsed} earlier");
     let advice = "wait if it catches up; otherwise check its disk and its network, or replace it";
-    // A learner without clients exists to catch up.
+    // Lag is expected on a learner that serves no clients.
     let severity = if member.can_serve() { Severity::Warning } else { Severity::Info };
     let finding = Finding::new(Check::MemberBehind, severity, summary).with_members([member]);
     Some(
@@ -347,7 +354,7 @@ fn learner_age_s(evidence: &Evidence, member: &SampledMember) -> Option<f64> {
     let ages = ages.filter_map(|(_, metrics)| {
         metrics.value_with_label("etcdd_learner_seconds", "member", &id)
     });
-    // A voter never becomes a learner, so a learner has been one since its start.
+    // A voter never becomes a learner, so a learner's uptime is a lower bound on its age.
     ages.chain(evidence.uptime_s(member)).reduce(f64::max)
 }
 

@@ -1,11 +1,12 @@
-//! Limits that refuse the requests of clients in a cluster that is otherwise healthy.
+//! Doctor rules for limits that reject client requests in an otherwise healthy cluster: prefix
+//! quotas, per-user rate limits and the memory limit.
 
 use super::format::restart_command;
 use crate::doctor::evidence::Evidence;
 use crate::doctor::metrics::ScrapedMetrics;
 use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
-/// A prefix that uses this part of its quota probably still refuses writes.
+/// A prefix that uses at least this fraction of its quota is probably still rejecting writes.
 const FULL_RATIO: f64 = 0.9;
 
 pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {

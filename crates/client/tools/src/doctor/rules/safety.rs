@@ -1,4 +1,5 @@
-//! Certificates, authentication and migrations.
+//! Doctor rules for certificates, authentication, peer TLS, the audit log, and unfinished
+//! migrations and upgrades.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -19,7 +20,8 @@ pub(super) fn check(evidence: &Evidence, options: &DoctorOptions, report: &mut D
     for source in &evidence.certificates {
         check_expiry(latest, source, &options.thresholds, report);
     }
-    // A member's certificate that the handshake has shown needs no second finding.
+    // If a TLS handshake already showed an expiring member certificate, do not report it again from
+    // the metrics.
     let has_member_finding = report
         .findings
         .iter()
@@ -82,7 +84,8 @@ fn check_expiry(
     let lifetime = issued_lifetime(latest, source).filter(|_| !is_ca_file);
     let is_machine_certificate =
         member.is_some() || name == "root" && Path::new(location).ends_with("root.pem");
-    // A machine renews its certificates when half of their life is left.
+    // With the cluster's own CA, a machine renews its certificates at half of their lifetime, so
+    // the renewal is overdue when only a third is left.
     let overdue =
         lifetime.filter(|_| is_machine_certificate).map_or(Duration::MAX, |lifetime| lifetime / 3);
     if left_s >= thresholds.certificate_life.min(overdue).as_secs_f64() {
@@ -121,7 +124,8 @@ fn check_expiry(
     });
 }
 
-/// The certificates that members report. Most of them are not visible in a handshake.
+/// Reports the expiring certificates of one `kind` that members count in their metrics. Most of
+/// these certificates are not visible in a TLS handshake.
 fn check_reported_expiry(latest: &ClusterSample, kind: &str) -> Option<Finding> {
     let (mut members, mut lines, mut severity) = (Vec::new(), Vec::new(), Severity::Warning);
     for (member, metrics) in latest.member_metrics() {
@@ -166,7 +170,7 @@ fn check_reported_expiry(latest: &ClusterSample, kind: &str) -> Option<Finding> 
     )
 }
 
-/// The life of the certificates of machines, if the cluster issues them itself.
+/// Returns the lifetime of machine certificates, if the cluster's own CA issues them.
 fn issued_lifetime(latest: &ClusterSample, source: &CertificateSource) -> Option<Duration> {
     let all_metrics =
         latest.member_metrics().filter(|(it, _)| source.member.is_none_or(|id| id == it.id));
@@ -175,7 +179,8 @@ fn issued_lifetime(latest: &ClusterSample, source: &CertificateSource) -> Option
         .min()
 }
 
-/// Kubernetes protects etcd with client certificates alone.
+/// Reports disabled authentication. This is only informational if all members require client
+/// certificates, which is how Kubernetes protects etcd.
 fn auth_disabled_finding(evidence: &Evidence) -> Finding {
     let needs_certificate = |member: &SampledMember| {
         let flag = evidence.setting(member, "client-cert-auth");
@@ -228,7 +233,8 @@ fn check_peer_tls(latest: &ClusterSample) -> Option<Finding> {
     let listen = "--listen-peer-urls=https://ADDRESS:PORT";
     let restart_with_https =
         restart_command(latest, &format!("{flags} {listen} --initial-advertise-peer-urls={url}"));
-    // A journal's member registers its URLs at each start.
+    // A member that uses a journal registers its URLs at each start, so it needs no `member
+    // update`.
     let update = match latest.has_journal {
         true => String::new(),
         false => format!("run `etcdctl member update {} --peer-urls={url}`, and ", member.id),

@@ -1,4 +1,5 @@
-//! Alarms, the quota and the disks, and what fills them.
+//! Doctor rules for storage: alarms, the database quota, disk space, and the history, prefixes and
+//! clients that use them up.
 
 use std::collections::BTreeSet;
 
@@ -14,17 +15,18 @@ use crate::doctor::evidence::{Evidence, PrefixSize};
 use crate::doctor::options::Thresholds;
 use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 
-/// The prefixes that a report names. They fit on one line.
+/// The number of prefixes that a report lists. This many fit on one line.
 const PREFIXES_MAX: usize = 3;
 
-/// The shortest time between the samples from which a forecast is a warning. A shorter one can see
-/// a burst, and misses compactions: Kubernetes compacts every five minutes.
+/// The minimum sampling interval for a growth forecast to count as a warning. A shorter interval
+/// can catch a burst and miss compactions, which Kubernetes runs every five minutes.
 const FORECAST_MIN_S: f64 = 600.0;
 
-/// The recent revisions that an advised compaction leaves for watchers and paginated reads.
+/// The maximum number of recent revisions that a suggested compaction retains, for watchers and
+/// paginated reads.
 const RETAINED_REVISIONS_MAX: u64 = 10_000;
 
-/// Below this share of the quota, a cleared alarm does not return at once.
+/// Below this percentage of the quota, a disarmed NOSPACE alarm is not raised again immediately.
 const DISARM_PERCENT_MAX: u64 = 60;
 
 /// The default of `--max-request-bytes`. One request can raise the alarm on an empty store.
@@ -32,12 +34,12 @@ const REQUEST_BYTES_MAX: u64 = 1536 << 10;
 
 const DISARM_COMMAND: &str = "etcdctl alarm disarm";
 
-/// The space that is left on a member, and how fast it is used.
+/// A member's remaining quota or disk space, and the rate at which it is being used up.
 struct Headroom<'a> {
     member: &'a SampledMember,
     free_bytes: u64,
     bytes_per_s: f64,
-    /// A sentence about the present state.
+    /// A description of the current usage, for the report.
     state: String,
     is_low: bool,
 }
@@ -102,7 +104,7 @@ pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut D
     }
 }
 
-/// The advice and the command for the NOSPACE alarm.
+/// Returns the advice and the suggested command for the NOSPACE alarm.
 fn no_space_remedy(evidence: &Evidence) -> (String, String) {
     let latest = &evidence.latest;
     let has_space = |(member, status): (&SampledMember, &MemberStatus)| {
@@ -200,7 +202,8 @@ fn quota_headroom<'a>(
     })
 }
 
-/// The growth is that of the database, because other files on the disk come and go.
+/// Returns the headroom on a member's fullest disk. The rate is the database's growth, because
+/// other files on the disk come and go.
 fn disk_headroom<'a>(
     evidence: &Evidence,
     member: &'a SampledMember,
@@ -222,7 +225,8 @@ fn is_refusing_writes(member: &SampledMember) -> bool {
     member.metrics.as_ref().and_then(|it| it.value("etcdd_disk_space_low")) == Some(1.0)
 }
 
-/// States the smallest reserve, and adds the finding if a reserve is low or ends soon.
+/// Adds the smallest headroom to the report's facts, and adds `finding` if any member's headroom is
+/// low or will run out soon.
 fn report_headroom(
     evidence: &Evidence,
     mut all: Vec<Headroom<'_>>,
@@ -249,7 +253,7 @@ fn report_headroom(
     report.findings.push(finding.with_members(all.iter().map(|headroom| headroom.member)));
 }
 
-/// The size that counts toward the quota. etcd also counts the free pages of its file.
+/// Returns the size that counts toward the quota. etcd also counts the free pages in its file.
 fn quota_usage_bytes(member: &SampledMember, status: &MemberStatus) -> u64 {
     match member.program {
         Some(Implementation::Etcdd) => status.used_bytes,
@@ -257,7 +261,7 @@ fn quota_usage_bytes(member: &SampledMember, status: &MemberStatus) -> u64 {
     }
 }
 
-/// The bytes a second by which a database has grown between the surveys.
+/// Returns how fast a member's database grew between the two samples.
 fn growth_bytes_per_s(evidence: &Evidence, member: &SampledMember) -> f64 {
     let size = |sampled: &SampledMember| {
         sampled.status.as_ref().map(|status| quota_usage_bytes(member, status))
@@ -266,8 +270,8 @@ fn growth_bytes_per_s(evidence: &Evidence, member: &SampledMember) -> f64 {
     sizes.map_or(0, |(latest, before)| latest.saturating_sub(before)) as f64 / evidence.elapsed_s()
 }
 
-/// A client such as Kubernetes may compact instead of the members. It then soon has compacted more
-/// than half of all revisions.
+/// Reports a long history that nothing compacts. A client such as Kubernetes may compact instead of
+/// the members, so there is no finding if at least half of all revisions are compacted.
 fn check_history(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
     let latest = &evidence.latest;
     let retention = |member: &SampledMember| evidence.setting(member, "auto-compaction-retention");
@@ -347,14 +351,14 @@ fn newest_revision(latest: &ClusterSample) -> u64 {
         .unwrap_or_default()
 }
 
-/// 0 before the first compaction.
+/// Returns the compacted revision, which is 0 before the first compaction.
 fn compacted_revision(latest: &ClusterSample) -> Option<u64> {
     let name = "etcd_debugging_mvcc_compact_revision";
     latest.member_metrics().filter_map(|(_, metrics)| Some(metrics.value(name)? as u64)).max()
 }
 
-/// The revision up to which a compaction leaves a tenth of the history, or
-/// [`RETAINED_REVISIONS_MAX`] if that is less.
+/// Returns a compaction revision that retains a tenth of the history, but at most
+/// [`RETAINED_REVISIONS_MAX`] revisions.
 fn suggested_compaction_revision(latest: &ClusterSample) -> u64 {
     let newest = newest_revision(latest);
     let retained = newest.saturating_sub(compacted_revision(latest).unwrap_or_default());
@@ -367,8 +371,9 @@ fn raise_quota_command(latest: &ClusterSample) -> String {
     reconfigure_command(latest, &format!("--quota-backend-bytes={bytes}"))
 }
 
-/// The commands that free the space of the history. A second compaction at a revision fails, and a
-/// long one outlasts its command, so the rest does not depend on its result.
+/// Returns the shell command that compacts to `revision` and then defragments. The two are joined
+/// with `;`, because the compaction command fails if that revision is already compacted, and times
+/// out if compacting takes long.
 fn compact_command(latest: &ClusterSample, revision: u64) -> String {
     // `--cluster` would fail if a member is down.
     let urls = latest
@@ -385,7 +390,7 @@ fn compact_command(latest: &ClusterSample, revision: u64) -> String {
 }
 
 impl Headroom<'_> {
-    /// `None` if the database does not grow.
+    /// Returns the time until the space runs out, or `None` if the database is not growing.
     fn time_to_full_s(&self) -> Option<f64> {
         (self.bytes_per_s > 0.0).then(|| self.free_bytes as f64 / self.bytes_per_s)
     }

@@ -1,4 +1,5 @@
-//! Each test changes the evidence of a healthy cluster, and compares the findings.
+//! Tests for the doctor's rules. Each test modifies the evidence of a healthy cluster, and checks
+//! the resulting findings.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -43,7 +44,7 @@ fn member(id: u64) -> SampledMember {
     }
 }
 
-/// A cluster of three voters that looks the same in both surveys, after this change.
+/// Builds evidence for three voters, modified by `change`. Both samples are identical.
 fn cluster(change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
     let mut members: Vec<SampledMember> = (1..=3).map(member).collect();
     change(&mut members);
@@ -75,7 +76,7 @@ fn healthy() -> Evidence {
     cluster(|_| {})
 }
 
-/// A cluster whose second member has these metrics.
+/// Builds evidence for a cluster whose second member has the given metrics.
 fn with_metrics(metrics_text: &str) -> Evidence {
     cluster(|members| members[1].metrics = Some(ScrapedMetrics::parse(metrics_text)))
 }
@@ -92,7 +93,8 @@ fn evaluate(evidence: Evidence) -> DoctorReport {
     build_report(evidence, &DoctorOptions::default())
 }
 
-/// The IDs of the findings, each with the members that it names.
+/// Returns the ID and the affected members of each finding. Also asserts that every finding has
+/// evidence and a non-destructive command.
 fn findings_of(evidence: Evidence) -> Vec<String> {
     let findings = evaluate(evidence).findings.into_iter();
     let lines = findings.map(|one| {
@@ -105,7 +107,7 @@ fn findings_of(evidence: Evidence) -> Vec<String> {
     lines.collect()
 }
 
-/// A histogram with `fast` samples up to 64 ms, and `slow` ones above 128 ms.
+/// Renders a histogram with `fast` samples up to 64 ms, and `slow` samples above 128 ms.
 fn histogram(name: &str, fast: u64, slow: u64) -> String {
     let all = fast + slow;
     format!(
@@ -147,7 +149,7 @@ fn losing_voters_removes_fault_tolerance_and_then_the_quorum() {
     let two = || cluster(|all| all[1..].iter_mut().for_each(|one| stop(one, MemberState::Down)));
     let lost = Evidence { linearizable_read: Err(QueryError::other("timeout")), ..two() };
     assert_eq!(findings_of(lost), ["quorum-lost m2,m3", "member-down m2", "member-down m3"]);
-    // A read has succeeded, so the members are only out of reach from here.
+    // The read succeeded, so the members are only unreachable from this client.
     assert_eq!(findings_of(two()), ["member-down m2", "member-down m3"]);
 }
 
@@ -267,7 +269,8 @@ fn read_replicas_may_stay_learners_and_do_not_count_in_hash_majorities() {
     assert_eq!(findings_of(evidence), ["hashes-differ m3,m4,m5"]);
 }
 
-/// A journal's cluster with this many members, after this change. Its syncs would count as slow.
+/// Builds evidence for `size` members that use a journal (a shared log in PostgreSQL), modified by
+/// `change`. Their fsync latencies would count as slow in a Raft cluster.
 fn journal_cluster(size: u64, change: impl FnOnce(&mut Vec<SampledMember>)) -> Evidence {
     let syncs = histogram("etcd_disk_wal_fsync_duration_seconds", 0, 10);
     let metrics_text = format!("{syncs}etcdd_journal_healthy 1\netcdd_disk_free_bytes 9e9");

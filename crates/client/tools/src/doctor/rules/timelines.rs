@@ -1,4 +1,6 @@
-//! Members that are on different timelines.
+//! The doctor rule for a split brain, in which members are on different timelines.
+//!
+//! A timeline is one history of a cluster. It starts at a bootstrap, a restore or a forced start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +17,7 @@ const SPLIT_BRAIN_ADVICE: &str = "choose the side to keep, and send all clients 
     still listed, and add them again; if a member that you keep is fenced, run \
     `etcdutl unfence --data-dir DIR`; then run doctor again";
 
-/// The findings whose advice changes neither data nor members.
+/// The checks whose advice changes neither data nor membership, and so is safe in a split brain.
 const NON_DESTRUCTIVE_CHECKS: [Check; 5] = [
     Check::CertificateExpiry,
     Check::ClockSkew,
@@ -24,7 +26,7 @@ const NON_DESTRUCTIVE_CHECKS: [Check; 5] = [
     Check::LargePrefix,
 ];
 
-/// The members on one timeline.
+/// One side of a split brain: the members that share a timeline.
 #[derive(Default)]
 struct TimelineSide {
     timeline: Timeline,
@@ -33,8 +35,9 @@ struct TimelineSide {
     has_leader: bool,
 }
 
-/// Puts a split brain first. The advice of most other findings assumes a single history: a repair,
-/// a removal or a compaction could discard the only copy of one side's writes.
+/// Reports a split brain as the first finding, and replaces the advice of most others. That advice
+/// assumes a single history: a repair, a removal or a compaction could discard the only copy of one
+/// side's writes.
 pub(super) fn check(evidence: &Evidence, report: &mut DoctorReport) {
     let Some(split_brain) = split_brain_finding(evidence) else { return };
     for finding in report.findings.iter_mut().filter(|it| !NON_DESTRUCTIVE_CHECKS.contains(&it.id))

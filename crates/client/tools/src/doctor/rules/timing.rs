@@ -1,4 +1,4 @@
-//! Elections, and the speed of disks, networks and clocks.
+//! Doctor rules for timing: leader changes, fsync latency, network round trips and clock skew.
 
 use std::time::Duration;
 
@@ -14,22 +14,23 @@ use crate::doctor::report::{Check, DoctorReport, Finding, Severity};
 /// The default of `--heartbeat-interval`.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// The ratio of the election timeout to the heartbeat interval, by default.
+/// The default ratio of the election timeout to the heartbeat interval.
 const ELECTION_HEARTBEATS: u128 = 10;
 
-/// Fewer slow syncs can come from one stall, for example during the start.
+/// The minimum number of slow fsyncs for a finding. A single stall, as at startup, can cause fewer.
 const SLOW_SYNCS_MIN: u64 = 10;
 
-/// The syncs are slow if one in so many is: etcd's advice concerns the 99th percentile.
+/// A disk is slow if one in this many fsyncs is slow, because etcd's guidance is about the p99.
 const SYNCS_PER_SLOW_SYNC: u64 = 100;
 
-/// One stall of a peer can cause two slow round trips, because etcd has two probes for each peer.
+/// The minimum number of slow round trips for a finding. A single stall of a peer can cause two,
+/// because etcd runs two probes per peer.
 const SLOW_ROUND_TRIPS_MIN: u64 = 3;
 
-/// An advised heartbeat interval is a multiple of this.
+/// A suggested heartbeat interval is rounded up to a multiple of this value.
 const HEARTBEAT_STEP_MS: u128 = 50;
 
-/// Members refuse a longer `--election-timeout`.
+/// The largest `--election-timeout` that members accept.
 const ELECTION_MS_MAX: u128 = 50_000;
 
 const HOUR_S: f64 = 3_600.0;
@@ -37,7 +38,7 @@ const HOUR_S: f64 = 3_600.0;
 pub(super) fn check(evidence: &Evidence, thresholds: &Thresholds, report: &mut DoctorReport) {
     report.findings.extend(check_leader_changes(evidence, thresholds));
     for (member, metrics) in evidence.latest.member_metrics() {
-        // The log of a journal's member is in memory.
+        // With a journal (a shared log in PostgreSQL), a member's own log is in memory.
         if !evidence.latest.has_journal {
             report.findings.extend(check_fsyncs(evidence, member, metrics, thresholds));
         }
@@ -54,7 +55,7 @@ fn check_leader_changes(evidence: &Evidence, thresholds: &Thresholds) -> Option<
         if let Some(recent) = metrics.value("etcdd_recent_leader_changes") {
             return Some((recent, format!("{recent} in the last hour")));
         }
-        // The first leader after a start is no change.
+        // The first leader after startup does not count as a change.
         let changes = metrics.value("etcd_server_leader_changes_seen_total")? - 1.0;
         let uptime_s = evidence.uptime_s(member)?;
         Some((
@@ -78,8 +79,8 @@ fn check_leader_changes(evidence: &Evidence, thresholds: &Thresholds) -> Option<
     Some(finding.with_members(members).with_evidence(lines).with_advice(advice, command))
 }
 
-/// The syncs since the start are examined, and so are those between the surveys, because a long
-/// uptime hides a disk that has just become slow.
+/// Reports a slow disk. This checks both the fsyncs since startup and those between the two
+/// samples, because a long uptime hides a disk that has only just become slow.
 fn check_fsyncs(
     evidence: &Evidence,
     member: &SampledMember,
@@ -128,7 +129,8 @@ fn check_round_trips(
     let limit = thresholds.round_trip_time.unwrap_or(heartbeat);
     let all = metrics.round_trips();
     let (mut peers, mut lines, mut slowest_ms) = (Vec::new(), Vec::new(), 0.0_f64);
-    // The metrics also have members that were removed. One that is down has its own finding.
+    // Iterate over the member list, because the metrics also include removed members. A member that
+    // is down has its own finding.
     for peer in evidence.latest.members.iter().filter(|peer| peer.state != MemberState::Down) {
         let Some(trips) = all.get(&peer.id.to_string()) else { continue };
         let (slow, count) = (trips.count_above(limit.as_secs_f64()), trips.count);
@@ -142,7 +144,7 @@ fn check_round_trips(
     }
     (!peers.is_empty()).then(|| {
         let summary = format!("the round trips from {} are slow", member.label());
-        // etcd advises up to one and a half round trips.
+        // etcd recommends a heartbeat interval of up to 1.5 times the round-trip time.
         let suggested = Duration::from_millis((slowest_ms * 1.5) as u64).max(heartbeat);
         let advice = "check the network, or raise the timers of all members";
         let finding =
@@ -154,7 +156,8 @@ fn check_round_trips(
     })
 }
 
-/// Each clock is known within bounds, so only a certain difference counts.
+/// Reports clock skew. Each offset is known only within bounds, so this uses the smallest skew that
+/// the bounds allow.
 fn check_clock_skew(latest: &ClusterSample, thresholds: &Thresholds) -> Option<Finding> {
     let offsets = || latest.members.iter().filter_map(|one| Some((one, one.clock_ms.as_ref()?)));
     let (ahead, highest) = offsets().max_by_key(|(_, bounds)| *bounds.start())?;

@@ -1,4 +1,4 @@
-//! Writes the steps of a plan.
+//! Applies a rollback plan, in batches of conditional writes.
 
 use std::num::NonZero;
 
@@ -10,24 +10,24 @@ use super::file::PlanReader;
 use super::order::WriteOrder;
 use super::plan::{PlanStep, RollbackPlan};
 
-/// Bytes in a transaction of several keys: the default of `--max-request-bytes`, less a header.
+/// The maximum size of a multi-key transaction: the default `--max-request-bytes`, minus a header.
 const TXN_BYTES_MAX: u64 = (1536 - 1) << 10;
 
-/// A plan that is being applied.
+/// A rollback in progress. Call [`Self::next`] until it returns `None`.
 pub struct Rollback<'a> {
     client: &'a Client,
     steps: PlanReader<'a>,
     order: WriteOrder,
-    /// The position after the last step that was read.
+    /// The position just after the last step that was read, as numbered by `order`.
     read_position: u64,
-    /// The first write that was in no batch yet.
+    /// The next write, which was read ahead and is not in a batch yet.
     next: Option<PlanStep>,
     txn_ops_max: usize,
     /// Whether a batch must not be split.
     is_atomic: bool,
 }
 
-/// The result of some steps.
+/// The result of applying one batch of steps.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RollbackBatch {
@@ -37,38 +37,38 @@ pub struct RollbackBatch {
     pub revision: Option<i64>,
 }
 
-/// What happened to a key that a plan wanted to write.
+/// The outcome of one planned write.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum KeyOutcome {
-    /// It has its earlier state again.
+    /// The key was restored to its earlier state.
     Written,
-    /// It had that state already, for example from an interrupted run.
+    /// The key already had its earlier state, for example from an interrupted run.
     AlreadyDone,
-    /// It has changed since the plan was made, and was left alone.
+    /// The key has changed since the plan was made, and was left alone.
     Conflict,
-    /// The server refuses this write: its lease has ended, or it is too large for a transaction.
+    /// The server rejected the write: its lease has expired, or it is too large for a transaction.
     Refused(Error),
 }
 
 impl RollbackPlan {
-    /// Whether the unfinished writes fit one transaction.
+    /// Returns whether the remaining writes fit in one transaction.
     pub fn is_atomic(&self, txn_ops_max: NonZero<usize>) -> bool {
         self.writes() <= 1
             || self.kubernetes_objects() == 0 && self.non_kubernetes_writes_fit(txn_ops_max)
     }
 
-    /// Whether the unfinished writes fit one transaction, apart from Kubernetes objects.
+    /// Returns whether the remaining writes, excluding Kubernetes objects, fit in one transaction.
     pub fn non_kubernetes_writes_fit(&self, txn_ops_max: NonZero<usize>) -> bool {
         let others = self.writes() - self.kubernetes_objects();
         others <= txn_ops_max.get() as u64 && self.request_bytes <= TXN_BYTES_MAX
     }
 
-    /// Starts at the first unfinished step.
+    /// Starts applying the plan at its first unfinished step.
     ///
     /// # Errors
     ///
-    /// If the plan cannot be read.
+    /// Fails if the plan cannot be read.
     pub fn apply<'a>(
         &'a mut self,
         client: &'a Client,
@@ -88,9 +88,10 @@ impl Rollback<'_> {
     ///
     /// # Errors
     ///
-    /// If a request fails. It is safe to apply the plan again, but not to continue with this value.
+    /// Fails if a request fails. It is then safe to apply the plan again, but this `Rollback` must
+    /// not be used further.
     pub async fn next(&mut self) -> Result<Option<RollbackBatch>, RollbackError> {
-        // The caller has reported the previous batch, so a later run can skip it.
+        // The caller has reported the previous batch by now, so mark it as finished for later runs.
         self.steps.set_finished(self.read_position - u64::from(self.next.is_some()))?;
         if self.next.is_none() {
             return Ok(None);
@@ -105,7 +106,8 @@ impl Rollback<'_> {
                 Err(error) if steps.len() > 1 && self.is_atomic && is_too_large(&error) => {
                     return Err(RollbackError::NotAtomic(error));
                 }
-                // Halving adapts to a server with lower limits, and finds a key that it refuses.
+                // Splitting the batch adapts to a server with lower limits, and isolates a rejected
+                // key.
                 Err(error)
                     if steps.len() > 1
                         && !self.is_atomic
@@ -124,6 +126,7 @@ impl Rollback<'_> {
         Ok(Some(batch))
     }
 
+    /// Reads as many writes as fit in one transaction. A Kubernetes object gets its own batch.
     fn read_batch(&mut self) -> Result<Vec<PlanStep>, RollbackError> {
         let (mut steps, mut bytes) = (Vec::new(), 0);
         while let Some(step) = self.next.take_if(|step| {
@@ -142,7 +145,7 @@ impl Rollback<'_> {
         Ok(steps)
     }
 
-    /// The next unfinished write, in the order of the passes.
+    /// Reads the next unfinished write. The plan is read once per pass; see [`WriteOrder`].
     fn read_next_write(&mut self) -> Result<Option<PlanStep>, RollbackError> {
         while self.read_position < self.order.end() {
             let (position, index) = (self.read_position, self.read_position % self.order.steps);
@@ -161,7 +164,8 @@ impl Rollback<'_> {
         Ok(None)
     }
 
-    /// Writes all unchanged keys in one transaction. Each failed attempt removes a changed key.
+    /// Writes `steps` in one transaction, on the condition that none of their keys has changed. If
+    /// the condition fails, this drops the changed keys and retries with the rest.
     async fn write(
         &self,
         steps: &mut Vec<PlanStep>,
@@ -213,12 +217,13 @@ fn build_txn(steps: &[PlanStep]) -> Txn {
     Txn::new().when(conditions).then(writes).otherwise(reads)
 }
 
-/// Whether the server will never accept a write, although it accepts others.
+/// Returns whether `error` is specific to one write, and would recur on every retry.
 fn is_permanent(error: &Error) -> bool {
     matches!(error.reason(), Reason::LeaseNotFound | Reason::RequestTooLarge)
 }
 
-/// Whether a smaller transaction may succeed. gRPC reports a large message as exhaustion.
+/// Returns whether a smaller transaction may succeed. gRPC reports an oversized message as
+/// `ResourceExhausted`.
 fn is_too_large(error: &Error) -> bool {
     matches!(error.reason(), Reason::RequestTooLarge | Reason::TooManyOperations)
         || matches!(

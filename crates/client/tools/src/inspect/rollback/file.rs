@@ -1,8 +1,9 @@
-//! The format of a plan file.
+//! The file format of a rollback plan.
 //!
-//! It starts with [`MAGIC`], the [position](super::order) up to which it is finished, and that
-//! number's complement. Frames follow: the header, the steps, and an empty one. A frame is a
-//! length, an XXH3 checksum and a protobuf message. All numbers have 64 bits, little-endian.
+//! The file starts with [`MAGIC`], the [position](super::order) up to which the plan has been
+//! applied, and that number's bitwise complement. A sequence of frames follows: the header, the
+//! steps, and an empty end marker. Each frame is a length, an XXH3 checksum and a protobuf message.
+//! All integers are 64-bit little-endian.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
@@ -17,7 +18,7 @@ use super::RollbackError;
 
 const MAGIC: &[u8] = b"etcdctl rollback plan 1\n";
 
-/// A larger plan goes to a temporary file. A smaller one also works on a read-only file system.
+/// A larger plan spills to a temporary file. A smaller one also works on a read-only file system.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 
 /// Where a plan is stored.
@@ -32,7 +33,7 @@ pub(super) struct PlanWriter(BufWriter<SpooledTempFile>);
 pub(super) struct PlanReader<'a> {
     input: BufReader<Box<dyn SeekableInput + 'a>>,
     saved: Option<&'a File>,
-    /// The position up to which earlier runs have finished.
+    /// The position up to which earlier runs have applied the plan.
     pub(super) finished: u64,
 }
 
@@ -41,7 +42,7 @@ trait SeekableInput: Read + Seek + Send {}
 impl<T: Read + Seek + Send> SeekableInput for T {}
 
 impl PlanFile {
-    /// Starts to read at the header.
+    /// Validates the preamble, and returns a reader positioned at the header frame.
     pub(super) fn read(&mut self) -> Result<PlanReader<'_>, RollbackError> {
         let mut reader = self.reader_from_start()?;
         if reader.read_bytes(MAGIC.len() as u64)? != MAGIC {
@@ -97,7 +98,7 @@ impl PlanWriter {
 }
 
 impl PlanReader<'_> {
-    /// The next message, or `None` for the empty frame at the end.
+    /// Returns the next message, or `None` at the empty frame that ends the file.
     pub(super) fn next<M: Message + Default>(&mut self) -> Result<Option<M>, RollbackError> {
         let (length, checksum) = (self.read_u64()?, self.read_u64()?);
         let bytes = self.read_bytes(length)?;
@@ -110,12 +111,13 @@ impl PlanReader<'_> {
             .map_err(|_| RollbackError::Damaged)
     }
 
-    /// Records progress. It needs no sync, because a repeated step fails its condition.
+    /// Records progress in a saved plan. No fsync is needed, because a step that is applied twice
+    /// fails its condition.
     pub(super) fn set_finished(&self, position: u64) -> io::Result<()> {
         self.saved.map_or(Ok(()), |file| file.write_all_at(&preamble(position), 0))
     }
 
-    /// Returns to the first step.
+    /// Seeks back to the first step.
     pub(super) fn rewind_to_steps(&mut self) -> Result<(), RollbackError> {
         self.input.seek(SeekFrom::Start(preamble(0).len() as u64))?;
         self.next::<()>().map(drop)
@@ -125,7 +127,8 @@ impl PlanReader<'_> {
         self.read_bytes(8)?.try_into().map(u64::from_le_bytes).map_err(|_| RollbackError::Damaged)
     }
 
-    /// Returns fewer bytes at the end of the file, so a damaged length cannot allocate more.
+    /// Reads up to `length` bytes. It stops at the end of the file, so a corrupt length cannot
+    /// cause a huge allocation.
     fn read_bytes(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length.min(MEMORY_BYTES_MAX as u64) as usize);
         self.input.by_ref().take(length).read_to_end(&mut bytes)?;

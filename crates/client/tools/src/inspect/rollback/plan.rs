@@ -1,4 +1,5 @@
-//! Decides what a rollback writes.
+//! Plans a rollback: compares an earlier view with the current one, and decides what to write for
+//! each key that differs.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -18,23 +19,24 @@ use crate::inspect::cursor::KeyCursor;
 use crate::inspect::kubernetes::is_object;
 use crate::inspect::{Diff, DiffOptions, KeyDiff, KeyScope, RevisionView};
 
-/// Leases whose state is remembered while planning. They take about a megabyte.
+/// The maximum number of leases whose liveness is cached while planning. They take about a
+/// megabyte.
 const CACHED_LEASES_MAX: usize = 1 << 16;
 
-/// The most that the encoding adds to a key and its value in a transaction.
+/// An upper bound on the encoding overhead for one key and value in a transaction.
 const OVERHEAD_BYTES: usize = 64;
 
-/// Which keys a rollback changes.
+/// Options that select which keys a rollback changes.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct PlanOptions {
-    /// Whether keys that exist stay as they are.
+    /// Whether to restore only deleted keys, and leave existing keys as they are.
     pub restores_only_deleted: bool,
-    /// Whether keys change that have or had a lease.
+    /// Whether to also change keys that have or had a lease.
     pub includes_leased: bool,
-    /// Whether the earlier view may be of another cluster, or of a discarded history.
+    /// Whether the earlier view may come from another cluster, or from a discarded history.
     pub allows_other_history: bool,
-    /// As [`DiffOptions::is_one_cluster`].
+    /// See [`DiffOptions::is_one_cluster`].
     pub is_one_cluster: bool,
 }
 
@@ -48,15 +50,15 @@ pub enum StepAction {
     Revert = 1,
     /// Deletes a key that was created later.
     Delete = 2,
-    /// Leaves a key alone that has or had a lease.
+    /// Skips a key that has or had a lease.
     SkipLeased = 3,
-    /// Leaves a key alone whose earlier lease has ended.
+    /// Skips a key whose earlier lease has expired.
     SkipExpired = 4,
-    /// In an undo, leaves a key alone that has changed since the rollback.
+    /// In an undo, skips a key that has changed since the rollback.
     SkipChanged = 5,
 }
 
-/// A key that differs from its earlier state.
+/// One step of a rollback plan: a key that differs from its earlier state, and what to do with it.
 #[derive(Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct PlanStep {
@@ -66,10 +68,10 @@ pub struct PlanStep {
     /// The key.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
-    /// Its record when the plan was made.
+    /// The key's record when the plan was made, or `None` if it did not exist.
     #[prost(message, optional, tag = "3")]
     pub current: Option<KeyValue>,
-    /// Its earlier record.
+    /// The earlier record to restore, or `None` if the key did not exist then.
     #[prost(message, optional, tag = "4")]
     pub target: Option<KeyValue>,
 }
@@ -80,11 +82,11 @@ pub struct RollbackPlan {
     header: PlanHeader,
     file: PlanFile,
     pub(super) order: WriteOrder,
-    /// The unfinished writes.
+    /// The number of remaining writes.
     writes: u64,
-    /// Those of Kubernetes objects among them.
+    /// How many of the remaining writes are Kubernetes objects.
     kubernetes_objects: u64,
-    /// The size of the others in requests.
+    /// The request size of the remaining writes that are not Kubernetes objects.
     pub(super) request_bytes: u64,
 }
 
@@ -95,7 +97,7 @@ struct PlanHeader {
     /// The revision at which the current records were read.
     #[prost(int64, tag = "2")]
     revision: i64,
-    /// Sorted, and without overlaps.
+    /// The prefixes to roll back, sorted and without overlaps.
     #[prost(bytes = "bytes", repeated, tag = "3")]
     prefixes: Vec<Bytes>,
     #[prost(bool, tag = "4")]
@@ -103,7 +105,7 @@ struct PlanHeader {
     /// The revision of the earlier records.
     #[prost(int64, tag = "5")]
     target_revision: i64,
-    /// Empty for etcd.
+    /// The cluster's timeline, which changes at a restore or forced start. Empty for etcd.
     #[prost(string, tag = "6")]
     timeline: String,
     /// Whether the steps are written in several passes. Release 0.1.4 writes them in key order.
@@ -118,26 +120,27 @@ struct Planner<'a> {
     is_lease_alive: HashMap<i64, bool>,
 }
 
-/// Finds the current records of keys in ascending order, with one pass over the prefixes.
+/// Looks up the current records of keys in ascending order, in a single scan over the prefixes.
 struct OrderedLookup<'a> {
-    /// The last one is read first.
+    /// One cursor per prefix, in reverse order, so that the last one is read first.
     cursors: Vec<KeyCursor<'a>>,
     head: Option<KeyValue>,
 }
 
 impl PlanStep {
-    /// Whether the step changes its key.
+    /// Returns whether the step changes its key.
     pub fn is_write(&self) -> bool {
         matches!(self.action(), StepAction::Restore | StepAction::Revert | StepAction::Delete)
     }
 
-    /// Its approximate size in a request. The key is in the comparison and in both branches.
+    /// Returns the step's approximate size in a transaction. The key appears three times: in the
+    /// comparison and in both branches.
     pub fn request_bytes(&self) -> u64 {
         let value = self.target.as_ref().map_or(0, |target| target.value.len());
         (3 * self.key.len() + value + OVERHEAD_BYTES) as u64
     }
 
-    /// Whether the key belongs to Kubernetes, and so needs a revision of its own.
+    /// Returns whether the key belongs to Kubernetes, and so must be written in its own revision.
     pub fn is_kubernetes_object(&self) -> bool {
         self.current.iter().chain(&self.target).any(|record| is_object(&self.key, &record.value))
     }
@@ -153,7 +156,7 @@ impl PlanStep {
         }
     }
 
-    /// Whether the key has not changed since the plan was made.
+    /// Returns whether `found` shows that the key has not changed since the plan was made.
     pub(super) fn is_unchanged(&self, found: Option<&KeyValue>) -> bool {
         found.map(|it| it.mod_revision) == self.current.as_ref().map(|it| it.mod_revision)
     }
@@ -168,7 +171,7 @@ impl RollbackPlan {
     ///
     /// # Errors
     ///
-    /// If a view cannot be read, or `TMPDIR` has no space.
+    /// Fails if a view cannot be read, or if `TMPDIR` has no space.
     pub async fn between(
         earlier: &RevisionView,
         current: &RevisionView,
@@ -213,12 +216,13 @@ impl RollbackPlan {
     ///
     /// # Errors
     ///
-    /// If the file cannot be read and written, is damaged, or is for another cluster.
+    /// Fails if the file is not readable and writable, is damaged, or is for another cluster.
     pub async fn load(path: &Path, client: &Client) -> Result<Self, RollbackError> {
         let mut plan =
             Self::from_file(PlanFile::Saved(File::options().read(true).write(true).open(path)?))?;
         let (view, revision) = (plan.current_view(client).await?, plan.revision());
-        // etcd has no timelines, and reuses revisions after a restore.
+        // Detect a restored etcd, which has no timeline to compare and reuses revisions: a record
+        // that is no newer than the plan must equal the one in the plan.
         let (mut records, mut steps) = (OrderedLookup::new(&view, &plan.header), plan.all_steps()?);
         while let Some(step) = steps.next::<PlanStep>()? {
             let found = records.find(&step.key).await?;
@@ -231,11 +235,11 @@ impl RollbackPlan {
         Ok(plan)
     }
 
-    /// Plans the writes that undo this plan, as far as it was applied.
+    /// Plans the writes that undo the applied steps of this plan.
     ///
     /// # Errors
     ///
-    /// As [`between`](Self::between).
+    /// Fails in the same cases as [`between`](Self::between).
     pub async fn undo(&mut self, client: &Client) -> Result<Self, RollbackError> {
         let options = PlanOptions { includes_leased: true, ..PlanOptions::default() };
         let invert = |step: PlanStep| {
@@ -248,12 +252,12 @@ impl RollbackPlan {
         self.replan(client, options, self.header.revision, invert).await
     }
 
-    /// Moves a plan that starts at an earlier revision to the current one. It skips each key whose
-    /// content has changed since.
+    /// Rebases a plan between two past revisions onto the current revision. Keys whose contents
+    /// have changed since then are skipped.
     ///
     /// # Errors
     ///
-    /// As [`between`](Self::between).
+    /// Fails in the same cases as [`between`](Self::between).
     pub async fn rebase(
         &mut self,
         client: &Client,
@@ -262,12 +266,13 @@ impl RollbackPlan {
         self.replan(client, options, self.header.target_revision, Some).await
     }
 
-    /// Calls `visit` for the keys that earlier runs have handled, but that lack their earlier state:
-    /// they were left alone, or have been changed or undone since. No run writes them again.
+    /// Calls `visit` for each key that an earlier run has processed, but that is not in its target
+    /// state. Such a key was skipped, or has been changed or undone since. Resuming the plan does
+    /// not write it again.
     ///
     /// # Errors
     ///
-    /// If `visit` fails, or the plan or the keys cannot be read.
+    /// Fails if `visit` fails, or if the plan or the keys cannot be read.
     pub async fn for_each_unrestored<E: From<RollbackError>>(
         &mut self,
         client: &Client,
@@ -293,7 +298,7 @@ impl RollbackPlan {
     ///
     /// # Errors
     ///
-    /// If the file exists, or cannot be written.
+    /// Fails if the file already exists, or cannot be written.
     pub fn save(&mut self, path: &Path) -> Result<(), RollbackError> {
         let directory = Path::new(".").join(path.parent().unwrap_or(path));
         let file = NamedTempFile::with_prefix_in("rollback-", &directory)?;
@@ -302,22 +307,22 @@ impl RollbackPlan {
         Ok(())
     }
 
-    /// The revision of the cluster when the plan was made.
+    /// Returns the cluster's revision when the plan was made.
     pub fn revision(&self) -> i64 {
         self.header.revision
     }
 
-    /// The revision to which the plan returns.
+    /// Returns the revision that the plan rolls back to.
     pub fn target_revision(&self) -> i64 {
         self.header.target_revision
     }
 
-    /// The number of keys that are still to be written.
+    /// Returns the number of keys that remain to be written.
     pub fn writes(&self) -> u64 {
         self.writes
     }
 
-    /// The number of Kubernetes objects among those keys.
+    /// Returns how many of the remaining writes are Kubernetes objects.
     pub fn kubernetes_objects(&self) -> u64 {
         self.kubernetes_objects
     }
@@ -326,7 +331,7 @@ impl RollbackPlan {
     ///
     /// # Errors
     ///
-    /// If `visit` fails, or the plan cannot be read.
+    /// Fails if `visit` fails, or if the plan cannot be read.
     pub fn for_each<E: From<RollbackError>>(
         &mut self,
         mut visit: impl FnMut(PlanStep) -> Result<(), E>,
@@ -341,6 +346,7 @@ impl RollbackPlan {
         Ok(())
     }
 
+    /// Builds a new plan against the current revision, from the steps that `convert` returns.
     async fn replan(
         &mut self,
         client: &Client,
@@ -379,7 +385,8 @@ impl RollbackPlan {
         Ok(frames)
     }
 
-    /// Reads the whole file, so that damage is found before the first write.
+    /// Loads a plan and counts its writes. This reads the whole file, so that corruption is
+    /// detected before the first write.
     fn from_file(mut file: PlanFile) -> Result<Self, RollbackError> {
         let mut frames = file.read()?;
         let header: PlanHeader = frames.next()?.ok_or(RollbackError::Damaged)?;
@@ -403,6 +410,7 @@ impl RollbackPlan {
         Ok(Self { writes, kubernetes_objects: objects, request_bytes, ..plan })
     }
 
+    /// Opens a view of the current revision, and checks that the plan was made for this cluster.
     async fn current_view(&self, client: &Client) -> Result<RevisionView, RollbackError> {
         let PlanHeader { cluster_id, revision, prefixes, is_exact, timeline, .. } = &self.header;
         let scope = if *is_exact { KeyScope::Exact } else { KeyScope::Prefix };
@@ -483,7 +491,8 @@ async fn fetch_timeline(client: &Client) -> Result<String, RollbackError> {
     Ok(client.revision_times().await?.unwrap_or_default().timeline)
 }
 
-/// Whether writes after a revision can have led to a record from a different one.
+/// Returns whether writes after `revision` could have changed `old` into the different record
+/// `new`.
 fn can_follow(new: &KeyValue, old: Option<&KeyValue>, revision: i64) -> bool {
     let is_same_generation = old.is_some_and(|old| old.create_revision == new.create_revision);
     new.mod_revision > revision && (new.create_revision > revision || is_same_generation)

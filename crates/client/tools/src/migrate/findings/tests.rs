@@ -3,7 +3,7 @@ use proto::etcdserverpb::{Member, StatusResponse};
 use super::{MemberFacts, MemberSoftware, MigrationFacts, MigrationSeverity, V2Keys, evaluate};
 use crate::QueryError;
 
-/// Three healthy voters with authentication, and just enough space.
+/// Returns the facts of three healthy voters with authentication and just enough disk space.
 fn cluster(version: &str) -> MigrationFacts {
     let member = |id| MemberFacts {
         listed: Member {
@@ -33,7 +33,7 @@ fn texts(facts: &MigrationFacts, severity: MigrationSeverity) -> Vec<String> {
     found.map(|finding| finding.text).collect()
 }
 
-/// Checks that a change to a sound cluster gives a finding with these words.
+/// Asserts that applying `change` to a healthy cluster produces a finding that contains `expected`.
 #[track_caller]
 fn assert_found(
     severity: MigrationSeverity,
