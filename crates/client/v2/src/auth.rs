@@ -1,4 +1,4 @@
-//! Users, roles and the switch for authentication: `/v2/auth`.
+//! The client for `/v2/auth`: users, roles, and enabling authentication.
 
 use hyper::Method;
 use serde::Deserialize;
@@ -16,17 +16,17 @@ const ROLES: &str = "/v2/auth/roles";
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct User {
-    /// The name.
+    /// The user's name.
     pub name: String,
     /// The names of the user's roles.
     pub roles: Vec<String>,
 }
 
-/// A role of the v2 API. A path that ends with `*` stands for all keys with that prefix.
+/// A role of the v2 API. A path that ends with `*` matches all keys with that prefix.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Role {
-    /// The name.
+    /// The role's name.
     pub name: String,
     /// The paths that the role can read.
     pub read: Vec<String>,
@@ -34,7 +34,7 @@ pub struct Role {
     pub write: Vec<String>,
 }
 
-/// What a role may do with a path.
+/// The kind of access that a role has to a path.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Access {
@@ -42,17 +42,16 @@ pub enum Access {
     Read,
     /// Write and delete.
     Write,
-    /// Both.
+    /// Both read and write access.
     ReadWrite,
 }
 
-/// The users and roles of a cluster. Each call fails with [`Error::Rejected`] if a member rejects
-/// it.
+/// The v2 auth API of a cluster. Each call fails with [`Error::Rejected`] if a member rejects it.
 #[derive(Clone, Copy)]
 pub struct Auth<'a>(&'a Client);
 
 impl<'a> Auth<'a> {
-    /// The users and roles of this client's cluster.
+    /// Creates a handle that sends its requests through `client`.
     #[must_use]
     pub fn new(client: &'a Client) -> Self {
         Self(client)
@@ -68,7 +67,7 @@ impl<'a> Auth<'a> {
         self.call(RawRequest::new(Method::DELETE, ENABLE)).await.map(drop)
     }
 
-    /// All users.
+    /// Lists all users.
     pub async fn users(self) -> Result<Vec<User>, Error> {
         #[derive(Deserialize)]
         struct Listing {
@@ -79,7 +78,7 @@ impl<'a> Auth<'a> {
         Ok(listing.users.into_iter().map(UserJson::into_user).collect())
     }
 
-    /// One user.
+    /// Returns the user called `name`.
     pub async fn user(self, name: &str) -> Result<User, Error> {
         let response = self.call(RawRequest::for_item(Method::GET, USERS, name)?).await?;
         response.json().map(UserJson::into_user)
@@ -97,17 +96,17 @@ impl<'a> Auth<'a> {
         self.call(RawRequest::for_item(Method::DELETE, USERS, name)?).await.map(drop)
     }
 
-    /// Gives roles to a user.
+    /// Grants roles to a user.
     pub async fn grant_roles(self, user: &str, roles: &[String]) -> Result<(), Error> {
         self.put(USERS, user, json!({ "user": user, "grant": roles })).await.map(drop)
     }
 
-    /// Takes roles from a user.
+    /// Revokes roles from a user.
     pub async fn revoke_roles(self, user: &str, roles: &[String]) -> Result<(), Error> {
         self.put(USERS, user, json!({ "user": user, "revoke": roles })).await.map(drop)
     }
 
-    /// All roles.
+    /// Lists all roles.
     pub async fn roles(self) -> Result<Vec<Role>, Error> {
         #[derive(Deserialize)]
         struct Listing {
@@ -119,7 +118,7 @@ impl<'a> Auth<'a> {
         Ok(listing.roles.into_iter().map(RoleJson::into_role).collect())
     }
 
-    /// One role.
+    /// Returns the role called `name`.
     pub async fn role(self, name: &str) -> Result<Role, Error> {
         let response = self.call(RawRequest::for_item(Method::GET, ROLES, name)?).await?;
         response.json().map(RoleJson::into_role)
@@ -135,13 +134,13 @@ impl<'a> Auth<'a> {
         self.call(RawRequest::for_item(Method::DELETE, ROLES, name)?).await.map(drop)
     }
 
-    /// Gives a role access to a path, and returns the changed role.
+    /// Grants a role access to a path, and returns the updated role.
     pub async fn grant_path(self, role: &str, path: &str, access: Access) -> Result<Role, Error> {
         let change = json!({ "role": role, "grant": permissions(path, access) });
         self.put(ROLES, role, change).await?.json().map(RoleJson::into_role)
     }
 
-    /// Takes access to a path from a role, and returns the changed role.
+    /// Revokes a role's access to a path, and returns the updated role.
     pub async fn revoke_path(self, role: &str, path: &str, access: Access) -> Result<Role, Error> {
         let change = json!({ "role": role, "revoke": permissions(path, access) });
         self.put(ROLES, role, change).await?.json().map(RoleJson::into_role)

@@ -1,4 +1,4 @@
-//! Sends a request to one endpoint after another.
+//! The v2 client's transport: sends each request over HTTP, and fails over between endpoints.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,32 +17,34 @@ use urls::EndpointTarget;
 use crate::error::{Attempt, Error};
 use crate::message::{RawRequest, RawResponse};
 
-/// The limit for connecting if no other timeout is shorter. etcd's client has the same.
+/// The connect timeout, unless another timeout is shorter. etcd's client uses the same value.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A recursive listing contains the whole store, which a member keeps in its memory.
+/// The default limit on a response's size. It is large because a recursive listing can contain the
+/// whole store, which a member holds in memory.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// The settings of a [`Client`].
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Options {
-    /// The TLS files. An endpoint with the scheme `https` also uses TLS without them.
+    /// The TLS settings. An `https` endpoint uses TLS even without them.
     pub tls: Option<tls::Settings>,
-    /// The name and the password for Basic authentication.
+    /// The user name and password for Basic authentication.
     pub user: Option<(String, String)>,
-    /// How long one endpoint may take to accept a connection, and then to start its answer.
+    /// How long one endpoint may take to accept a connection, and then to send the response
+    /// headers.
     pub header_timeout: Option<Duration>,
-    /// How long a call may take with all endpoints together. It does not limit a watch.
+    /// How long a call may take across all endpoints. It does not apply to watches.
     pub total_timeout: Option<Duration>,
-    /// The length from which an answer is an error. The default is 1 GiB.
+    /// The maximum size of a response body. The default is 1 GiB.
     pub response_bytes_max: usize,
-    /// Receives each request as a command line of `curl`, before it is sent.
+    /// Called with each request as a `curl` command line, before it is sent.
     pub trace: Option<fn(&str)>,
 }
 
 impl Default for Options {
-    /// The timeouts are those of `etcdctl`: 2 s and 5 s.
+    /// Uses the same timeouts as `etcdctl`: 2 s for headers, and 5 s in total.
     fn default() -> Self {
         Self {
             tls: None,
@@ -55,21 +57,22 @@ impl Default for Options {
     }
 }
 
-/// The endpoints of a cluster, and the settings for requests to them.
+/// A v2 API client: a cluster's endpoints, and the settings for requests to them.
 pub struct Client {
     endpoints: Vec<V2Endpoint>,
-    /// The position of the endpoint that the next request tries first.
+    /// The index of the endpoint that the next request tries first.
     preferred: AtomicUsize,
     connector: Connector,
     options: Options,
 }
 
 impl Client {
-    /// A client of these endpoints. It does not connect yet.
+    /// Creates a client for `endpoints`, without connecting.
     ///
     /// # Errors
     ///
-    /// If there is no endpoint, if one is invalid, or if the TLS files cannot be used.
+    /// Fails if `endpoints` is empty, if one of them is invalid, or if the TLS files cannot be
+    /// used.
     pub fn new(endpoints: &[String], options: Options) -> Result<Self, Error> {
         let connector = Connector::new(&options.tls.clone().unwrap_or_default(), &[]);
         if options.tls.is_some() {
@@ -83,17 +86,19 @@ impl Client {
         Ok(client)
     }
 
-    /// The endpoints, as they were given.
+    /// Returns the endpoints as they were configured.
     #[must_use]
     pub fn endpoints(&self) -> Vec<&str> {
         self.endpoints.iter().map(|endpoint| endpoint.text.as_str()).collect()
     }
 
-    /// Replaces the endpoints. The one that answered last stays the first choice if it is listed.
+    /// Replaces the endpoints. The currently preferred endpoint stays preferred if it is in the new
+    /// list.
     ///
     /// # Errors
     ///
-    /// If there is no endpoint, or if one is invalid. The client then keeps its endpoints.
+    /// Fails if `endpoints` is empty or one of them is invalid. The client then keeps its current
+    /// endpoints.
     pub fn set_endpoints(&mut self, endpoints: &[String]) -> Result<(), Error> {
         if endpoints.is_empty() {
             return Err(Error::NoEndpoints);
@@ -108,7 +113,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sends a request to the cluster. The answer's status is below 500.
+    /// Sends a request to the cluster. The returned response has a status below 500.
     pub(crate) async fn send(&self, request: &RawRequest) -> Result<RawResponse, Error> {
         if request.is_long_poll {
             self.send_with_failover(request).await
@@ -117,7 +122,8 @@ impl Client {
         }
     }
 
-    /// Reads a public page of one member, which need not be an endpoint of this client.
+    /// Sends an unauthenticated GET to the member at `url`, which need not be one of this client's
+    /// endpoints.
     pub(crate) async fn get_from_member(
         &self,
         url: &str,
@@ -155,7 +161,8 @@ impl Client {
                 Err(attempt) => attempt,
             };
             self.preferred.store((position + 1) % count, Ordering::Relaxed);
-            // A member also answers with 500 if a proposal times out, which can still be committed.
+            // Never retry a write that was sent. Even a 500 may only mean that the proposal timed
+            // out, and it can still commit.
             if attempt.was_sent && request.method != Method::GET {
                 return Err(Error::OutcomeUnknown(attempt));
             }
@@ -164,7 +171,7 @@ impl Client {
         Err(Error::Unavailable(attempts))
     }
 
-    /// Sends a request on a new connection, and reads the whole answer.
+    /// Sends a request on a new connection, and reads the whole response.
     async fn exchange(
         &self,
         endpoint: &V2Endpoint,
@@ -215,12 +222,12 @@ impl Client {
     }
 }
 
-/// Where a member serves clients.
+/// A parsed client URL of a member.
 struct V2Endpoint {
     text: String,
     uri: Uri,
     socket: Option<String>,
-    /// The path below which a reverse proxy serves the member, without a slash at the end.
+    /// The path prefix under which a reverse proxy serves the member, without a trailing slash.
     prefix: String,
 }
 
@@ -229,7 +236,8 @@ impl V2Endpoint {
         let invalid = |reason: &str| Error::Invalid(format!("invalid endpoint {text:?}: {reason}"));
         let target = EndpointTarget::parse(text, options.tls.is_some()).map_err(invalid)?;
         let uri = target.uri.parse::<Uri>().map_err(|error| invalid(&error.to_string()))?;
-        // A connection would go to the default port instead of one that is not a number.
+        // Reject a non-numeric port, because the connection would silently use the default port
+        // instead.
         let address = uri.authority().map_or("", |authority| authority.as_str());
         if address.contains('@') || (uri.port().is_none() && Some(address) != uri.host()) {
             return Err(invalid("the address is not a host with a port"));
@@ -262,8 +270,8 @@ impl V2Endpoint {
     }
 }
 
-/// The output of a future, or `None` if the limit is over first. With a limit of zero, the future
-/// does not start.
+/// Runs `future`, and returns `None` if `limit` elapses first. With a limit of zero, the future is
+/// never polled.
 async fn with_optional_timeout<F: Future>(limit: Option<Duration>, future: F) -> Option<F::Output> {
     match limit {
         None => Some(future.await),
@@ -272,7 +280,7 @@ async fn with_optional_timeout<F: Future>(limit: Option<Duration>, future: F) ->
     }
 }
 
-/// Why a connection could not be opened. Go names the system call if the port is closed.
+/// Formats a connect error as Go does, which names the system call if the connection is refused.
 fn dial_error_message(error: &io::Error) -> String {
     let message = error.to_string();
     match message.rsplit_once(": ") {

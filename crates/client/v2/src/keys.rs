@@ -1,4 +1,4 @@
-//! Keys and directories: `/v2/keys`.
+//! The client for `/v2/keys`: reading, writing and watching keys and directories.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -10,22 +10,24 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::message::{EncodedForm, RawRequest, RawResponse};
 
-/// The pause after a long poll without an event. It keeps a server that ends each poll at once from
-/// causing a busy loop. It is short because a watch without an index misses events in this time.
+/// The pause after a long poll that returns no event. It prevents a busy loop if a server ends
+/// every poll immediately. It is short, because a watch without an index misses the events in this
+/// interval.
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
-/// The answer to a request about a key, or an event. It serializes as in etcd's v2 client.
+/// The response to a key request, or a watch event. It serializes in the same way as in etcd's v2
+/// client.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Response {
-    /// What happened, such as `get`, `set`, `compareAndSwap` or `expire`.
+    /// The action, such as `get`, `set`, `compareAndSwap` or `expire`.
     pub action: String,
     /// The key or the directory after the action.
     pub node: Node,
     /// The key or the directory before the action.
     pub prev_node: Option<Node>,
-    /// The index of the store. For an event, it is the index when the long poll started.
+    /// The store's index. For a watch event, it is the index at which the long poll started.
     #[serde(skip)]
     pub index: u64,
 }
@@ -35,34 +37,34 @@ pub struct Response {
 #[serde(default, rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct Node {
-    /// The whole path. It is empty for the root.
+    /// The full path. It is empty for the root.
     pub key: String,
     /// Whether this is a directory.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dir: bool,
     /// The value. It is empty for a directory and for a deleted key.
     pub value: String,
-    /// The content of a directory, if it has any and the request asked for it.
+    /// The children of a directory, if it has any and the request included them.
     pub nodes: Option<Vec<Node>>,
-    /// The index of the write that created or replaced it.
+    /// The index of the write that created or replaced the node.
     pub created_index: u64,
-    /// The index of its last change.
+    /// The index at which the node was last modified.
     pub modified_index: u64,
-    /// When it expires, in the format of RFC 3339.
+    /// The expiry time, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiration: Option<String>,
-    /// The seconds until it expires.
+    /// The remaining TTL in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<i64>,
 }
 
-/// What a key must contain for a write to be executed. The default always holds.
+/// The precondition of a compare-and-swap or compare-and-delete. The default is unconditional.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Condition {
-    /// The value of the key. A member rejects an empty one.
+    /// The value that the key must have. A member rejects an empty value.
     pub value: Option<Vec<u8>>,
-    /// The index of the key's last change.
+    /// The modification index that the key must have.
     pub index: Option<NonZeroU64>,
 }
 
@@ -77,11 +79,11 @@ impl Condition {
     }
 }
 
-/// The settings of [`Keys::get`].
+/// Options for [`Keys::get`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct GetOptions {
-    /// Lists all levels of a directory.
+    /// Lists a directory recursively.
     pub recursive: bool,
     /// Sorts a listing by key.
     pub sorted: bool,
@@ -89,46 +91,46 @@ pub struct GetOptions {
     pub quorum: bool,
 }
 
-/// The settings of [`Keys::set`] and [`Keys::set_directory`].
+/// Options for [`Keys::set`] and [`Keys::set_directory`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct SetOptions {
-    /// The seconds after which the key expires.
+    /// The key's TTL in seconds.
     pub ttl: Option<NonZeroU64>,
     /// Whether the key must exist, or must not exist.
     pub exists: Option<bool>,
-    /// What the key must contain.
+    /// The precondition for the write.
     pub condition: Condition,
 }
 
-/// The settings of [`Keys::delete`].
+/// Options for [`Keys::delete`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct DeleteOptions {
-    /// Also deletes an empty directory.
+    /// Allows deleting an empty directory.
     pub dir: bool,
-    /// Also deletes a directory with its content.
+    /// Allows deleting a directory with its contents.
     pub recursive: bool,
-    /// What the key must contain.
+    /// The precondition for the deletion.
     pub condition: Condition,
 }
 
-/// The settings of [`Keys::watch`].
+/// Options for [`Keys::watch`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct WatchOptions {
-    /// Also reports the keys below a directory.
+    /// Also reports changes to a directory's descendants.
     pub recursive: bool,
     /// Reports the events after this index, instead of those after the first poll.
     pub after_index: Option<NonZeroU64>,
 }
 
-/// The keys of a cluster. Each call fails with [`Error::Key`] if a member rejects it.
+/// The v2 keys API of a cluster. Each call fails with [`Error::Key`] if a member rejects it.
 #[derive(Clone, Copy)]
 pub struct Keys<'a>(&'a Client);
 
 impl<'a> Keys<'a> {
-    /// The keys of this client's cluster.
+    /// Creates a handle that sends its requests through `client`.
     #[must_use]
     pub fn new(client: &'a Client) -> Self {
         Self(client)
@@ -143,7 +145,7 @@ impl<'a> Keys<'a> {
         self.call(RawRequest::for_key(Method::GET, key, &query)).await
     }
 
-    /// Writes a key, and creates the directories above it.
+    /// Writes a key, and creates any missing parent directories.
     pub async fn set(
         self,
         key: &[u8],
@@ -153,7 +155,8 @@ impl<'a> Keys<'a> {
         self.put(key, Some(value), options).await
     }
 
-    /// Creates a directory. If the options require that it exists, this call changes its TTL.
+    /// Creates a directory. With `exists` set to `true`, updates the TTL of an existing one
+    /// instead.
     pub async fn set_directory(self, key: &[u8], options: &SetOptions) -> Result<Response, Error> {
         self.put(key, None, options).await
     }
@@ -182,7 +185,7 @@ impl<'a> Keys<'a> {
         self.call(RawRequest::for_key(Method::DELETE, key, &query)).await
     }
 
-    /// A watcher of a key. It sends nothing before [`Watcher::event`] is called.
+    /// Creates a watcher for `key`. It sends no request until [`Watcher::event`] is called.
     #[must_use]
     pub fn watch(self, key: &[u8], options: &WatchOptions) -> Watcher<'a> {
         Watcher { client: self.0, key: key.to_vec(), options: options.clone() }
@@ -212,7 +215,7 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// Receives the events of a key, with one long poll for each.
+/// Receives the events for a key, with one long poll per event.
 pub struct Watcher<'a> {
     client: &'a Client,
     key: Vec<u8>,
@@ -220,12 +223,13 @@ pub struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Waits for the next event. From the first event on, no event is lost between two calls, or if
-    /// a call is dropped.
+    /// Waits for the next event. After the first event, none is lost between calls or if a call is
+    /// canceled.
     ///
     /// # Errors
     ///
-    /// [`Error::Key`] with the code 401 if the members have discarded the next event.
+    /// Returns [`Error::Key`] with code 401 if the next event has already been dropped from the
+    /// history.
     pub async fn event(&mut self) -> Result<Response, Error> {
         let first = self.options.after_index.map_or(0, |index| index.get().saturating_add(1));
         let mut query = EncodedForm::default();
@@ -238,7 +242,8 @@ impl Watcher<'_> {
         };
         loop {
             let response = self.client.send(&request).await?;
-            // A member ends a poll without a body after five minutes, and when it stops.
+            // A member ends a poll with an empty body after five minutes, or when it shuts down.
+            // Poll again in that case.
             if response.status != 200 || !response.body.is_empty() {
                 let event = parse_response(&response)?;
                 self.options.after_index = NonZeroU64::new(event.node.modified_index);

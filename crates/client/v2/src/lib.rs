@@ -1,4 +1,4 @@
-//! A client of etcd's v2 API, as etcd 3.4 serves it with `--enable-v2`.
+//! A client for etcd's v2 API, as etcd 3.4 serves it with `--enable-v2`.
 //!
 //! ```text
 //!   Keys, Watcher ─┐
@@ -6,14 +6,14 @@
 //!   Auth ──────────┘
 //! ```
 //!
-//! Each request has a connection of its own. The calls need a Tokio runtime.
+//! Each request uses its own connection. All calls need a Tokio runtime.
 //!
 //! # Invariants
 //!
-//! - A write is sent at most once. It goes to the next endpoint only if no connection could be
-//!   opened. A read goes to the next endpoint after every failure of a connection or a member.
-//! - A key or a name cannot change which part of the API a request reaches.
-//! - Redirects are not followed, so a password only goes to the endpoints of the client.
+//! - A write is sent at most once: it fails over to the next endpoint only if no connection could
+//!   be opened. A read fails over after any connection or server error.
+//! - A key or name is escaped, so it cannot redirect a request to a different API endpoint.
+//! - Redirects are not followed, so a password is sent only to the client's own endpoints.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! The members of a cluster and their health: `/v2/members` and `/health`.
+//! The client for `/v2/members` and `/health`: cluster membership and member health.
 
 use hyper::Method;
 use serde::Deserialize;
@@ -15,31 +15,31 @@ const MEMBERS: &str = "/v2/members";
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Member {
-    /// The ID, in hexadecimal digits.
+    /// The member ID, in hexadecimal.
     pub id: String,
-    /// The name. It is empty until the member has started.
+    /// The member's name. It is empty until the member has started.
     #[serde(default)]
     pub name: String,
-    /// The URLs for other members.
+    /// The URLs at which the member serves its peers.
     #[serde(default, rename = "peerURLs", deserialize_with = "list")]
     pub peer_urls: Vec<String>,
-    /// The URLs for clients.
+    /// The URLs at which the member serves clients.
     #[serde(default, rename = "clientURLs", deserialize_with = "list")]
     pub client_urls: Vec<String>,
 }
 
-/// The members of a cluster.
+/// The v2 members API of a cluster.
 #[derive(Clone, Copy)]
 pub struct Members<'a>(&'a Client);
 
 impl<'a> Members<'a> {
-    /// The members of this client's cluster.
+    /// Creates a handle that sends its requests through `client`.
     #[must_use]
     pub fn new(client: &'a Client) -> Self {
         Self(client)
     }
 
-    /// All members.
+    /// Lists all members.
     pub async fn list(self) -> Result<Vec<Member>, Error> {
         #[derive(Deserialize)]
         struct Listing {
@@ -50,12 +50,12 @@ impl<'a> Members<'a> {
         Ok(response.expect_status(&[200])?.json::<Listing>()?.members)
     }
 
-    /// The client URLs of all members, for [`Client::set_endpoints`].
+    /// Returns the client URLs of all members, for use with [`Client::set_endpoints`].
     pub async fn client_urls(self) -> Result<Vec<String>, Error> {
         Ok(self.list().await?.into_iter().flat_map(|member| member.client_urls).collect())
     }
 
-    /// The leader.
+    /// Returns the current leader.
     pub async fn leader(self) -> Result<Member, Error> {
         let request = RawRequest::for_item(Method::GET, MEMBERS, "leader")?;
         self.0.send(&request).await?.expect_status(&[200])?.json()
@@ -74,16 +74,16 @@ impl<'a> Members<'a> {
         self.0.send(&request).await?.expect_status(&[204, 404, 409])?.expect_success().map(drop)
     }
 
-    /// Removes a member. It is no error if the member has already been removed.
+    /// Removes a member. Succeeds if the member has already been removed.
     pub async fn remove(self, id: &str) -> Result<(), Error> {
         let request = RawRequest::for_item(Method::DELETE, MEMBERS, id)?;
         self.0.send(&request).await?.expect_status(&[204, 410]).map(drop)
     }
 
-    /// Whether the member with this client URL reports that it is healthy.
+    /// Returns whether the member at `client_url` reports that it is healthy.
     pub async fn is_healthy(self, client_url: &str) -> Result<bool, Error> {
         let body: Value = self.0.get_from_member(client_url, "/health").await?.json()?;
-        // Some releases of etcd write a string, and others a boolean.
+        // Some etcd releases return a string, and others a boolean.
         Ok(body["health"].as_str() == Some("true") || body["health"].as_bool() == Some(true))
     }
 }

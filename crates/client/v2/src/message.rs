@@ -1,4 +1,4 @@
-//! Requests and answers, independent of the endpoint, and their encodings.
+//! The v2 client's HTTP requests and responses, independent of the endpoint, and their encoding.
 
 use hyper::Method;
 use hyper::body::Bytes;
@@ -8,15 +8,15 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
-/// The bytes that are escaped in a form or a query.
+/// The bytes that are percent-encoded in a form or query string.
 const FORM_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// The bytes that are escaped in a path.
+/// The bytes that are percent-encoded in a path.
 const PATH_ESCAPES: &AsciiSet = &FORM_ESCAPES.remove(b'/').remove(b':').remove(b'@');
 
-/// The path that etcd uses for a key: it starts with a slash, and has no empty, `.` or `..`
-/// segments. A slash at the end stays.
+/// Normalizes a key as etcd does: the result starts with a slash, and has no empty, `.` or `..`
+/// segments. A trailing slash is preserved.
 #[must_use]
 pub fn canonical_path(path: &[u8]) -> Vec<u8> {
     let mut segments: Vec<&[u8]> = Vec::new();
@@ -37,16 +37,16 @@ pub fn canonical_path(path: &[u8]) -> Vec<u8> {
     canonical
 }
 
-/// A request to any member.
+/// An HTTP request that can be sent to any member.
 pub(crate) struct RawRequest {
     pub(crate) method: Method,
-    /// The escaped path with the query.
+    /// The percent-encoded path and query string.
     pub(crate) path: String,
     /// The content type and the content.
     pub(crate) body: Option<(&'static str, String)>,
-    /// Whether the answer waits for an event, so that only connecting has a timeout.
+    /// Whether the response waits for an event, in which case only connecting has a timeout.
     pub(crate) is_long_poll: bool,
-    /// Whether the body must not be shown.
+    /// Whether the body contains a password, and must be hidden in traces.
     pub(crate) has_password: bool,
 }
 
@@ -55,7 +55,7 @@ impl RawRequest {
         Self { method, path: path.into(), body: None, is_long_poll: false, has_password: false }
     }
 
-    /// A request about a key.
+    /// Creates a request for a key.
     pub(crate) fn for_key(method: Method, key: &[u8], query: &EncodedForm) -> Self {
         let key = canonical_path(key);
         let separator = if query.0.is_empty() { "" } else { "?" };
@@ -63,7 +63,7 @@ impl RawRequest {
         Self::new(method, path)
     }
 
-    /// A request about the member, user or role with this name in a collection.
+    /// Creates a request for the member, user or role called `name` in `collection`.
     pub(crate) fn for_item(method: Method, collection: &str, name: &str) -> Result<Self, Error> {
         if matches!(name, "" | "." | "..") || name.contains('/') {
             return Err(Error::Invalid(format!(
@@ -84,7 +84,7 @@ impl RawRequest {
         Self { body: Some(("application/json", json.to_string())), ..self }
     }
 
-    /// A command line that sends this request to an endpoint, without passwords.
+    /// Formats the request as a `curl` command line for `endpoint`, without passwords.
     pub(crate) fn as_curl(&self, endpoint: &str) -> String {
         let body = match &self.body {
             None => String::new(),
@@ -95,7 +95,7 @@ impl RawRequest {
     }
 }
 
-/// The encoded fields of a query or a body.
+/// The URL-encoded fields of a query string or body.
 #[derive(Default)]
 pub(crate) struct EncodedForm(String);
 
@@ -107,10 +107,10 @@ impl EncodedForm {
     }
 }
 
-/// The complete answer of a member.
+/// A fully read HTTP response from a member.
 pub(crate) struct RawResponse {
     pub(crate) status: u16,
-    /// The header `X-Etcd-Index`, or 0.
+    /// The value of the `X-Etcd-Index` header, or 0 if it is absent.
     pub(crate) index: u64,
     pub(crate) body: Bytes,
 }
@@ -120,7 +120,7 @@ impl RawResponse {
         serde_json::from_slice(&self.body).map_err(|_| Error::InvalidJson)
     }
 
-    /// Fails unless the status is one of these.
+    /// Fails unless the status is one of `expected`.
     pub(crate) fn expect_status(self, expected: &[u16]) -> Result<Self, Error> {
         if expected.contains(&self.status) {
             Ok(self)
@@ -129,7 +129,7 @@ impl RawResponse {
         }
     }
 
-    /// Fails with the member's message unless the status reports a success.
+    /// Fails with the member's error message unless the status is 2xx.
     pub(crate) fn expect_success(self) -> Result<Self, Error> {
         #[derive(Deserialize)]
         struct ErrorMessageJson {
@@ -145,7 +145,7 @@ impl RawResponse {
     }
 }
 
-/// Reads a list, which Go writes as `null` if it is empty.
+/// Deserializes a list that may be `null`, which is how Go encodes a nil slice.
 pub(crate) fn list<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: serde::Deserializer<'de>,

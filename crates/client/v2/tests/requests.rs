@@ -1,4 +1,4 @@
-//! Tests the client against servers that send prepared answers.
+//! Tests the client against mock servers that send canned responses.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -14,10 +14,10 @@ use v2client::{
 
 const EVENT: &str = r#"{"action":"set","node":{"key":"/k","value":"v","modifiedIndex":7}}"#;
 
-/// Instead of a status: the server closes the connection without an answer.
+/// A pseudo-status that makes the server close the connection without responding.
 const HANG_UP: u16 = 0;
 
-/// A server that sends one of its answers on each connection.
+/// A server that sends the next of its canned responses on each connection.
 struct MockServer {
     url: String,
     requests: Receiver<String>,
@@ -44,7 +44,7 @@ impl MockServer {
         Self { url: format!("http://{address}"), requests }
     }
 
-    /// The requests since the last call.
+    /// Returns the requests received since the last call.
     fn received(&self) -> Vec<String> {
         self.requests.try_iter().collect()
     }
