@@ -1,4 +1,4 @@
-//! The trait that every consensus part implements, and the errors and changes that it names.
+//! The [`Consensus`] trait, and the configuration changes and errors that its methods use.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,12 +11,12 @@ use crate::{
     WriteTicket,
 };
 
-/// Orders entries among members.
+/// A sans-I/O consensus protocol, such as Raft, which orders log entries among members.
 ///
-/// A machine has one owner. After one or more calls, the owner calls [`poll`](Self::poll) until it
-/// returns `None`, and carries out the effects in the order in which they were returned.
+/// An instance has a single owner. After one or more calls, the owner calls [`poll`](Self::poll)
+/// until it returns `None`, and executes the effects in the order in which they were returned.
 pub trait Consensus: Send {
-    /// Receives a message from a peer. Messages may be lost, duplicated, delayed and reordered. No
+    /// Handles a message from a peer. Messages may be lost, duplicated, delayed and reordered. No
     /// message may break an invariant.
     fn step(&mut self, now: Time, message: Message);
 
@@ -25,7 +25,7 @@ pub trait Consensus: Send {
     ///
     /// # Errors
     ///
-    /// If the commands were not accepted, see [`Refused`].
+    /// Returns [`Refused`] if the commands were not accepted.
     fn propose(&mut self, now: Time, commands: Vec<Bytes>) -> Result<(), Refused>;
 
     /// Proposes a configuration change. `data` is the encoded change and `kind` names its encoding.
@@ -35,22 +35,22 @@ pub trait Consensus: Send {
     ///
     /// # Errors
     ///
-    /// If the change was not accepted, see [`Refused`].
+    /// Returns [`Refused`] if the change was not accepted.
     fn propose_change(&mut self, now: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused>;
 
-    /// Makes a committed configuration change take effect. The node calls this when it applies the
-    /// entry that contains the change. For a change that the state machine rejected, it passes a
-    /// change without steps.
+    /// Applies a committed configuration change, and returns the new configuration. The owner calls
+    /// this when it applies the entry that contains the change. If the state machine rejected the
+    /// change, the owner passes a change without steps.
     fn apply_change(&mut self, now: Time, change: &Change) -> ConfState;
 
-    /// Requests a read index: a state machine that has applied this index shows every write that
-    /// completed before this call. The answer is [`Effect::ReadReady`] or [`Effect::ReadLost`] with
-    /// the same ticket. A request that was forwarded to the leader may be lost, and then there is
-    /// no answer.
+    /// Requests a read index for a linearizable read. A state machine that has applied that index
+    /// reflects every write that completed before this call. The result is an [`Effect::ReadReady`]
+    /// or [`Effect::ReadLost`] with the same ticket. A request that was forwarded to the leader may
+    /// be lost, and then neither effect follows.
     ///
     /// # Errors
     ///
-    /// If the request was not accepted, see [`Refused`].
+    /// Returns [`Refused`] if the request was not accepted.
     fn read_index(&mut self, now: Time, ticket: ReadTicket) -> Result<(), Refused>;
 
     /// Transfers leadership to a voter. The leader brings the voter's log up to date and then tells
@@ -60,16 +60,16 @@ pub trait Consensus: Send {
     ///
     /// # Errors
     ///
-    /// If the transfer was not started, see [`Refused`].
+    /// Returns [`Refused`] if the transfer was not started.
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), Refused>;
 
     /// Reports that the write with this ticket and all earlier ones are durable, see
     /// [`Effect::Append`].
     fn persisted(&mut self, now: Time, ticket: WriteTicket);
 
-    /// Answers the oldest unanswered [`Effect::ReadLog`] that begins at `first`. `entries` begins
-    /// there and may end before the requested last entry. It is empty if the log was trimmed in the
-    /// meantime.
+    /// Completes the oldest pending [`Effect::ReadLog`] that starts at `first`. `entries` starts at
+    /// that index, and may end before the last requested entry. It is empty if the log was trimmed
+    /// in the meantime.
     fn entries_read(&mut self, now: Time, first: Index, entries: Vec<Entry>);
 
     /// Reports that the state machine has applied all entries up to `index`.
@@ -87,80 +87,85 @@ pub trait Consensus: Send {
     /// `snapshot_ended` last.
     fn snapshot_started(&mut self, to: NodeId, marker: &Marker);
 
-    /// Reports how the snapshot for the peer ended. `arrived` is false if it was not received
-    /// completely, or if it could not be started.
+    /// Reports that the snapshot transfer to the peer has finished. `arrived` is false if the peer
+    /// did not receive the whole snapshot, or if the transfer could not be started.
     fn snapshot_ended(&mut self, now: Time, to: NodeId, arrived: bool);
 
-    /// Reports that engine and log durably hold the snapshot of [`Effect::InstallSnapshot`].
+    /// Reports that the snapshot of [`Effect::InstallSnapshot`] is durable in both the storage
+    /// engine and the log.
     fn snapshot_installed(&mut self, now: Time, marker: &Marker);
 
     /// Reports that the transport lost a message to the peer.
     fn unreachable(&mut self, peer: NodeId);
 
-    /// Shortens the wait for the first election after a start.
+    /// Shortens the first election timeout after startup.
     ///
-    /// A member that has just started has not lost a leader, so it need not wait for a whole
-    /// election timeout once it can reach its peers. This call makes the current deadline earlier,
-    /// as if the election timeout were shorter by `by`. The next restart of the timer uses the
-    /// whole timeout again. The call has no effect if a leader is known.
+    /// A member that has just started has not lost a leader, so it need not wait for a full
+    /// election timeout once it can reach its peers. This call moves the current deadline earlier,
+    /// as if the election timeout were shorter by `by`. The next timer reset uses the full timeout
+    /// again. The call has no effect if a leader is known.
     fn hasten_election(&mut self, now: Time, by: Duration);
 
-    /// When to call [`handle_timeout`](Self::handle_timeout) next.
+    /// Returns the time at which the owner must next call [`handle_timeout`](Self::handle_timeout).
     fn deadline(&self) -> Option<Time>;
 
     /// Reports that the deadline has passed.
     fn handle_timeout(&mut self, now: Time);
 
-    /// Returns the next effect to carry out, or `None` if there is none.
+    /// Returns the next effect to execute, or `None` if there is none.
     fn poll(&mut self) -> Option<Effect>;
 
-    /// The machine's current state, for reports and metrics.
+    /// Returns the current state, for status reports and metrics.
     fn status(&self) -> Status;
 
-    /// The term, its leader and this member's role, including changes that
+    /// Returns the current term, its leader and this member's role, including changes that
     /// [`poll`](Self::poll) has not reported yet.
     fn leadership(&self) -> Leadership {
         let Status { term, leader, role, .. } = self.status();
         Leadership { term, leader, role }
     }
 
-    /// The machine's timers, if its node may apply the rules for a lost leader: repeat proposals,
-    /// elect early, and transfer leadership away from a stalled disk.
+    /// Returns the heartbeat interval and election timeout if this implementation supports fast
+    /// failover. The node may then retry proposals after a leader change, start elections early,
+    /// and transfer leadership away from a member whose disk has stalled.
     ///
-    /// A machine that returns them promises that the terms of committed entries never decrease,
-    /// and that a leader appends accepted proposals at once to the end of its log, in its current
-    /// term, unchanged, one entry each, and never again.
+    /// An implementation that returns `Some` guarantees that the terms of committed entries never
+    /// decrease. It also guarantees that a leader appends each accepted proposal immediately and
+    /// exactly once, unchanged, as one entry of its current term at the end of its log.
     fn failover_timing(&self) -> Option<FailoverTiming> {
         None
     }
 
-    /// Reports that a peer's process has probably ended, because its URLs refuse connections. Only
-    /// a machine with a journal gets this call.
+    /// Reports that a peer's process has probably exited, because its URLs refuse connections. This
+    /// is only called if [`has_journal`](Self::has_journal) returns true.
     fn peer_is_down(&mut self, _peer: NodeId) {}
 
-    /// Reports that the leader's process has probably ended. A follower forgets its leader and
-    /// stops ignoring candidates, until the next message of a leader. Returns whether it did.
+    /// Reports that the leader's process has probably exited. A follower forgets its leader and
+    /// stops ignoring candidates, until the next message from a leader. Returns whether the leader
+    /// was forgotten.
     ///
-    /// The report may be wrong. So the call has no effect without pre-votes or without
-    /// `check_quorum`, which protect a live leader, or if leaders answer reads by their lease.
+    /// The report may be wrong, so the call has no effect unless both pre-vote and `check_quorum`
+    /// are enabled, which protect a live leader. It also has no effect if leaders serve lease-based
+    /// reads.
     fn forget_leader(&mut self, _now: Time) -> bool {
         false
     }
 
-    /// Asks for pre-votes before the election timeout. The call has no effect on a leader, on a
-    /// member that ignores candidates or may not campaign, and without pre-votes or without
-    /// `check_quorum`.
+    /// Requests pre-votes before the election timeout expires. The call has no effect on a leader,
+    /// on a member that ignores candidates or may not campaign, or if pre-vote or `check_quorum` is
+    /// disabled.
     fn campaign_early(&mut self, _now: Time) {}
 
-    /// Whether a journal orders and stores the entries. Such a machine has no quorum: it may lead
-    /// and propose without being in the configuration. An entry that it hands out is durable in the
-    /// journal, and need not be durable on this member.
+    /// Returns whether a journal (an external log, such as one in PostgreSQL) orders and stores the
+    /// entries. Such an implementation has no quorum: a member may lead and propose without being
+    /// in the configuration. A delivered entry is durable in the journal, and need not be durable
+    /// on this member.
     fn has_journal(&self) -> bool {
         false
     }
 
-    /// Returns the next effect that concerns the journal. The owner calls this after
-    /// [`poll`](Self::poll) has returned `None`, until it returns `None` too.
+    /// Returns the next journal effect. After [`poll`](Self::poll) has returned `None`, the owner
+    /// calls this until it returns `None` too.
     fn poll_journal(&mut self) -> Option<JournalEffect> {
         None
     }
@@ -169,46 +174,45 @@ pub trait Consensus: Send {
     fn handle_journal(&mut self, _now: Time, _event: JournalEvent) {}
 }
 
-/// The timers from which a node derives its delays when a leader is lost.
+/// The timer settings from which a node derives its failover delays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FailoverTiming {
-    /// The interval between a leader's heartbeats.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
-    /// The shortest election timeout.
+    /// The minimum election timeout.
     pub election_timeout: Duration,
 }
 
 impl FailoverTiming {
-    /// The timers of a machine with this heartbeat interval and election timeout.
+    /// Creates the settings from a heartbeat interval and an election timeout.
     #[must_use]
     pub const fn new(heartbeat: Duration, election_timeout: Duration) -> Self {
         Self { heartbeat, election_timeout }
     }
 }
 
-/// A configuration change, decoded.
+/// A decoded configuration change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     /// How to get from the old configuration to the new one.
     pub transition: Transition,
-    /// The changes of single members, in order. A change without steps and with
-    /// [`Transition::Auto`] leaves a joint configuration. In a simple configuration it does
-    /// nothing.
+    /// The single-member changes, in order. A change with no steps and [`Transition::Auto`] exits a
+    /// joint configuration, and does nothing in a simple configuration.
     pub steps: Vec<ChangeStep>,
 }
 
-/// The change of one member.
+/// A change to a single member, such as adding or removing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeStep {
-    /// What changes.
+    /// The kind of change.
     pub kind: ConfChangeKind,
-    /// The member that changes.
+    /// The affected member.
     pub node: NodeId,
 }
 
-/// How a configuration change is carried out (§4.3 of the Raft dissertation). The numbers are
-/// raftpb's.
+/// Whether a configuration change uses joint consensus (§4.3 of the Raft dissertation). The
+/// discriminants match raftpb's `ConfChangeTransition`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Transition {
@@ -222,10 +226,10 @@ pub enum Transition {
     JointExplicit = 2,
 }
 
-/// Why a machine did not accept a proposal or a request.
+/// The reason why a proposal, read request or leadership transfer was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The member that should become leader is not a voter.
+    /// The target of the leadership transfer is not a voter.
     #[error("the member cannot become leader")]
     BadTransferee,
     /// This member knows no leader.
@@ -234,10 +238,10 @@ pub enum Refused {
     /// Only the leader can do this.
     #[error("this member does not lead")]
     NotLeader,
-    /// This member is not part of the configuration.
+    /// This member is not in the configuration.
     #[error("this member is not part of the cluster")]
     Removed,
-    /// Too many bytes of proposals wait to be committed.
+    /// The uncommitted proposals have reached their size limit.
     #[error("too many bytes wait for a quorum")]
     TooMuchUncommitted,
     /// The leader is transferring its leadership.

@@ -1,4 +1,5 @@
-//! The effects that a consensus machine asks its owner to carry out.
+//! The output of a [`Consensus`](crate::Consensus) implementation: the I/O and notifications that
+//! its owner must execute.
 
 use alloc::vec::Vec;
 
@@ -6,45 +7,45 @@ use units::{Entry, HardState, Index, NodeId, Term};
 
 use crate::{Marker, Message, Role};
 
-/// An effect for the owner to carry out, in the order of
+/// An action for the owner to execute, in the order returned by
 /// [`Consensus::poll`](crate::Consensus::poll).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Write the entries to the log, then the hard state. Truncate the log first if it holds
-    /// entries from the first index on.
+    /// Write the entries to the log, then the hard state. If the log already has entries at or
+    /// after the first new index, truncate them first.
     ///
-    /// Report `persisted` once the write is durable; one report may cover several writes. If `sync`
-    /// is false, only the commit index has changed, and the write may wait for the next one with
-    /// `sync`.
+    /// Call `persisted` once the write is durable; one call may cover several writes. If `sync` is
+    /// false, only the commit index has changed, and the write may be deferred until the next write
+    /// that needs a sync.
     Append {
-        /// Identifies the write. Tickets ascend.
+        /// Identifies the write. Tickets are strictly increasing.
         ticket: WriteTicket,
         /// Contiguous entries; may be empty.
         entries: Vec<Entry>,
         /// The new hard state, if it changed.
         hard_state: Option<HardState>,
-        /// Whether a message or a decision waits until this write is durable.
+        /// Whether the write needs an fsync, because a message or a decision depends on it.
         sync: bool,
     },
     /// Apply the entries to the state machine. They are committed and durable on this member, and
-    /// they follow the entries of the previous `Apply` without a gap. Report `apply_change` for
-    /// each entry with a configuration change, and `applied` at the end.
+    /// they follow the entries of the previous `Apply` without a gap. Call `apply_change` for each
+    /// configuration change among them, and `applied` at the end.
     Apply {
         /// At least one entry.
         entries: Vec<Entry>,
     },
     /// The term, its leader or this member's role has changed.
     Changed(Leadership),
-    /// Install a leader's snapshot, because it is newer than this member's log. The engine must
-    /// hold the snapshot and the log must continue after it; then report `snapshot_installed`.
-    /// There is no `Apply` until then. The caller has received the snapshot's content together with
-    /// the leader's message.
+    /// Install the leader's snapshot, which is newer than this member's log. Store the snapshot in
+    /// the engine, reset the log to continue after it, and then call `snapshot_installed`. No
+    /// `Apply` is returned until then. The owner received the snapshot's data together with the
+    /// leader's message.
     InstallSnapshot {
         /// The position at which the snapshot was taken, and its configuration.
         marker: Marker,
     },
-    /// Read entries that are not in memory, to send or to apply them. Report them by
-    /// `entries_read`.
+    /// Read entries that are no longer cached in memory, so that they can be sent or applied. Pass
+    /// them to `entries_read`.
     ReadLog {
         /// The index of the first entry.
         first: Index,
@@ -53,39 +54,41 @@ pub enum Effect {
         /// Read at most this many bytes, but at least one entry.
         bytes_max: usize,
     },
-    /// The read may be answered by any state that has applied the index.
+    /// A read index request has succeeded. The read may be served from any state that has applied
+    /// the index.
     ReadReady {
         /// The ticket of the request.
         ticket: ReadTicket,
         /// The index that must be applied first.
         index: Index,
     },
-    /// The read will not be answered because leadership has changed. Request it again.
+    /// A read index request has failed because leadership has changed. Retry it.
     ReadLost {
         /// The ticket of the request.
         ticket: ReadTicket,
     },
-    /// Send the message to its receiver. It may be lost. Everything that it promises is durable.
+    /// Send the message to its recipient. It may be lost. Any vote or acknowledgement in it is
+    /// already durable.
     Send(Message),
-    /// Send the peer a snapshot of the applied state, because it needs entries that the log does
-    /// not hold. Report `snapshot_started` and then `snapshot_ended`. The machine requests no other
-    /// snapshot for this peer before that.
+    /// Send the peer a snapshot of the applied state, because it needs entries that have been
+    /// trimmed from the log. Call `snapshot_started` and then `snapshot_ended`. No other snapshot
+    /// is requested for this peer until then.
     SnapshotWanted {
         /// The peer that needs the snapshot.
         to: NodeId,
     },
 }
 
-/// Identifies a write to the log.
+/// The sequence number of a log write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteTicket(pub u64);
 
-/// Identifies a linearizable read. The node chooses the tickets. No ticket is used twice in a
-/// cluster.
+/// The ID of a linearizable read request. The node chooses these IDs, and they are unique across
+/// the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadTicket(pub u64);
 
-/// The leader of a term, as far as this member knows.
+/// This member's view of the current term, its leader and its own role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The term.

@@ -1,4 +1,5 @@
-//! The effects and events of a machine that takes the order of entries from a journal.
+//! Effects and events for consensus that is backed by a journal: an external log, such as one in
+//! PostgreSQL, that orders and stores the entries in place of a Raft quorum.
 
 use alloc::vec::Vec;
 
@@ -8,39 +9,41 @@ use units::{Entry, Index, Position, Term};
 /// An effect of [`Consensus::poll_journal`](crate::Consensus::poll_journal).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalEffect {
-    /// Call the journal, and report [`JournalEvent::Answered`] exactly once. The machine requests
-    /// no other call before that.
+    /// Send the request to the journal, and report [`JournalEvent::Answered`] exactly once. At most
+    /// one call is in flight.
     Call {
         /// Identifies the call.
         ticket: RequestTicket,
-        /// The call.
+        /// The request to send.
         request: Request,
     },
-    /// Read the checkpoint, because the journal no longer has the next entry. Offer it like a
-    /// snapshot that this member has sent to itself, and then report [`JournalEvent::Fetched`],
-    /// also if that has failed. The machine requests no other checkpoint before that.
+    /// Download the checkpoint (a copy of the state that the journal stores), because the journal
+    /// no longer has the next entry. Deliver it like a snapshot that this member has sent to
+    /// itself. Then report [`JournalEvent::Fetched`], even after a failure. At most one download is
+    /// in flight.
     Fetch(Checkpoint),
-    /// Stop at once. The machine does nothing more.
+    /// Stop the member immediately, because the journal has lost data. The implementation does
+    /// nothing more.
     Stop(Loss),
 }
 
 /// The result of a [`JournalEffect`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalEvent {
-    /// A call has ended.
+    /// A [`JournalEffect::Call`] has completed.
     Answered {
         /// The ticket of the call.
         ticket: RequestTicket,
-        /// Its result.
+        /// The journal's response.
         answer: JournalResponse,
     },
-    /// A checkpoint was offered, or could not be read.
+    /// A [`JournalEffect::Fetch`] has finished: the checkpoint was delivered, or could not be read.
     Fetched,
 }
 
 impl JournalEvent {
-    /// The entries that a read has returned. The machine's owner may remove some from their end, if
-    /// it has no room for them.
+    /// Returns the entries if this event is the response to a successful read. The owner may drop
+    /// entries from the end if it lacks the memory for them.
     pub fn entries_mut(&mut self) -> Option<&mut Vec<Entry>> {
         match self {
             Self::Answered { answer: JournalResponse::Read(Ok(Some(page))), .. } => {
@@ -51,14 +54,14 @@ impl JournalEvent {
     }
 }
 
-/// The evidence that a journal has lost entries that it had acknowledged.
+/// Evidence that the journal has lost acknowledged entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The cluster is missing, or has another ID.
+    /// The cluster is missing from the journal, or has a different ID.
     #[error("the cluster was deleted from the journal, or created again")]
     Cluster,
-    /// The journal has other entries than this member.
+    /// The journal's entries conflict with this member's.
     #[error(
         "this member has entry {} of term {}, but the journal has another history",
         .known.index,
@@ -68,7 +71,7 @@ pub enum Loss {
         /// An entry that this member knows to be committed.
         known: Position,
     },
-    /// The journal ends too early.
+    /// The journal ends before an entry that it has acknowledged.
     #[error("entry {known} was acknowledged, but the journal ends at entry {last} of term {term}")]
     Tail {
         /// An entry that this member knows to be committed.

@@ -1,9 +1,11 @@
-//! Bookkeeping that parts with a log share. It makes no decisions about consensus.
+//! Log bookkeeping that is shared by [`Consensus`](crate::Consensus) implementations. It contains
+//! no election or replication logic.
 //!
-//! [`Log`] holds the terms and the newest entries in memory, [`Writes`] knows which entries are
-//! durable, [`ApplyProgress`] knows which entries the state machine has applied, and [`Unapplied`]
-//! knows which entries contain configuration changes. [`is_plausible`] rejects messages that no
-//! member can have sent.
+//! - [`Log`] keeps the terms and the newest entries in memory.
+//! - [`Writes`] tracks which entries are durable.
+//! - [`ApplyProgress`] tracks which entries the state machine has applied.
+//! - [`Unapplied`] tracks unapplied configuration changes.
+//! - [`is_plausible`] rejects messages that no correct member can have sent.
 
 mod applying;
 mod log;
@@ -21,6 +23,6 @@ pub use start::{first_state, may_campaign_early, may_forget_leader};
 pub use unapplied::Unapplied;
 pub use writes::Writes;
 
-// A released name, which programs may still use.
+// An alias for backward compatibility.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::ApplyProgress as Applying;

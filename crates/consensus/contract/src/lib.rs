@@ -1,33 +1,36 @@
-//! The contract for consensus: the trait [`Consensus`], which orders entries among members.
+//! The [`Consensus`] trait, which orders log entries among the members of a cluster.
 //!
 //! ```text
-//!   propose, propose_change, read_index, transfer ─┐            ┌─► Append ──► log ──► persisted
-//!   step (messages of peers) ──────────────────────┼─► machine ─┼─► Send ────► peers
-//!   handle_timeout (time) ─────────────────────────┘            ├─► Apply ───► state ─► applied
-//!                                                               └─► ReadLog, ReadReady, Changed, …
+//!   propose, propose_change, read_index, transfer ─┐              ┌─► Append ─► log ───► persisted
+//!   step (messages from peers) ────────────────────┼─► Consensus ─┼─► Send ───► peers
+//!   handle_timeout (time) ─────────────────────────┘              ├─► Apply ──► state ─► applied
+//!                                                                 └─► ReadLog, ReadReady, …
 //! ```
 //!
-//! An implementation has no clock, disk, socket or thread. Time and messages are arguments, and
-//! [`Consensus::poll`] returns [`Effect`]s that the caller carries out in order. Writing the log is
-//! an effect like sending a message. An event reports when the write is durable, so the disk and
-//! the network work at the same time.
+//! An implementation is sans-I/O: it has no clock, disk, socket or thread. Time and messages are
+//! passed as arguments, and [`Consensus::poll`] returns [`Effect`]s that the caller executes in
+//! order. A log write is an effect, like sending a message. The caller reports later that the write
+//! is durable, so disk and network I/O overlap.
 //!
 //! # Invariants
 //!
-//! - [`Effect::Apply`] hands out each entry once, in order and without gaps. An entry that was
-//!   handed out never changes.
-//! - A promise to a peer (a vote, an acknowledgement) is durable on this member before it is sent.
+//! - [`Effect::Apply`] delivers each entry once, in order and without gaps. A delivered entry never
+//!   changes.
+//! - A vote or an acknowledgement is sent only after the state that it promises is durable on this
+//!   member.
 //! - A read index is never below the commit index of a write that completed before the read was
 //!   requested.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The meaning of entries, how members are connected, and which parts implement the contract.
+//! This crate does not know what entries contain, how members are connected, or which other crates
+//! implement the trait.
 //!
 //! # Where to start
 //!
-//! [`Consensus`], then [`Effect`]. [`Solo`] is the simplest part. [`kit`] contains the bookkeeping
-//! that other parts share. The feature `suite` adds the tests that every part must pass.
+//! Read [`Consensus`], then [`Effect`]. [`Solo`] is the simplest implementation. [`kit`] contains
+//! the log bookkeeping that the other implementations share. The `suite` feature adds the tests
+//! that every implementation must pass.
 
 #![no_std]
 
@@ -55,6 +58,6 @@ pub use status::{PeerState, PeerStatus, Role, Status};
 // Re-exported because the trait's methods take them.
 pub use raftlog::{Marker, TermRun};
 
-// A released name, which programs may still use.
+// An alias for backward compatibility.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::StartMismatch as Misfit;

@@ -1,4 +1,4 @@
-//! The messages between members.
+//! The Raft messages that members exchange.
 
 use alloc::vec::Vec;
 
@@ -7,8 +7,8 @@ use units::{Entry, EntryKind, Index, NodeId, Position, Term};
 
 use crate::{Marker, ReadTicket};
 
-/// A message between members. Each body corresponds to one of raftpb's message types, so a message
-/// can be encoded as raftpb.Message without loss.
+/// A Raft message. Each body corresponds to one of raftpb's message types, so a message can be
+/// encoded losslessly as a `raftpb.Message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The sender.
@@ -18,14 +18,14 @@ pub struct Message {
     /// The sender's term. A pre-vote request and a granted pre-vote carry the term of the future
     /// campaign. `None` in forwarded proposals and forwarded read requests, which carry no term.
     pub term: Option<Term>,
-    /// The content.
+    /// The message type and its payload.
     pub body: Body,
 }
 
-/// The content of a message. Each § refers to the Raft dissertation.
+/// The type and payload of a message. Each § refers to the Raft dissertation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// The leader's log after `previous` continues with these entries (§3.5; MsgApp).
+    /// Replicates the entries that follow `previous` in the leader's log (§3.5; MsgApp).
     Append {
         /// The entry before the first one sent.
         previous: Position,
@@ -39,7 +39,7 @@ pub enum Body {
         /// The last index known to match.
         matched: Index,
     },
-    /// The follower's log does not contain the entry before the sent ones (MsgAppResp, reject).
+    /// The follower's log does not contain the append's `previous` entry (MsgAppResp, reject).
     AppendRejected {
         /// The index of the missing entry.
         refused: Index,
@@ -51,34 +51,35 @@ pub enum Body {
         /// The leader's commit index, limited to the index up to which the receiver's log is known
         /// to match.
         commit: Index,
-        /// The follower returns this value. It confirms reads up to the round that it names (§6.4).
-        /// Empty if no read waits.
+        /// An opaque value that the follower echoes. It identifies a round of read confirmations,
+        /// and the echo confirms all reads up to that round (§6.4). Empty if no read is pending.
         context: Bytes,
     },
-    /// A follower's answer to a heartbeat (MsgHeartbeatResp).
+    /// A follower's response to a heartbeat (MsgHeartbeatResp).
     HeartbeatAnswer {
         /// The context of the heartbeat.
         context: Bytes,
     },
     /// Asks whether the receiver would vote for the sender (§9.6; MsgPreVote).
     PreVote {
-        /// The end of the candidate's log.
+        /// The position of the candidate's last entry.
         last: Position,
-        /// The leader requested this campaign, so voters ignore their leader's lease (§4.2.3).
+        /// Whether the campaign is part of a leadership transfer, so that voters ignore the leader
+        /// lease (§4.2.3).
         transfer: bool,
         /// As in [`Vote`](Self::Vote).
         committed: Position,
     },
-    /// The answer to a pre-vote request (MsgPreVoteResp).
+    /// The response to a pre-vote request (MsgPreVoteResp).
     PreVoteAnswer {
-        /// Whether the receiver would vote for the candidate.
+        /// Whether the sender would vote for the candidate.
         granted: bool,
         /// As in [`VoteAnswer`](Self::VoteAnswer).
         committed: Position,
     },
     /// Proposals that a follower forwards to its leader (MsgProp).
     Propose {
-        /// Kind and data of each entry.
+        /// The kind and data of each entry.
         entries: Vec<(EntryKind, Bytes)>,
     },
     /// A read request that a follower forwards to its leader (MsgReadIndex).
@@ -86,14 +87,15 @@ pub enum Body {
         /// The ticket that the follower's node chose.
         ticket: ReadTicket,
     },
-    /// The leader's answer to a forwarded read request (MsgReadIndexResp).
+    /// The leader's response to a forwarded read request (MsgReadIndexResp).
     ReadIndexAnswer {
         /// The ticket of the request.
         ticket: ReadTicket,
         /// The index that must be applied before the read.
         index: Index,
     },
-    /// Announces a snapshot (§5; MsgSnap). The transport sends its content beside this message.
+    /// Announces a snapshot (§5; MsgSnap). The transport streams the snapshot's data along with
+    /// this message.
     Snapshot {
         /// The position at which the snapshot was taken, and its configuration.
         marker: Marker,
@@ -105,24 +107,25 @@ pub enum Body {
         /// The member that should become leader.
         transferee: NodeId,
     },
-    /// Asks for the receiver's vote (§3.4; MsgVote).
+    /// Requests the receiver's vote (§3.4; MsgVote).
     Vote {
-        /// The end of the candidate's log.
+        /// The position of the candidate's last entry.
         last: Position,
-        /// The leader requested this campaign, so voters ignore their leader's lease (§4.2.3).
+        /// Whether the campaign is part of a leadership transfer, so that voters ignore the leader
+        /// lease (§4.2.3).
         transfer: bool,
-        /// The last entry that the candidate knows to be committed. The receiver may hold this
-        /// entry without knowing that it is committed. etcd's members do not send this position,
-        /// which is then entry 0, and ignore it.
+        /// The last entry that the candidate knows to be committed. The receiver may have this
+        /// entry without knowing that it is committed. etcd neither sends nor reads this field, so
+        /// it is index 0 in requests from etcd members.
         committed: Position,
     },
-    /// The answer to a vote request (MsgVoteResp).
+    /// The response to a vote request (MsgVoteResp).
     VoteAnswer {
         /// Whether the sender votes for the candidate.
         granted: bool,
         /// In a rejection, the last entry that the voter knows to be committed. The candidate may
-        /// hold this entry without knowing that it is committed. Entry 0 in a granted vote and in
-        /// answers of etcd's members, which do not send this position and ignore it.
+        /// have this entry without knowing that it is committed. It is index 0 in a granted vote,
+        /// and in responses from etcd members, which neither send nor read this field.
         committed: Position,
     },
 }

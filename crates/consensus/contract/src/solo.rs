@@ -1,11 +1,11 @@
-//! The simplest part: a cluster of one member, which needs no votes.
+//! The simplest [`Consensus`] implementation: a single-member cluster, which needs no elections.
 //!
-//! Use it for embedding, and as the baseline in benchmarks, because only the log's sync remains as
-//! a cost. Committed entries are as durable as the log.
+//! Use it for embedding, and as the baseline in benchmarks, because its only cost is the log's
+//! fsync. Committed entries are as durable as the log.
 //!
-//! It supports only one member. The server rejects a configuration with more members at the start.
-//! Adding a member or a learner is rejected (`not capable`), and so is a transfer of leadership to
-//! another member. Another consensus part can continue with its log.
+//! It supports only one member. At startup, the server rejects a configuration with more members.
+//! Adding a member or a learner is rejected (`not capable`), and so is a leadership transfer to
+//! another member. Another implementation can take over its log.
 
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -20,17 +20,17 @@ use crate::{
     Role, Start, Status, WriteTicket,
 };
 
-/// Consensus of a single member: an entry is committed when it is durable.
+/// Single-member consensus: an entry is committed as soon as it is durable.
 ///
-/// The member leads from the start. Each start begins a new term, so that the entries of two starts
-/// can be told apart. It sends no messages and ignores received ones. Configuration changes pass
-/// through its log and do not change the configuration.
+/// The member is always the leader. Every restart begins a new term, so that entries from different
+/// runs can be distinguished. It sends no messages and ignores received ones. Configuration changes
+/// pass through its log but do not change the configuration.
 ///
 /// # Invariants
 ///
-/// - `applied <= handed <= commit <= last`, and `commit` is the last durable entry.
-/// - `recent` holds the entries up to `last` without a gap. Older entries are read from the log
-///   before they are handed out.
+/// - `applied <= delivered <= commit <= last`, and `commit` is the last durable entry.
+/// - `recent` caches the newest entries up to `last`, without gaps. Older entries are read from the
+///   log before they are delivered to the state machine.
 pub struct Solo {
     id: NodeId,
     limits: Limits,
@@ -38,9 +38,9 @@ pub struct Solo {
     /// The hard state that was last written to the log.
     written_state: HardState,
     last: Position,
-    /// The index up to which entries were given to the log.
+    /// The last entry that was included in a log write.
     submitted: Index,
-    /// The unfinished writes: ticket, last entry, and bytes of commands.
+    /// The ticket, last index and command bytes of each write in flight.
     writes: VecDeque<(WriteTicket, Index, usize)>,
     next_ticket: WriteTicket,
     recent: VecDeque<Entry>,
@@ -49,15 +49,16 @@ pub struct Solo {
     uncommitted_bytes: usize,
     delivered: Index,
     applied: Index,
-    /// The groups that were handed out and are not applied yet: last entry and bytes.
+    /// The last index and size in bytes of each batch that was delivered but is not applied yet.
     applying: VecDeque<(Index, usize)>,
-    /// The first index of an unanswered [`Effect::ReadLog`].
+    /// The first index of the pending [`Effect::ReadLog`].
     pending_read: Option<Index>,
     effects: VecDeque<Effect>,
 }
 
 impl Solo {
-    /// Creates a member that starts with the state of its log and engine, and leads.
+    /// Creates an instance from the stored state of the log and engine. It is the leader
+    /// immediately.
     #[must_use]
     pub fn new(config: &Config, start: &Start) -> Self {
         assert!(
@@ -106,6 +107,8 @@ impl Solo {
         self.recent.push_back(entry);
     }
 
+    /// Checks that a proposal of `bytes` fits the limit on uncommitted bytes. An empty proposal
+    /// always fits, and so does any proposal when no bytes are uncommitted.
     fn admit(&self, bytes: usize) -> Result<(), Refused> {
         let waiting = self.uncommitted_bytes;
         if waiting > 0 && bytes > 0 && waiting + bytes > self.limits.uncommitted_bytes_max {
@@ -118,7 +121,7 @@ impl Solo {
         Index(self.last.index.0 + 1 - self.recent.len() as u64)
     }
 
-    /// The entries from `first` to `last` that fit into `bytes_max`, but at least one.
+    /// Returns the cached entries from `first` to `last` that fit in `bytes_max`, but at least one.
     fn recent_slice(&self, first: Index, last: Index, bytes_max: usize) -> Vec<Entry> {
         assert!(
             first >= self.recent_first(),
@@ -149,6 +152,7 @@ impl Solo {
         }
     }
 
+    /// Queues one log write with all unwritten entries and hard state changes.
     fn write(&mut self) {
         if self.submitted == self.last.index && self.written_state == self.hard_state {
             return;
@@ -174,7 +178,8 @@ impl Solo {
         (self.written_state.term, self.written_state.vote)
     }
 
-    /// Hands out committed entries, while fewer than `apply_bytes_max` bytes wait to be applied.
+    /// Delivers committed entries to the state machine while fewer than `apply_bytes_max` bytes
+    /// wait to be applied.
     fn deliver_committed(&mut self) {
         let mut waiting: usize = self.applying.iter().map(|(_, bytes)| bytes).sum();
         while self.delivered < self.hard_state.commit
@@ -195,6 +200,7 @@ impl Solo {
         }
     }
 
+    /// Queues an [`Effect::Apply`] for the entries, and returns their size in bytes.
     fn apply(&mut self, entries: Vec<Entry>) -> usize {
         let last = entries.last().expect("a slice of committed entries has at least one").index;
         let bytes = entries.iter().map(weight).sum();
@@ -206,7 +212,7 @@ impl Solo {
     }
 }
 
-/// Bytes that an entry takes in memory.
+/// Returns the entry's size in memory.
 fn weight(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }

@@ -1,4 +1,5 @@
-//! The configuration and the stored state with which a machine starts.
+//! The configuration and stored state from which a [`Consensus`](crate::Consensus) implementation
+//! is created.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -8,18 +9,18 @@ use units::{HardState, Index, NodeId, Position};
 
 use crate::{Marker, TermRun};
 
-/// How a member runs consensus. All members have the same values, except `id` and `seed`.
+/// A member's consensus settings. All members use the same values, except for `id` and `seed`.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This member's ID.
     pub id: NodeId,
-    /// Interval between a leader's heartbeats (etcd: 100 ms).
+    /// The leader's heartbeat interval (etcd: 100 ms).
     pub heartbeat: Duration,
-    /// Shortest time without a message from the leader after which a follower campaigns (etcd:
-    /// 1000 ms). The actual timeout is drawn from one to two times this value.
+    /// The minimum time without a message from the leader before a follower campaigns (etcd: 1000
+    /// ms). The actual timeout is randomized between one and two times this value.
     pub election_timeout: Duration,
-    /// Whether to ask for pre-votes before a campaign, so that a returning member does not depose a
-    /// leader (§9.6).
+    /// Whether to request pre-votes before a campaign, so that a rejoining member does not depose
+    /// the leader (§9.6).
     pub pre_vote: bool,
     /// Whether a leader steps down when it receives nothing from a quorum, and whether followers of
     /// a live leader ignore candidates (§6.2).
@@ -32,36 +33,38 @@ pub struct Config {
     pub seed: u64,
 }
 
-/// How a leader makes sure that it still leads before it answers a read.
+/// How a leader confirms its leadership before it serves a linearizable read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPolicy {
     /// By a round of heartbeats (§6.4), as etcd does by default.
     Quorum,
-    /// By its clock: a quorum has answered within the election timeout. This is weaker, because a
-    /// member whose clock stops or runs slowly can return old data. Requires `check_quorum`.
+    /// By a leader lease: a quorum has responded within the election timeout. This is weaker,
+    /// because a member whose clock stops or runs slowly can return stale data. Requires
+    /// `check_quorum`.
     Lease,
 }
 
 /// Limits on entries in memory and in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of entries in one message (etcd: 1 MiB). A single entry may exceed this.
+    /// The maximum bytes of entries in one message (etcd: 1 MiB). A single entry may exceed this.
     pub message_bytes_max: usize,
-    /// Unacknowledged messages with entries to one peer (etcd: 512).
+    /// The maximum number of unacknowledged append messages per peer (etcd: 512).
     pub inflight_messages_max: usize,
-    /// Unacknowledged bytes of entries to one peer.
+    /// The maximum unacknowledged bytes of entries per peer.
     pub inflight_bytes_max: usize,
-    /// Bytes of entries that are not committed yet. Proposals beyond this are rejected, unless no
-    /// other entry waits.
+    /// The maximum bytes of uncommitted entries. A proposal that exceeds this is rejected, unless
+    /// no other entry is uncommitted.
     pub uncommitted_bytes_max: usize,
-    /// Bytes of entries kept in memory for peers that are slightly behind. Older entries are read
-    /// from the log.
+    /// The maximum bytes of entries that are cached in memory for peers that are slightly behind.
+    /// Older entries are read from the log.
     pub cached_bytes_max: usize,
-    /// Bytes of entries that may be handed to the state machine and not applied yet.
+    /// The maximum bytes of entries that have been delivered to the state machine but not applied
+    /// yet.
     pub apply_bytes_max: usize,
 }
 
-/// What the log and the engine contain when the member starts.
+/// The state recovered from the Raft log and the storage engine at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
     /// The position before the first readable entry, and the configuration *as of `applied`*. The
@@ -73,36 +76,36 @@ pub struct Start {
     pub runs: Vec<TermRun>,
     /// The last entry of the log.
     pub last: Position,
-    /// The index up to which the engine has applied entries. It is not below the marker and not
-    /// above `last`. A crash during the installation of a snapshot can break this; the caller must
-    /// repair that before it starts the machine, see [`StartMismatch`].
+    /// The engine's applied index, which must lie between the marker and `last`. A crash during
+    /// snapshot installation can violate this. The caller must repair that before it starts
+    /// consensus, see [`StartMismatch`].
     pub applied: Index,
 }
 
-/// Why a log and an engine cannot be started together.
+/// An inconsistency between the Raft log and the storage engine that prevents startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartMismatch {
-    /// The engine contains a snapshot that the log does not know, because the member crashed
-    /// between the two writes. Pass the snapshot to the log's `install` and open the log again.
+    /// The engine contains a snapshot that the log has not recorded, because the member crashed
+    /// between the two writes. Pass the snapshot to the log's `install`, and reopen the log.
     EngineAhead,
     /// The log was trimmed beyond the engine's applied index, so entries are lost.
     LogAhead,
 }
 
 impl Start {
-    /// Computes the start of a member from its opened log and its engine's applied position.
+    /// Computes the startup state from the opened log and the engine's applied position.
     ///
     /// # Errors
     ///
-    /// If the log and the engine do not fit together. Then the member cannot start with them as
-    /// they are.
+    /// Returns an error if the log and the engine are inconsistent. The member cannot start with
+    /// them as they are.
     pub fn of(opened: &Opened, engine: &Marker) -> Result<Self, StartMismatch> {
         let (head, applied) = (opened.marker.position, engine.position);
         if applied.index < head.index {
             return Err(StartMismatch::LogAhead);
         }
-        // The log may still hold entries before the marker for other readers. A machine starts
-        // after it.
+        // The log may retain entries before the marker for other readers. Consensus only sees the
+        // entries after it.
         let first = head.index.next();
         let covering = opened.runs.iter().rposition(|run| run.first <= first).unwrap_or(0);
         let after = opened.runs[covering..].iter().filter(|_| opened.last.index >= first);

@@ -1,17 +1,17 @@
-//! The state of a machine, for reports and metrics.
+//! The status of a [`Consensus`](crate::Consensus) instance, for reports and metrics.
 
 use alloc::vec::Vec;
 
 use units::{ConfState, Index, NodeId, Position, Term};
 
-/// A copy of a machine's state.
+/// A point-in-time copy of a member's consensus state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// This member's ID.
     pub id: NodeId,
     /// The current term.
     pub term: Term,
-    /// The member for which this member voted in this term.
+    /// The candidate that this member voted for in this term.
     pub vote: Option<NodeId>,
     /// The leader of this term, if known.
     pub leader: Option<NodeId>,
@@ -25,11 +25,11 @@ pub struct Status {
     pub last: Position,
     /// The index up to which this member's log is durable.
     pub persisted: Index,
-    /// The configuration.
+    /// The current voters and learners.
     pub conf_state: ConfState,
-    /// The member to which this leader is transferring its leadership.
+    /// The target of the leadership transfer in progress, if any.
     pub transferee: Option<NodeId>,
-    /// On a leader, every other member, ordered by ID. Empty on other members.
+    /// On the leader, the progress of every other member, ordered by ID. Empty on other members.
     pub peers: Vec<PeerStatus>,
 }
 
@@ -38,15 +38,15 @@ pub struct Status {
 pub enum Role {
     /// Follows the leader, or waits for one.
     Follower,
-    /// Asks for pre-votes.
+    /// Is requesting pre-votes.
     PreCandidate,
-    /// Asks for votes.
+    /// Is requesting votes.
     Candidate,
-    /// Leads.
+    /// Has won the election for this term.
     Leader,
 }
 
-/// What a leader knows of a peer.
+/// The leader's view of a peer's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The peer's ID.
@@ -55,11 +55,11 @@ pub struct PeerStatus {
     pub matched: Index,
     /// The index of the next entry to send.
     pub next: Index,
-    /// How the leader replicates to it.
+    /// The peer's replication state.
     pub state: PeerState,
-    /// Whether the leader has received a message from it since the last check of the quorum.
+    /// Whether the leader has received a message from the peer since the last quorum check.
     pub active: bool,
-    /// Whether it is a learner, so that its votes and acknowledgements do not count.
+    /// Whether the peer is a learner, whose votes and acknowledgements do not count.
     pub learner: bool,
 }
 
@@ -70,7 +70,7 @@ pub enum PeerState {
     Probe,
     /// The leader sends entries without waiting for acknowledgements.
     Replicate,
-    /// The peer receives or installs a snapshot. The leader sends no entries until the transfer has
-    /// failed, or until the peer has answered after it.
+    /// The peer is receiving or installing a snapshot. The leader sends no entries until the
+    /// transfer has failed, or until the peer has responded after the transfer.
     Snapshot,
 }

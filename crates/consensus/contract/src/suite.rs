@@ -1,14 +1,16 @@
-//! The tests that every part must pass. A part runs them in a few lines:
+//! The conformance tests that every [`Consensus`] implementation must pass. Macros instantiate
+//! them:
 //!
 //! ```text
 //! fn make(now: Time, config: Config, start: Start) -> Box<dyn Consensus> { … }
-//! consensus::suite!(make);            // one member: for every part
-//! consensus::suite_of_peers!(make);   // several members: for parts with peers
+//! consensus::suite!(make);            // one member: for every implementation
+//! consensus::suite_of_peers!(make);   // several members: for implementations with peers
 //! ```
 //!
-//! The tests do not depend on how members reach agreement, only on the result. They use [`Cluster`]
-//! and [`Member`], and a part's own tests can use these too: machines with a simulated disk, state
-//! machine and network. Nothing happens in a cluster unless the test requests it.
+//! The tests check the outcome of consensus, not how members reach it. They run on [`Cluster`] and
+//! [`Member`], which give each instance a simulated disk, state machine and network. An
+//! implementation's own tests can use these too. A simulated cluster only makes progress when the
+//! test drives it.
 
 mod cluster;
 mod failover;
@@ -56,10 +58,10 @@ pub use single_member::{
     reads_cover_what_is_applied, too_much_uncommitted_is_refused,
 };
 
-/// Creates the machine under test.
+/// A constructor for the implementation under test.
 pub type Make = fn(Time, Config, Start) -> Box<dyn Consensus>;
 
-/// Runs every test for which one member is enough.
+/// Defines a `#[test]` for each single-member conformance test.
 #[macro_export]
 macro_rules! suite {
     ($make:expr) => {
@@ -88,7 +90,7 @@ macro_rules! suite {
     };
 }
 
-/// Runs every test that needs several members.
+/// Defines a `#[test]` for each multi-member conformance test.
 #[macro_export]
 macro_rules! suite_of_peers {
     ($make:expr) => {
@@ -134,7 +136,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Every healthy cluster must elect a leader within this many election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 20;
 
-/// Limits that a test reaches only on purpose.
+/// Limits that are high enough that no test reaches them by accident.
 pub const LIMITS: Limits = Limits {
     message_bytes_max: 1 << 20,
     inflight_messages_max: 512,
@@ -144,7 +146,7 @@ pub const LIMITS: Limits = Limits {
     apply_bytes_max: 1 << 20,
 };
 
-/// The configuration of a member in a test, with etcd's default timeouts.
+/// Returns a member's test configuration, with etcd's default timeouts.
 #[must_use]
 pub fn config(id: NodeId) -> Config {
     Config {
@@ -159,7 +161,7 @@ pub fn config(id: NodeId) -> Config {
     }
 }
 
-/// Members 1 to `voters`. They are started, and no message was delivered yet.
+/// Starts a cluster with members 1 to `voters`, without delivering any messages.
 fn start_cluster(make: Make, voters: u64, adjust: impl Fn(&mut Config)) -> Cluster {
     let ids: Vec<_> = (1..=voters).map(NodeId).collect();
     let mut cluster = Cluster::new(make, ConfState { voters: ids.clone(), ..ConfState::default() });
@@ -171,14 +173,14 @@ fn start_cluster(make: Make, voters: u64, adjust: impl Fn(&mut Config)) -> Clust
     cluster
 }
 
-/// The same, with a leader that has committed an entry of its term.
+/// Starts a cluster, and elects a leader that has committed an entry in its term.
 fn start_with_leader(make: Make, voters: u64) -> (Cluster, NodeId) {
     let mut cluster = start_cluster(make, voters, |_| {});
     let leader = elect(&mut cluster);
     (cluster, leader)
 }
 
-/// Lets time pass until a running member leads and has committed an entry of its term.
+/// Advances time until a running member is the leader and has committed an entry in its term.
 fn elect(cluster: &mut Cluster) -> NodeId {
     let ids = cluster.ids();
     for _ in 0..ELECTION_TIMEOUTS_MAX * 10 {
@@ -200,13 +202,13 @@ fn propose(cluster: &mut Cluster, id: NodeId, commands: &[&'static str]) -> Resu
     cluster.call(id, |machine, now| machine.propose(now, commands)).expect("the member runs")
 }
 
-/// The commands that the member's state machine has applied, without empty entries.
+/// Returns the commands that the member's state machine has applied, skipping empty entries.
 fn commands(cluster: &mut Cluster, id: NodeId) -> Vec<Bytes> {
     let history = cluster.member(id).history.iter().map(|entry| entry.data.clone());
     history.filter(|data| !data.is_empty()).collect()
 }
 
-/// The member's effects since the last call. Drops the other members' effects.
+/// Returns the member's effects since the last call, and discards those of the other members.
 fn take_effects(cluster: &mut Cluster, of: NodeId) -> Vec<Effect> {
     let seen = core::mem::take(&mut cluster.seen).into_iter();
     seen.filter_map(|seen| match seen {
@@ -216,7 +218,7 @@ fn take_effects(cluster: &mut Cluster, of: NodeId) -> Vec<Effect> {
     .collect()
 }
 
-/// Lets time pass for all members. The test requests nothing of the cluster meanwhile.
+/// Runs the cluster for this many election timeouts, without client requests.
 fn idle_for(cluster: &mut Cluster, election_timeouts: u32) {
     let ids = cluster.ids();
     cluster.elapse(&ids, ELECTION_TIMEOUT * election_timeouts);

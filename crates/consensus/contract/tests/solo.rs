@@ -1,4 +1,4 @@
-//! Runs the contract's suite on the simplest part.
+//! Runs the consensus conformance tests on `Solo`, the single-member implementation.
 
 use consensus::{Config, Consensus, Solo, Start};
 use units::Time;

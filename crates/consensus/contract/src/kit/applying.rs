@@ -1,4 +1,4 @@
-//! Hands committed entries to the state machine and limits how many it has at once.
+//! Delivers committed entries to the state machine, and limits the bytes that wait to be applied.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,25 +8,25 @@ use units::{Entry, Index};
 
 use super::log::{Log, fitting, weight};
 
-/// Committed entries that the state machine receives and applies.
+/// Tracks which committed entries have been handed to the state machine, and which it has applied.
 ///
 /// # Invariants
 ///
-/// - `applied <= handed`, and `handed` advances without a gap.
-/// - `in_flight` holds the groups of entries after `applied`, up to `handed`.
+/// - `applied <= handed`, and `handed` advances without gaps.
+/// - `in_flight` holds the batches of entries after `applied`, up to `handed`.
 #[derive(Clone, Debug)]
 pub struct ApplyProgress {
     handed: Index,
     applied: Index,
-    /// The index of the last entry of each group, and the group's bytes.
+    /// The last index and the size in bytes of each batch that is not fully applied.
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
-    /// The first and the last index of an unanswered read of the log.
+    /// The first and last index of the pending [`Effect::ReadLog`].
     pending_read: Option<(Index, Index)>,
 }
 
 impl ApplyProgress {
-    /// The state machine has applied all entries up to `applied`.
+    /// Creates a tracker for a state machine that has applied all entries up to `applied`.
     pub fn new(applied: Index) -> Self {
         Self {
             handed: applied,
@@ -37,20 +37,21 @@ impl ApplyProgress {
         }
     }
 
-    /// The index up to which the state machine has applied entries.
+    /// Returns the applied index.
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The index up to which entries were handed to the state machine.
+    /// Returns the index of the last entry that was handed to the state machine.
     pub fn handed(&self) -> Index {
         self.handed
     }
 
-    /// Hands out entries up to `ready`, or reads them from the log if they are not in memory. At
-    /// most `bytes_max` bytes may wait to be applied, but one entry is always allowed.
+    /// Returns an [`Effect::Apply`] for the next entries up to `ready`, or an [`Effect::ReadLog`]
+    /// if they are not in memory. At most `bytes_max` bytes may wait to be applied, but one entry
+    /// is always allowed.
     pub fn next(&mut self, ready: Index, log: &Log, bytes_max: usize) -> Option<Effect> {
-        // Entries after an unfinished read wait for it, because entries are handed out in order.
+        // Entries are delivered in order, so later entries wait for a pending read.
         if self.handed >= ready || self.pending_read.is_some() {
             return None;
         }
@@ -73,8 +74,9 @@ impl ApplyProgress {
         (idle || bytes <= bytes_available).then(|| self.deliver(entries, bytes))
     }
 
-    /// Hands out entries that were read from the log, if this type requested them. A read for a
-    /// peer may have returned more entries than requested; the others are ignored.
+    /// Completes the pending log read if it starts at `first`, and returns an [`Effect::Apply`] for
+    /// its entries. Entries past the requested range are ignored: they come from a read for a peer
+    /// that started at the same index.
     pub fn read(&mut self, first: Index, entries: &[Entry]) -> Option<Effect> {
         let (_, last) = self.pending_read.take_if(|(requested, _)| *requested == first)?;
         let requested_count = entries.partition_point(|entry| entry.index <= last);
@@ -83,12 +85,12 @@ impl ApplyProgress {
         (!entries.is_empty()).then(|| self.deliver(entries, bytes))
     }
 
-    /// Forgets an unanswered read of the log, so that its entries are not handed out.
+    /// Cancels the pending log read, so that its entries are not delivered.
     pub fn stop(&mut self) {
         self.pending_read = None;
     }
 
-    /// The state machine has applied all entries up to `index`.
+    /// Records that the state machine has applied all entries up to `index`.
     pub fn done(&mut self, index: Index) {
         assert!(
             index <= self.handed,

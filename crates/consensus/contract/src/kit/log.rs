@@ -1,4 +1,4 @@
-//! The log in memory: the term of every entry, and the newest entries.
+//! The in-memory index of the Raft log: the term of every entry, and a cache of the newest entries.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -6,17 +6,20 @@ use alloc::vec::Vec;
 use crate::TermRun;
 use units::{Entry, Index, Position, Term};
 
-/// The terms are stored as runs, because there are many entries and few terms. Only the newest
-/// entries are in memory, for the state machine and for peers that are slightly behind. Older
-/// entries are read from disk.
+/// The in-memory view of the Raft log.
+///
+/// Terms are run-length encoded, because there are many entries and few terms. Only the newest
+/// entries are cached, for the state machine and for peers that are slightly behind. Older entries
+/// are read from disk.
 ///
 /// # Invariants
 ///
-/// - `runs` covers the entries after `head` up to `last`. Its first indexes and its terms ascend.
-/// - `cache` ends at `last` and has no gaps. Entries that are not in it are durable.
+/// - `runs` covers the entries after `head` up to `last`. The runs' first indexes and terms are
+///   strictly increasing.
+/// - `cache` ends at `last` and has no gaps. Entries that are not cached are durable.
 #[derive(Clone, Debug)]
 pub struct Log {
-    /// The entry before the first readable one.
+    /// The position just before the first readable entry (etcd's dummy entry).
     head: Position,
     runs: VecDeque<TermRun>,
     last: Position,
@@ -24,13 +27,14 @@ pub struct Log {
     cached_bytes: usize,
 }
 
-/// Bytes that an entry counts against limits: its data and its struct.
+/// Returns the entry's size in memory, which counts against byte limits: its data plus its struct.
 pub fn weight(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }
 
 impl Log {
-    /// A log on disk that contains the entries after `head` up to `last`.
+    /// Creates the view of an on-disk log that contains the entries after `head` up to `last`. The
+    /// cache starts empty.
     pub fn new(head: Position, runs: Vec<TermRun>, last: Position) -> Self {
         let log = Self { head, runs: runs.into(), last, cache: VecDeque::new(), cached_bytes: 0 };
         let first = log.runs.front().map_or(head.index.next(), |run| run.first);
@@ -45,17 +49,17 @@ impl Log {
         log
     }
 
-    /// The entry before the first readable one.
+    /// Returns the position just before the first readable entry.
     pub fn head(&self) -> Position {
         self.head
     }
 
-    /// The last entry.
+    /// Returns the position of the last entry.
     pub fn last(&self) -> Position {
         self.last
     }
 
-    /// The entry's term, if the entry is readable or is the head.
+    /// Returns the term at `index`, if that entry is readable or is the head.
     pub fn term(&self, index: Index) -> Option<Term> {
         if index < self.head.index || index > self.last.index {
             return None;
@@ -67,16 +71,20 @@ impl Log {
         Some(self.runs[after - 1].term)
     }
 
-    /// Whether the log contains this entry. If so, it equals every other log with this entry up to
-    /// there (§3.5).
+    /// Returns whether the log contains an entry with this index and term. By the Log Matching
+    /// Property (§3.5), it then agrees up to that index with every other log that contains the
+    /// entry.
     pub fn matches(&self, position: Position) -> bool {
         self.term(position.index) == Some(position.term)
     }
 
-    /// The last position that is not above `from.index` and whose term is not above `from.term`. No
-    /// later entry can match a log that has `from.term` at `from.index`. By exchanging these
-    /// positions, a leader and a follower find the end of their common log in about one message per
-    /// term (the end of §3.5, with etcd's refinement that both sides send a term).
+    /// Returns the last position whose index is at most `from.index` and whose term is at most
+    /// `from.term`, like etcd's `findConflictByTerm`. No later entry can match a log that has
+    /// `from.term` at `from.index`.
+    ///
+    /// By exchanging these positions, a leader and a follower find the end of their common prefix
+    /// in about one message per term (the end of §3.5, with etcd's refinement that both sides send
+    /// a term).
     pub fn not_above(&self, from: Position) -> Position {
         let index = from.index.min(self.last.index);
         let above = self.runs.partition_point(|run| run.term <= from.term);
@@ -142,8 +150,8 @@ impl Log {
         *self = Self::new(head, Vec::new(), head);
     }
 
-    /// Removes the oldest entries from memory while they exceed `bytes_max`, but none above
-    /// `until`.
+    /// Evicts the oldest entries while the cache exceeds `bytes_max`. Entries after `until` are
+    /// never evicted.
     pub fn evict(&mut self, until: Index, bytes_max: usize) {
         self.evict_while(|entry, bytes| bytes > bytes_max && entry.index <= until);
     }
@@ -155,17 +163,18 @@ impl Log {
         }
     }
 
-    /// The [`weight`] of all entries in memory.
+    /// Returns the total [`weight`] of the cached entries.
     pub fn cached_bytes(&self) -> usize {
         self.cached_bytes
     }
 
-    /// The index of the first entry in memory, or the index after the last entry if none is.
+    /// Returns the index of the first cached entry, or the index after the last entry if the cache
+    /// is empty.
     pub fn cache_first(&self) -> Index {
         Index(self.last.index.0 + 1 - self.cache.len() as u64)
     }
 
-    /// The entries from `first` to `last`, which must be in memory.
+    /// Returns the entries from `first` to `last` inclusive, which must be cached.
     pub fn cached(&self, first: Index, last: Index) -> impl Iterator<Item = &Entry> {
         assert!(
             first >= self.cache_first() && last <= self.last.index,
@@ -178,7 +187,8 @@ impl Log {
         self.cache.range(skip..skip + take)
     }
 
-    /// The leading entries that begin at `first`, have no gap, and are still part of this log.
+    /// Validates entries that were read from disk. Returns the longest prefix that starts at
+    /// `first`, has no gaps, and has not been trimmed or replaced in this log since.
     pub fn genuine<'a>(&self, first: Index, entries: &'a [Entry]) -> &'a [Entry] {
         let follows = |(n, entry): &(usize, &Entry)| {
             entry.index.0 == first.0 + *n as u64 && self.term(entry.index) == Some(entry.term)
@@ -188,7 +198,8 @@ impl Log {
     }
 }
 
-/// As many leading entries as have at most `bytes_max` bytes, but at least one, and their bytes.
+/// Returns the longest prefix of `entries` that fits in `bytes_max`, and its size in bytes. The
+/// first entry is included even if it exceeds the limit.
 pub fn fitting<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     bytes_max: usize,

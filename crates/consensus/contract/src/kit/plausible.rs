@@ -1,4 +1,5 @@
-//! Rejects messages that no member can have sent.
+//! Sanity checks for incoming Raft messages, which reject those that no correct member can have
+//! sent.
 
 use units::{ConfState, NodeId, Position};
 
@@ -8,7 +9,8 @@ use crate::{Body, Message};
 /// larger one would leave no number for the next term or entry.
 const TERM_OR_INDEX_MAX: u64 = u64::MAX / 2;
 
-/// Whether the message is for this member, comes from another one, and contains possible numbers.
+/// Returns whether the message is addressed to this member, comes from a different member, and has
+/// terms and indexes that are in range and consistent with each other.
 #[must_use]
 pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
     let in_range = |position: &Position| {
@@ -17,7 +19,7 @@ pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
     let body_is_valid = match &message.body {
         Body::Append { previous, entries, .. } => {
             let mut before = *previous;
-            // Checked first, because a next index exists only for a possible number.
+            // Check the range first, so that computing the next index cannot overflow.
             let is_contiguous = in_range(previous)
                 && entries.iter().all(|entry| {
                     let follows = entry.index == before.index.next() && entry.term >= before.term;
@@ -31,7 +33,7 @@ pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
             in_range(last)
                 && in_range(committed)
                 && committed <= last
-                // A campaign begins a new term, so the candidate's log ends in an earlier one.
+                // A campaign starts a new term, so the candidate's log ends in an earlier one.
                 && message.term.is_some_and(|term| last.term < term)
         }
         Body::PreVoteAnswer { committed, .. } | Body::VoteAnswer { committed, .. } => {
@@ -50,8 +52,8 @@ pub fn is_plausible(message: &Message, local_id: NodeId) -> bool {
         && body_is_valid
 }
 
-/// Whether a received configuration is valid: it has voters, and its lists are sorted and without
-/// duplicates.
+/// Returns whether a received configuration is valid: it has voters, and its ID lists are sorted
+/// and free of duplicates.
 #[must_use]
 pub fn is_sound(conf: &ConfState) -> bool {
     let roles = [&conf.voters, &conf.voters_outgoing, &conf.learners, &conf.learners_next];

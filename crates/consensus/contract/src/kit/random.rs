@@ -1,4 +1,4 @@
-//! Random numbers from a seed.
+//! A seeded random number generator for election timeouts.
 
 use core::time::Duration;
 
@@ -7,17 +7,17 @@ use core::time::Duration;
 pub struct Random(u64);
 
 impl Random {
-    /// Equal seeds produce equal numbers.
+    /// Creates a generator. The same seed always produces the same sequence.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A duration drawn uniformly from `[span, 2 * span)`.
+    /// Returns a duration drawn uniformly from `[span, 2 * span)`.
     pub fn one_to_two(&mut self, span: Duration) -> Duration {
-        // With half of the range as the limit, the sum below cannot overflow.
+        // Clamp to half of the `u64` range, so that the sum below cannot overflow.
         let nanos = u64::try_from(span.as_nanos()).unwrap_or(u64::MAX / 2).min(u64::MAX / 2);
-        // The upper half of the product is spread evenly below `nanos`.
+        // The high 64 bits of the product are uniformly distributed in `[0, nanos)`.
         let extra = (u128::from(self.next()) * u128::from(nanos)) >> 64;
         Duration::from_nanos(nanos + extra as u64)
     }

@@ -1,4 +1,4 @@
-//! Checks what a member starts with: its first hard state, and what its configuration allows.
+//! Derives a member's initial hard state, and the failover shortcuts that its configuration allows.
 
 use core::time::Duration;
 
@@ -6,16 +6,16 @@ use units::HardState;
 
 use crate::{Config, ReadPolicy, Start};
 
-/// The hard state with which a member of a cluster of several members starts.
+/// Returns the hard state with which a member of a multi-member cluster starts.
 ///
 /// # Panics
 ///
-/// If the start or the configuration contradicts itself.
+/// Panics if `start` or `config` is inconsistent.
 #[must_use]
 pub fn first_state(config: &Config, start: &Start) -> HardState {
     let (head, last) = (start.marker.position, start.last);
-    // The commit index in the log may lag behind, because a change of it alone is not synced. The
-    // engine applies only committed entries.
+    // The stored commit index may lag, because a write that changes only the commit index is not
+    // synced. The engine applies only committed entries, so its applied index is a lower bound too.
     let commit = start.hard_state.commit.max(start.applied);
     assert!(
         head.index <= start.applied && commit <= last.index,
@@ -29,24 +29,25 @@ pub fn first_state(config: &Config, start: &Start) -> HardState {
     let by_lease = config.reads == ReadPolicy::Lease;
     assert!(config.check_quorum || !by_lease, "reads by lease require `check_quorum`");
     // The hard state can be older than the log if the member crashed between installing a snapshot
-    // and the next write. The member has not voted in the newer term then, so it has no vote to
-    // keep.
+    // and the next write. In that case the member has not voted in the newer term, so there is no
+    // vote to preserve.
     match start.hard_state {
         old if old.term < last.term => HardState { term: last.term, vote: None, commit },
         state => HardState { commit, ..state },
     }
 }
 
-/// Whether a member with this configuration may ask for pre-votes before its election timeout.
-/// Pre-votes change no term, and with `check_quorum` the members that have a live leader ignore
-/// them. So an early campaign cannot depose that leader.
+/// Returns whether a member with this configuration may request pre-votes before its election
+/// timeout. Pre-votes do not change the term, and with `check_quorum`, members that have a live
+/// leader ignore them. An early campaign therefore cannot depose that leader.
 #[must_use]
 pub fn may_campaign_early(config: &Config) -> bool {
     config.pre_vote && config.check_quorum
 }
 
-/// Whether a follower with this configuration may stop ignoring candidates before the election
-/// timeout. A leader that answers reads by its lease relies on that whole timeout (§6.4.1).
+/// Returns whether a follower with this configuration may stop ignoring candidates before the
+/// election timeout. A leader that serves lease-based reads relies on followers waiting for the
+/// full timeout (§6.4.1).
 #[must_use]
 pub fn may_forget_leader(config: &Config) -> bool {
     may_campaign_early(config) && config.reads == ReadPolicy::Quorum

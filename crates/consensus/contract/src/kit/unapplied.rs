@@ -4,30 +4,32 @@ use alloc::collections::VecDeque;
 
 use units::{Entry, EntryKind, Index};
 
-/// The entries with configuration changes that are not applied yet. A member with a change that is
-/// committed and not applied does not know its voters, so it must not campaign.
+/// The indexes of unapplied configuration changes. A member with a committed but unapplied change
+/// does not know the current voters, so it must not campaign.
 #[derive(Clone, Debug)]
 pub struct Unapplied {
-    /// The changes appended since the start.
+    /// The indexes of the changes that were appended since startup.
     change_indexes: VecDeque<Index>,
-    /// The last entry written before the start. Any entry up to here may contain a change.
+    /// The last entry written before startup. These entries were not scanned, so any of them may be
+    /// a configuration change.
     last_unscanned: Index,
 }
 
 impl Unapplied {
-    /// A log that ends at `last` and whose entries were not read.
+    /// Creates a tracker for a log that ends at `last`. Any existing entry is assumed to be a
+    /// possible change.
     pub fn new(last: Index) -> Self {
         Self { change_indexes: VecDeque::new(), last_unscanned: last }
     }
 
-    /// An entry was appended to the log.
+    /// Records that an entry was appended to the log.
     pub fn pushed(&mut self, entry: &Entry) {
         if entry.kind != EntryKind::Normal {
             self.change_indexes.push_back(entry.index);
         }
     }
 
-    /// The entries after `last` were removed from the log.
+    /// Records that the entries after `last` were removed from the log.
     pub fn truncated(&mut self, last: Index) {
         self.last_unscanned = self.last_unscanned.min(last);
         while self.change_indexes.back().is_some_and(|index| *index > last) {
@@ -35,14 +37,14 @@ impl Unapplied {
         }
     }
 
-    /// All entries up to `applied` are applied.
+    /// Records that all entries up to `applied` have been applied.
     pub fn applied(&mut self, applied: Index) {
         while self.change_indexes.front().is_some_and(|index| *index <= applied) {
             self.change_indexes.pop_front();
         }
     }
 
-    /// The first entry after `index` that may contain a change.
+    /// Returns the index of the first entry after `index` that may be a configuration change.
     pub fn first_after(&self, index: Index) -> Option<Index> {
         if index < self.last_unscanned {
             return Some(index.next());
@@ -50,13 +52,14 @@ impl Unapplied {
         self.change_indexes.iter().copied().find(|change| *change > index)
     }
 
-    /// Whether the entry is not applied and may contain a change.
+    /// Returns whether the unapplied entry at `index` may be a configuration change.
     #[must_use]
     pub fn holds(&self, index: Index) -> bool {
         index <= self.last_unscanned || self.change_indexes.contains(&index)
     }
 
-    /// Whether there may be a change after `applied` and up to `commit`.
+    /// Returns whether there may be a configuration change after `applied`, up to and including
+    /// `commit`.
     pub fn any(&self, applied: Index, commit: Index) -> bool {
         applied < self.last_unscanned.min(commit)
             || self.change_indexes.front().is_some_and(|index| *index <= commit)
@@ -65,7 +68,6 @@ impl Unapplied {
 
 #[cfg(test)]
 mod tests {
-    //! Tests of changes that are not applied yet.
 
     use bytes::Bytes;
     use units::{Entry, EntryKind, Index, Term};

@@ -1,4 +1,4 @@
-//! Tracks which writes to the log are durable.
+//! Issues writes to the Raft log, and tracks which of them are durable.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,23 +8,23 @@ use units::{HardState, Index, planted};
 
 use super::log::Log;
 
-/// The writes to the log that the machine requested. The machine continues while they run
-/// (§10.2.1). A message that depends on a write stores its ticket, because it must not be sent
-/// before the write is durable.
+/// Tracks asynchronous writes to the Raft log. Consensus continues while they are in flight
+/// (§10.2.1). A message that depends on a write is queued with that write's ticket, because it must
+/// not be sent before the write is durable.
 ///
 /// # Invariants
 ///
-/// - Tickets ascend, and `durable < next`.
-/// - `persisted <= given <=` the last entry of the log. The entries up to `persisted` are equal on
-///   disk and in memory, also after a truncation.
+/// - Tickets are strictly increasing, and `durable < next_ticket`.
+/// - `persisted <= submitted <=` the last index of the log. The entries up to `persisted` are the
+///   same on disk and in memory, even after a truncation.
 #[derive(Clone, Debug)]
 pub struct Writes {
     next_ticket: WriteTicket,
-    /// The newest write with `sync`.
+    /// The newest write that requested an fsync.
     newest_sync: WriteTicket,
     durable: WriteTicket,
     submitted_state: HardState,
-    /// The last entry that was handed to the log.
+    /// The last entry that was included in a write.
     submitted: Index,
     persisted: Index,
     /// The durable commit index, which a restart would find.
@@ -32,7 +32,7 @@ pub struct Writes {
     in_flight: VecDeque<InFlightLogWrite>,
 }
 
-/// An unfinished write, and what it makes durable.
+/// A write that is not durable yet, with the last index and commit index that it stores.
 #[derive(Clone, Debug)]
 struct InFlightLogWrite {
     ticket: WriteTicket,
@@ -41,7 +41,7 @@ struct InFlightLogWrite {
 }
 
 impl Writes {
-    /// No write is unfinished.
+    /// Creates a tracker for a log whose hard state and entries up to `last` are all durable.
     pub fn new(state: HardState, last: Index) -> Self {
         Self {
             next_ticket: WriteTicket(1),
@@ -55,36 +55,39 @@ impl Writes {
         }
     }
 
-    /// The index up to which the log is durable.
+    /// Returns the index up to which the log is durable.
     pub fn persisted(&self) -> Index {
         self.persisted
     }
 
-    /// The durable commit index. It lags behind, because few decisions wait for it.
+    /// Returns the durable commit index. It lags behind the one in memory, because it is synced
+    /// only when a decision depends on it.
     pub fn commit(&self) -> Index {
         self.commit
     }
 
-    /// The newest durable write. All earlier ones are durable too.
+    /// Returns the ticket of the newest durable write. All earlier writes are durable too.
     pub fn durable(&self) -> WriteTicket {
         self.durable
     }
 
-    /// The write after which the current state in memory is durable; `None` if it is durable
-    /// already. The commit index does not count, because it is a hint.
+    /// Returns the ticket of the write that will make the in-memory term, vote and entries durable,
+    /// or `None` if they are durable already. The commit index is ignored, because it is only a
+    /// hint.
     pub fn barrier(&self, state: &HardState, last: Index) -> Option<WriteTicket> {
         if self.changes_term_or_vote(state) || self.submitted < last {
             // The next write will contain everything that is missing.
             Some(self.next_ticket)
         } else {
-            // Later writes without `sync` contain only commit indexes, and no promise depends on
-            // those.
+            // Later writes without `sync` contain only commit indexes, on which no vote or
+            // acknowledgement depends.
             (self.newest_sync > self.durable).then_some(self.newest_sync)
         }
     }
 
-    /// The next write, if there is anything to write. `urgent` means that a decision waits until
-    /// the commit index is durable.
+    /// Returns an [`Effect::Append`] with all unwritten entries and hard state changes, if there
+    /// are any. `urgent` requests an fsync even if only the commit index has changed, because a
+    /// decision depends on it.
     pub fn write(&mut self, state: &HardState, log: &Log, urgent: bool) -> Option<Effect> {
         let last = log.last().index;
         let entries: Vec<_> = if self.submitted < last {
@@ -119,7 +122,7 @@ impl Writes {
         Some(Effect::Append { ticket, entries, hard_state, sync })
     }
 
-    /// The write and all earlier ones are durable.
+    /// Records that this write and all earlier ones are durable.
     pub fn done(&mut self, ticket: WriteTicket) {
         assert!(
             ticket < self.next_ticket,
@@ -135,8 +138,8 @@ impl Writes {
         }
     }
 
-    /// The entries after `last` were removed in memory. They no longer count as durable, even if a
-    /// write of them finishes later.
+    /// Records that the in-memory log was truncated after `last`. The removed entries no longer
+    /// count as durable, even if a write that contains them finishes later.
     pub fn truncated(&mut self, last: Index) {
         self.submitted = self.submitted.min(last);
         self.persisted = self.persisted.min(last);
@@ -145,9 +148,9 @@ impl Writes {
         }
     }
 
-    /// The log continues after a durable snapshot.
+    /// Records that the log was replaced by a durable snapshot at `head`.
     pub fn reset(&mut self, head: Index) {
-        // Writes of the replaced log may finish later, and they must not count for the new one.
+        // Writes to the replaced log may still finish, and must not count for the new one.
         self.truncated(Index(0));
         self.submitted = head;
         self.persisted = head;

@@ -1,4 +1,5 @@
-//! Simulated members and the network between them. Nothing happens unless a test requests it.
+//! A simulated cluster for consensus tests: members, and the network between them. It only makes
+//! progress when the test drives it.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -9,14 +10,14 @@ use units::{ConfState, NodeId, Time};
 use super::{Make, Member};
 use crate::{Body, Config, Consensus, Effect, Message, Role};
 
-/// [`Cluster::run`] panics after this many rounds, because the members would exchange messages for
-/// ever.
+/// [`Cluster::run`] panics after this many rounds, on the assumption that the members would
+/// exchange messages forever.
 const ROUNDS_MAX: usize = 100_000;
 
-/// An event, recorded in order.
+/// An event in the cluster's trace, which tests inspect.
 #[derive(Clone, Debug)]
 pub enum Seen {
-    /// The machine of this member returned this effect.
+    /// This member's consensus instance returned this effect.
     Effect(NodeId, Effect),
     /// This message was lost.
     Lost(Message),
@@ -31,22 +32,23 @@ pub struct Cluster {
     pub initial: ConfState,
     /// The messages in flight.
     pub network: VecDeque<Message>,
-    /// Pairs (from, to) between which all messages are lost.
+    /// Partitioned links, as (from, to) pairs. All messages on these links are dropped.
     pub cut: BTreeSet<(NodeId, NodeId)>,
-    /// The recorded events. Tests take or clear them.
+    /// The trace of events, in order. Tests take or clear it.
     pub seen: Vec<Seen>,
-    /// Members whose writes wait until the test finishes them.
+    /// Members whose disk is stalled: their writes stay pending until the test completes them.
     pub held_disks: BTreeSet<NodeId>,
-    /// Members whose committed entries wait until the test applies them.
+    /// Members whose state machine is stalled: their committed entries wait until the test applies
+    /// them.
     pub held_appliers: BTreeSet<NodeId>,
-    /// Members whose reads of the log wait until the test answers them.
+    /// Members whose log reads stay pending until the test completes them.
     pub held_readers: BTreeSet<NodeId>,
-    /// Whether snapshots wait until the test starts and ends them.
+    /// Whether the test starts and finishes snapshot transfers manually.
     pub held_snapshots: bool,
 }
 
 impl Cluster {
-    /// A cluster without members. `initial` is the configuration before the first entry.
+    /// Creates a cluster without members. `initial` is the configuration before the first entry.
     #[must_use]
     pub fn new(make: Make, initial: ConfState) -> Self {
         Self {
@@ -73,12 +75,13 @@ impl Cluster {
         self.drain(id);
     }
 
-    /// The member, which must exist.
+    /// Returns the member with this ID, which must exist.
     pub fn member(&mut self, id: NodeId) -> &mut Member {
         self.members.get_mut(&id).unwrap_or_else(|| panic!("there is no member {id}"))
     }
 
-    /// Calls the member's machine, if it runs, and then queues its effects.
+    /// Calls the member's consensus instance, if the member is running, and then queues its
+    /// effects.
     pub fn call<T>(
         &mut self,
         id: NodeId,
@@ -89,15 +92,15 @@ impl Cluster {
         result
     }
 
-    /// Calls a method of the member, and then queues its machine's effects.
+    /// Runs `action` on the member, and then queues the resulting effects.
     pub fn with<T>(&mut self, id: NodeId, action: impl FnOnce(&mut Member) -> T) -> T {
         let result = action(self.member(id));
         self.drain(id);
         result
     }
 
-    /// Takes the member's effects and queues them: messages in the network, writes and entries at
-    /// the member.
+    /// Polls all of the member's effects and queues them: messages on the network, and writes,
+    /// reads and applies at the member.
     pub fn drain(&mut self, id: NodeId) {
         loop {
             let member = self.member(id);
@@ -116,18 +119,18 @@ impl Cluster {
         }
     }
 
-    /// Gives the machine a snapshot for the peer.
+    /// Takes a snapshot on member `id`, and reports that its transfer to the peer has started.
     pub fn start_snapshot(&mut self, id: NodeId, to: NodeId) {
         let marker = self.member(id).snapshot();
         self.call(id, |machine, _| machine.snapshot_started(to, &marker));
     }
 
-    /// Reports to the machine whether the snapshot arrived.
+    /// Reports to member `id` whether its snapshot reached the peer.
     pub fn end_snapshot(&mut self, id: NodeId, to: NodeId, arrived: bool) {
         self.call(id, |machine, now| machine.snapshot_ended(now, to, arrived));
     }
 
-    /// Delivers the message, or loses it if the receiver is down or cut off.
+    /// Delivers the message, or drops it if the receiver is down or partitioned.
     pub fn deliver(&mut self, message: Message) {
         let (from, to) = (message.from, message.to);
         let up = self.members.get(&to).is_some_and(|member| member.machine.is_some());
@@ -141,7 +144,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers all messages before any machine is polled.
+    /// Delivers all messages before polling any member.
     pub fn deliver_together(&mut self, messages: Vec<Message>) {
         for message in messages {
             self.member(message.to).call(|machine, now| machine.step(now, message));
@@ -151,7 +154,7 @@ impl Cluster {
         }
     }
 
-    /// Loses the message.
+    /// Drops the message.
     pub fn lose(&mut self, message: Message) {
         let (from, to) = (message.from, message.to);
         let snapshot = matches!(message.body, Body::Snapshot { .. });
@@ -161,8 +164,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers all messages and finishes all work that is not held, until nothing is left. No time
-    /// passes.
+    /// Delivers all messages and completes all I/O that is not stalled, until the cluster is idle.
+    /// No time passes.
     pub fn run(&mut self) {
         for _ in 0..ROUNDS_MAX {
             if !self.run_once() {
@@ -200,12 +203,12 @@ impl Cluster {
         busy
     }
 
-    /// The IDs of all members.
+    /// Returns the IDs of all members.
     pub fn ids(&self) -> Vec<NodeId> {
         self.members.keys().copied().collect()
     }
 
-    /// Advances the member's clock to its deadline, if it has one, and calls the machine.
+    /// Advances the member's clock to its deadline, if it has one, and fires the timeout.
     pub fn time_out(&mut self, id: NodeId) {
         let member = self.member(id);
         let Some(deadline) = member.deadline() else { return };
@@ -213,7 +216,7 @@ impl Cluster {
         self.call(id, |machine, now| machine.handle_timeout(now));
     }
 
-    /// Advances the members' clocks without calling their machines.
+    /// Advances the members' clocks without firing any timeouts.
     pub fn skip(&mut self, ids: &[NodeId], span: Duration) {
         for id in ids {
             let member = self.member(*id);
@@ -221,11 +224,13 @@ impl Cluster {
         }
     }
 
-    /// Advances the members' clocks together. Timers expire in their order, and [`Cluster::run`]
-    /// follows each.
+    /// Advances the members' clocks together. Timeouts fire in order, each followed by
+    /// [`Cluster::run`].
     pub fn elapse(&mut self, ids: &[NodeId], span: Duration) {
         let ends: Vec<_> = ids.iter().map(|id| (*id, self.member(*id).now + span)).collect();
         loop {
+            // The members' clocks may differ, so the earliest deadline is the one with the most
+            // time remaining until the end of the span.
             let mut due: Option<(Duration, NodeId)> = None;
             for (id, end) in &ends {
                 let member = self.member(*id);
@@ -248,7 +253,7 @@ impl Cluster {
         }
     }
 
-    /// The leader of the newest term that has a leader.
+    /// Returns the leader with the highest term, if any member considers itself the leader.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         let statuses = self.members.values().filter_map(Member::status);

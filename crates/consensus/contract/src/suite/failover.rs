@@ -1,5 +1,6 @@
-//! Tests of what a node needs when its leader is lost or slow. They apply to parts that return a
-//! [`FailoverTiming`](crate::FailoverTiming), and check nothing on other parts.
+//! Conformance tests for fast failover when the leader has failed or is slow. They only apply to
+//! implementations that return a [`FailoverTiming`](crate::FailoverTiming), and pass trivially on
+//! others.
 
 use units::{NodeId, Term};
 
@@ -10,7 +11,8 @@ use super::{
 };
 use crate::{Body, Config, Effect, ReadPolicy, Role};
 
-/// A wrong report at one follower changes neither the leader nor the term.
+/// If one follower is wrongly told that the leader is down, neither the leader nor the term
+/// changes.
 pub fn one_follower_that_forgets_deposes_nobody(make: Make) {
     with_leader(make, 3, with_defaults, |cluster, leader| {
         let term = status(cluster, leader).term;
@@ -36,7 +38,7 @@ pub fn one_follower_that_forgets_deposes_nobody(make: Make) {
     });
 }
 
-/// When a quorum has forgotten the leader, an election takes no time.
+/// Once a quorum has forgotten the leader, a new one is elected without waiting for a timeout.
 pub fn a_quorum_that_forgets_elects_at_once(make: Make) {
     for voters in [3, 5] {
         with_leader(make, voters, with_defaults, |cluster, old| {
@@ -80,7 +82,7 @@ pub fn an_early_campaign_can_be_repeated(make: Make) {
     });
 }
 
-/// An early campaign without answers does not delay the ordinary election.
+/// An early campaign that gets no responses does not delay the regular election.
 pub fn an_early_campaign_leaves_the_timer_running(make: Make) {
     with_leader(make, 3, with_defaults, |cluster, leader| {
         let follower = others(cluster, leader)[0];
@@ -94,7 +96,8 @@ pub fn an_early_campaign_leaves_the_timer_running(make: Make) {
     });
 }
 
-/// A follower keeps its leader if reads rely on a lease, or if a wrong report could depose it.
+/// A follower does not forget its leader if reads are lease-based, or if a false failure report
+/// could depose the leader.
 pub fn a_leader_is_not_forgotten_if_that_is_unsafe(make: Make) {
     let settings: [fn(&mut Config); 3] =
         [with_lease_reads, without_pre_votes, without_check_quorum];
@@ -110,7 +113,7 @@ pub fn a_leader_is_not_forgotten_if_that_is_unsafe(make: Make) {
 }
 
 /// A member whose leader has been silent for an election timeout can campaign early, but only with
-/// pre-votes and `check_quorum`.
+/// pre-vote and `check_quorum` enabled.
 pub fn an_early_campaign_needs_pre_votes_and_check_quorum(make: Make) {
     let check = |adjust: fn(&mut Config), expected: Role| {
         with_leader(make, 3, adjust, |cluster, leader| {
@@ -126,7 +129,8 @@ pub fn an_early_campaign_needs_pre_votes_and_check_quorum(make: Make) {
     check(without_check_quorum, Role::Follower);
 }
 
-/// While the leader's writes never finish, its followers commit, and one of them can take over.
+/// While the leader's disk is stalled, entries still commit on its followers, and leadership can be
+/// transferred to one of them.
 pub fn a_transfer_needs_no_write_of_the_leader(make: Make) {
     with_leader(make, 3, with_defaults, |cluster, old| {
         let followers = others(cluster, old);
@@ -151,7 +155,7 @@ pub fn a_transfer_needs_no_write_of_the_leader(make: Make) {
     });
 }
 
-/// Writes and reads finish without any timeout while one follower answers nothing.
+/// Writes and reads complete without any timeout while one follower is unresponsive.
 pub fn a_silent_follower_delays_nothing(make: Make) {
     with_leader(make, 3, with_defaults, |cluster, leader| {
         let followers = others(cluster, leader);
@@ -169,8 +173,8 @@ pub fn a_silent_follower_delays_nothing(make: Make) {
     });
 }
 
-/// A former leader whose disk stalls acknowledges nothing. Its successor does not send it the same
-/// entries again with each read.
+/// A former leader whose disk is stalled acknowledges nothing. The new leader does not resend the
+/// same entries to it with every read.
 pub fn reads_do_not_flood_a_stalled_follower(make: Make) {
     with_leader(make, 3, with_defaults, |cluster, old| {
         let transferee = others(cluster, old)[0];
@@ -200,7 +204,7 @@ pub fn reads_do_not_flood_a_stalled_follower(make: Make) {
     });
 }
 
-/// Runs `test` on a cluster and its leader, if the part returns its timing.
+/// Runs `test` on a cluster and its leader, if the implementation supports fast failover.
 fn with_leader(
     make: Make,
     voters: u64,

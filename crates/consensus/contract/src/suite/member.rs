@@ -1,5 +1,5 @@
-//! One simulated member: a machine, a state machine, and a log on a disk that loses unsynced writes
-//! in a crash.
+//! One simulated member for consensus tests: a consensus instance, a state machine, and a log on a
+//! disk that loses unsynced writes in a crash.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -16,10 +16,10 @@ use crate::{
     WriteTicket,
 };
 
-/// The content of a log.
+/// The contents of a simulated Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
-    /// The entry before the first one.
+    /// The position just before the first entry.
     pub head: Position,
     /// The entries after `head`.
     pub entries: Vec<Entry>,
@@ -28,19 +28,19 @@ pub struct Image {
 }
 
 impl Image {
-    /// The position of the last entry.
+    /// Returns the position of the last entry.
     pub fn last(&self) -> Position {
         let last = self.entries.last();
         last.map_or(self.head, |entry| Position { term: entry.term, index: entry.index })
     }
 
-    /// The entry at the index, if the log contains it.
+    /// Returns the entry at `index`, if the log contains it.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         let offset = index.0.checked_sub(self.head.index.0 + 1)?;
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// The term at the index, if the log contains the entry or it is the head.
+    /// Returns the term at `index`, if the log contains that entry or it is the head.
     pub fn term(&self, index: Index) -> Option<Term> {
         if index == self.head.index {
             return Some(self.head.term);
@@ -48,13 +48,14 @@ impl Image {
         self.entry(index).map(|entry| entry.term)
     }
 
-    /// The start of a machine with this log, whose state machine has applied this index.
+    /// Returns the startup state for a member with this log, whose state machine is at `applied`.
     pub fn start(&self, conf_state: ConfState, applied: Index) -> Start {
         let marker = Marker { position: self.head, conf_state };
         Start { marker, hard_state: self.state, runs: self.runs(), last: self.last(), applied }
     }
 
-    /// Stores the entries in place of all from their first index on, and the hard state.
+    /// Appends the entries, replacing any existing ones from their first index on, and stores the
+    /// hard state.
     pub fn append(&mut self, entries: &[Entry], state: Option<HardState>) {
         if let Some(first) = entries.first() {
             assert!(
@@ -70,7 +71,7 @@ impl Image {
         self.state = state.unwrap_or(self.state);
     }
 
-    /// Empties the log, which continues after this position.
+    /// Empties the log, so that it continues after a snapshot at `head`.
     pub fn install(&mut self, head: Position) {
         self.head = head;
         self.entries.clear();
@@ -94,7 +95,7 @@ impl Image {
     }
 }
 
-/// Work of the disk, done in order.
+/// A pending write to the simulated disk. Writes complete in order.
 #[derive(Clone, Debug)]
 enum DiskOperation {
     Append { ticket: WriteTicket, entries: Vec<Entry>, state: Option<HardState> },
@@ -103,16 +104,16 @@ enum DiskOperation {
 
 /// One member with its disk, state machine and clock.
 pub struct Member {
-    /// The configuration of its machine.
+    /// The member's consensus settings.
     pub config: Config,
-    /// The machine; `None` while the member is down.
+    /// The consensus instance under test, or `None` while the member is down.
     pub machine: Option<Box<dyn Consensus>>,
     make: Make,
     /// The member's clock.
     pub now: Time,
-    /// The log as a crash would leave it.
+    /// The durable log, which survives a crash.
     pub disk: Image,
-    /// The log with all writes, durable or not. The machine has the same in memory.
+    /// The log including pending writes. It matches the consensus instance's in-memory log.
     pub given: Image,
     disk_queue: VecDeque<DiskOperation>,
     applies: VecDeque<Vec<Entry>>,
@@ -121,14 +122,15 @@ pub struct Member {
     pub history: Vec<Entry>,
     /// The last applied entry.
     pub applied: Position,
-    /// The applied index as a crash would leave it.
+    /// The durable applied index, which survives a crash.
     pub engine_durable: Index,
-    /// The configuration from each index on.
+    /// The cluster configurations, keyed by the index at which each takes effect.
     configurations: BTreeMap<Index, ConfState>,
 }
 
 impl Member {
-    /// A member that has never run, in a cluster that begins with this configuration.
+    /// Creates a stopped member with an empty log, in a cluster whose initial configuration is
+    /// `conf`.
     #[must_use]
     pub fn new(make: Make, config: Config, conf: ConfState) -> Self {
         Self {
@@ -148,18 +150,18 @@ impl Member {
         }
     }
 
-    /// The member's ID.
+    /// Returns the member's ID.
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// The configuration after this entry was applied, as far as this member knows.
+    /// Returns the configuration as of the entry at `index`, as far as this member knows.
     pub fn conf_at(&self, index: Index) -> ConfState {
         let (_, conf) = self.configurations.range(..=index).next_back().expect("index 0 has one");
         conf.clone()
     }
 
-    /// Starts the machine from the durable state.
+    /// Starts the consensus instance from the durable state.
     pub fn start(&mut self) {
         assert!(self.machine.is_none(), "the member runs already");
         let applied = self.engine_durable;
@@ -173,8 +175,8 @@ impl Member {
         self.machine = Some((self.make)(self.now, self.config.clone(), start));
     }
 
-    /// Stops the machine and loses everything that is not durable. The first `writes_kept`
-    /// unfinished writes become durable before that.
+    /// Stops the member and discards everything that is not durable. The first `writes_kept`
+    /// pending writes reach the disk before the crash.
     pub fn crash(&mut self, writes_kept: usize) {
         self.machine = None;
         for _ in 0..writes_kept.min(self.disk_queue.len()) {
@@ -185,25 +187,25 @@ impl Member {
         self.log_reads.clear();
     }
 
-    /// Calls the machine with the member's time, if it runs.
+    /// Calls the consensus instance with the member's current time, if the member is running.
     pub fn call<T>(&mut self, call: impl FnOnce(&mut dyn Consensus, Time) -> T) -> Option<T> {
         let now = self.now;
         self.machine.as_deref_mut().map(|machine| call(machine, now))
     }
 
-    /// The machine's deadline, if it runs.
+    /// Returns the next consensus deadline, if the member is running and has one.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         self.machine.as_ref().and_then(|machine| machine.deadline())
     }
 
-    /// The machine's status, if it runs.
+    /// Returns the consensus status, if the member is running.
     #[must_use]
     pub fn status(&self) -> Option<Status> {
         self.machine.as_ref().map(|machine| machine.status())
     }
 
-    /// Queues the disk's and the state machine's work for an effect.
+    /// Queues the disk or state machine work that an effect requests.
     pub fn take(&mut self, effect: &Effect) {
         match effect.clone() {
             Effect::Append { ticket, entries, hard_state, .. } => {
@@ -225,22 +227,23 @@ impl Member {
         }
     }
 
-    /// The number of unfinished writes.
+    /// Returns the number of pending writes.
     pub fn writes(&self) -> usize {
         self.disk_queue.len()
     }
 
-    /// The number of groups that wait to be applied.
+    /// Returns the number of batches that wait to be applied.
     pub fn applies(&self) -> usize {
         self.applies.len()
     }
 
-    /// The number of reads of the log that wait.
+    /// Returns the number of pending log reads.
     pub fn log_reads(&self) -> usize {
         self.log_reads.len()
     }
 
-    /// Finishes the oldest writes and reports them to the machine in one call.
+    /// Completes up to `writes` of the oldest pending writes. Consecutive appends are reported in a
+    /// single `persisted` call.
     pub fn sync(&mut self, writes: usize) {
         let mut newest = None;
         for _ in 0..writes.min(self.disk_queue.len()) {
@@ -277,7 +280,7 @@ impl Member {
         operation
     }
 
-    /// Applies the oldest group of entries that was handed out.
+    /// Applies the oldest pending batch of entries, and returns it.
     pub fn apply(&mut self) -> Vec<Entry> {
         let Some(entries) = self.applies.pop_front() else { return Vec::new() };
         for entry in &entries {
@@ -314,14 +317,15 @@ impl Member {
         self.call(|machine, _| machine.trimmed(&marker));
     }
 
-    /// Answers the oldest read of the log.
+    /// Completes the oldest pending log read.
     pub fn read_log(&mut self) {
         if let Some((first, entries)) = self.begin_read() {
             self.call(|machine, now| machine.entries_read(now, first, entries));
         }
     }
 
-    /// Takes the oldest read of the log and returns its answer without reporting it to the machine.
+    /// Performs the oldest pending log read, and returns its result without reporting it to the
+    /// consensus instance.
     pub fn begin_read(&mut self) -> Option<(Index, Vec<Entry>)> {
         let (first, last, bytes_max) = self.log_reads.pop_front()?;
         let mut bytes = 0;
@@ -337,7 +341,7 @@ impl Member {
         Some((first, entries))
     }
 
-    /// The marker of a snapshot of the applied state.
+    /// Returns the marker for a snapshot of the applied state.
     pub fn snapshot(&self) -> Marker {
         Marker { position: self.applied, conf_state: self.conf_at(self.applied.index) }
     }

@@ -1,4 +1,4 @@
-//! Tests with several members. They check the results, not the messages.
+//! Conformance tests for multi-member clusters. They check outcomes, not individual messages.
 
 use alloc::vec::Vec;
 
@@ -32,7 +32,7 @@ fn propose_change(cluster: &mut Cluster, id: NodeId, kind: EntryKind, text: &str
     cluster.run();
 }
 
-/// Waits until another member leads while `old` is cut off.
+/// Advances time until another member becomes the leader while `old` is partitioned.
 fn wait_for_new_leader(cluster: &mut Cluster, old: NodeId) -> NodeId {
     let remaining = others(cluster, old);
     for _ in 0..100 {
@@ -80,8 +80,8 @@ pub fn a_leader_without_quorum_commits_nothing(make: Make) {
     assert!(commands(&mut cluster, leader).is_empty());
 }
 
-/// A peer that has lost acknowledged entries rejects every message. The leader continues without
-/// it, and does not answer each rejection with another message.
+/// A peer that has lost acknowledged entries rejects every append. The leader continues without it,
+/// and does not respond to each rejection with another append.
 pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let peer = others(&cluster, leader)[0];
@@ -92,12 +92,12 @@ pub fn a_leader_is_calm_if_a_peer_loses_entries(make: Make) {
     cluster.member(peer).disk = copy;
     cluster.with(peer, Member::start);
     propose(&mut cluster, leader, &["b"]).expect("the member leads");
-    // This panics if the members exchange messages without end.
+    // This panics if the members exchange messages forever.
     idle_for(&mut cluster, 1);
     assert_eq!(commands(&mut cluster, leader), ["a", "b"]);
 }
 
-/// Committed entries survive a change of leaders, and the new leader continues after them.
+/// Committed entries survive a leader change, and the new leader appends after them.
 pub fn what_is_committed_outlives_its_leader(make: Make) {
     let (mut cluster, first) = start_with_leader(make, 3);
     propose(&mut cluster, first, &["a"]).expect("the member leads");
@@ -146,7 +146,7 @@ pub fn an_election_and_a_timeout_may_come_together(make: Make) {
     assert_eq!((status.role, status.commit), (Role::Leader, status.last.index), "{status:?}");
 }
 
-/// After all members have crashed, every answered entry is still there.
+/// Every acknowledged write survives a simultaneous crash of all members.
 pub fn all_may_restart_at_once(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     propose(&mut cluster, leader, &["a", "b"]).expect("the member leads");
@@ -212,8 +212,8 @@ pub fn followers_pass_on_what_they_are_asked(make: Make) {
     assert!(ready.is_some_and(|index| index >= applied), "{ready:?}, but {applied} is applied");
 }
 
-/// A leader that was replaced without noticing it answers no read. It reports the read as lost when
-/// it steps down.
+/// A deposed leader that has not noticed the new term serves no reads. It reports a pending read as
+/// lost when it steps down.
 pub fn a_stale_leader_answers_no_read(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
     isolate(&mut cluster, old);
@@ -232,7 +232,7 @@ pub fn a_stale_leader_answers_no_read(make: Make) {
     assert_eq!(outcomes, [Effect::ReadLost { ticket: ReadTicket(1) }]);
 }
 
-/// A learner gets read indexes, but it and the leader are no quorum.
+/// A learner can obtain a read index, but the learner and the leader do not form a quorum.
 pub fn a_learner_reads_only_through_a_quorum(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
     let (voters, learner) = (others(&cluster, old), NodeId(4));
@@ -266,7 +266,7 @@ pub fn a_stale_leader_steps_down(make: Make) {
     assert!(status.role != Role::Leader && status.leader.is_none(), "{status:?}");
 }
 
-/// A member that returns after a long time follows the leader in the current term.
+/// A member that rejoins after a long partition follows the leader without raising the term.
 pub fn a_returning_member_raises_no_term(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let absent = others(&cluster, leader)[0];
@@ -296,7 +296,8 @@ pub fn a_successor_is_chosen(make: Make) {
     assert_eq!(commands(&mut cluster, old), ["a", "b"]);
 }
 
-/// A learner receives all entries before it counts. Once it is a voter, it is needed for a quorum.
+/// A learner receives all entries without counting towards the quorum. Once promoted, it is needed
+/// for a quorum.
 pub fn a_learner_becomes_a_voter(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 1);
     let new = NodeId(2);
@@ -319,9 +320,9 @@ pub fn a_learner_becomes_a_voter(make: Make) {
     assert_eq!(last.as_deref(), Some(&b"add 2"[..]), "half of two is no majority");
 }
 
-/// The only voter promotes a learner to a voter. Before it announces this, it crashes and loses the
-/// end of its log. The new voter's log is longer then, but it does not know that it may campaign.
-/// It learns that from the old voter's vote request.
+/// The only voter promotes a learner, and then crashes and loses the tail of its log before it
+/// announces the commit. The new voter now has the longer log, but does not know that it may
+/// campaign. It learns this from the old voter's vote request.
 pub fn a_new_voter_learns_that_it_is_one(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 1);
     let new = NodeId(2);
@@ -368,9 +369,9 @@ pub fn a_removed_voter_is_not_needed(make: Make) {
     assert_eq!(status(&mut cluster, leader).conf_state.voters.len(), 2);
 }
 
-/// The only voter must make a new term durable before it sends entries of it. If it forgot the term
-/// in a crash and began the same term again, it would write other entries at indexes that a learner
-/// has already received.
+/// The only voter must persist a new term before it sends entries of that term. If it lost the term
+/// in a crash and started the same term again, it would write different entries at indexes that a
+/// learner has already received.
 pub fn a_term_is_durable_before_it_has_entries(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 1);
     propose_change(&mut cluster, leader, EntryKind::ConfChange, "learn 2");
@@ -430,8 +431,8 @@ pub fn a_laggard_is_brought_back_by_a_snapshot(make: Make) {
     assert_eq!(commands(&mut cluster, absent).last().map(|last| &last[..]), Some(&b"z"[..]));
 }
 
-/// The log may be trimmed while it is read for a peer. Then the leader does not know the entry
-/// before those that were read, so the peer receives a snapshot.
+/// The log may be trimmed during a read for a peer. The leader then no longer knows the term of the
+/// entry before those that it read, so it sends the peer a snapshot.
 pub fn a_log_may_be_trimmed_while_it_is_read(make: Make) {
     let mut cluster = start_cluster(make, 3, |config| config.limits.cached_bytes_max = 0);
     let leader = elect(&mut cluster);
@@ -473,8 +474,8 @@ pub fn a_lost_snapshot_is_wanted_again(make: Make) {
     assert_eq!(cluster.members[&absent].applied, cluster.members[&leader].applied);
 }
 
-/// While a snapshot is being installed, the node may still apply entries that were handed out
-/// before. The configuration changes in them apply to the configuration of that time.
+/// While a snapshot is being installed, the node may still apply entries that were delivered
+/// earlier. Configuration changes among them apply to the configuration from before the snapshot.
 pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
     let (mut cluster, leader) = start_with_leader(make, 3);
     let absent = others(&cluster, leader)[0];
@@ -507,6 +508,8 @@ pub fn a_snapshot_is_not_mixed_with_what_came_before(make: Make) {
     assert_eq!(status(&mut cluster, absent).conf_state.learners, [NodeId(5)]);
 }
 
+/// Partitions a follower, commits more entries and trims the leader's log, so that the follower
+/// needs a snapshot.
 fn fall_behind(cluster: &mut Cluster, leader: NodeId, absent: NodeId) {
     isolate(cluster, absent);
     for _ in 0..3 {
@@ -525,10 +528,12 @@ fn snapshots_wanted(cluster: &Cluster) -> usize {
     cluster.seen.iter().filter(wanted).count()
 }
 
-/// A later leader has replaced an entry, and the member has acknowledged that. Then the member
-/// starts on an older copy of its log. The leader's heartbeat counts on the acknowledgement.
+/// A heartbeat must not commit a stale entry. Suppose that a later leader has replaced an entry,
+/// the member has acknowledged the replacement, and the member then restarts from an older copy of
+/// its log. The commit index in the leader's heartbeat relies on the lost acknowledgement.
 ///
-/// Only parts that exchange raft's messages need this, so `suite_of_peers!` does not include it.
+/// This only applies to implementations that exchange Raft messages, so `suite_of_peers!` does not
+/// include it.
 pub fn a_heartbeat_commits_no_entry_of_an_old_copy(make: Make) {
     let (mut cluster, old) = start_with_leader(make, 3);
     let from = others(&cluster, old)[0];

@@ -1,4 +1,5 @@
-//! Tests with one member: a durable entry is committed, and a committed entry is applied.
+//! Conformance tests for a single-member cluster, in which a durable entry is committed and then
+//! applied.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -34,7 +35,7 @@ pub fn a_sole_voter_leads(make: Make) {
     );
 }
 
-/// Commands are applied in their order and once, and the entries have no gap.
+/// Commands are applied once and in order, and entry indexes have no gaps.
 pub fn proposals_are_applied_in_their_order(make: Make) {
     let (mut cluster, _) = start_with_leader(make, 1);
     propose(&mut cluster, ME, &["a", "b"]).expect("the member leads");
@@ -46,7 +47,7 @@ pub fn proposals_are_applied_in_their_order(make: Make) {
     assert_eq!(indexes, (1..=indexes.len() as u64).collect::<Vec<_>>());
 }
 
-/// All proposals before the next poll go into one write.
+/// All proposals between two polls are batched into one log write.
 pub fn proposals_of_a_round_share_a_write(make: Make) {
     let (mut cluster, _) = start_with_leader(make, 1);
     take_effects(&mut cluster, ME);
@@ -74,7 +75,7 @@ pub fn nothing_is_applied_before_it_is_durable(make: Make) {
     assert_eq!(commands(&mut cluster, ME), ["x"]);
 }
 
-/// A crash loses only entries that are not durable. Later proposals continue after the others.
+/// A crash loses only entries that are not durable. Later proposals follow the surviving entries.
 pub fn a_crash_loses_only_what_is_not_durable(make: Make) {
     let (mut cluster, _) = start_with_leader(make, 1);
     propose(&mut cluster, ME, &["kept"]).expect("the member leads");
@@ -111,7 +112,7 @@ pub fn a_restart_applies_what_is_missing(make: Make) {
     assert_eq!(cluster.member(ME).history[..before.len()], before, "entries never change");
 }
 
-/// Each start begins a new term, so that the entries of two starts can be told apart.
+/// Every restart begins a new term, so that entries from different runs can be distinguished.
 pub fn a_restart_begins_a_newer_term(make: Make) {
     let (mut cluster, _) = start_with_leader(make, 1);
     let before = cluster.member(ME).status().expect("the member runs").term;
@@ -142,7 +143,8 @@ pub fn a_trimmed_log_is_no_obstacle(make: Make) {
     assert_eq!(commands(&mut cluster, ME), ["a", "b", "c", "d"]);
 }
 
-/// The bytes that are handed out and not applied yet are limited, but one entry is always allowed.
+/// The bytes that are delivered but not yet applied are limited, though one entry is always
+/// allowed.
 pub fn groups_to_apply_are_bounded(make: Make) {
     const LARGE: &str = "a command that is larger than what may be handed out at once, by far";
     let mut cluster = start_cluster(make, 1, |config| config.limits.apply_bytes_max = 32);
@@ -167,7 +169,7 @@ pub fn groups_to_apply_are_bounded(make: Make) {
     assert_eq!(commands(&mut cluster, ME).len(), 4);
 }
 
-/// The bytes that are not durable yet are limited, but the only proposal is never rejected.
+/// Uncommitted bytes are limited, but a proposal is never rejected if no other is pending.
 pub fn too_much_uncommitted_is_refused(make: Make) {
     let mut cluster = start_cluster(make, 1, |config| config.limits.uncommitted_bytes_max = 16);
     cluster.run();
@@ -184,8 +186,8 @@ pub fn too_much_uncommitted_is_refused(make: Make) {
     propose(&mut cluster, ME, &["now there is room"]).expect("no other proposal waits");
 }
 
-/// A configuration change is handed out as it was proposed and with its kind. A change without
-/// steps leaves the configuration as it is.
+/// A configuration change is delivered with its data and kind unchanged. A change without steps
+/// leaves the configuration as it is.
 pub fn a_change_is_handed_out_as_proposed(make: Make) {
     let (mut cluster, _) = start_with_leader(make, 1);
     let data = encode("update 1");
@@ -219,6 +221,7 @@ pub fn reads_cover_what_is_applied(make: Make) {
     );
 }
 
+/// Requests a read index, and returns it after checking that exactly one result arrives.
 fn read_index(cluster: &mut Cluster, ticket: u64) -> Index {
     let ticket = ReadTicket(ticket);
     take_effects(cluster, ME);
@@ -245,7 +248,7 @@ pub fn only_voters_can_lead(make: Make) {
     propose(&mut cluster, ME, &["x"]).expect("the member still leads");
 }
 
-/// Messages for another member and reports about unknown peers have no effect.
+/// Messages addressed to another member and reports about unknown peers have no effect.
 pub fn messages_for_others_change_nothing(make: Make) {
     let (mut cluster, _) = start_with_leader(make, 1);
     let before = cluster.member(ME).status();

@@ -1,4 +1,4 @@
-//! Tests of which entries are handed out, and when.
+//! Tests which entries `ApplyProgress` delivers to the state machine, and when.
 
 extern crate std;
 
@@ -21,14 +21,13 @@ fn entries(first: u64, last: u64) -> Vec<Entry> {
     (first..=last).map(entry).collect()
 }
 
-/// A log of five entries, none of them in memory.
+/// Returns a log of five entries, none of which is cached in memory.
 fn uncached_log() -> Log {
     let runs = Vec::from([TermRun { first: Index(1), term: Term(1) }]);
     Log::new(Position::default(), runs, Position { term: Term(1), index: Index(5) })
 }
 
-/// A peer may have needed the same first entry, and the read for it may contain uncommitted
-/// entries.
+/// A read for a peer may start at the same index, and may return uncommitted entries.
 #[test]
 fn entries_that_are_read_beyond_the_request_are_not_applied() {
     let log = uncached_log();

@@ -1,4 +1,4 @@
-//! Compares the log with a plain list of terms.
+//! Tests `Log` against a simple model: a list with the term of each entry.
 
 extern crate std;
 
@@ -11,7 +11,7 @@ use units::{Entry, EntryKind, Index, Position, Term};
 
 use super::{Log, fitting, weight};
 
-/// Terms by index, from the head on.
+/// The term of each entry, starting with the entry at index `head`.
 struct Model {
     head: u64,
     terms: Vec<u64>,
