@@ -1,12 +1,14 @@
-//! When a member acquires a term.
+//! Decides when a member tries to become leader by acquiring a new term in the journal, the
+//! cluster's log in an external database.
 //!
-//! The journal decides between candidates, so there are no votes. An acquisition fails if the
-//! leader has written since the head was read. These rules only keep a live leader in place.
+//! Acquiring a term is a compare-and-swap on the journal's head, its metadata record. It fails if
+//! the leader has written since the head was read, so there are no votes. The rules here only avoid
+//! deposing a live leader.
 //!
-//! After the transport has reported the leader as down, a follower acquires a term if the head is
-//! unchanged for four heartbeats. A leader that misses a follower's answer writes at each
-//! heartbeat. So the rule needs no third member, one broken link deposes no leader, and an idle
-//! leader writes only twice in an election timeout.
+//! Once the transport has reported the leader as down, a follower acquires a term if the head stays
+//! unchanged for four heartbeats. A leader that misses a follower's heartbeat response writes to
+//! the journal at every heartbeat. So the rule needs no third member, one broken link does not
+//! depose the leader, and an idle leader writes only twice per election timeout.
 
 use core::time::Duration;
 
@@ -16,29 +18,30 @@ use units::{NodeId, Term, Time};
 
 use crate::timing::JournalTiming;
 
-/// Watches the journal's head.
+/// Tracks changes of the journal's head, to detect a failed leader.
 #[derive(Debug)]
 pub(crate) struct JournalElection {
     id: NodeId,
     timing: JournalTiming,
     random: Random,
-    /// The patience with the first head after the start, if no peer could lead.
+    /// The shorter timeout for the first head that is read after startup, if no peer could be the
+    /// leader.
     initial_timeout: Option<Duration>,
     observed: Option<ObservedHead>,
-    /// When the head was last read. `None` if it has probably changed since.
+    /// When the head was last read, or `None` if it has probably changed since.
     read_at: Option<Time>,
-    /// The term whose leader was reported as down, and until when the report counts.
+    /// The term whose leader was reported as down, and when that report expires.
     down_report: Option<(Term, Time)>,
-    /// The term whose leader has asked this member to succeed it, and until when that counts.
+    /// The term whose leader asked this member to take over, and when that request expires.
     transfer_request: Option<(Term, Time)>,
-    /// The latest acquisition that was requested.
+    /// The expected head and the new term of the latest attempt to acquire a term.
     attempt: Option<(Head, Term)>,
 }
 
 #[derive(Debug)]
 struct ObservedHead {
     head: Head,
-    /// The leader counts as lost if the head is unchanged until then.
+    /// The leader is considered failed if the head is still unchanged at this time.
     expires_at: Time,
 }
 
@@ -48,7 +51,7 @@ impl JournalElection {
         Self {
             id,
             timing,
-            // Members that are given the same seed still draw different timeouts.
+            // Mix in the ID, so that members with the same seed still draw different timeouts.
             random: Random::new(seed ^ id.0),
             initial_timeout: (voters <= 1).then_some(timing.sole_voter_timeout),
             observed: None,
@@ -59,8 +62,8 @@ impl JournalElection {
         }
     }
 
-    /// Records a head whose history is verified. Returns whether a leader has written since the
-    /// last one.
+    /// Records a head that has passed the history check. Returns whether a leader has written since
+    /// the previously observed head.
     pub(crate) fn observe(&mut self, now: Time, head: Head) -> bool {
         self.read_at = Some(now);
         if let Some(seen) = self.observed.as_mut().filter(|seen| is_unchanged(&seen.head, &head)) {
@@ -79,20 +82,20 @@ impl JournalElection {
         true
     }
 
-    /// Records a message of a leader.
+    /// Records that a message from a leader has arrived.
     pub(crate) fn record_leader_message(&mut self) {
         (self.read_at, self.down_report) = (None, None);
     }
 
-    /// Records that the leader of the term was reported as down. Its last message came at
+    /// Records that the leader of `term` was reported as down. Its last message arrived at
     /// `received_at`.
     pub(crate) fn record_leader_down(&mut self, term: Term, received_at: Time) {
         (self.observed, self.read_at) = (None, None);
         self.down_report = Some((term, received_at + self.timing.election));
     }
 
-    /// Records that the leader of the term hands over to this member. A leader that still waits
-    /// repeats that at each heartbeat.
+    /// Records that the leader of `term` is transferring leadership to this member. The leader
+    /// resends the request at each heartbeat while it waits.
     pub(crate) fn record_transfer_request(&mut self, now: Time, term: Term) {
         self.read_at = None;
         self.transfer_request = Some((term, now + self.timing.silence_timeout));
@@ -102,7 +105,7 @@ impl JournalElection {
         is_active(self.transfer_request, term, now)
     }
 
-    /// Whether the last head names another member as the leader.
+    /// Returns whether the last observed head names another member as the leader.
     pub(crate) fn is_led_by_peer(&self) -> bool {
         self.observed
             .as_ref()
@@ -110,25 +113,26 @@ impl JournalElection {
             .is_some_and(|leader| leader != self.id)
     }
 
-    /// Requires another read before an acquisition.
+    /// Forces another read of the head before a term is acquired.
     pub(crate) fn invalidate_head(&mut self) {
         self.read_at = None;
     }
 
-    /// When to read the head next, if no leader sends messages.
+    /// Returns when to read the head next, if no leader is sending messages.
     pub(crate) fn poll_at(&self) -> Time {
         self.read_at.map_or(Time::ZERO, |at| at + self.timing.poll_interval)
     }
 
-    /// The term of the head, and when its leader counts as lost. `None` if the head must be read
-    /// first.
+    /// Returns the head's term, and the time at which its leader is considered failed. Returns
+    /// `None` if the head must be read first.
     pub(crate) fn expiry(&self) -> Option<(Term, Time)> {
         let seen = self.observed.as_ref().filter(|_| self.read_at.is_some())?;
         Some((seen.head.term, seen.expires_at))
     }
 
-    /// The condition and the term of an acquisition. An earlier one may still take effect, so its
-    /// term is used again only with the same condition.
+    /// Starts an attempt to acquire a term, and returns the expected head and the new term. An
+    /// earlier attempt may still take effect, so its term is reused only with the same expected
+    /// head.
     pub(crate) fn attempt(&mut self) -> Option<(Head, Term)> {
         let head = self.observed.as_ref()?.head;
         let term = match self.attempt {
@@ -142,12 +146,12 @@ impl JournalElection {
     }
 }
 
-/// Whether a report or an invitation applies to the term, and has not expired.
+/// Returns whether a down report or a transfer request applies to `term`, and has not expired.
 fn is_active(notice: Option<(Term, Time)>, term: Term, now: Time) -> bool {
     notice.is_some_and(|(notice_term, until)| notice_term == term && now < until)
 }
 
-/// Whether no leader has written between two heads. Checkpoints and trims do not count.
+/// Returns whether no leader has written between two heads. Checkpoints and trims do not count.
 fn is_unchanged(a: &Head, b: &Head) -> bool {
     (a.term, a.leader, a.beat, a.last) == (b.term, b.leader, b.beat, b.last)
 }

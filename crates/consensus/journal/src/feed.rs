@@ -1,4 +1,5 @@
-//! What a member has received from the newest leader that it knows.
+//! Buffers the committed entries that a follower receives from the newest known leader, until they
+//! can be appended to the local log.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,7 +9,8 @@ use units::{Entry, Index, Position, Time};
 
 use crate::history::LeaderClaim;
 
-/// The newest leader's claim, and its entries that the local log has not taken yet.
+/// The term and commit index that the newest leader claims, and its entries that are not in the
+/// local log yet.
 ///
 /// # Invariants
 ///
@@ -16,10 +18,11 @@ use crate::history::LeaderClaim;
 #[derive(Debug)]
 pub(crate) struct LeaderFeed {
     pub(crate) claim: LeaderClaim,
-    /// Whether the journal has shown this reign in the history of the local log.
+    /// Whether the journal (the log in the external database) has confirmed this term and leader,
+    /// in a history that contains the local log.
     pub(crate) is_verified: bool,
-    /// When the leader's last message arrived. `None` if it was reported as down since then, or if
-    /// it is this member.
+    /// When the leader's last message arrived. `None` if the leader has since been reported as
+    /// down, or if it is this member.
     pub(crate) received_at: Option<Time>,
     entries: VecDeque<Entry>,
     bytes: usize,
@@ -30,8 +33,8 @@ impl LeaderFeed {
         Self { claim, is_verified: false, received_at: None, entries: VecDeque::new(), bytes: 0 }
     }
 
-    /// Keeps the entries of a message, and about `bytes_max` bytes of those directly before them.
-    /// The journal has all others.
+    /// Buffers the entries of a message, and retains about `bytes_max` bytes of the entries
+    /// directly before them. Dropped entries can be read from the journal.
     pub(crate) fn receive(&mut self, commit: Index, entries: Vec<Entry>, bytes_max: usize) {
         self.claim.commit = self.claim.commit.max(commit);
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
@@ -47,8 +50,9 @@ impl LeaderFeed {
         }
     }
 
-    /// Whether a log that ends here can continue with the kept entries. A reign's first entry comes
-    /// from the journal, together with the witness.
+    /// Returns whether the buffer can supply the entry after `last`. The first entry of a term
+    /// never comes from the buffer: it is read from the journal, which also updates the persisted
+    /// term and leader.
     pub(crate) fn has_next_entry(&self, last: Position) -> bool {
         let next = last.index.next();
         self.is_verified

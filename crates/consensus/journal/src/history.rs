@@ -1,43 +1,47 @@
-//! Compares what a member knows to be committed with a page of the journal.
+//! Detects data loss in the journal (the cluster's log in an external database), by comparing each
+//! read with what this member knows to be committed.
 //!
-//! A member's ID is new at each start, and it acquires a term at one position only. So a journal
-//! that has a reign also has the entries that preceded that reign when it began.
+//! The journal records each term's leader and first index as a *reign*. A member gets a new ID at
+//! each start, and acquires a given term at only one position. So a journal that contains a reign
+//! also contains the entries that preceded that reign when it started.
 
 use consensus::Loss;
 use journal::Page;
 use units::{Index, NodeId, Position, Term, planted};
 
-/// A leader's statement that it has acquired a term, and has committed entries in it.
+/// A leader's claim that it has acquired a term, and has committed entries in it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaderClaim {
     pub(crate) term: Term,
     pub(crate) leader: NodeId,
-    /// The last committed entry. It has this term.
+    /// The index of the last committed entry, whose term is `term`.
     pub(crate) commit: Index,
 }
 
-/// What a member knew when it requested a read. Later knowledge may be newer than the page.
+/// What a member knew to be committed when it requested a read. Anything that it learns later may
+/// be newer than the read's result, so it cannot be checked against it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KnownHistory {
-    /// The end of the local log.
+    /// The last entry of the local log.
     pub(crate) last: Position,
+    /// The persisted term and leader of the newest reign from which this member accepted an entry.
     pub(crate) leader_record: Option<(Term, NodeId)>,
     pub(crate) claim: Option<LeaderClaim>,
 }
 
 impl KnownHistory {
-    /// The term of the first reign that [`check`](Self::check) needs.
+    /// Returns the first term whose reign [`check`](Self::check) needs.
     pub(crate) fn first_term(&self) -> Term {
         let terms = [self.leader_record.map(|(term, _)| term), self.claim.map(|claim| claim.term)];
         terms.into_iter().flatten().fold(self.last.term, Ord::min)
     }
 
-    /// The highest index that is known to be committed.
+    /// Returns the highest index that is known to be committed.
     pub(crate) fn commit(&self) -> Index {
         self.claim.map_or(self.last.index, |claim| claim.commit.max(self.last.index))
     }
 
-    /// Checks that the page's history contains all that is known.
+    /// Checks that the history in `page` contains every known entry and leader.
     pub(crate) fn check(&self, page: &Page) -> Result<(), Loss> {
         let (known, head) = (self.commit(), page.head);
         if head.last < known {
@@ -61,13 +65,13 @@ impl KnownHistory {
     }
 }
 
-/// Whether the page shows that this leader has acquired the term.
+/// Returns whether the page records `leader` as the leader of `term`.
 pub(crate) fn has_reign(page: &Page, term: Term, leader: NodeId) -> bool {
     page.reigns.iter().any(|reign| (reign.term, reign.leader) == (term, leader))
 }
 
-/// Whether the reigns give the entry at this index this term. The term need not have a reign,
-/// because a cluster can begin with a checkpoint.
+/// Returns whether the page's reigns agree that the entry at `position.index` has `position.term`.
+/// That term need not have a reign of its own, because a cluster can be created from a checkpoint.
 fn has_position(page: &Page, position: Position) -> bool {
     let Position { term, index } = position;
     term <= page.head.term

@@ -1,5 +1,8 @@
-//! The machine: its state, its messages and its role. The module `calls` has its use of the
-//! journal.
+//! The consensus state machine for a cluster whose log is a journal in an external database: its
+//! state, its role and its peer messages. The `calls` module schedules the journal calls and
+//! handles their results.
+//!
+//! The crate documentation explains the terms *head*, *page*, *reign* and *leader record*.
 
 mod calls;
 
@@ -30,7 +33,8 @@ use crate::outbox::JournalOutbox;
 use crate::peers::send_heartbeat;
 use crate::timing::JournalTiming;
 
-/// A member whose entries a journal orders. See the [crate]'s documentation and [`Consensus`].
+/// An implementation of [`Consensus`] in which a journal orders the entries. See the [crate]
+/// documentation.
 #[derive(Debug)]
 pub struct JournalConsensus {
     id: NodeId,
@@ -44,29 +48,31 @@ pub struct JournalConsensus {
     is_removed: bool,
     state: JournalRole,
     local: LocalReplica,
-    /// The newest leader that has sent a message, or this member's newest acquisition.
+    /// The claim and the buffered entries of the newest known leader, which may be this member.
     feed: Option<LeaderFeed>,
-    /// The newest term whose claim was verified.
+    /// The newest term that the journal has confirmed.
     verified_term: Term,
-    /// The commit index in the last page.
+    /// The commit index that the last journal read returned.
     journal_commit: Index,
     election: JournalElection,
-    /// The call in flight, which has the ticket `ticket`.
+    /// The journal call in flight, which `ticket` identifies.
     call: Option<InFlightJournalCall>,
     ticket: RequestTicket,
     called_at: Time,
-    /// Follows from the duration of the last call that has succeeded.
+    /// Extra time for the leader's writes, derived from the latency of the last successful journal
+    /// call.
     latency_allowance: Duration,
-    /// The peers that have sent a message since they were last reported as down, and since this
-    /// member last abstained. Only registered ones are kept.
+    /// The registered peers that have sent a message since they were last reported as down, and
+    /// since this member last stepped down for being isolated.
     running_peers: BTreeSet<NodeId>,
-    /// A member that does not lead makes no call before this time.
+    /// Unless it is the leader, this member makes no journal call before this time.
     paused_until: Time,
-    /// The last pause after a fault, or zero if the journal has worked since.
+    /// The last retry delay after a journal fault, or zero if the journal has worked since.
     backoff: Duration,
-    /// The loss that the last page has shown, and its head. The next call probes that head.
+    /// The data loss that the last read suggested, and the head that it returned. The next call is
+    /// a probe: a write that checks whether that head is current.
     suspected_loss: Option<(Loss, Head)>,
-    /// The probes that were fenced since the last sound page.
+    /// The number of fenced probes since the last read that passed the history check.
     fenced_probes: u32,
     fetch: Option<CheckpointFetch>,
     outbox: JournalOutbox,
@@ -77,14 +83,14 @@ pub struct JournalConsensus {
 #[derive(Debug)]
 enum JournalRole {
     Following,
-    /// This member has acquired a term, and reads the entries before it.
+    /// This member has acquired a term, and is still reading the entries before it.
     Elected,
     Leading(Box<JournalLeader>),
-    /// The journal has lost entries. The loss is taken out when it is reported.
+    /// The journal has lost entries. The value becomes `None` once the loss is reported.
     Stopped(Option<Loss>),
 }
 
-/// A call of the journal, with what its answer needs.
+/// A journal call in flight, with the context that is needed to handle its response.
 #[derive(Clone, Copy, Debug)]
 enum InFlightJournalCall {
     Acquire { seen: Head, term: Term },
@@ -93,21 +99,22 @@ enum InFlightJournalCall {
     Read { known: KnownHistory, bytes_max: usize },
 }
 
-/// A checkpoint that this member needs.
+/// The progress of fetching a checkpoint that this member needs to catch up.
 #[derive(Clone, Copy, Debug)]
 enum CheckpointFetch {
-    /// It is requested when its reign is durable as the witness.
+    /// The checkpoint is requested once the leader record for its term is durable.
     Pending(Checkpoint),
     Requested(Position),
 }
 
 impl JournalConsensus {
-    /// Creates a member of the cluster with this ID. It starts with the state of its engine, and
-    /// with the witness as its hard state. Its log must contain only committed entries.
+    /// Creates a member of the cluster with ID `cluster`. It starts from the state of its storage
+    /// engine, with the leader record as its hard state. Its log must contain only committed
+    /// entries.
     ///
     /// # Panics
     ///
-    /// If the start or the configuration contradicts itself.
+    /// Panics if `start` or `config` is inconsistent.
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start, cluster: ClusterId) -> Self {
         let (id, timing) = (config.id, JournalTiming::new(&config));
@@ -147,7 +154,7 @@ impl JournalConsensus {
         self.now = self.now.max(now);
     }
 
-    /// The newest term that is known to be durable.
+    /// Returns the newest term that is known to be durable.
     fn term(&self) -> Term {
         let recorded = self.local.leader_record().map_or(Term(0), |(term, _)| term);
         self.verified_term.max(recorded).max(self.local.last().term)
@@ -157,13 +164,14 @@ impl JournalConsensus {
         matches!(self.state, JournalRole::Stopped(_))
     }
 
-    /// Whether a checkpoint is being fetched or installed.
+    /// Returns whether a checkpoint is being fetched or installed.
     fn is_restoring(&self) -> bool {
         self.fetch.is_some() || self.local.is_installing()
     }
 
-    /// The peer that leads, and when its last message arrived. A member that waits for a checkpoint
-    /// follows none, because the checkpoint would hide the outcome of its proposals.
+    /// Returns the peer that this member follows, and when its last message arrived. A member that
+    /// waits for a checkpoint follows no leader, because the checkpoint would hide the outcome of
+    /// its proposals.
     fn current_leader(&self) -> Option<(NodeId, Time)> {
         let feed = self.feed.as_ref()?;
         let at = feed.received_at.filter(|at| self.now < *at + self.timing.election)?;
@@ -191,7 +199,7 @@ impl JournalConsensus {
         self.forward(None, Body::Propose { entries: proposals.collect() })
     }
 
-    /// Ends this member's leadership or its way to it.
+    /// Becomes a follower, giving up leadership or a newly acquired term.
     fn step_down(&mut self) {
         if let JournalRole::Leading(leader) = &self.state {
             leader.step_down(&mut self.outbox);
@@ -201,7 +209,7 @@ impl JournalConsensus {
         }
     }
 
-    /// Handles committed entries or a heartbeat of a leader.
+    /// Handles committed entries or a heartbeat from a leader.
     fn receive_append(&mut self, claim: LeaderClaim, entries: Vec<Entry>) {
         let LeaderClaim { term, leader, commit } = claim;
         if term < self.term()
@@ -212,7 +220,7 @@ impl JournalConsensus {
         if self.feed.as_ref().is_none_or(|feed| feed.claim.term < term) {
             self.step_down();
             self.feed = Some(LeaderFeed::new(claim));
-            // The journal has worked for this leader.
+            // A new leader shows that the journal works, so reset the backoff.
             (self.paused_until, self.backoff) = (self.now, Duration::ZERO);
         }
         let is_sender =
@@ -228,7 +236,8 @@ impl JournalConsensus {
         self.append_buffered_entries();
     }
 
-    /// Moves the leader's entries that follow the local log into it, while there is room.
+    /// Moves buffered entries from the leader into the local log, while the log's cache has
+    /// capacity.
     fn append_buffered_entries(&mut self) {
         let is_restoring = self.is_restoring();
         let Some(feed) = self.feed.as_mut().filter(|_| !is_restoring) else { return };
@@ -239,8 +248,8 @@ impl JournalConsensus {
         }
     }
 
-    /// Handles a message of a member that follows this one, or wants to. Forwarded requests that
-    /// are refused are lost, as the contract allows.
+    /// Handles a message from a member that follows this one, or wants to. A forwarded request that
+    /// is rejected is dropped silently, as the `Consensus` trait allows.
     fn handle_follower_message(&mut self, from: NodeId, term: Option<Term>, body: Body) {
         let JournalRole::Leading(leader) = &mut self.state else { return };
         if !leader.peers.record_message(self.now, from) {
@@ -251,7 +260,7 @@ impl JournalConsensus {
             Body::AppendAccepted { matched } if is_current => {
                 leader.peers.record_ack(self.now, from, matched);
             }
-            // A member without a leader has found this one in the journal.
+            // A member without a leader has found this one in the journal, and asks for heartbeats.
             Body::HeartbeatAnswer { .. } => {
                 send_heartbeat(from, self.local.last(), &mut self.outbox);
             }
@@ -273,8 +282,8 @@ impl JournalConsensus {
         }
     }
 
-    /// Makes a configuration take effect. A leader that it removes names a successor, so that the
-    /// others need not wait for an election timeout.
+    /// Applies a new configuration. A leader that is removed by it transfers leadership to a peer,
+    /// so that the others need not wait for an election timeout.
     fn reconfigure(&mut self, conf: ConfState) {
         self.is_removed |= self.conf.contains(self.id) && !conf.contains(self.id);
         self.running_peers.retain(|id| conf.contains(*id));
@@ -292,7 +301,7 @@ impl JournalConsensus {
         }
     }
 
-    /// Creates the effects of all changes since the last call.
+    /// Queues the effects of all state changes since the last call.
     fn collect_effects(&mut self) {
         self.append_buffered_entries();
         let leadership = self.leadership();
@@ -330,7 +339,8 @@ impl Consensus for JournalConsensus {
             (Body::Append { entries, commit, .. }, Some(term)) => {
                 self.receive_append(LeaderClaim { term, leader: from, commit }, entries);
             }
-            // A write has confirmed the index after the request, so its term does not matter.
+            // A journal write confirmed the read index after the request was made, so the message's
+            // term does not matter.
             (Body::ReadIndexAnswer { ticket, index }, _) => {
                 self.outbox.push(Effect::ReadReady { ticket, index });
             }
@@ -349,7 +359,7 @@ impl Consensus for JournalConsensus {
         self.propose_entries(commands.into_iter().map(|data| (EntryKind::Normal, data)))
     }
 
-    /// No majority depends on the configuration, so several changes may be unapplied at once.
+    /// No quorum depends on the configuration, so several changes may be pending at once.
     fn propose_change(&mut self, now: Time, kind: EntryKind, data: Bytes) -> Result<(), Refused> {
         self.advance_clock(now);
         self.propose_entries(iter::once((kind, data)))
@@ -430,7 +440,7 @@ impl Consensus for JournalConsensus {
         }
     }
 
-    /// Only the journal shows whether a leader is alive, so the call has no effect.
+    /// Does nothing, because only the journal shows whether a leader is alive.
     fn hasten_election(&mut self, _now: Time, _by: Duration) {}
 
     fn deadline(&self) -> Option<Time> {
@@ -449,8 +459,10 @@ impl Consensus for JournalConsensus {
         } else if leader.peers.are_all_silent(self.now)
             && self.conf.voters.iter().filter(|id| self.running_peers.contains(id)).count() > 1
         {
-            // Together they would serve more clients, and only the journal can tell whether they
-            // still run. If none takes over, this member leads again, and stays.
+            // The leader may be partitioned from several peers, which together would serve more
+            // clients. Only the journal can show whether they are still running, so pause and let
+            // one of them take over. If none does, this member leads again, and does not pause for
+            // them a second time.
             self.step_down();
             self.running_peers.clear();
             self.paused_until = self.now + self.timing.isolation_pause;
@@ -511,8 +523,9 @@ impl Consensus for JournalConsensus {
         self.running_peers.remove(&peer);
     }
 
-    /// The follower then reads the head, and acquires a term if that stays unchanged for a few
-    /// heartbeats. A live leader writes in that time, because it misses the follower's answers.
+    /// Marks the leader as down. The follower then polls the head, and acquires a term if the head
+    /// stays unchanged for a few heartbeats. A live leader writes within that time, because it
+    /// misses the follower's heartbeat responses.
     fn forget_leader(&mut self, now: Time) -> bool {
         self.advance_clock(now);
         let (Some((_, at)), Some(feed)) = (self.current_leader(), &mut self.feed) else {

@@ -1,10 +1,11 @@
-//! The leader's writes: batches of proposals, and the reads that they confirm.
+//! The leader's writes to the journal, the cluster's log in an external database. Each write
+//! appends a batch of proposals, and confirms the linearizable reads that arrived before it.
 //!
 //! ```text
-//!   write ──► done ─────► its entries and all earlier ones are committed
-//!     ├─────► unknown ──► write the same entries at the same indexes again
-//!     └─────► fenced ───► read the head ──► another term: step down
-//!                                    └────► this term: write on from the journal's end
+//!   write ──► success ──► its entries and all earlier ones are committed
+//!     ├─────► unknown ──► retry with the same entries at the same indexes
+//!     └─────► fenced ───► read the journal's head ──► another term: step down
+//!                                              └────► this term: continue from the journal's end
 //! ```
 
 use alloc::collections::VecDeque;
@@ -22,15 +23,15 @@ use crate::outbox::JournalOutbox;
 use crate::peers::FollowerTracker;
 use crate::timing::JournalTiming;
 
-/// The most bytes in a batch, unless a single entry is larger. A database stores this much in a
-/// small part of an election timeout.
+/// The maximum size of a batch, unless a single entry is larger. A database stores this much in a
+/// small fraction of an election timeout.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// The most read requests that wait for a write. A member has one at a time, and repeats it twice
-/// in a second.
+/// The maximum number of read index requests that wait for a write. Each member has one in flight
+/// at a time, and retries it twice per second.
 const PENDING_READS_MAX: usize = 4096;
 
-/// A member that leads a term.
+/// The state of a member while it is the leader.
 ///
 /// # Invariants
 ///
@@ -42,21 +43,21 @@ pub(crate) struct JournalLeader {
     pub(crate) peers: FollowerTracker,
     timing: JournalTiming,
     commit: Index,
-    /// Where the journal probably ends. A wrong value only makes the next write fail.
+    /// The index at which the journal probably ends. A wrong value only makes the next write fail.
     written: Index,
     pending: VecDeque<Entry>,
     pending_bytes: usize,
-    /// The reads for the next write, each with the member that has requested it.
+    /// The read index requests that the next write will confirm, each with the requesting member.
     queued_reads: Vec<(NodeId, ReadTicket)>,
-    /// The reads that arrived before the write in flight was requested.
+    /// The read index requests that arrived before the write in flight was started.
     in_flight_reads: Vec<(NodeId, ReadTicket)>,
     due: RequiredCall,
-    /// The calls without progress since the last done write.
+    /// The number of calls without progress since the last successful write.
     failures: u32,
     retry_at: Time,
     requested_at: Time,
     succeeded_at: Time,
-    /// Prolongs the tenure while the journal is slow.
+    /// Extra time before the leader steps down, granted while the journal is slow.
     pub(crate) latency_allowance: Duration,
     transfer: Option<PendingLeaderTransfer>,
 }
@@ -73,12 +74,12 @@ enum RequiredCall {
 struct PendingLeaderTransfer {
     to: NodeId,
     expires_at: Time,
-    /// When to ask the successor next, once all entries are committed.
+    /// When to send the next `TimeoutNow` to the transferee, once all entries are committed.
     send_at: Time,
 }
 
 impl JournalLeader {
-    /// A leader whose reign begins with the committed entry `first`.
+    /// Creates a leader whose term starts with the committed entry `first`.
     pub(crate) fn new(
         now: Time,
         timing: JournalTiming,
@@ -106,12 +107,13 @@ impl JournalLeader {
         }
     }
 
-    /// The last entry, committed or not.
+    /// Returns the position of the last entry, committed or not.
     pub(crate) fn last(&self) -> Position {
         Position { term: self.fence.term, index: Index(self.commit.0 + self.pending.len() as u64) }
     }
 
-    /// Gives all proposals an index, or none. They may exceed `bytes_max` if no other entry waits.
+    /// Queues all proposals, or none. They may exceed `bytes_max` only if no other entry is
+    /// pending.
     pub(crate) fn propose(
         &mut self,
         proposals: impl Iterator<Item = (EntryKind, Bytes)>,
@@ -132,7 +134,7 @@ impl JournalLeader {
         Ok(())
     }
 
-    /// Lets the next write confirm a read request of this member or of a peer.
+    /// Queues a read index request from this member or a peer. The next write confirms it.
     pub(crate) fn queue_read(
         &mut self,
         from: NodeId,
@@ -149,24 +151,25 @@ impl JournalLeader {
         Ok(())
     }
 
-    /// Whether entries wait that the journal does not have.
+    /// Returns whether some pending entries are not in the journal yet.
     pub(crate) fn has_unwritten(&self) -> bool {
         self.written < self.last().index
     }
 
-    /// Whether the next call must read the head.
+    /// Returns whether the next call must read the journal's head.
     pub(crate) fn must_read(&self) -> bool {
         self.due == RequiredCall::Read
     }
 
-    /// When the next call is due, if it is a write with entries.
+    /// Returns when the next call is due, if it is a write with entries.
     pub(crate) fn batch_at(&self) -> Time {
         self.retry_at
     }
 
-    /// When the next call is due, if it has no entries.
+    /// Returns when the next call is due, if it carries no entries.
     pub(crate) fn empty_call_at(&self) -> Time {
-        // Each write makes the successor's acquisition fail, so reads wait for a regular one.
+        // During a transfer, every write makes the transferee's attempt to acquire a term fail. So
+        // reads then wait for the next periodic write.
         let has_reads = !self.queued_reads.is_empty() && self.transfer.is_none();
         if self.due != RequiredCall::Nothing || has_reads {
             return self.retry_at;
@@ -176,7 +179,7 @@ impl JournalLeader {
         if self.peers.needs_fast_writes(soon) { soon.min(regular) } else { regular }
     }
 
-    /// The next write, with the unwritten entries that fit.
+    /// Starts a write, and returns a batch with as many unwritten entries as fit.
     pub(crate) fn next_batch(&mut self, now: Time) -> Batch {
         assert!(self.commit <= self.written, "commit {} is above {}", self.commit, self.written);
         let unwritten = self.pending.range((self.written.0 - self.commit.0) as usize..);
@@ -184,22 +187,23 @@ impl JournalLeader {
         Batch { entries, ..self.next_empty_batch(now) }
     }
 
-    /// The next write, without entries.
+    /// Starts a write, and returns a batch without entries.
     pub(crate) fn next_empty_batch(&mut self, now: Time) -> Batch {
         self.requested_at = now;
         self.in_flight_reads.append(&mut self.queued_reads);
         Batch { after: self.written, commit: self.commit, entries: Vec::new() }
     }
 
-    /// Handles a done write after which the journal ends at `last`. Returns the entries that it has
-    /// committed.
+    /// Handles a successful write after which the journal ends at `last`. Returns the newly
+    /// committed entries.
     pub(crate) fn handle_write_success(
         &mut self,
         now: Time,
         last: Index,
         out: &mut JournalOutbox,
     ) -> Vec<Entry> {
-        // The reads began before this write, so they need not wait until its entries are applied.
+        // These reads arrived before this write, so they get the previous commit index, and need
+        // not wait for the write's entries to be applied.
         for (from, ticket) in mem::take(&mut self.in_flight_reads) {
             self.respond_to_read(from, ticket, out);
         }
@@ -211,13 +215,14 @@ impl JournalLeader {
         entries
     }
 
-    /// Handles a fenced write. An earlier copy of its batch may have taken effect.
+    /// Handles a fenced write by scheduling a read, because an earlier attempt at the same batch
+    /// may have taken effect.
     pub(crate) fn handle_fenced(&mut self) {
         self.due = RequiredCall::Read;
     }
 
-    /// Handles a call that has failed. The first retry is immediate, because the usual cause is a
-    /// connection that has broken while it was idle.
+    /// Handles a failed call. The first retry is immediate, because the usual cause is a connection
+    /// that broke while it was idle.
     pub(crate) fn handle_fault(&mut self, now: Time) {
         if self.due == RequiredCall::Nothing {
             self.due = RequiredCall::Write;
@@ -228,8 +233,8 @@ impl JournalLeader {
         self.failures += 1;
     }
 
-    /// Continues at the end of the journal. Entries that it has there are committed by the next
-    /// done write. Returns `false` if the term is over.
+    /// Resumes writing at the journal's actual end. Pending entries that the journal already has
+    /// are committed by the next successful write. Returns `false` if this leader's term is over.
     pub(crate) fn resume(&mut self, now: Time, head: &Head) -> bool {
         let is_current = (head.term, head.leader) == (self.fence.term, Some(self.fence.leader));
         if !is_current || !(self.commit..=self.last().index).contains(&head.last) {
@@ -247,7 +252,7 @@ impl JournalLeader {
         true
     }
 
-    /// Starts a transfer. A transfer to the leader itself cancels the current one.
+    /// Starts a leadership transfer. A transfer to the leader itself cancels the current one.
     pub(crate) fn transfer(&mut self, now: Time, to: NodeId) {
         if to == self.fence.leader {
             self.transfer = None;
@@ -261,7 +266,8 @@ impl JournalLeader {
         self.transfer.map(|transfer| transfer.to)
     }
 
-    /// Asks the successor to acquire a term, once no proposal can be lost by that.
+    /// Asks the transferee to acquire a term, once all proposals are committed and so cannot be
+    /// lost.
     pub(crate) fn send_timeout_now(&mut self, now: Time, out: &mut JournalOutbox) {
         if let Some(transfer) = &mut self.transfer
             && self.pending.is_empty()
@@ -272,20 +278,21 @@ impl JournalLeader {
         }
     }
 
-    /// Gives up a transfer that has taken too long. Returns `false` if the leader must step down,
-    /// because no write was done for too long.
+    /// Abandons a transfer that has timed out. Returns `false` if the leader must step down,
+    /// because no write has succeeded for too long.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
         self.transfer = self.transfer.filter(|transfer| now < transfer.expires_at);
         now < self.step_down_at()
     }
 
-    /// The next timer, apart from that of calls.
+    /// Returns the earliest timer, not counting the next journal call.
     pub(crate) fn deadline(&self) -> Time {
         let timers = [self.peers.deadline(), self.transfer.map(|transfer| transfer.expires_at)];
         timers.into_iter().flatten().fold(self.step_down_at(), Ord::min)
     }
 
-    /// Ends the term for this member. A pending entry is committed if the next reign follows it.
+    /// Reports this member's own unconfirmed reads as lost. Pending entries are not failed: each is
+    /// committed if the next term starts after it.
     pub(crate) fn step_down(&self, out: &mut JournalOutbox) {
         for &(from, ticket) in self.in_flight_reads.iter().chain(&self.queued_reads) {
             if from == self.fence.leader {

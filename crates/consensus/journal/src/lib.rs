@@ -1,5 +1,5 @@
-//! Consensus without a quorum: a [journal] orders and stores the entries, and fences former
-//! leaders.
+//! Consensus without a quorum. A [journal], which is a log in an external database such as
+//! PostgreSQL, orders and stores the entries, and fences former leaders.
 //!
 //! ```text
 //!   followers ── proposals, reads ──► leader ── one append for each batch ──► journal
@@ -8,60 +8,71 @@
 //!     └──────── entries and checkpoints, after a gap or without a leader ────────┘
 //! ```
 //!
-//! Like `raft`, this part is a state machine without I/O. It requests one call of the journal at a
-//! time, by [`poll_journal`](consensus::Consensus::poll_journal).
+//! Like `raft`, this crate is a sans-IO state machine. It requests one journal call at a time,
+//! through [`poll_journal`](consensus::Consensus::poll_journal).
 //!
-//! The leader writes the proposals that have gathered during its last call. A write that is done
-//! commits its entries and all earlier ones, and confirms the reads that arrived before it. An idle
-//! leader writes empty batches, which show that it is alive. A follower calls the journal once for
-//! each term while it receives the leader's messages without gaps. Without these messages it polls
-//! the head, and acquires a new term if the head stays unchanged. A leader that hears none of
-//! several running peers stops writing once, so that they can do that.
+//! The journal's *head* is the cluster's metadata record: term, leader, last index and a write
+//! counter. A member becomes leader by *acquiring* a term, with a compare-and-swap on the head. The
+//! journal records each term's leader and first index as a *reign*. A *page* is the result of one
+//! read.
 //!
-//! A read proves neither a commit nor a loss. A primary can show a row that its standby lacks, and
-//! a primary that a failover has replaced can still answer with an old page.
+//! The leader writes the proposals that accumulated during its previous call. A successful write
+//! commits its entries and all earlier ones, and confirms the linearizable reads that arrived
+//! before it. An idle leader writes empty batches to show that it is alive. As long as a follower
+//! receives the leader's messages without gaps, it calls the journal only once per term. If the
+//! messages stop, it polls the head, and acquires a new term if the head stays unchanged. A leader
+//! that hears from none of several running peers pauses its writes once, so that one of them can
+//! take over.
+//!
+//! Reading the journal proves neither that an entry is committed nor that it is lost. A primary can
+//! return a row that its standby lacks, and after a failover the old primary can still return stale
+//! data.
 //!
 //! # The path of a write
 //!
-//! 1. The leader gives the entry an index. One journal call is in flight on a thread of `host`, and
-//!    the next batch gathers meanwhile (`leader.rs`).
-//! 2. The journal appends the batch if the leader's term and last index still match. The write is
-//!    committed when that call is done. After an unknown outcome, the leader writes the same
-//!    entries at the same indexes again.
-//! 3. The leader sends committed entries to its followers, and waits for none. A follower reads
-//!    missing entries from the journal, or installs its checkpoint if they are trimmed.
-//! 4. Each read of the journal is compared with the known entries (`history.rs`). If one is lost,
-//!    the member stops. It syncs only its engine, and the term and leader of its newest entry.
-//! 5. A linearizable read waits for the leader's next write. If the journal's head stays unchanged,
-//!    another member acquires the next term (`election.rs`).
+//! 1. The leader assigns the entry an index. One journal call is in flight on a thread of `host`,
+//!    and the next batch accumulates meanwhile (`leader.rs`).
+//! 2. The journal appends the batch if the leader's term and last index still match. The entry is
+//!    committed when that call succeeds. After an unknown outcome, the leader retries with the same
+//!    entries at the same indexes.
+//! 3. The leader sends committed entries to its followers, without waiting for acknowledgements. A
+//!    follower reads missing entries from the journal, or installs the journal's checkpoint if they
+//!    are trimmed.
+//! 4. Each page is compared with the entries known to be committed (`history.rs`). If one is lost,
+//!    the member stops. Locally, a member syncs only its storage engine, and the term and leader of
+//!    its newest entry.
+//! 5. A linearizable read waits for the leader's next write. If the head stays unchanged, another
+//!    member acquires the next term (`election.rs`).
 //!
 //! # Invariants
 //!
-//! - Only committed entries enter the local log, so that log is never truncated. An entry that a
-//!   read shows is not committed for that reason.
+//! - Only committed entries enter the local log, so that log is never truncated. An entry is not
+//!   committed merely because a read returns it.
 //! - A leader gives each proposal one index, and never writes another entry at that index.
-//! - The hard state is the *witness*: the term and the leader of the newest reign from which this
-//!   member has taken an entry. It is durable before that entry is handed out.
-//! - Each read of the journal must show the witness and all entries that this member knew to be
-//!   committed when it requested the read. Otherwise the page is not used, and the machine stops
-//!   once a write has confirmed the page's head.
-//! - The reported term belongs to a reign that is durable.
+//! - The hard state holds the *leader record*: the term and the leader of the newest reign from
+//!   which this member has accepted an entry. The record is durable before that entry is applied.
+//! - Each page must contain the recorded reign, and all entries that this member knew to be
+//!   committed when it requested the read. Otherwise the page is ignored, and the member stops once
+//!   a write has confirmed the page's head.
+//! - The reported term is always durable in the journal.
 //!
 //! # Known limits
 //!
-//! - A member must have a new ID at each start, because a term and a leader identify a history.
-//! - A loss is noticed only by a member that knows of a lost entry.
-//! - Reads are always confirmed by a write. The settings for pre-votes, quorums and reads by lease
-//!   have no effect.
+//! - A member needs a new ID at each start, because a term and a leader ID together identify a
+//!   history.
+//! - Data loss is detected only by a member that knows of a lost entry.
+//! - Linearizable reads are always confirmed by a write. The settings for pre-vote, quorum checks
+//!   and lease-based reads have no effect.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The journal's engine, the meaning of entries, when checkpoints are stored, and when members
-//! register or expire.
+//! This crate does not know the journal's database or the meaning of entries. It does not decide
+//! when checkpoints are stored, or when members register or expire.
 //!
 //! # Where to start
 //!
-//! [`JournalConsensus`] and its module `calls`; then the modules `leader`, `election` and `history`.
+//! Start with [`JournalConsensus`] and its `calls` module, then read the `leader`, `election` and
+//! `history` modules.
 
 #![no_std]
 

@@ -1,4 +1,5 @@
-//! The member's own copy: committed entries on their way to the log and the state machine.
+//! The member's local copy of the journal (the cluster's log in an external database): committed
+//! entries on their way to the local log and the state machine.
 
 use consensus::kit::{ApplyProgress, Log, Writes};
 use consensus::{Effect, Limits, Marker, Start, WriteTicket};
@@ -6,20 +7,23 @@ use units::{Entry, HardState, Index, NodeId, Position, Term};
 
 use crate::outbox::JournalOutbox;
 
-/// Committed entries, and the witness.
+/// The committed entries, and the *leader record*: the term and the leader of the newest accepted
+/// entry. The record is persisted as the hard state, so that data loss in the journal can be
+/// detected after a restart.
 ///
 /// # Invariants
 ///
-/// - Memory has only the entries that were not handed out.
-/// - No entry is handed out while the witness is not durable, or while a checkpoint is installed.
+/// - Only entries that have not been passed to the state machine are kept in memory.
+/// - No entry is passed to the state machine until the leader record is durable, or while a
+///   checkpoint is being installed.
 #[derive(Debug)]
 pub(crate) struct LocalReplica {
     limits: Limits,
     log: Log,
-    /// The witness, and the end of the log as the commit index.
+    /// The leader record as term and vote, and the last index of the log as the commit index.
     hard_state: HardState,
     writes: Writes,
-    /// The write that contains the witness.
+    /// The log write that persists the leader record.
     leader_record_write: WriteTicket,
     apply_progress: ApplyProgress,
     is_installing: bool,
@@ -51,13 +55,13 @@ impl LocalReplica {
         self.apply_progress.applied()
     }
 
-    /// Whether entries wait because the state machine is busy with earlier ones.
+    /// Returns whether entries are waiting because the state machine is busy with earlier ones.
     pub(crate) fn has_backlog(&self) -> bool {
         self.apply_progress.handed() < self.last().index
     }
 
-    /// Whether another batch or page may enter. The other half of the cache is for the leader's
-    /// entries that wait behind a gap.
+    /// Returns whether the cache can accept more entries. Only half of it is used here; the other
+    /// half is for entries from the leader that wait behind a gap.
     pub(crate) fn has_capacity(&self) -> bool {
         self.log.cached_bytes() <= self.limits.cached_bytes_max / 2
     }
@@ -74,7 +78,8 @@ impl LocalReplica {
         self.leader_record_write <= self.writes.durable()
     }
 
-    /// Makes a durable reign the witness, unless a later one is.
+    /// Records a term and its leader, unless the record is already at that term or a later one. The
+    /// term must be durable in the journal.
     pub(crate) fn update_leader_record(&mut self, term: Term, leader: NodeId) {
         if (term, true) > (self.hard_state.term, self.hard_state.vote.is_some()) {
             self.hard_state = HardState { term, vote: Some(leader), ..self.hard_state };
@@ -89,7 +94,8 @@ impl LocalReplica {
         self.log.push(entry);
     }
 
-    /// Writes the new entries, and hands out as many as the state machine may have.
+    /// Queues the log write for new entries, and passes as many to the state machine as its limit
+    /// allows.
     pub(crate) fn collect_effects(&mut self, outbox: &mut JournalOutbox) {
         self.write_log(outbox);
         if self.is_installing || !self.is_leader_record_durable() {
@@ -106,7 +112,8 @@ impl LocalReplica {
         self.writes.done(ticket);
     }
 
-    /// Hands out entries that the log contained at the start.
+    /// Passes entries that were read back from the local log to the state machine. They were
+    /// already in the log at startup.
     pub(crate) fn entries_read(&mut self, first: Index, entries: &[Entry]) -> Option<Effect> {
         self.apply_progress.read(first, self.log.genuine(first, entries))
     }
@@ -119,7 +126,7 @@ impl LocalReplica {
         self.log.trim(index);
     }
 
-    /// Starts to replace the log and the state by a checkpoint.
+    /// Starts to replace the log and the state with a checkpoint.
     pub(crate) fn install(&mut self, marker: Marker, outbox: &mut JournalOutbox) {
         self.write_log(outbox);
         debug_assert!(!self.is_installing, "{marker:?} is installed during another installation");
@@ -128,7 +135,7 @@ impl LocalReplica {
         outbox.push(Effect::InstallSnapshot { marker });
     }
 
-    /// Continues after an installed checkpoint.
+    /// Resumes after a checkpoint has been installed.
     pub(crate) fn installed(&mut self, position: Position) {
         assert!(self.is_installing, "a checkpoint at {position:?} was installed without a request");
         self.is_installing = false;

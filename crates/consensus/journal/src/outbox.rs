@@ -1,4 +1,5 @@
-//! The effects that wait for the next poll.
+//! A queue of the effects, including outgoing messages, that the consensus state machine returns
+//! from its next polls.
 
 use alloc::collections::VecDeque;
 
@@ -13,7 +14,7 @@ pub(crate) struct JournalOutbox {
 }
 
 impl JournalOutbox {
-    /// An empty outbox of this member.
+    /// Creates an empty outbox for the member `id`.
     pub(crate) fn new(id: NodeId) -> Self {
         Self { id, effects: VecDeque::new() }
     }

@@ -1,7 +1,8 @@
-//! The members to which a leader sends committed entries.
+//! The leader's view of its followers, when the log is a journal in an external database: sends
+//! them heartbeats and committed entries.
 //!
-//! The leader waits for none of them and repeats nothing, because a follower reads the entries that
-//! it lacks from the journal.
+//! The leader never waits for a follower and never retransmits, because a follower reads any
+//! missing entries from the journal.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,11 +14,11 @@ use units::{ConfState, Entry, Index, NodeId, Position, Time};
 use crate::outbox::JournalOutbox;
 use crate::timing::JournalTiming;
 
-/// A leader serves no further unregistered member while it has this many peers. Each peer costs it
-/// a copy of each batch, so a cluster has far fewer.
+/// A leader accepts no further unregistered members once it has this many peers. Each peer costs it
+/// a copy of every batch, so real clusters have far fewer.
 const PEERS_MAX: usize = 1024;
 
-/// The registered members, and the others that have sent a message lately.
+/// The members in the configuration, and unregistered members that have recently sent a message.
 #[derive(Debug)]
 pub(crate) struct FollowerTracker {
     id: NodeId,
@@ -28,28 +29,28 @@ pub(crate) struct FollowerTracker {
 
 #[derive(Debug)]
 struct FollowerProgress {
-    /// The end of its log, as of its last answer.
+    /// The peer's last index, as of its last heartbeat response.
     matched: Index,
-    /// When it was added, or when its last message arrived.
+    /// When the peer's last message arrived, or when it was added.
     contact_at: Time,
     has_made_contact: bool,
-    /// When it was added, or when it last answered a heartbeat.
+    /// When the peer last acknowledged a heartbeat, or when it was added.
     acked_at: Time,
     ack_state: HeartbeatAckState,
 }
 
-/// Whether a peer receives the leader's messages.
+/// Whether a peer is acknowledging the leader's heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HeartbeatAckState {
     Acked,
-    /// It has not answered the last heartbeat yet.
+    /// The peer has not acknowledged the last heartbeat yet.
     Pending,
-    /// It has missed a heartbeat, so it may conclude that the leader is down.
+    /// The peer has missed a heartbeat, so it may conclude that the leader is down.
     Missed,
 }
 
 impl FollowerTracker {
-    /// The peers of a new leader. Its first heartbeat is due.
+    /// Creates the tracker for a new leader. The first heartbeat is due immediately.
     pub(crate) fn new(now: Time, id: NodeId, timing: JournalTiming, conf: &ConfState) -> Self {
         let mut peers = Self { id, timing, peers: BTreeMap::new(), heartbeat_at: now };
         peers.register(now, conf);
@@ -65,7 +66,8 @@ impl FollowerTracker {
         }
     }
 
-    /// Records any message of a member. Returns whether the leader serves that member.
+    /// Records any message from a member. Returns `false` if the member is unknown and the peer
+    /// limit is reached.
     pub(crate) fn record_message(&mut self, now: Time, from: NodeId) -> bool {
         if self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&from) {
             return false;
@@ -75,7 +77,7 @@ impl FollowerTracker {
         true
     }
 
-    /// Records the answer to a heartbeat.
+    /// Records a heartbeat response.
     pub(crate) fn record_ack(&mut self, now: Time, from: NodeId, matched: Index) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.matched = peer.matched.max(matched);
@@ -89,14 +91,15 @@ impl FollowerTracker {
         }
     }
 
-    /// Whether a peer may be about to take over at this time, unless the head changes soon.
+    /// Returns whether a peer that has missed a heartbeat may be about to take over at time `at`,
+    /// unless the leader writes to the journal soon.
     pub(crate) fn needs_fast_writes(&self, at: Time) -> bool {
         let mut missed =
             self.peers.values().filter(|peer| peer.ack_state == HeartbeatAckState::Missed);
         missed.any(|peer| at < peer.acked_at + self.timing.fast_write_window)
     }
 
-    /// Whether the leader has heard no peer for so long that it may be cut off.
+    /// Returns whether all peers have been silent for so long that the leader may be partitioned.
     pub(crate) fn are_all_silent(&self, now: Time) -> bool {
         self.peers.values().all(|peer| now >= peer.contact_at + self.timing.isolation_timeout)
     }
@@ -146,7 +149,8 @@ impl FollowerTracker {
         }
     }
 
-    /// The voter in contact whose log is longest.
+    /// Returns the best voter to take over: one that is in contact, preferably has missed no
+    /// heartbeat, and has the longest log.
     pub(crate) fn successor(&self, now: Time, conf: &ConfState) -> Option<NodeId> {
         let candidates = self.peers.iter().filter(|(id, _)| conf.voters.contains(id));
         let candidates = candidates.filter(|(_, peer)| self.is_in_contact(now, peer));
@@ -188,8 +192,8 @@ impl FollowerProgress {
     }
 }
 
-/// A heartbeat is an append without entries. It takes their lane, so it cannot overtake them and
-/// show a gap that does not exist.
+/// Sends a heartbeat, as an append without entries. It uses the same ordered transport channel as
+/// other appends, so it cannot overtake them and suggest a gap that does not exist.
 pub(crate) fn send_heartbeat(to: NodeId, last: Position, out: &mut JournalOutbox) {
     let body = Body::Append { previous: last, entries: Vec::new(), commit: last.index };
     out.send(to, Some(last.term), body);

@@ -1,46 +1,51 @@
-//! The intervals of leaders and followers. They are in one place, because they depend on each
-//! other.
+//! The timeouts and intervals of consensus over a journal (a log in an external database). They are
+//! defined together, because they depend on each other.
+//!
+//! A leader shows that it is alive by writing to the journal, which changes the *head*, the
+//! journal's metadata record. A follower takes over if the head stays unchanged for too long.
 
 use core::time::Duration;
 
 use consensus::Config;
 
-/// The intervals that follow from the configuration.
+/// The durations that are derived from the heartbeat interval and the election timeout.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct JournalTiming {
-    /// Between two heartbeats to the followers.
+    /// The interval between heartbeats to the followers.
     pub(crate) heartbeat: Duration,
-    /// The shortest time for which the head must be unchanged before a takeover, unless more is
-    /// known about its leader.
+    /// The minimum time for which the head must be unchanged before a takeover, unless one of the
+    /// shorter timeouts below applies.
     pub(crate) election: Duration,
-    /// Between the requests of two writes of an idle leader.
+    /// The interval between the empty journal writes of an idle leader.
     pub(crate) idle_write: Duration,
-    /// A leader steps down this long after its last done write. So each write has at least an
-    /// election timeout.
+    /// A leader steps down this long after its last successful write. This gives each write at
+    /// least an election timeout to complete.
     pub(crate) leader_timeout: Duration,
-    /// A follower polls the head after this time without a message of its leader.
+    /// A follower starts polling the head after this long without a message from its leader.
     pub(crate) silence_timeout: Duration,
-    /// Between two polls of the head.
+    /// The interval between polls of the head.
     pub(crate) poll_interval: Duration,
-    /// For how long the head must be unchanged after the start of a member that has no peer which
-    /// could lead. It is longer than `beat`.
+    /// How long the head must be unchanged before a takeover by a newly started member that has no
+    /// peer that could be the leader. It is longer than `idle_write`.
     pub(crate) sole_voter_timeout: Duration,
-    /// For how long the head must be unchanged if its leader was reported as down. A live leader
-    /// misses the follower's answer after two heartbeats, and then writes at each heartbeat.
+    /// How long the head must be unchanged before a takeover, if the leader was reported as down. A
+    /// live leader notices the follower's missing response after two heartbeats, and then writes at
+    /// every heartbeat.
     pub(crate) leader_down_timeout: Duration,
-    /// For how long after a follower's last answer the leader writes that often. A report counts
-    /// for one election timeout, and `leader_down_timeout` is at most another one.
+    /// How long after a follower's last response the leader keeps writing at every heartbeat. A
+    /// down report is valid for one election timeout, and `leader_down_timeout` is at most another
+    /// one.
     pub(crate) fast_write_window: Duration,
-    /// A leader that hears none of several peers for this long is probably cut off from them. A
-    /// leader that only cannot receive has handed over by then.
+    /// A leader that hears from none of several peers for this long is probably partitioned from
+    /// them. A leader that can send but not receive has already transferred leadership by then.
     pub(crate) isolation_timeout: Duration,
-    /// For how long that leader then leaves the head unchanged. A follower needs up to two
-    /// election timeouts and two polls to take over.
+    /// How long a partitioned leader then stops writing, to let a peer take over. A follower needs
+    /// up to two election timeouts and two polls for that.
     pub(crate) isolation_pause: Duration,
 }
 
 impl JournalTiming {
-    /// How much longer members wait for a write if their last call of the journal took this long.
+    /// Returns how much longer members wait for a write if their last journal call took `latency`.
     pub(crate) fn latency_allowance(&self, latency: Duration) -> Duration {
         latency.saturating_mul(2).saturating_sub(self.election)
     }

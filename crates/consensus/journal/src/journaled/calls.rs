@@ -1,4 +1,8 @@
-//! Which call of the journal is due, and what follows from its answer.
+//! Decides which call to the journal (the cluster's log in an external database) is due, and
+//! handles its response.
+//!
+//! The *head* is the journal's metadata record, a *page* is the result of one read, and a *reign*
+//! records a term's leader and first index.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,14 +19,14 @@ use crate::history::{KnownHistory, LeaderClaim, has_reign};
 use crate::leader::JournalLeader;
 use crate::peers::FollowerTracker;
 
-/// A read ends after about this many bytes, so that a call stays short and a page small.
+/// The approximate size limit of a read, which keeps calls short and pages small.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// A loss is certain after this many fenced probes in a row. A leader then writes to that server,
-/// and a server that has been replaced completes no write.
+/// Data loss is considered certain after this many consecutive fenced probes. They show that a
+/// leader is writing to that server, and a replaced primary completes no write.
 const FENCED_PROBES_MAX: u32 = 8;
 
-/// The kinds of calls.
+/// The kind of journal call to make next.
 #[derive(Clone, Copy, Debug)]
 enum NextJournalCall {
     Acquire,
@@ -30,13 +34,13 @@ enum NextJournalCall {
     Batch,
     /// An append without entries.
     Heartbeat,
-    /// A write that shows whether a page came from the server that stores the journal.
+    /// A write that checks whether a page that suggests data loss came from the current primary.
     Probe(Loss, Head),
     Read,
 }
 
 impl JournalConsensus {
-    /// When the next call is due, unless an answer must come first.
+    /// Returns when the next journal call is due, or `None` if no call can be made now.
     pub(super) fn next_call_at(&self) -> Option<Time> {
         self.next_call().map(|(at, _)| at)
     }
@@ -77,7 +81,7 @@ impl JournalConsensus {
         Some(JournalEffect::Call { ticket: self.ticket, request })
     }
 
-    /// Handles the answer to the call in flight.
+    /// Handles the response to the call in flight.
     pub(super) fn handle_response(&mut self, ticket: RequestTicket, response: JournalResponse) {
         assert_eq!(ticket, self.ticket, "the answer is not for the call in flight");
         if matches!(response, JournalResponse::Written(Ok(_)) | JournalResponse::Read(Ok(_))) {
@@ -115,7 +119,7 @@ impl JournalConsensus {
         }
     }
 
-    /// Handles the end of a fetch. If it has failed, the next page names a checkpoint again.
+    /// Handles the end of a checkpoint fetch. If it failed, the next read starts another one.
     pub(super) fn handle_fetch_end(&mut self) {
         let Some(CheckpointFetch::Requested(position)) = self.fetch.take() else {
             panic!("a checkpoint was fetched without a request");
@@ -136,7 +140,7 @@ impl JournalConsensus {
             JournalRole::Leading(leader) if leader.must_read() => {
                 Some((leader.empty_call_at(), NextJournalCall::Read))
             }
-            // While the state machine lags, proposals wait in the leader's limited queue.
+            // While the state machine lags, proposals wait in the leader's bounded queue.
             JournalRole::Leading(leader) if leader.has_unwritten() && self.local.has_capacity() => {
                 Some((leader.batch_at(), NextJournalCall::Batch))
             }
@@ -155,24 +159,24 @@ impl JournalConsensus {
         }
     }
 
-    /// Whether the newest leader's reign is still to be verified.
+    /// Returns whether the journal has yet to confirm the newest leader's term.
     fn has_unverified_claim(&self) -> bool {
         self.feed.as_ref().is_some_and(|feed| !feed.is_verified)
     }
 
-    /// Whether the local log lacks entries that are known to be committed.
+    /// Returns whether the local log lacks entries that are known to be committed.
     fn is_behind(&self) -> bool {
         let claimed = self.feed.as_ref().map_or(Index(0), |feed| feed.claim.commit);
         self.local.last().index < claimed.max(self.journal_commit)
     }
 
-    /// From when on the leader counts as silent.
+    /// Returns the time at which the leader counts as silent, unless another message arrives.
     fn leader_silent_at(&self) -> Time {
         let received_at = self.feed.as_ref().and_then(|feed| feed.received_at);
         received_at.map_or(Time::ZERO, |at| at + self.timing.silence_timeout)
     }
 
-    /// When a member that does not lead must read the journal.
+    /// Returns when a member that is not the leader must next read the journal.
     fn read_at(&self) -> Time {
         let is_buffered =
             self.feed.as_ref().is_some_and(|feed| feed.has_next_entry(self.local.last()));
@@ -186,7 +190,7 @@ impl JournalConsensus {
         }
     }
 
-    /// When this member may acquire a term. `None` if it must read the journal first.
+    /// Returns when this member may acquire a term, or `None` if it must read the journal first.
     fn acquire_at(&self) -> Option<Time> {
         let (term, expires_at) = self.election.expiry()?;
         let may_lead = matches!(self.state, JournalRole::Following) && !self.is_removed;
@@ -196,9 +200,10 @@ impl JournalConsensus {
         if self.election.is_transfer_requested(self.now, term) {
             return Some(Time::ZERO);
         }
-        // A member whose state machine is not behind would serve its clients sooner.
+        // A member with an apply backlog waits longer, because one without would serve clients
+        // sooner.
         let delay = if self.local.has_backlog() { self.timing.election } else { Duration::ZERO };
-        // A leader whose journal is slow keeps its term for longer, too.
+        // If the journal is slow, the leader extends its own timeout, so followers wait longer too.
         let delay =
             if self.election.is_led_by_peer() { delay + self.latency_allowance } else { delay };
         Some((expires_at + delay).max(self.leader_silent_at()))
@@ -216,8 +221,8 @@ impl JournalConsensus {
         (InFlightJournalCall::Read { known, bytes_max }, Request::Read { first, since, bytes_max })
     }
 
-    /// A write that is done only if the journal has the history of this head. It adds no command,
-    /// and deposes no leader.
+    /// Builds a write that succeeds only if the journal's current history matches this head. It
+    /// adds no command, and deposes no leader.
     fn probe_request(&self, head: Head) -> Request {
         let Head { cluster, term, leader, last, commit, .. } = head;
         match leader {
@@ -239,7 +244,8 @@ impl JournalConsensus {
         }
     }
 
-    /// Handles a fault. Without a leader, the pauses grow from a poll's to an election timeout.
+    /// Handles a failed journal call. Unless this member is the leader, it backs off exponentially,
+    /// from the poll interval up to the election timeout.
     fn handle_fault(&mut self) {
         if let JournalRole::Leading(leader) = &mut self.state {
             return leader.handle_fault(self.now);
@@ -251,7 +257,8 @@ impl JournalConsensus {
     }
 
     fn handle_append_result(&mut self, last: Index, result: &Result<Head, Error>) {
-        // After this member has stepped down, the next reign decides about the batch.
+        // If this member has stepped down, the start of the next term determines whether the batch
+        // is committed.
         let JournalRole::Leading(leader) = &mut self.state else { return };
         match result {
             Err(Error::Fenced) => leader.handle_fenced(),
@@ -267,7 +274,8 @@ impl JournalConsensus {
         }
     }
 
-    /// Handles a done acquisition. It has committed all entries up to its own.
+    /// Handles a successfully acquired term. That write has committed all entries up to the term's
+    /// first one.
     fn handle_acquired(&mut self, seen: &Head, term: Term) {
         self.backoff = Duration::ZERO;
         if self.is_removed || self.feed.as_ref().is_some_and(|feed| feed.claim.term >= term) {
@@ -286,7 +294,7 @@ impl JournalConsensus {
         }
     }
 
-    /// Starts to lead. The local log must end with the first entry of this member's reign.
+    /// Becomes the leader. The local log must end with the first entry of this member's term.
     fn become_leader(&mut self) {
         let Position { term, index } = self.local.last();
         let fence = Fence { cluster: self.cluster, term, leader: self.id };
@@ -299,8 +307,9 @@ impl JournalConsensus {
         self.state = JournalRole::Leading(Box::new(leader));
     }
 
-    /// A page that lacks known entries proves no loss, because a primary that a failover has
-    /// replaced can still answer reads.
+    /// Checks a page for data loss, and processes it if there is none. Missing entries alone do not
+    /// prove a loss, because the old primary can still serve reads after a failover, so a probe
+    /// follows.
     fn check_page(&mut self, known: &KnownHistory, bytes_max: usize, page: Option<Page>) {
         let Some(page) = page.filter(|page| page.head.cluster == self.cluster) else {
             self.state = JournalRole::Stopped(Some(Loss::Cluster));
@@ -314,12 +323,14 @@ impl JournalConsensus {
         let has_more = known.last.index < page.head.commit.max(known.commit());
         self.receive_page(known, page);
         if bytes_max > 0 && has_more && self.local.last() == known.last && self.fetch.is_none() {
-            // The owner has removed the entries, because its disk has no room for them.
+            // The caller removed the entries from the page because the local disk is full. Wait
+            // before reading them again.
             self.paused_until = self.now + self.timing.poll_interval;
         }
     }
 
-    /// Handles a page whose history contains all that was known when it was requested.
+    /// Processes a page that contains everything that was known to be committed when it was
+    /// requested.
     fn receive_page(&mut self, known: &KnownHistory, page: Page) {
         let head = page.head;
         let keeps_role = match &mut self.state {
@@ -334,7 +345,8 @@ impl JournalConsensus {
         if !keeps_role {
             self.step_down();
         }
-        // The page was not compared with the entries that the leader has sent since.
+        // Entries from the leader arrived during the read, and the page was not checked against
+        // them.
         if self.local.last() != known.last {
             return self.election.invalidate_head();
         }
@@ -357,7 +369,8 @@ impl JournalConsensus {
         self.request_heartbeats(&head);
     }
 
-    /// Takes the committed entries of a page, or decides to fetch its checkpoint.
+    /// Appends the page's committed entries to the local log. If the needed entries are trimmed,
+    /// schedules a fetch of the checkpoint instead.
     fn catch_up(&mut self, known: &KnownHistory, page: Page) {
         let Page { head, reigns, entries } = page;
         let commit =
@@ -375,7 +388,8 @@ impl JournalConsensus {
         }
     }
 
-    /// Asks the journal's leader for its messages, unless they arrive already.
+    /// Asks the leader named in the head to start sending messages, unless this member already
+    /// follows it.
     fn request_heartbeats(&mut self, head: &Head) {
         if let Some(leader) = head.leader.filter(|leader| *leader != self.id)
             && self.current_leader().is_none_or(|(current, _)| current != leader)

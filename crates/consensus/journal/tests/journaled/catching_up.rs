@@ -1,4 +1,4 @@
-//! Members that lack entries.
+//! Tests how members that lack entries catch up from the journal, the log in the external database.
 
 use consensus::Consensus;
 use units::{Index, NodeId, Term};

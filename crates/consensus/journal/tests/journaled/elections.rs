@@ -1,4 +1,5 @@
-//! When the leader changes, and when it does not.
+//! Tests leader election and leadership transfer through the journal, the log in the external
+//! database.
 
 use std::time::Duration;
 

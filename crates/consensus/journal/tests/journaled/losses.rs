@@ -1,4 +1,5 @@
-//! A journal that has lost acknowledged entries.
+//! Tests that members stop when the journal (the log in the external database) has lost
+//! acknowledged entries.
 
 use consensus::Loss;
 use journal::{Journal, Memory, Mishap};

@@ -1,4 +1,4 @@
-//! Tests of whole clusters, over a journal with faults.
+//! Tests of whole simulated clusters, over an in-memory journal with fault injection.
 
 mod catching_up;
 mod elections;

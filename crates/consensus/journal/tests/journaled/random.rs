@@ -1,4 +1,5 @@
-//! Random faults, none of which loses an acknowledged write.
+//! Tests consensus over a journal (a log in an external database) under random faults, none of
+//! which loses an acknowledged write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -52,7 +53,7 @@ fn members_agree_and_reads_are_current_under_random_faults() {
         for step in 0..300 {
             inject_random_fault(&mut world, &mut random, step);
             let id = world.ids()[random.usize(..3)];
-            // A member without a leader refuses both requests.
+            // A member without a leader rejects both requests.
             _ = world.propose(id, &step.to_string());
             _ = world.read(id, step);
             applied_at_request

@@ -1,4 +1,5 @@
-//! Members, their network and their journal. Messages and local disks take no time.
+//! A simulated cluster for tests: members, their network, and their journal (the log in the
+//! external database). Messages and local disk writes take no time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -27,18 +28,19 @@ const LIMITS: Limits = Limits {
     apply_bytes_max: 2 << 10,
 };
 
-/// The clock advances by this many milliseconds at once.
+/// The clock advances in steps of this many milliseconds.
 const STEP_MS: u64 = 10;
 
-/// Members that are still busy after this many rounds at one time are in a loop.
+/// Members that are still busy after this many rounds, without the clock advancing, are in an
+/// infinite loop.
 const ROUNDS_MAX: usize = 10_000;
 
 pub(crate) struct World {
     pub(crate) now: Time,
     pub(crate) journal: Faulty,
-    /// How long each write of the journal takes.
+    /// The latency of each journal write.
     pub(crate) latency: Duration,
-    /// The links that lose all messages, by sender and receiver.
+    /// The links that drop all messages, as (sender, receiver).
     pub(crate) broken_links: BTreeSet<(u64, u64)>,
     /// The messages that were delivered.
     pub(crate) delivered: Vec<Message>,
@@ -50,23 +52,25 @@ pub(crate) struct World {
 
 pub(crate) struct Member {
     pub(crate) machine: JournalConsensus,
-    /// What happens to its next calls, and to all after those.
+    /// The faults to inject into the member's next journal calls. Once they are used up, `mishap`
+    /// applies to every call.
     pub(crate) mishaps: VecDeque<Mishap>,
     pub(crate) mishap: Mishap,
     pub(crate) calls: usize,
     pub(crate) fetches: usize,
-    /// The number of fetches that will fail.
+    /// The number of checkpoint fetches that will fail.
     pub(crate) failing_fetches: usize,
     pub(crate) loss: Option<Loss>,
-    /// The answer to each read request; `None` if it was lost.
+    /// The read index for each read request, or `None` if the request was lost.
     pub(crate) reads: BTreeMap<u64, Option<Index>>,
-    /// The last entry that was handed out.
+    /// The last entry that was passed to the state machine.
     pub(crate) last_applied: Position,
-    /// Whether its process, its state machine or its log makes no progress.
+    /// Whether the whole process is frozen. The next two flags stall only its state machine or its
+    /// log.
     pub(crate) is_frozen: bool,
     pub(crate) is_apply_stalled: bool,
     pub(crate) is_log_stalled: bool,
-    /// The hard state that it has written last.
+    /// The last hard state that the member wrote: the term and the leader of its newest entry.
     pub(crate) hard_state: HardState,
     unapplied: Option<Index>,
     unsynced: Option<WriteTicket>,
@@ -74,7 +78,7 @@ pub(crate) struct Member {
 }
 
 impl World {
-    /// A new cluster in which the members 1 to `count` are registered. None of them runs.
+    /// Creates a cluster in which members 1 to `count` are registered. None of them is running.
     pub(crate) fn empty(count: u64) -> Self {
         let mut journal = Faulty::default();
         journal.connect(Mishap::None).create(CLUSTER, None).expect("the journal is empty");
@@ -90,7 +94,7 @@ impl World {
         }
     }
 
-    /// A quiet cluster that member 1 leads.
+    /// Creates an idle cluster of `count` running members, led by member 1.
     pub(crate) fn with_leader(count: u64) -> Self {
         let mut world = Self::empty(count);
         for id in 1..=count {
@@ -101,12 +105,12 @@ impl World {
         world
     }
 
-    /// Starts a member with an empty directory.
+    /// Starts a member with an empty data directory.
     pub(crate) fn start(&mut self, id: u64) {
         self.start_at(id, Position::default(), HardState::default());
     }
 
-    /// Starts a member with the directory of a former one.
+    /// Starts a member with the data directory of a former one.
     pub(crate) fn restart(&mut self, id: u64, former: &Member) {
         self.start_at(id, former.last_applied, former.hard_state);
     }
@@ -149,7 +153,7 @@ impl World {
         self.members.get_mut(&id).expect("the member runs")
     }
 
-    /// Calls a member's machine with the time.
+    /// Calls a member's consensus state machine with the current time.
     pub(crate) fn with_machine<T>(
         &mut self,
         id: u64,
@@ -164,7 +168,7 @@ impl World {
         self.with_machine(id, |machine, now| machine.propose(now, vec![command]))
     }
 
-    /// Proposes a command, and lets everything happen that takes no time.
+    /// Proposes a command, and runs the cluster until it is idle, without advancing the clock.
     pub(crate) fn put(&mut self, id: u64, command: &str) {
         self.propose(id, command).expect("the member accepts commands");
         self.run_until_idle();
@@ -200,13 +204,13 @@ impl World {
         }
     }
 
-    /// The commands that were applied, in order.
+    /// Returns the applied commands, in order.
     pub(crate) fn commands(&self) -> Vec<&str> {
         let data = self.history.values().map(|entry| &entry.data).filter(|data| !data.is_empty());
         data.map(|data| str::from_utf8(data).expect("commands are text")).collect()
     }
 
-    /// The number of calls of the running members.
+    /// Returns the total number of journal calls that the running members have made.
     pub(crate) fn calls(&self) -> usize {
         self.members.values().map(|member| member.calls).sum()
     }
@@ -215,7 +219,7 @@ impl World {
         self.members[&id].machine.leadership().leader.map(|leader| leader.0)
     }
 
-    /// The member that leads the highest term.
+    /// Returns the leader with the highest term.
     pub(crate) fn leader(&self) -> Option<u64> {
         let all = self.members.iter().map(|(id, member)| (*id, member.machine.leadership()));
         let leading = all.filter(|(_, leadership)| leadership.role == Role::Leader);
@@ -240,7 +244,7 @@ impl World {
         }
     }
 
-    /// Lets everything happen that is due.
+    /// Runs all members until they are idle, without advancing the clock.
     pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut is_busy = false;
@@ -254,7 +258,7 @@ impl World {
         panic!("the members do not come to rest");
     }
 
-    /// Runs one member. Returns whether it has done anything.
+    /// Runs one member once. Returns whether it did anything.
     fn poll_member(&mut self, id: u64) -> bool {
         let now = self.now;
         let is_due = self.member(id).machine.deadline().is_some_and(|at| at <= now);

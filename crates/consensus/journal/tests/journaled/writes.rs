@@ -1,4 +1,5 @@
-//! Commands and reads under one leader.
+//! Tests commands and linearizable reads under a single leader, with a journal (a log in an
+//! external database).
 
 use std::time::Duration;
 
@@ -77,7 +78,7 @@ fn a_delayed_write_that_overtakes_its_retry_is_not_duplicated() {
 #[test]
 fn a_visible_batch_is_not_applied_and_is_written_again_after_a_failover() {
     let mut world = World::with_leader(2);
-    // The repetition is fenced, a read shows the batch, and the next write fails.
+    // The retry is fenced, a read returns the batch, and the next write fails.
     let mishaps = [Mishap::NotDurable, Mishap::None, Mishap::None, Mishap::RequestLost];
     world.member(1).mishaps.extend(mishaps);
     world.put(1, "a");
