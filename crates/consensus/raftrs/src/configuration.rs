@@ -1,4 +1,4 @@
-//! The configuration and how it changes.
+//! Applies membership changes to raft-rs's configuration.
 
 use consensus::{Change, ChangeStep, Transition};
 use raftrs::eraftpb::{ConfChangeSingle, ConfChangeType};
@@ -9,15 +9,17 @@ use crate::raftrs::Raftrs;
 use crate::translate::conf_from_library;
 
 impl Raftrs {
-    /// The configuration, or the former one while a snapshot is being installed.
+    /// Returns the current configuration. While a snapshot is being installed, this is the
+    /// configuration from before the snapshot.
     pub(crate) fn conf_state(&self) -> ConfState {
         conf_state_of(self.pre_snapshot_tracker.as_ref().unwrap_or(self.raw.raft.prs()))
     }
 
-    /// Makes a configuration change take effect. An invalid change has no effect.
+    /// Applies a configuration change. An invalid change has no effect.
     ///
-    /// The library adopts a snapshot's configuration before the snapshot is installed. The node may
-    /// still apply earlier entries meanwhile. Changes in them apply to the former configuration.
+    /// raft-rs adopts a snapshot's configuration before the snapshot is installed, but the node may
+    /// still apply earlier entries in the meantime. Changes in those entries apply to the
+    /// pre-snapshot configuration.
     pub(crate) fn apply_conf_change(&mut self, change: &Change) {
         let raft = &mut self.raw.raft;
         let last = raft.raft_log.last_index();
@@ -32,13 +34,13 @@ impl Raftrs {
         }
     }
 
-    /// Ends a role that this member can no longer have. The library would elect a candidate that
-    /// has lost its vote, and would let a learner continue to lead.
+    /// Steps down if this member is no longer a voter. raft-rs would otherwise elect a candidate
+    /// that is not a voter, or let a learner remain the leader.
     ///
-    /// A removed leader continues until its node stops, so that the other members receive all
-    /// committed entries and learn that they are committed. It steps down if its log contains
-    /// uncommitted entries, because the library would look for the leader's own progress to commit
-    /// them, and panic.
+    /// A removed leader stays the leader until its node stops, so that the other members receive
+    /// all committed entries and learn that they are committed. It steps down if its log contains
+    /// uncommitted entries, because raft-rs would look up the leader's own progress to commit them,
+    /// and panic.
     fn step_down_if_ineligible(&mut self) {
         let raft = &mut self.raw.raft;
         let is_all_committed = raft.raft_log.committed == raft.raft_log.last_index();
@@ -52,8 +54,8 @@ impl Raftrs {
         }
     }
 
-    /// Whether this member leads without being part of the configuration. It appends no entries
-    /// then, see [`Self::step_down_if_ineligible`].
+    /// Returns whether this member is the leader but is not in the configuration. Such a leader
+    /// appends no entries, see [`Self::step_down_if_ineligible`].
     pub(crate) fn is_removed_leader(&self) -> bool {
         self.is_leader() && self.raw.raft.prs().get(self.config.id.0).is_none()
     }
@@ -63,7 +65,8 @@ fn conf_state_of(tracker: &ProgressTracker) -> ConfState {
     conf_from_library(&tracker.conf().to_conf_state())
 }
 
-/// Makes the change and returns whether it was valid. `last` is the last index of the log.
+/// Applies the change to the progress tracker, and returns whether it was valid. `last` is the last
+/// index of the log.
 fn apply_to_tracker(change: &Change, tracker: &mut ProgressTracker, last: u64) -> bool {
     let is_joint = conf_state_of(tracker).is_joint();
     let steps: Vec<_> = change.steps.iter().filter_map(step_to_library).collect();
@@ -71,8 +74,8 @@ fn apply_to_tracker(change: &Change, tracker: &mut ProgressTracker, last: u64) -
     let changed = match (change.steps.is_empty(), is_joint, change.transition) {
         (true, true, _) => changer.leave_joint(),
         (true, false, _) | (false, true, _) => return false,
-        // The library decides by the number of steps. The contract and raftpb decide by the number
-        // of voters that change.
+        // raft-rs chooses joint consensus by the number of steps, whereas `Transition::Auto` and
+        // raftpb choose it by the number of voters that change.
         (false, false, Transition::Auto) => {
             changer.simple(&steps).or_else(|_| changer.enter_joint(true, &steps))
         }

@@ -1,10 +1,10 @@
-//! Checks messages of peers before they reach the library.
+//! Validates messages from peers before they reach raft-rs.
 //!
-//! The library panics if a message breaks one of its assumptions: a term has one leader, committed
-//! entries are equal everywhere, and a leader knows the end of each follower's log. A message from
-//! the network can break all of these, so this module checks them first. It also contains the
-//! checks for cases in which the library does less than the contract requires; the crate's
-//! documentation lists them.
+//! raft-rs panics if a message breaks one of its assumptions: a term has one leader, committed
+//! entries are identical on all members, and a leader knows the end of each follower's log. A
+//! message from the network can break any of these, so this module checks them first. It also
+//! handles the cases in which raft-rs guarantees less than the `Consensus` trait requires; the
+//! crate documentation lists them.
 
 use consensus::kit::is_plausible;
 use consensus::{Body, Marker, Message};
@@ -15,7 +15,7 @@ use crate::raftrs::Raftrs;
 use crate::translate::to_library;
 
 impl Raftrs {
-    /// Handles a message from a peer. It may be invalid.
+    /// Handles a message from a peer, and drops it if it is invalid.
     pub(crate) fn receive(&mut self, message: Message) {
         if !is_plausible(&message, self.config.id) || message.from.0 == INVALID_ID {
             return;
@@ -23,7 +23,7 @@ impl Raftrs {
         let Message { from, to, term, body } = message;
         let term = match (&body, term) {
             (Body::Propose { .. } | Body::ReadIndex { .. }, _) => None,
-            // The library treats a message without a term as one from this member.
+            // raft-rs would treat a message without a term as a local one.
             (_, None | Some(Term(0))) => return,
             (_, term) => term,
         };
@@ -46,8 +46,8 @@ impl Raftrs {
                 );
                 self.check_snapshot_response(from, &body);
                 let body = self.without_unknown_commit(term, body);
-                // The library adopts a snapshot's configuration during this step, so the former one
-                // is copied before it.
+                // raft-rs adopts a snapshot's configuration during this step, so save the current
+                // configuration first.
                 let tracker_before_step =
                     matches!(body, Body::Snapshot { .. }).then(|| self.raw.raft.prs().clone());
                 to_library(Message { from, to, term, body })
@@ -65,10 +65,11 @@ impl Raftrs {
         }
     }
 
-    /// Answers a message of an older term, so that its sender learns of the newer one. The library
-    /// omits two of these answers. A member can then stay behind for ever, if the candidates do not
-    /// know it or if it campaigns as often as they do. The library also does not say in its answer
-    /// to a pre-vote which entry is committed.
+    /// Responds to a message from an older term, so that its sender learns of the newer term.
+    ///
+    /// raft-rs does not respond to stale snapshots and vote requests. A member can then stay in an
+    /// old term forever, if the candidates do not know about it or if it campaigns as often as they
+    /// do. raft-rs also omits the committed position from its response to a stale pre-vote.
     fn handle_stale_term(&mut self, (from, to, term): (NodeId, NodeId, Option<Term>), body: Body) {
         let response = match body {
             Body::Snapshot { .. } => Body::AppendAccepted { matched: Index(0) },
@@ -86,20 +87,22 @@ impl Raftrs {
         self.outbox.send(from, Some(self.term()), response);
     }
 
-    /// Adopts the newer term of a message that the library does not receive.
+    /// Becomes a follower if `term` is newer. This is needed for messages that are not passed to
+    /// raft-rs.
     fn adopt_term(&mut self, term: Option<Term>) {
         if let Some(term) = term.filter(|term| *term > self.term()) {
             self.raw.raft.become_follower(term.0, INVALID_ID);
         }
     }
 
-    /// Whether the library can handle this message. Its term is this member's term or a newer one.
+    /// Returns whether the message can safely be passed to raft-rs. `term` is at least this
+    /// member's term.
     fn is_safe_to_step(&self, from: NodeId, term: Term, body: &Body) -> bool {
         let raft = &self.raw.raft;
         let is_newer = term > self.term();
         match body {
             Body::Append { previous, entries, .. } => {
-                // The library represents a missing entry as one of term 0.
+                // raft-rs uses term 0 to represent a missing entry.
                 let previous_is_valid = previous.term > Term(0) || previous.index == Index(0);
                 let agrees = entries
                     .iter()
@@ -110,8 +113,9 @@ impl Raftrs {
                     && agrees
             }
             Body::AppendAccepted { matched } => is_newer || matched.0 <= raft.raft_log.last_index(),
-            // If the peer rejects an entry that it has acknowledged, the answer is old, or the peer
-            // has lost entries. The library would send them again as if nothing had happened.
+            // If the peer rejects an entry that it has already acknowledged, then either the
+            // response is stale or the peer has lost entries. raft-rs would resend them as if
+            // nothing had happened.
             Body::AppendRejected { refused, .. } => {
                 is_newer || raft.prs().get(from.0).is_none_or(|peer| refused.0 > peer.matched)
             }
@@ -120,15 +124,15 @@ impl Raftrs {
             Body::PreVote { transfer, .. } | Body::Vote { transfer, .. } => {
                 *transfer || !is_newer || !self.ignores_candidates()
             }
-            // A granted pre-vote counts only for the term that this member has asked for.
+            // A granted pre-vote counts only for the term that this member requested.
             Body::PreVoteAnswer { granted: true, .. } => {
                 let is_pre_candidate = raft.state == StateRole::PreCandidate;
                 is_pre_candidate && term == self.term().next() && self.may_campaign()
             }
             Body::PreVoteAnswer { granted: false, .. } => true,
             Body::VoteAnswer { .. } => {
-                // The answer may decide the election. The library then assumes that no write is
-                // unfinished.
+                // This response may decide the election, and raft-rs then assumes that no write is
+                // in flight.
                 is_newer || raft.state == StateRole::Candidate && self.may_campaign()
             }
             Body::Snapshot { marker } => {
@@ -145,19 +149,21 @@ impl Raftrs {
         }
     }
 
-    /// A term has one leader, so a second member that claims to lead is ignored.
+    /// Returns whether `from` can be the leader of the message's term. A term has one leader, so a
+    /// second member that claims to lead it is ignored.
     fn accepts_as_leader(&self, from: NodeId, is_newer: bool) -> bool {
         is_newer || self.leader().is_none_or(|leader| leader == from)
     }
 
-    /// Whether this member ignores candidates (§4.2.3), because it leads or because its leader is
-    /// alive.
+    /// Returns whether this member ignores vote requests (§4.2.3), because it is the leader or has
+    /// recently heard from the leader.
     pub(crate) fn ignores_candidates(&self) -> bool {
         self.config.check_quorum
             && (self.is_leader() || self.now < self.timer.ignore_candidates_until)
     }
 
-    /// Committed entries never change, so a message with a different one is invalid.
+    /// Returns whether the entry is consistent with the committed log. Committed entries never
+    /// change, so a message that conflicts with one is invalid.
     fn agrees_with_committed(&self, entry: &Entry) -> bool {
         let log = &self.raw.raft.raft_log;
         let first = log.first_index();
@@ -165,10 +171,12 @@ impl Raftrs {
             || log.match_term(entry.index.0, entry.term.0)
     }
 
-    /// Removes a heartbeat's commit index if this member's log does not reach it, because no leader
-    /// sends such an index. Also removes it while a snapshot is being installed, because there is
-    /// nothing to commit, and if the log does not end in the leader's term: it may be an old copy
-    /// with entries that the leader has replaced. The next append compares them.
+    /// Resets a heartbeat's commit index to 0 if it cannot be used safely:
+    ///
+    /// - It lies beyond this member's log. No correct leader sends such an index.
+    /// - A snapshot is being installed, so there is nothing to commit.
+    /// - The log does not end in the leader's term. It may be an old copy with entries that the
+    ///   leader has replaced, and the next append will compare them.
     fn without_unknown_commit(&self, term: Option<Term>, body: Body) -> Body {
         let log = &self.raw.raft.raft_log;
         match body {
@@ -183,9 +191,9 @@ impl Raftrs {
         }
     }
 
-    /// Whether the snapshot can replace this member's log. Its configuration must be valid and
-    /// contain this member, and it must agree with the committed entries. A snapshot below the
-    /// commit index passes with any configuration.
+    /// Returns whether the snapshot can replace this member's log. Its configuration must be valid
+    /// and contain this member, and it must not conflict with the committed entries. A snapshot
+    /// below the commit index passes with any configuration.
     fn can_install(&self, marker: &Marker) -> bool {
         let Marker { position: Position { term, index }, conf_state } = marker;
         let log = &self.raw.raft.raft_log;
@@ -196,7 +204,7 @@ impl Raftrs {
     }
 }
 
-/// Whether the lists of a configuration agree with each other.
+/// Returns whether the voter and learner lists of a configuration are consistent with each other.
 fn is_consistent(conf: &ConfState) -> bool {
     let ConfState { voters, learners, voters_outgoing: outgoing, learners_next, auto_leave } = conf;
     let lacks = |nodes: &[NodeId], node: &NodeId| nodes.binary_search(node).is_err();

@@ -1,65 +1,68 @@
-//! Consensus by the crate `raft` (raft-rs), which TiKV uses. It exists to be compared with
-//! `etcdd-raft`.
+//! A `Consensus` implementation built on the `raft` crate (raft-rs), which TiKV uses. It exists for
+//! comparison with `etcdd-raft`.
 //!
 //! ```text
-//!   step ──► guard ──► translate ─► library ─► Ready ─┬─► messages, held until durable ─► Send
+//!   step ──► guard ──► translate ─► raft-rs ─► Ready ─┬─► messages, held until durable ─► Send
 //!   propose ──► proposals ────────────┘ ▲             └─► entries, term and vote ───────► Append
 //!   handle_timeout ──► timer ───────────┴── persisted, applied
 //! ```
 //!
-//! Use it for tests and benchmarks, or if you trust raft-rs more than `etcdd-raft`. The library
-//! elects leaders, commits entries, replicates them and changes the configuration. This crate adds
-//! what the contract requires beyond that.
+//! Use it for tests and benchmarks, or if you trust raft-rs more than `etcdd-raft`. raft-rs handles
+//! elections, replication, commitment and configuration changes. This crate adds the further
+//! guarantees that the `Consensus` trait requires.
 //!
-//! Both parts send the same messages, so a cluster may have members with this part and members with
-//! `etcdd-raft` for any length of time. The tests also run such mixed clusters.
+//! Both implementations send the same messages, so a cluster may combine members that use this
+//! crate and members that use `etcdd-raft` indefinitely. The tests also run such clusters.
 //!
 //! # Invariants
 //!
-//! The invariants of the contract hold, see also [`Raftrs`]. These rules make promises durable:
+//! The invariants of the `Consensus` trait hold, see also [`Raftrs`]. These rules ensure that a
+//! crash cannot undo anything that a peer has been told:
 //!
-//! - An acknowledgement of entries is sent when all of them are durable, and one of a snapshot when
-//!   it is installed. Every other message is sent when the newest term and vote are durable. The
-//!   library alone would delay all messages of a follower and none of a leader.
-//! - An entry is handed out when it is durable on this member. A configuration change is handed out
-//!   only when its commit index is durable too, and peers learn of that commit only then.
-//! - A member asks for votes only while its whole state is durable.
-//! - The library learns that a write is durable only if its entries were not replaced meanwhile.
+//! - Entries are acknowledged once all of them are durable, and a snapshot once it is installed.
+//!   Every other message is sent once the newest term and vote are durable. On its own, raft-rs
+//!   would delay all of a follower's messages and none of a leader's.
+//! - An entry is delivered to the state machine once it is durable on this member. A configuration
+//!   change is delivered only when its commit index is durable too, and peers learn of that commit
+//!   only then.
+//! - A member requests votes only while its whole state is durable.
+//! - raft-rs is told that a write is durable only if its entries have not been replaced in the
+//!   meantime.
 //!
-//! No message causes a panic, even if it is old or invalid. The library panics if a message breaks
-//! its assumptions, so `guard` checks each message first. A call that breaks the contract panics.
+//! No message causes a panic, even if it is stale or invalid. raft-rs panics if a message breaks
+//! its assumptions, so the `guard` module checks each message first. A call that violates the
+//! trait's contract does panic.
 //!
-//! # Where the library differs
+//! # Differences from plain raft-rs
 //!
-//! These differences were found by reading the library, by the contract's suite, and by seeded
-//! tests of both parts. In each case `etcdd-raft` fulfils the contract, and this crate corrects the
-//! library.
+//! In each of these cases, raft-rs does not meet the trait's contract and this crate corrects it,
+//! whereas `etcdd-raft` meets the contract directly. The list comes from reading raft-rs, from the
+//! conformance tests, and from seeded tests of both implementations.
 //!
-//! - The library lets the only voter lead, send and write before its own vote is durable. After a
-//!   crash it leads the same term again with other entries. This crate sends and writes nothing in
-//!   a term that a crash could undo.
-//! - The library adopts a snapshot's configuration at once, and applies earlier changes to it. This
-//!   crate applies them to the former configuration.
-//! - The library hands out and announces a configuration change when it is committed, although a
-//!   crash can make the member forget that. This crate first makes the commit index durable.
-//! - The library panics when a leader that has removed itself counts acknowledgements. In this
-//!   crate such a leader continues only if its whole log is committed, so that there is nothing to
-//!   count.
-//! - The library elects a candidate that has lost its vote meanwhile, and panics. In this crate the
-//!   candidate steps down.
-//! - The library's leader lease lasts up to two election timeouts, but followers respect it for
-//!   only one. This crate confirms reads by a quorum, even if leases are configured.
-//! - The library drops read requests at a leader that has not committed an entry in its term, and
-//!   forgets waiting ones when the leader steps down. In this crate they wait, or are reported as
+//! - raft-rs lets the only voter lead, send and write before its own vote is durable. After a
+//!   crash, it leads the same term again with different entries. This crate sends and writes
+//!   nothing in a term that a crash could undo.
+//! - raft-rs adopts a snapshot's configuration immediately, and applies earlier changes on top of
+//!   it. This crate applies them to the configuration from before the snapshot.
+//! - raft-rs delivers and announces a configuration change as soon as it is committed, although a
+//!   crash can make the member forget the commit. This crate first makes the commit index durable.
+//! - raft-rs panics when a leader that has removed itself counts acknowledgements. In this crate,
+//!   such a leader continues only if its whole log is committed, so that there is nothing to count.
+//! - raft-rs elects a candidate that has stopped being a voter during the election, and panics. In
+//!   this crate the candidate steps down.
+//! - In raft-rs the leader lease lasts up to two election timeouts, but followers respect it for
+//!   only one. This crate confirms reads with a quorum, even if leases are configured.
+//! - raft-rs drops read requests at a leader that has not committed an entry in its term, and
+//!   forgets pending ones when the leader steps down. In this crate they wait, or are reported as
 //!   lost.
-//! - The library counts an answer to an older pre-vote request for the newest one. This crate
-//!   checks the term of the answer.
-//! - The library does not answer a candidate or the sender of a snapshot if its term is older. This
-//!   crate answers, so that the sender learns of the newer term.
-//! - The library sends another snapshot to a peer that is still installing one. This crate first
-//!   asks the peer whether its log continues after the first one.
-//! - The library announces that it leaves a joint configuration with the next heartbeat. This crate
-//!   announces it at once.
+//! - raft-rs counts a response to an older pre-vote request towards the newest one. This crate
+//!   checks the term of the response.
+//! - raft-rs ignores a vote request or a snapshot from an older term. This crate responds, so that
+//!   the sender learns of the newer term.
+//! - raft-rs sends another snapshot to a peer that is still installing one. This crate first probes
+//!   whether the peer's log continues after the first snapshot.
+//! - raft-rs waits for the next heartbeat to announce that it leaves a joint configuration. This
+//!   crate announces it immediately.
 //!
 //! # Limits
 //!
@@ -73,15 +76,16 @@
 //! | priorities, group commit | They are not used. |
 //! | build | It runs `protoc`, either the one in the path or one that a dependency contains. |
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The crate `etcdd-raft`, the meaning of entries, the disk, sockets and the clock. The library
-//! draws its own election timeouts from the system's random numbers, but nothing depends on them.
+//! This crate does not depend on `etcdd-raft`, interpret entries, or use the disk, sockets or the
+//! clock. raft-rs draws its own election timeouts from the system's random number generator, but
+//! nothing depends on them.
 //!
 //! # Where to start
 //!
-//! [`Raftrs`] with its methods `gather` and `take_ready`; then the modules `guard`, `store` and
-//! `snapshots`.
+//! Read [`Raftrs`] and its methods `collect_effects` and `take_ready`, then the `guard`, `store`
+//! and `snapshots` modules.
 
 mod configuration;
 mod guard;

@@ -1,20 +1,20 @@
-//! The queue of effects, and messages that wait for a write.
+//! Queues outgoing effects, and holds back messages until the log write that they depend on is
+//! durable.
 
 use std::collections::VecDeque;
 
 use consensus::{Body, Effect, Message, WriteTicket};
 use units::{NodeId, Term};
 
-/// The effects that are ready, in order, and the messages that wait for a write.
+/// The effects that are ready to be polled, in order, and the messages that wait for a log write.
 pub(crate) struct RaftrsOutbox {
     from: NodeId,
     ready: VecDeque<Effect>,
-    /// Each message with the write for which it waits.
+    /// Each waiting message, with the ticket of the write that it depends on.
     held: Vec<(WriteTicket, Message)>,
 }
 
 impl RaftrsOutbox {
-    /// An empty outbox.
     pub(crate) fn new(from: NodeId) -> Self {
         Self { from, ready: VecDeque::new(), held: Vec::new() }
     }
@@ -31,7 +31,7 @@ impl RaftrsOutbox {
         self.ready.is_empty()
     }
 
-    /// Sends a message that waits for no write.
+    /// Sends a message that does not depend on a write.
     pub(crate) fn send(&mut self, to: NodeId, term: Option<Term>, body: Body) {
         self.push(Effect::Send(Message { from: self.from, to, term, body }));
     }
@@ -45,7 +45,7 @@ impl RaftrsOutbox {
     }
 
     /// Sends the messages that waited for writes up to `durable`. Drops acknowledgements from
-    /// before `term`, because a later leader may have replaced their entries.
+    /// before `term`, because a later leader may have replaced the acknowledged entries.
     pub(crate) fn release(&mut self, durable: WriteTicket, term: Term) {
         self.held.retain(|(_, message)| {
             !matches!(message.body, Body::AppendAccepted { .. }) || message.term >= Some(term)

@@ -1,4 +1,4 @@
-//! How proposals are accepted and appended to the log.
+//! Admits proposals and appends them to raft-rs's log, or forwards them to the leader.
 
 use std::collections::VecDeque;
 
@@ -10,17 +10,17 @@ use units::{Entry, EntryKind, Index, NodeId, Term};
 use crate::raftrs::Raftrs;
 use crate::translate::kind_to_library;
 
-/// The proposals of a leader that are not committed yet.
+/// The size of a leader's uncommitted proposals, which `Limits::uncommitted_bytes_max` bounds.
 #[derive(Default)]
 pub(crate) struct UncommittedProposals {
     term: Term,
-    /// The last entry and the bytes of each group of proposals.
+    /// The last index and size in bytes of each uncommitted batch of proposals.
     batches: VecDeque<(Index, usize)>,
     bytes: usize,
 }
 
 impl UncommittedProposals {
-    /// Removes the groups up to `commit`, or all of them if the term is a new one.
+    /// Removes the batches up to `commit`, or all batches if the term has changed.
     fn release_committed(&mut self, term: Term, commit: Index) {
         if self.term != term {
             *self = Self { term, ..Self::default() };
@@ -37,11 +37,12 @@ impl UncommittedProposals {
 }
 
 impl Raftrs {
-    /// Appends proposals if this member leads. Otherwise forwards them to the leader.
+    /// Appends the proposals if this member is the leader, and otherwise forwards them to the
+    /// leader.
     ///
-    /// This method appends to the library's log and does not use the library's own method for
-    /// proposals. That method would decode configuration changes in its own format, drop proposals
-    /// without giving the reason, and send each call's entries in a separate message.
+    /// This appends directly to raft-rs's log instead of calling `RawNode::propose`. raft-rs's
+    /// proposal path would decode configuration changes in its own format, drop proposals without
+    /// giving a reason, and send each call's entries in a separate message.
     pub(crate) fn propose_entries(
         &mut self,
         entries: Vec<(EntryKind, Bytes)>,
@@ -103,8 +104,8 @@ impl Raftrs {
         self.needs_broadcast = true;
     }
 
-    /// Whether the leader may append this configuration change. The previous change must be
-    /// applied.
+    /// Returns whether the leader may append this configuration change. The previous change must
+    /// have been applied.
     ///
     /// In a joint configuration, only a change without steps is valid, and otherwise only one with
     /// steps. The encoded change is opaque here, so this check is coarse: it recognizes a change

@@ -1,4 +1,4 @@
-//! The machine: the library, and what the contract requires beyond it.
+//! [`Raftrs`], which wraps raft-rs's `RawNode` and implements the [`Consensus`] trait on top of it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,17 +25,17 @@ use crate::store::{LogReadRange, RaftrsStorage};
 use crate::timer::RaftrsTimers;
 use crate::translate::{conf_to_library, entry_from_library, from_library, ticket_from_library};
 
-/// A member of a cluster, based on the library's machine. See the [crate]'s documentation and
+/// A Raft member that is built on raft-rs's `RawNode`. See the [crate] documentation and
 /// [`Consensus`].
 ///
 /// # Invariants
 ///
-/// - `applied <= handed out <= commit <= last`. Entries that are handed out are durable on this
-///   member.
-/// - A message is sent only when its promise is durable. An acknowledgement waits for all entries
-///   that it covers, and every other message waits for the newest term and vote.
-/// - The library treats a write as durable only when it is. It campaigns only while everything is
-///   durable.
+/// - `applied <= delivered <= commit <= last`. Entries that are delivered to the state machine are
+///   durable on this member.
+/// - A message is sent only once the state that it promises is durable. An acknowledgement waits
+///   for all entries that it covers, and every other message waits for the newest term and vote.
+/// - raft-rs is told that a write is durable only when it really is. It campaigns only while
+///   everything is durable.
 /// - While a snapshot is being installed, the log does not grow and the member does not campaign.
 pub struct Raftrs {
     pub(crate) config: Config,
@@ -43,35 +43,36 @@ pub struct Raftrs {
     pub(crate) now: Time,
     pub(crate) raw: RawNode<RaftrsStorage>,
     pub(crate) writes: Writes,
-    /// The library's numbers of unfinished writes with entries.
+    /// The ticket and raft-rs `Ready` number of each in-flight write that contains entries.
     ready_numbers: VecDeque<(WriteTicket, u64)>,
-    /// The newest write of a term or a vote.
+    /// The ticket of the newest write that changed the term or vote, and the values that it wrote.
     vote_write: (WriteTicket, (Term, Option<NodeId>)),
     pub(crate) outbox: RaftrsOutbox,
     pub(crate) applying: ApplyProgress,
-    /// The index up to which the log on disk is known to be committed.
+    /// The commit index of the on-disk log. It lags behind raft-rs's while a snapshot is being
+    /// installed.
     pub(crate) commit: Index,
     pub(crate) installing: Option<PendingSnapshotInstall>,
-    /// The configuration before the snapshot that is being installed.
+    /// While a snapshot is being installed, the configuration from before it.
     pub(crate) pre_snapshot_tracker: Option<ProgressTracker>,
-    /// The peers that need or receive a snapshot.
+    /// The peers that need a snapshot or are receiving one.
     pub(crate) snapshots: BTreeMap<NodeId, SnapshotSendState>,
     pub(crate) reads: PendingReadIndexes,
     pub(crate) uncommitted: UncommittedProposals,
     pub(crate) timer: RaftrsTimers,
-    /// Whether the log contains entries or a commit index that were not sent to peers.
+    /// Whether there are new entries or a new commit index to send to the peers.
     pub(crate) needs_broadcast: bool,
     /// The leadership that the last [`Effect::Changed`] reported.
     reported_leadership: Leadership,
 }
 
 impl Raftrs {
-    /// Creates a member that starts with the state of its log and engine. If it is the only voter,
-    /// it campaigns at once.
+    /// Creates a member from the stored state of its log and engine. If it is the only voter, it
+    /// campaigns immediately.
     ///
     /// # Panics
     ///
-    /// If the start or the configuration contradicts itself.
+    /// Panics if `start` or `config` is inconsistent.
     #[must_use]
     pub fn new(now: Time, config: Config, start: Start) -> Self {
         let state = first_state(&config, &start);
@@ -84,8 +85,8 @@ impl Raftrs {
         let raw = RawNode::new(&library_config(&config, start.applied), store, &logger)
             .expect("the configuration is valid, and the store answers from memory");
         let mut timer = RaftrsTimers::new(now, config.election_timeout, config.seed ^ config.id.0);
-        // After a restart, the member may have confirmed a leader's lease, so it must not vote
-        // before the lease ends.
+        // Before the restart, the member may have confirmed a leader's lease, so it must not vote
+        // until that lease has expired.
         if by_lease {
             timer.record_leader_contact(now);
         }
@@ -133,7 +134,7 @@ impl Raftrs {
         self.now = self.now.max(now);
     }
 
-    /// The log on disk, as it will be after all unfinished writes.
+    /// Returns the on-disk log, as it will be once all in-flight appends have finished.
     fn log(&self) -> &Log {
         match &self.installing {
             Some(installing) => &installing.log,
@@ -142,7 +143,7 @@ impl Raftrs {
     }
 
     /// Transfers leadership to `to`, or forwards the request to the leader. A transfer to the
-    /// leader itself cancels the current one.
+    /// leader itself cancels any transfer in progress.
     pub(crate) fn transfer_leadership(&mut self, to: NodeId) -> Result<(), Refused> {
         if !self.is_leader() {
             let leader = self.leader().ok_or(Refused::NoLeader)?;
@@ -161,10 +162,10 @@ impl Raftrs {
         Ok(())
     }
 
-    /// Whether this member may campaign. It must know its voters, so it may not campaign if it
-    /// installs a snapshot or if a committed configuration change is not applied yet. Its whole
-    /// state must be durable, because the library counts the member's own vote at once and assumes
-    /// that no write is unfinished when the member becomes leader.
+    /// Returns whether this member may campaign. It must know the current voters, so it may not
+    /// campaign while it installs a snapshot or has a committed but unapplied configuration change.
+    /// Its whole state must also be durable, because raft-rs counts the member's own vote
+    /// immediately, and assumes that no write is in flight when the member becomes the leader.
     pub(crate) fn may_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;
         let (last, commit) = (log.last_index(), Index(log.committed));
@@ -188,8 +189,8 @@ impl Raftrs {
         }
     }
 
-    /// Creates the effects of all changes since the last call. It runs when the previous effects
-    /// were taken, so all calls since then share one write and one message for each peer.
+    /// Turns all changes since the last call into effects. This runs only once the previous effects
+    /// have been polled, so all inputs since then share one write and one message per peer.
     fn collect_effects(&mut self) {
         self.sync_election_timer();
         self.report_leadership();
@@ -200,8 +201,8 @@ impl Raftrs {
         while self.raw.has_ready() && !self.leads_without_durable_vote() {
             self.take_ready();
         }
-        // The loop takes nothing in a term that this member leads by a vote that is not durable.
-        // This call writes that vote.
+        // The loop above takes no `Ready` while this member leads on a vote that is not durable, so
+        // that vote is written here.
         if let Some(effect) = self.write() {
             self.outbox.push(effect);
         }
@@ -214,9 +215,9 @@ impl Raftrs {
         }
     }
 
-    /// Draws a new election timeout if the library has reset its own. The library counts ticks, and
-    /// zero ticks mean a reset. Setting the ticks to the full timeout also keeps the library from
-    /// using a lease of its own: [`RaftrsTimers`] decides when to ignore candidates.
+    /// Draws a new election timeout if raft-rs has reset its own election timer. raft-rs counts
+    /// ticks, so zero elapsed ticks indicate a reset. Setting the count to the full timeout also
+    /// disables raft-rs's own leader lease: [`RaftrsTimers`] decides when to ignore candidates.
     fn sync_election_timer(&mut self) {
         let raft = &mut self.raw.raft;
         if raft.state != StateRole::Leader && raft.election_elapsed == 0 {
@@ -225,13 +226,15 @@ impl Raftrs {
         }
     }
 
+    /// Queues an [`Effect::Changed`] if the term, leader or role has changed since the last one.
     fn report_leadership(&mut self) {
         let leadership = self.leadership();
         if leadership != self.reported_leadership {
             if leadership.role == Role::Leader {
                 self.timer.heartbeat_at = self.now + self.config.heartbeat;
             } else {
-                // The other snapshots stay, because the contract promises a report of their end.
+                // Keep the unfinished transfers, because the owner will still call `snapshot_ended`
+                // for them.
                 self.snapshots
                     .retain(|_, sending| !matches!(sending, SnapshotSendState::Arrived(_)));
             }
@@ -240,15 +243,16 @@ impl Raftrs {
         }
     }
 
-    /// Carries out what the library has prepared. The library continues at once as if its writes
-    /// were durable, and learns later when they are.
+    /// Processes one raft-rs `Ready`. raft-rs continues without waiting for the writes, and is told
+    /// later when they are durable.
     fn take_ready(&mut self) {
         let mut ready = self.raw.ready();
         self.start_install(&ready);
         let entries = ready.take_entries();
         let has_entries = !entries.is_empty();
         self.append_to_cache(entries);
-        // `send` decides for which write each message waits, so the library's two lists are joined.
+        // `send` decides which write each message waits for, so raft-rs's two message lists are
+        // merged.
         let mut messages = ready.take_messages();
         messages.append(&mut ready.take_persisted_messages());
         let states = ready.take_read_states();
@@ -260,8 +264,7 @@ impl Raftrs {
         {
             self.ready_numbers.push_back((*ticket, number));
         }
-        // Messages come before the write, so that the network and the disk work at the same time
-        // (§10.2.1).
+        // Queue the messages before the write, so that network and disk I/O overlap (§10.2.1).
         messages.into_iter().for_each(|message| self.send(message));
         effect.into_iter().for_each(|effect| self.outbox.push(effect));
         for state in states {
@@ -271,7 +274,8 @@ impl Raftrs {
         }
     }
 
-    /// Appends entries to the log in memory. They replace existing entries from the first index on.
+    /// Appends entries to the in-memory log, replacing any existing entries from their first index
+    /// on.
     fn append_to_cache(&mut self, entries: Vec<eraftpb::Entry>) {
         let Some(first) = entries.first().map(|entry| Index(entry.index)) else { return };
         let store = self.raw.mut_store();
@@ -288,7 +292,7 @@ impl Raftrs {
         }
     }
 
-    /// The next write to the log, if there is anything to write.
+    /// Returns the next log write, if there is anything to write.
     fn write(&mut self) -> Option<Effect> {
         if !self.is_installing() {
             self.commit = Index(self.raw.raft.raft_log.committed);
@@ -311,27 +315,29 @@ impl Raftrs {
         effect
     }
 
-    /// The write of the newest term and vote, if it is not durable yet.
+    /// Returns the ticket of the write with the newest term and vote, if that write is not durable
+    /// yet.
     pub(crate) fn pending_vote_write(&self) -> Option<WriteTicket> {
         let (ticket, _) = self.vote_write;
         (ticket > self.writes.durable()).then_some(ticket)
     }
 
-    /// Whether this member leads by a vote that is not durable yet. The library lets the only voter
-    /// lead at once. After a crash the member would lead the same term again, so it must not write
-    /// or send anything in this term yet.
+    /// Returns whether this member is the leader although its own vote is not durable yet. raft-rs
+    /// makes the only voter the leader immediately. After a crash, the member would lead the same
+    /// term again, so it must not append or send anything in this term yet.
     fn leads_without_durable_vote(&self) -> bool {
         let raft = &self.raw.raft;
         let vote_is_written = self.vote_write.1 == (Term(raft.term), to_node_id(raft.vote));
         self.is_leader() && (!vote_is_written || self.pending_vote_write().is_some())
     }
 
-    /// Sends a message of the library once its promise is durable.
+    /// Sends a message from raft-rs once the state that it promises is durable.
     fn send(&mut self, message: eraftpb::Message) {
         let mut message =
             from_library(message).expect("the contract has every message that the library sends");
         self.limit_commit(&mut message.body);
-        // Index 0 covers no entries. It answers a message of an older term.
+        // An acknowledgement of index 0 covers no entries. It is the response to a message from an
+        // older term.
         let is_ack = matches!(message.body, Body::AppendAccepted { matched } if matched > Index(0));
         if is_ack && let Some(installing) = &mut self.installing {
             return installing.held.push(message);
@@ -350,7 +356,7 @@ impl Raftrs {
         self.outbox.send_after(write, message);
     }
 
-    /// Limits the commit index in a message to the one on which peers may act, see
+    /// Caps the commit index in a message to the one that peers may act on, see
     /// [`Self::safe_commit`].
     fn limit_commit(&self, body: &mut Body) {
         match body {
@@ -367,6 +373,7 @@ impl Raftrs {
         }
     }
 
+    /// Delivers committed entries to the state machine, and trims the entry cache to its limit.
     fn deliver_committed(&mut self) {
         let ready = self.applicable_index();
         let limits = self.config.limits;
@@ -377,14 +384,16 @@ impl Raftrs {
         log.evict(self.commit.min(self.writes.persisted()), limits.cached_bytes_max);
     }
 
-    /// The index up to which the state machine may apply: committed and durable on this member.
+    /// Returns the index up to which entries may be applied: they are committed, and durable on
+    /// this member.
     fn applicable_index(&self) -> Index {
         let persisted = self.writes.persisted().min(Index(self.raw.raft.raft_log.persisted));
         self.safe_commit().min(persisted)
     }
 
-    /// The commit index up to which this member may act and inform its peers. It ends before the
-    /// first committed configuration change whose commit index is not durable on this member.
+    /// Returns the commit index that this member may act on and announce to its peers. It stops
+    /// before the first committed configuration change whose commit index is not yet durable on
+    /// this member.
     ///
     /// Without this limit, a member could act on the change and then forget in a crash that it is
     /// committed. It would then need votes from members that have left because of this change.
@@ -395,15 +404,15 @@ impl Raftrs {
         }
     }
 
-    /// The last entry that this member knows to be committed, or entry 0 if it does not know that
-    /// entry's term.
+    /// Returns the position of the last entry that this member knows to be committed, or index 0 if
+    /// that entry's term is unknown.
     pub(crate) fn known_committed(&self) -> Position {
         let index = self.safe_commit();
         self.log().term(index).map_or(Position::default(), |term| Position { term, index })
     }
 
-    /// Handles a leader's heartbeat timer. The library counts ticks, so this method adds the ticks
-    /// that were missed because it was called late.
+    /// Handles the leader's heartbeat timer. raft-rs counts ticks, so if the timer fired late, this
+    /// also adds the missed ticks.
     fn handle_heartbeat_timeout(&mut self) {
         let late = self.now.since(self.timer.heartbeat_at).as_nanos();
         let missed = late / self.config.heartbeat.as_nanos();
@@ -471,7 +480,7 @@ impl Consensus for Raftrs {
         self.advance_time(now);
         let old_safe_commit = self.safe_commit();
         self.writes.done(ticket);
-        // Peers may learn the new limit of the commit index, so they must be sent a message.
+        // If the write has raised the commit index that peers may learn, broadcast it.
         self.needs_broadcast |= self.safe_commit() > old_safe_commit;
         let mut newest = None;
         while let Some((_, number)) = self.ready_numbers.pop_front_if(|(write, _)| *write <= ticket)
@@ -479,7 +488,7 @@ impl Consensus for Raftrs {
             newest = Some(number);
         }
         if let Some(number) = newest {
-            // To commit these entries, the library would look for this leader's own progress, and
+            // To commit these entries, raft-rs would look up the removed leader's own progress, and
             // panic.
             if self.is_removed_leader() {
                 self.raw.raft.become_follower(self.raw.raft.term, INVALID_ID);
@@ -510,8 +519,8 @@ impl Consensus for Raftrs {
         if applied.0 > self.raw.raft.raft_log.applied {
             self.raw.advance_apply_to(applied.0);
         }
-        // The library may have appended an entry that leaves a joint configuration. It would send
-        // that entry only with the next heartbeat.
+        // raft-rs may have appended an entry that leaves a joint configuration. On its own, it
+        // would not send that entry until the next heartbeat.
         self.needs_broadcast |= self.raw.raft.raft_log.last_index() > last;
         self.campaign_if_alone();
     }
@@ -561,9 +570,9 @@ impl Consensus for Raftrs {
 
     fn handle_timeout(&mut self, now: Time) {
         self.advance_time(now);
-        // Messages since the last poll may have reset the library's timers. A new leader has not
-        // missed a heartbeat, and a member that has received a message from its leader need not
-        // campaign.
+        // Messages since the last poll may have reset raft-rs's timers, so check the deadline
+        // again. A new leader has not missed a heartbeat, and a member that has just heard from its
+        // leader need not campaign.
         self.sync_election_timer();
         self.report_leadership();
         if self.deadline().is_none_or(|at| at > self.now) {
@@ -626,7 +635,7 @@ impl Consensus for Raftrs {
         if !follows || !may_forget_leader(&self.config) {
             return false;
         }
-        // The library's `become_follower` would also restart the election timer.
+        // Avoid raft-rs's `become_follower`, which would also restart the election timer.
         self.raw.raft.leader_id = INVALID_ID;
         self.timer.ignore_candidates_until = self.now;
         true
@@ -641,15 +650,15 @@ impl Consensus for Raftrs {
     }
 }
 
-/// The library's configuration. Limits that the library implements differently from the contract
-/// are off, and so are leases.
+/// Builds the raft-rs configuration. Leases are disabled, and so are the limits that raft-rs
+/// implements differently from the `Consensus` trait.
 fn library_config(config: &Config, applied: Index) -> raftrs::Config {
     let limits = config.limits;
     let by_bytes = limits.inflight_bytes_max / limits.message_bytes_max.max(1);
     let election_ticks = config.election_timeout.as_nanos().div_ceil(config.heartbeat.as_nanos());
     raftrs::Config {
         id: config.id.0,
-        // The library doubles this number, so the largest one must leave room for that.
+        // raft-rs doubles this value, so the fallback must not overflow when doubled.
         election_tick: usize::try_from(election_ticks).unwrap_or(usize::MAX / 4),
         heartbeat_tick: 1,
         applied: applied.0,

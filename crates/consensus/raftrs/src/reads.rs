@@ -1,4 +1,4 @@
-//! Read requests at a leader, and their way through the library.
+//! Passes read index requests to raft-rs, and tracks them on the leader until they complete.
 
 use std::collections::BTreeSet;
 
@@ -9,25 +9,27 @@ use units::{Index, NodeId, Term};
 use crate::raftrs::Raftrs;
 use crate::translate::{ticket_to_library, to_library};
 
-/// The number of requests that may wait on a leader. A node sends few requests, because many reads
-/// share one. This limit is reached only if no quorum answers or if a peer sends too many.
+/// The maximum number of pending read requests on a leader. A node sends few requests, because many
+/// reads share one. This limit is reached only if no quorum responds or if a peer sends too many.
 const PENDING_READS_MAX: usize = 65_536;
 
-/// The read requests that wait on a leader. The library drops requests at a leader that has not
-/// committed an entry in its term, and forgets waiting ones when the leader steps down. This type
-/// keeps the former and reports the latter as lost.
+/// The pending read index requests on a leader. raft-rs drops requests if the leader has not
+/// committed an entry in its term, and forgets pending ones when the leader steps down. This type
+/// queues the requests in the first case, and lets them be reported as lost in the second.
 #[derive(Default)]
 pub(crate) struct PendingReadIndexes {
     /// The term in which the requests were received.
     term: Term,
-    /// The unanswered requests of this node.
+    /// The pending requests that originated on this node.
     local: BTreeSet<ReadTicket>,
-    /// The requests that the library has not received yet, each with the peer that forwarded it, or
-    /// `None` if it came from this node.
+    /// The requests that have not been passed to raft-rs yet, each with the peer that forwarded it,
+    /// or `None` if it came from this node.
     queued: Vec<(Option<NodeId>, ReadTicket)>,
 }
 
 impl Raftrs {
+    /// Starts a local read index request. A leader queues it, and a follower forwards it to the
+    /// leader.
     pub(crate) fn request_read_index(&mut self, ticket: ReadTicket) -> Result<(), Refused> {
         if !self.is_leader() {
             self.leader().ok_or(Refused::NoLeader)?;
@@ -44,7 +46,7 @@ impl Raftrs {
         Ok(())
     }
 
-    /// Handles a forwarded request. It is dropped if too many wait.
+    /// Handles a read request that a peer has forwarded. It is dropped if too many are pending.
     pub(crate) fn receive_read_request(&mut self, from: NodeId, ticket: ReadTicket) {
         let waiting = self.raw.raft.pending_read_count() + self.reads.queued.len();
         if self.is_leader() && waiting < PENDING_READS_MAX {
@@ -53,7 +55,7 @@ impl Raftrs {
         }
     }
 
-    /// Passes the waiting requests to the library, if it can answer them.
+    /// Passes the queued requests to raft-rs, once this leader has committed an entry in its term.
     pub(crate) fn submit_queued_reads(&mut self) {
         self.abandon_stale_reads();
         if !self.is_leader() || !self.raw.raft.commit_to_current_term() {
@@ -76,8 +78,8 @@ impl Raftrs {
         self.outbox.push(Effect::ReadReady { ticket, index });
     }
 
-    /// Reports this node's requests as lost if the term has changed or this member has stepped
-    /// down.
+    /// Reports this node's pending requests as lost if the term has changed or this member has
+    /// stepped down.
     fn abandon_stale_reads(&mut self) {
         let term = self.term();
         if self.is_leader() && self.reads.term == term {
@@ -87,7 +89,8 @@ impl Raftrs {
             &mut self.reads,
             PendingReadIndexes { term, ..PendingReadIndexes::default() },
         );
-        // Requests that were answered before that are not lost.
+        // Requests that raft-rs has already confirmed are not lost: they complete with the next
+        // `Ready`.
         let is_confirmed = |ticket: &ReadTicket| {
             let context = ticket_to_library(*ticket);
             self.raw.raft.read_states.iter().any(|state| state.request_ctx == context)
@@ -96,8 +99,8 @@ impl Raftrs {
         lost.for_each(|ticket| self.outbox.push(Effect::ReadLost { ticket }));
     }
 
-    /// Passes a checked message to the library. The library returns errors only for proposals, and
-    /// it receives none.
+    /// Passes a validated message to raft-rs. raft-rs returns errors only for proposals, and it is
+    /// never given any.
     pub(crate) fn step_library(&mut self, message: eraftpb::Message) {
         self.raw.raft.step(message).expect("the library rejects only proposals");
     }

@@ -1,4 +1,4 @@
-//! Snapshots for peers that need trimmed entries, and the installation of a leader's snapshot.
+//! Sends snapshots to peers that need trimmed entries, and installs snapshots from the leader.
 
 use consensus::kit::{ApplyProgress, Log, Unapplied};
 use consensus::{Body, Effect, Marker, Message};
@@ -8,35 +8,35 @@ use units::{Index, NodeId, Position};
 use crate::raftrs::Raftrs;
 use crate::translate::{marker_from_library, snapshot_to_library};
 
-/// A snapshot that is being installed. The library continues as if the snapshot were installed
-/// already. Acknowledgements that depend on it wait in `held`.
+/// A snapshot that is being installed. raft-rs continues as if it were installed already, so
+/// acknowledgements that depend on it wait in `held`.
 pub(crate) struct PendingSnapshotInstall {
     marker: Marker,
-    /// The library's number for this write.
+    /// The number of the raft-rs `Ready` that contained the snapshot.
     ready_number: u64,
-    /// The log on disk until the snapshot is installed.
+    /// The old log, which stays on disk until the snapshot is installed.
     pub(crate) log: Log,
     pub(crate) held: Vec<Message>,
 }
 
-/// The state of a snapshot for a peer.
+/// The progress of a snapshot transfer to a peer.
 #[derive(Clone, Copy)]
 pub(crate) enum SnapshotSendState {
-    /// It was requested.
+    /// The owner has been asked to take the snapshot.
     Requested,
-    /// It was taken and may be in transfer.
+    /// The snapshot was taken at this position, and its transfer may be in progress.
     InFlight(Position),
-    /// The peer has received it, but has not answered since then.
+    /// The peer has received the snapshot, but has not responded since.
     Arrived(Position),
 }
 
 impl Raftrs {
-    /// Whether a snapshot is being installed.
+    /// Returns whether a snapshot is being installed.
     pub(crate) fn is_installing(&self) -> bool {
         self.installing.is_some() || self.raw.snap().is_some()
     }
 
-    /// Starts to install a snapshot that the library has accepted.
+    /// Starts installing the snapshot in `ready`, if there is one.
     pub(crate) fn start_install(&mut self, ready: &Ready) {
         let snapshot = ready.snapshot();
         if snapshot.is_empty() {
@@ -54,7 +54,8 @@ impl Raftrs {
             Some(PendingSnapshotInstall { marker, ready_number: number, log, held: Vec::new() });
     }
 
-    /// Continues the log after an installed snapshot.
+    /// Resumes from a snapshot that has been installed, and releases the acknowledgements that
+    /// waited for it.
     pub(crate) fn finish_install(&mut self, marker: &Marker) {
         let installed = self.installing.take_if(|installing| installing.marker == *marker);
         let Some(PendingSnapshotInstall { ready_number: number, held, .. }) = installed else {
@@ -75,13 +76,13 @@ impl Raftrs {
         held.into_iter().for_each(|message| self.outbox.send_after(None, message));
     }
 
-    /// Requests snapshots for the peers that need one. The library names these peers after each of
-    /// their answers to a heartbeat, so each snapshot is requested once and not again before it has
-    /// ended.
+    /// Requests snapshots for the peers that need one. raft-rs reports such a peer after each of
+    /// its heartbeat responses, so duplicate requests are suppressed until the transfer has
+    /// finished.
     ///
-    /// A peer that has received a snapshot may install it for a long time and not answer meanwhile.
-    /// An empty message asks it whether its log continues after the snapshot. Until it answers,
-    /// another snapshot would be useless.
+    /// A peer that has received a snapshot may take a long time to install it, and may not respond
+    /// meanwhile. An empty append probes whether its log continues after the snapshot. Until it
+    /// responds, another snapshot would be useless.
     pub(crate) fn request_snapshots(&mut self) {
         for to in self.raw.mut_store().snapshot_requests() {
             match self.snapshots.get(&to) {
@@ -99,8 +100,8 @@ impl Raftrs {
         }
     }
 
-    /// Handles an answer of a peer that has received a snapshot: the answer may show whether the
-    /// peer has installed it.
+    /// Stops tracking a peer's received snapshot if this response shows whether the peer has
+    /// installed it.
     pub(crate) fn check_snapshot_response(&mut self, from: NodeId, body: &Body) {
         if let Some(SnapshotSendState::Arrived(at)) = self.snapshots.get(&from) {
             let is_resolved = match body {
@@ -114,7 +115,7 @@ impl Raftrs {
         }
     }
 
-    /// Sends a snapshot that is ready, if the peer still needs it.
+    /// Sends a snapshot that has been taken, if the peer still needs it.
     pub(crate) fn send_snapshot(&mut self, to: NodeId, marker: &Marker) {
         if let Some(sending) = self.snapshots.get_mut(&to) {
             *sending = SnapshotSendState::InFlight(marker.position);
@@ -129,7 +130,7 @@ impl Raftrs {
         if !is_leader || !needs_snapshot || vote_is_pending {
             return;
         }
-        // The library sends nothing to a peer that is paused or has too many messages in flight.
+        // raft-rs sends nothing to a peer that is paused or has too many messages in flight.
         if peer.state == ProgressState::Replicate {
             peer.become_probe();
         }
@@ -139,7 +140,7 @@ impl Raftrs {
         self.raw.mut_store().set_offered_snapshot(None);
     }
 
-    /// Handles the end of a snapshot's transfer.
+    /// Handles the completion or failure of a snapshot transfer.
     pub(crate) fn end_snapshot(&mut self, to: NodeId, arrived: bool) {
         if let Some(SnapshotSendState::InFlight(at)) = self.snapshots.remove(&to)
             && arrived

@@ -1,4 +1,4 @@
-//! The log as the library's storage.
+//! Implements raft-rs's `Storage` trait on top of the in-memory view of the Raft log.
 
 use std::cell::RefCell;
 
@@ -9,42 +9,43 @@ use units::{Entry, Index, NodeId};
 
 use crate::translate::entry_to_library;
 
-/// Unfinished reads of the log for peers. There is one for each index at which a peer is behind. A
-/// peer beyond this limit is served after its next answer to a heartbeat.
+/// The maximum number of pending log reads for peers. There is one for each distinct index that a
+/// lagging peer needs. A peer over this limit is served after its next heartbeat response.
 const PENDING_FETCHES_MAX: usize = 64;
 
-/// The most entries that one call describes to the library when the library only counts them.
+/// The maximum number of placeholder entries that one call returns when raft-rs does not need their
+/// data.
 const PLACEHOLDER_ENTRIES_MAX: u64 = 4_096;
 
-/// The library's storage. It answers from memory and never waits.
+/// The `Storage` that raft-rs reads. It serves every call from memory and never blocks.
 ///
-/// The machine's owner reads older entries from disk. For entries for peers, the library accepts
-/// that it must ask again later. In other cases it only needs to know that committed entries exist
-/// and which of them are configuration changes, because the machine hands out entries itself. The
-/// storage describes such entries without their data.
+/// Older entries are read from disk by the owner of the `Raftrs`. When raft-rs needs them for a
+/// peer, it accepts a temporary error and retries later. In all other cases it only needs to know
+/// that committed entries exist and which of them are configuration changes, because `Raftrs`
+/// delivers entries to the state machine itself. It then gets placeholder entries without data.
 pub(crate) struct RaftrsStorage {
     pub(crate) log: Log,
     pub(crate) unapplied: Unapplied,
-    /// The state with which the library starts.
+    /// The hard state and configuration with which raft-rs starts.
     initial_state: RaftState,
-    /// The snapshot that the library may send during the current call.
+    /// The snapshot that raft-rs may send to this peer during the current call.
     offered_snapshot: Option<(NodeId, Snapshot)>,
-    /// The entries of the last read for a peer.
+    /// The entries returned by the most recent log read for a peer.
     fetched: Vec<Entry>,
     pending_fetches: RefCell<Vec<PendingLogFetch>>,
     snapshot_requests: RefCell<Vec<NodeId>>,
 }
 
-/// A read of the log for a peer.
+/// A pending read of older entries that raft-rs wants to send to a peer.
 struct PendingLogFetch {
     read: LogReadRange,
-    /// Whether the read was returned by [`RaftrsStorage::reads`].
+    /// Whether [`RaftrsStorage::take_new_reads`] has already returned this read.
     is_issued: bool,
-    /// The library needs this value when the entries were read.
+    /// The value to pass to raft-rs's `on_entries_fetched` when the read completes.
     context: GetEntriesContext,
 }
 
-/// The entries that a read must return.
+/// A range of entries to read from the log, with a size limit.
 #[derive(Clone, Copy)]
 pub(crate) struct LogReadRange {
     pub(crate) first: Index,
@@ -53,7 +54,7 @@ pub(crate) struct LogReadRange {
 }
 
 impl RaftrsStorage {
-    /// A log without entries in memory.
+    /// Creates the storage for a log that has no cached entries yet.
     pub(crate) fn new(log: Log, initial_state: RaftState) -> Self {
         Self {
             unapplied: Unapplied::new(log.last().index),
@@ -66,13 +67,13 @@ impl RaftrsStorage {
         }
     }
 
-    /// Sets the snapshot that the library may send, or removes it.
+    /// Sets or clears the snapshot that raft-rs may send.
     pub(crate) fn set_offered_snapshot(&mut self, offered_snapshot: Option<(NodeId, Snapshot)>) {
         self.offered_snapshot = offered_snapshot;
     }
 
-    /// Stores entries that were read. Returns the library's context for them if they are for a
-    /// peer.
+    /// Completes a pending read for a peer: stores its entries, and returns raft-rs's context for
+    /// it. Returns `None` if no such read starts at `first`, or if `entries` is empty.
     pub(crate) fn fetched(
         &mut self,
         first: Index,
@@ -82,8 +83,8 @@ impl RaftrsStorage {
         let position =
             fetches.iter().position(|fetches| fetches.is_issued && fetches.read.first == first)?;
         let context = fetches.swap_remove(position).context;
-        // The entries were trimmed meanwhile. The library finds that out after the peer's next
-        // answer to a heartbeat.
+        // The entries were trimmed in the meantime. raft-rs detects that after the peer's next
+        // heartbeat response.
         if entries.is_empty() {
             return None;
         }
@@ -91,7 +92,7 @@ impl RaftrsStorage {
         Some(context)
     }
 
-    /// The reads for peers that were not returned yet.
+    /// Returns the pending reads that have not been issued yet, and marks them as issued.
     pub(crate) fn take_new_reads(&mut self) -> Vec<LogReadRange> {
         let unissued = self.pending_fetches.get_mut().iter_mut().filter(|fetch| !fetch.is_issued);
         unissued
@@ -102,12 +103,13 @@ impl RaftrsStorage {
             .collect()
     }
 
-    /// Takes the peers that need a snapshot.
+    /// Drains the list of peers for which raft-rs has requested a snapshot.
     pub(crate) fn snapshot_requests(&mut self) -> Vec<NodeId> {
         std::mem::take(self.snapshot_requests.get_mut())
     }
 
-    /// The entries for a peer from `first` to `last` that fit, if they are in memory.
+    /// Returns the entries from `first` to `last` that fit in `bytes_max`, if they are in the cache
+    /// or in the result of the most recent read.
     fn entries_in_memory(
         &self,
         first: Index,
@@ -125,7 +127,8 @@ impl RaftrsStorage {
         (!entries.is_empty()).then_some(entries)
     }
 
-    /// Describes the entries without their data.
+    /// Returns placeholder entries without data. Any entry that may be an unapplied configuration
+    /// change is marked as one.
     fn placeholders(&self, first: Index, last: Index) -> Vec<eraftpb::Entry> {
         let last = last.min(Index(first.0 + PLACEHOLDER_ENTRIES_MAX - 1));
         let placeholder = |index| eraftpb::Entry {

@@ -1,24 +1,26 @@
-//! The timers of elections and heartbeats.
+//! The election and heartbeat timers that drive raft-rs.
 
 use std::time::Duration;
 
 use consensus::kit::Random;
 use units::Time;
 
-/// The library counts ticks and draws its own random timeouts. This type uses time, and random
-/// numbers from a seed. It alone decides when a member campaigns. A leader gives the library one
-/// tick for each heartbeat.
+/// The election and heartbeat deadlines of a member.
+///
+/// raft-rs counts ticks and draws its own random timeouts. This type uses timestamps and a seeded
+/// generator instead, and it alone decides when a member campaigns. On a leader, raft-rs gets one
+/// tick per heartbeat interval.
 pub(crate) struct RaftrsTimers {
     random: Random,
     election_timeout: Duration,
-    /// The election timeout, drawn from one to two configured timeouts.
+    /// The current election timeout, between one and two times the configured one.
     randomized_timeout: Duration,
     /// When to campaign, unless a message from a leader arrives before that.
     pub(crate) election_at: Time,
     /// When a leader sends the next heartbeats.
     pub(crate) heartbeat_at: Time,
-    /// Candidates are ignored until then (§4.2.3): an election timeout after the leader's last
-    /// message.
+    /// Vote requests are ignored until this time (§4.2.3), which is one election timeout after the
+    /// leader's last message.
     pub(crate) ignore_candidates_until: Time,
 }
 
@@ -36,7 +38,7 @@ impl RaftrsTimers {
         timer
     }
 
-    /// Draws a new election timeout and waits for it.
+    /// Draws a new random election timeout, and restarts the election timer.
     pub(crate) fn reset_election(&mut self, now: Time) {
         self.randomized_timeout = self.random.one_to_two(self.election_timeout);
         self.election_at = now + self.randomized_timeout;
@@ -47,8 +49,8 @@ impl RaftrsTimers {
         self.ignore_candidates_until = now + self.election_timeout;
     }
 
-    /// Shortens the wait for an election. The timeout is drawn from one to two configured ones, so
-    /// it is shortened in proportion.
+    /// Moves the election deadline earlier, as if the configured timeout were shorter by `by`. The
+    /// randomized timeout is shortened in proportion.
     pub(crate) fn hasten(&mut self, now: Time, by: Duration) {
         let reduction =
             by.as_nanos() * self.randomized_timeout.as_nanos() / self.election_timeout.as_nanos();

@@ -1,19 +1,19 @@
-//! Converts between the contract's types and the library's.
+//! Converts messages, entries and configurations between the `consensus` crate's types and
+//! raft-rs's protobuf types (the "library" in the function names).
 //!
-//! Every message of the contract has an equivalent in the library, except two that the library
-//! never receives: [`Raftrs`](crate::Raftrs) handles proposals and requests to transfer leadership
-//! itself. The other fields of the library's messages belong to features that this crate does not
-//! use: priorities of candidates, commit indexes in acknowledgements, and snapshots that followers
-//! request.
+//! Every `consensus` message is converted, except two that raft-rs never receives:
+//! [`Raftrs`](crate::Raftrs) handles proposals and leadership transfer requests itself. The
+//! remaining fields of raft-rs's messages belong to features that this crate does not use:
+//! candidate priorities, commit indexes in acknowledgements, and follower-requested snapshots.
 
 use consensus::{Body, Marker, Message, ReadTicket};
 use raftrs::eraftpb::{self, EntryType, MessageType};
 use units::{ConfState, Entry, EntryKind, Index, NodeId, Position, Term};
 
-/// The context by which the library marks a campaign that the leader requested.
+/// The `context` with which raft-rs marks a vote request that is part of a leadership transfer.
 const TRANSFER_CONTEXT: &[u8] = b"CampaignTransfer";
 
-/// The library's form of a message; `None` if the library does not handle it.
+/// Converts a message for raft-rs. Returns `None` for the messages that raft-rs is never given.
 pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
     let Message { from, to, term, body } = message;
     let mut out = eraftpb::Message {
@@ -82,7 +82,7 @@ pub(crate) fn to_library(message: Message) -> Option<eraftpb::Message> {
     Some(out)
 }
 
-/// The contract's form of a library's message; `None` if the contract does not have it.
+/// Converts a message from raft-rs. Returns `None` if it has no equivalent in [`Body`].
 pub(crate) fn from_library(message: eraftpb::Message) -> Option<Message> {
     let (from, to) = (NodeId(message.from), NodeId(message.to));
     let has_no_term = message.msg_type == MessageType::MsgReadIndex;
@@ -121,7 +121,7 @@ pub(crate) fn from_library(message: eraftpb::Message) -> Option<Message> {
         MessageType::MsgTimeoutNow => Body::TimeoutNow,
         MessageType::MsgRequestVote => Body::Vote { last: log_position, transfer, committed },
         MessageType::MsgRequestVoteResponse => Body::VoteAnswer { granted, committed },
-        // Messages of a member to itself, and messages that the library does not send.
+        // Local messages, and messages that raft-rs does not send.
         MessageType::MsgBeat
         | MessageType::MsgCheckQuorum
         | MessageType::MsgHup
@@ -167,12 +167,12 @@ fn read_request_ticket(message: &eraftpb::Message) -> Option<ReadTicket> {
     ticket_from_library(&message.entries.first()?.data)
 }
 
-/// The library's form of a read ticket.
+/// Encodes a read ticket as a raft-rs request context.
 pub(crate) fn ticket_to_library(ticket: ReadTicket) -> Vec<u8> {
     ticket.0.to_be_bytes().into()
 }
 
-/// The read ticket in the library's form.
+/// Decodes a read ticket from a raft-rs request context.
 pub(crate) fn ticket_from_library(bytes: &[u8]) -> Option<ReadTicket> {
     bytes.try_into().ok().map(|bytes| ReadTicket(u64::from_be_bytes(bytes)))
 }
@@ -208,7 +208,7 @@ pub(crate) fn kind_to_library(kind: EntryKind) -> EntryType {
     }
 }
 
-/// A snapshot without its content, which the transport sends separately.
+/// Builds a snapshot that has only metadata. The transport sends the data separately.
 pub(crate) fn snapshot_to_library(marker: &Marker) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let meta = snapshot.mut_metadata();
@@ -237,7 +237,8 @@ pub(crate) fn conf_to_library(conf: &ConfState) -> eraftpb::ConfState {
     }
 }
 
-/// The library's lists of members have no order, but the contract's are sorted.
+/// Converts a configuration from raft-rs, whose ID lists are unordered. Those of [`ConfState`] must
+/// be sorted.
 pub(crate) fn conf_from_library(conf: &eraftpb::ConfState) -> ConfState {
     let nodes = |ids: &[u64]| {
         let mut nodes: Vec<_> = ids.iter().map(|id| NodeId(*id)).collect();

@@ -1,4 +1,4 @@
-//! Checks that messages and configurations survive the conversion in both directions.
+//! Round-trip tests for the conversion of messages and configurations to and from raft-rs.
 
 use bytes::Bytes;
 use consensus::{Body, Marker, Message, ReadTicket};
@@ -20,7 +20,7 @@ fn conf() -> ConfState {
     }
 }
 
-/// Every body that the library sends or receives, in each of its forms.
+/// Returns every variant of the message bodies that raft-rs sends or receives with a term.
 fn bodies() -> Vec<Body> {
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
     let entry = |(kind, index)| Entry {

@@ -1,6 +1,7 @@
-//! Tests with many machines in one process. The tests control the clock, the disks and the network.
+//! Runs the conformance tests and randomized tests on `Raftrs`, with many members in one process.
+//! The tests control the clock, the disks and the network.
 
-// The random tests of `etcdd-raft` also run with this part.
+// The randomized tests are shared with `etcdd-raft`.
 #[path = "../../../raft/tests/raft/made_up.rs"]
 mod made_up;
 #[path = "../../../raft/tests/raft/oracle.rs"]
@@ -20,8 +21,8 @@ fn make(now: Time, config: Config, start: Start) -> Box<dyn Consensus> {
     Box::new(Raftrs::new(now, config, start))
 }
 
-/// Members with an even sum of ID and last index use this part, and the others use `etcdd-raft`. So
-/// a member can change its part when it restarts.
+/// Uses `Raftrs` if the sum of the member's ID and last index is even, and `etcdd-raft` otherwise.
+/// A member can therefore switch implementations when it restarts.
 fn make_either(now: Time, config: Config, start: Start) -> Box<dyn Consensus> {
     if (config.id.0 + start.last.index.0).is_multiple_of(2) {
         make(now, config, start)
@@ -34,7 +35,7 @@ consensus::suite!(make);
 consensus::suite_of_peers!(make);
 consensus::suite!(make; a_heartbeat_commits_no_entry_of_an_old_copy);
 
-/// The contract also holds in clusters with both parts.
+/// Runs the conformance tests on clusters that combine both implementations.
 mod mixed {
     consensus::suite_of_peers!(super::make_either);
 }
