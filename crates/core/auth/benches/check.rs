@@ -1,5 +1,5 @@
-//! Measures how long the check of a permission takes, for a user with many roles and for a user
-//! without roles, and how long the first check after a change of a role takes.
+//! Benchmarks permission checks for users with up to 10,000 roles, and the first check after a role
+//! changes.
 
 use std::iter::repeat_with;
 
@@ -8,31 +8,31 @@ use criterion::{Criterion, criterion_group, criterion_main};
 use fastrand::Rng;
 use proto::authpb::{Permission, Role, User, permission::Type};
 
-/// The numbers of roles of the user.
+/// The role counts to benchmark.
 const ROLES: [usize; 3] = [0, 1, 10_000];
 
-/// The number of key ranges of each role.
+/// The number of key ranges per role.
 const RANGES: usize = 100;
 
-/// The number of random keys. The ranges that they use do not fit into the processor's caches.
+/// The number of random keys, large enough that the ranges they hit do not fit in the CPU caches.
 const KEYS: usize = 200_000;
 
 const USER: &str = "ann";
 
-/// The keys that a range of a role permits begin with this text.
+/// Returns the key prefix that one range of a role permits.
 fn prefix(role: usize, range: usize) -> String {
     format!("/registry/tenant-{role:05}/{range:02}/")
 }
 
 fn permission(role: usize, range: usize) -> Permission {
     let key = prefix(role, range);
-    // `0` follows `/`.
+    // `0` is the byte after `/`, so this is the end of the prefix.
     let range_end = format!("{}0", key.trim_end_matches('/'));
     let perm_type = Type::Readwrite.into();
     Permission { perm_type, key: key.into(), range_end: range_end.into() }
 }
 
-/// A user with this number of roles.
+/// Creates an enabled auth store with one user that has this many roles.
 fn auth_with_roles(roles: usize) -> Auth {
     let name = |role: usize| format!("tenant-{role:05}");
     let user = User { name: USER.into(), roles: (0..roles).map(name).collect(), ..User::default() };
@@ -75,7 +75,7 @@ fn bench_role_changes(criterion: &mut Criterion) {
         let mut is_granted = false;
         group.bench_function(format!("{roles} roles"), |bencher| {
             bencher.iter(|| {
-                // A group of commands changes a copy, because readers use the former state.
+                // Change a copy, as the server does, because readers still use the previous state.
                 let mut changed = auth.clone();
                 let change = if is_granted {
                     changed.revoke_permission("changing", &key, &permission.range_end)

@@ -7,21 +7,21 @@
 //! ```
 //!
 //! Every member has the same users and roles at the same log index, so every member permits the
-//! same commands. The input is management commands and questions. The output is records to store
-//! and answers.
+//! same commands. The inputs are management commands and permission checks. The outputs are the
+//! records to store and the results of the checks.
 //!
 //! # Invariants
 //!
-//! - Each command that changes something raises the revision by one. Enabling authentication is the
-//!   exception, as in etcd.
-//! - A permission that was checked at an older revision does not count, because it may have been
-//!   revoked since.
+//! - Each command that changes something increments the auth revision by one. As in etcd, enabling
+//!   authentication is the exception.
+//! - A caller that was authenticated at an older auth revision is refused, because its permissions
+//!   may have been revoked since.
 //! - While authentication is enabled, the user `root` exists and has the role `root`.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Passwords: it stores their hashes and never reads them. How a caller proves who it is. Which
-//! keys a request touches.
+//! This crate stores password hashes but never verifies them. The caller authenticates users, and
+//! determines which keys a request touches.
 //!
 //! # Where to start
 //!

@@ -1,5 +1,5 @@
-//! Changes of users, roles and permissions. The order of the checks is etcd's, because it decides
-//! which error a caller gets.
+//! The commands that manage users, roles and permissions. They validate in the same order as etcd,
+//! because the order decides which error a caller gets.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -14,10 +14,10 @@ use units::planted;
 use crate::refusal::AuthRefusal;
 use crate::store::{Auth, CachedUser, Change, PermissionDiff, ROOT};
 
-/// Up to this many permissions of a role, etcd's sort keeps the order of those with equal keys.
+/// etcd's sort of a role's permissions is stable only up to this many permissions.
 const STABLY_SORTED_MAX: usize = 12;
 
-/// The records to store after a change. Empty if nothing has changed.
+/// The records to store after a command, which are empty if nothing changed.
 type ChangeResult = Result<Vec<Change>, AuthRefusal>;
 
 impl Auth {
@@ -25,8 +25,8 @@ impl Auth {
     ///
     /// # Errors
     ///
-    /// When there is no user `root` with the role `root`, because no caller could change anything
-    /// afterwards.
+    /// Returns an error if there is no user `root` with the role `root`, because no caller could
+    /// change anything afterwards.
     pub fn enable(&mut self) -> ChangeResult {
         if self.enabled {
             return Ok(Vec::new());
@@ -48,11 +48,12 @@ impl Auth {
         self.commit(alloc::vec![Change::Enabled(false)])
     }
 
-    /// Adds a user with this hash of its password.
+    /// Adds a user with the given password hash.
     ///
     /// # Errors
     ///
-    /// When the name is empty or in use, or if the user needs a hash and there is none.
+    /// Returns an error if the name is empty or in use, or if the user needs a password and `hash`
+    /// is `None`.
     pub fn add_user(
         &mut self,
         name: &str,
@@ -81,7 +82,7 @@ impl Auth {
     ///
     /// # Errors
     ///
-    /// When there is no such user, or if it is `root` while authentication is enabled.
+    /// Returns an error if the user does not exist, or is `root` while authentication is enabled.
     pub fn delete_user(&mut self, name: &str) -> ChangeResult {
         if self.enabled && name == ROOT {
             return Err(AuthRefusal::InvalidManagement);
@@ -90,11 +91,11 @@ impl Auth {
         Ok(self.commit(alloc::vec![Change::User(name.to_string(), None)]))
     }
 
-    /// Replaces the hash of a user's password. A user without a password stays without one.
+    /// Replaces a user's password hash. A user created with `no_password` stays without a password.
     ///
     /// # Errors
     ///
-    /// When there is no such user, or if the user needs a hash and there is none.
+    /// Returns an error if the user does not exist, or needs a password and `hash` is `None`.
     pub fn change_password(&mut self, name: &str, hash: Option<Bytes>) -> ChangeResult {
         let mut user = self.clone_user(name)?;
         let no_password = user.options.unwrap_or_default().no_password;
@@ -108,13 +109,13 @@ impl Auth {
     ///
     /// # Errors
     ///
-    /// When the user or the role does not exist. The role `root` need not exist.
+    /// Returns an error if the user or the role does not exist. The role `root` need not exist.
     pub fn grant_role(&mut self, name: &str, role: &str) -> ChangeResult {
         let mut user = self.clone_user(name)?;
         if role != ROOT && !self.roles.contains_key(role) {
             return Err(AuthRefusal::RoleNotFound);
         }
-        // The list is stored sorted, because etcd searches it.
+        // The role list is stored sorted, because etcd binary-searches it.
         let Err(at) = user.roles.binary_search_by(|granted| granted.as_str().cmp(role)) else {
             return Ok(Vec::new());
         };
@@ -125,12 +126,12 @@ impl Auth {
         Ok(self.commit(alloc::vec![stored]))
     }
 
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     ///
     /// # Errors
     ///
-    /// When the user does not exist or lacks the role, or if the role is that of the user `root`
-    /// while authentication is enabled.
+    /// Returns an error if the user does not exist or lacks the role, or if this would revoke the
+    /// role `root` from the user `root` while authentication is enabled.
     pub fn revoke_role(&mut self, name: &str, role: &str) -> ChangeResult {
         if self.enabled && name == ROOT && role == ROOT {
             return Err(AuthRefusal::InvalidManagement);
@@ -151,7 +152,7 @@ impl Auth {
     ///
     /// # Errors
     ///
-    /// When the name is empty or in use.
+    /// Returns an error if the name is empty or in use.
     pub fn add_role(&mut self, name: &str) -> ChangeResult {
         if name.is_empty() {
             return Err(AuthRefusal::RoleEmpty);
@@ -165,11 +166,11 @@ impl Auth {
         Ok(self.commit(alloc::vec![stored]))
     }
 
-    /// Deletes a role, and takes it from all users.
+    /// Deletes a role, and revokes it from all users.
     ///
     /// # Errors
     ///
-    /// When there is no such role, or if it is `root` while authentication is enabled.
+    /// Returns an error if the role does not exist, or is `root` while authentication is enabled.
     pub fn delete_role(&mut self, name: &str) -> ChangeResult {
         if self.enabled && name == ROOT {
             return Err(AuthRefusal::InvalidManagement);
@@ -185,11 +186,12 @@ impl Auth {
         Ok(self.commit(stored))
     }
 
-    /// Grants a permission to a role. It replaces the one that the role has for the same keys.
+    /// Grants a permission to a role, replacing the role's permission for the same range.
     ///
     /// # Errors
     ///
-    /// When the permission is missing, when its range is empty, or when there is no such role.
+    /// Returns an error if the permission is missing or its range is empty, or if the role does not
+    /// exist.
     pub fn grant_permission(&mut self, name: &str, permission: Option<Permission>) -> ChangeResult {
         let permission = permission.ok_or(AuthRefusal::PermissionMissing)?;
         if !is_valid(&permission) {
@@ -220,11 +222,12 @@ impl Auth {
         ))
     }
 
-    /// Whether etcd may leave a role with other access after this grant than this program does.
+    /// Returns whether this grant could leave the role with different access in etcd than in etcdd.
     ///
-    /// A grant replaces only the first permission with its key, and is added otherwise. In a large
-    /// role, etcd's order of equal keys depends on the release of Go that has built it. The choice
-    /// decides the access if the grant lacks an access that the role has for the same range.
+    /// A grant replaces an existing permission only if that is the first one with its key, and is
+    /// added otherwise. In a large role, etcd's order of equal keys depends on the Go release that
+    /// built it. The order affects the resulting access only if the grant drops an access type that
+    /// the role has for the same range.
     #[must_use]
     pub fn grant_depends_on_order(&self, name: &str, permission: &Permission) -> bool {
         let permissions = self.roles.get(name).map_or(&[][..], |role| &role.key_permission[..]);
@@ -238,11 +241,11 @@ impl Auth {
             && with_key().any(is_narrowed)
     }
 
-    /// Takes the permission for exactly this range from a role.
+    /// Revokes a role's permission for exactly this range.
     ///
     /// # Errors
     ///
-    /// When the role does not exist or lacks the permission.
+    /// Returns an error if the role does not exist or lacks the permission.
     pub fn revoke_permission(&mut self, name: &str, key: &[u8], range_end: &[u8]) -> ChangeResult {
         let mut role = self.clone_role(name)?;
         let is_revoked =
@@ -268,13 +271,13 @@ impl Auth {
         Ok(authpb::Role::clone(role))
     }
 
-    /// The names of the users that have a role.
+    /// Returns the names of the users that have `role`.
     fn users_with_role(&self, role: &str) -> Vec<Arc<str>> {
         let users_with_role = self.users.iter().filter(|(_, user)| user.has_role(role));
         users_with_role.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Replaces a user whose permissions change in this way.
+    /// Replaces a user's record, and applies `diff` to its cached permissions.
     fn put_user(&mut self, name: &str, stored: authpb::User, diff: PermissionDiff<'_>) -> Change {
         if let Some(user) = self.users.get_mut(name) {
             *user = Arc::new(user.with_changes(Arc::new(stored.clone()), diff));
@@ -287,7 +290,7 @@ impl Auth {
         Change::Role(name.to_string(), Some(role))
     }
 
-    /// Replaces a role whose permissions change in this way, and changes the users that have it.
+    /// Replaces a role, and applies `diff` to the cached permissions of every user that has it.
     fn change_role(
         &mut self,
         name: &str,
@@ -303,7 +306,7 @@ impl Auth {
         self.commit(alloc::vec![stored])
     }
 
-    /// Raises the revision, and adds it to the records to store.
+    /// Increments the auth revision, and appends it to the records to store.
     fn commit(&mut self, mut changes: Vec<Change>) -> Vec<Change> {
         self.revision += 1;
         changes.push(Change::Revision(self.revision));
@@ -311,7 +314,7 @@ impl Auth {
     }
 }
 
-/// Whether the permission is for at least one key.
+/// Returns whether the permission covers at least one key.
 fn is_valid(Permission { key, range_end, .. }: &Permission) -> bool {
     let has_keys = matches!(&range_end[..], [] | [0]) || key < range_end;
     !key.is_empty() && has_keys

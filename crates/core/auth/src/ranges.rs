@@ -1,4 +1,8 @@
-//! The keys that a user can read or write.
+//! The set of keys that a user can read or write: the union of the key ranges in the user's roles.
+//!
+//! The set is a sorted list of *boundaries*, the keys at which an interval begins or ends. Each
+//! boundary has a *depth*: the number of intervals that contain the keys from there to the next
+//! boundary. A key is in the set if its depth is positive.
 
 use alloc::borrow::Cow;
 use alloc::sync::Arc;
@@ -7,60 +11,61 @@ use core::{mem, ops};
 
 use proto::authpb::Permission;
 
-/// A set of keys: the union of intervals. It counts how many intervals contain each key, so that
-/// one of them can be taken away without a look at the others.
+/// A union of key intervals. Tracking the depth lets one interval be removed without examining the
+/// others.
 ///
-/// A lookup is a binary search, however many roles the intervals come from. A change copies the
-/// blocks in which changed intervals begin or end, and shares the others with the former set.
+/// A lookup is a binary search, regardless of how many roles the intervals come from. An update
+/// copies the blocks in which the changed intervals begin or end, and shares the other blocks with
+/// the previous set.
 #[derive(Debug, Default)]
 pub(crate) struct RangeSet {
     blocks: Vec<Arc<BoundaryBlock>>,
-    /// The first boundary of each block, with the number of intervals that contain the keys just
-    /// before it.
+    /// The first boundary of each block, with the depth just before it.
     block_starts: Boundaries,
-    /// The lowest number of intervals that contain a key, for the keys of each block.
+    /// The minimum depth within each block.
     depth_min: Vec<i64>,
-    /// The number of intervals without an end.
+    /// The number of unbounded intervals, which is the depth after the last boundary.
     unbounded_count: i64,
 }
 
-/// The number of boundaries in a block; the last one can have fewer. A block of this size is copied
-/// in some microseconds. A change also looks at each block, so there must not be too many.
+/// The number of boundaries in a block; the last block can have fewer. Copying a block of this size
+/// takes a few microseconds. An update also visits every block, so smaller blocks would be too
+/// many.
 const BLOCK_LEN: ops::RangeInclusive<usize> = 512..=2_048;
 
-/// The places where intervals begin and end, in one part of the keyspace.
+/// A run of consecutive boundaries, and the unit of copy-on-write.
 ///
-/// With a million intervals, almost every step of a search would wait for memory. So the search
-/// begins with excerpts of the boundaries, which are small enough for the processor's caches.
+/// With a million intervals, almost every step of a plain binary search would be a cache miss. So a
+/// search starts in sparse indexes, which fit in the CPU caches.
 #[derive(Debug, Default)]
 struct BoundaryBlock {
-    /// Each boundary has the number of intervals that contain the keys from there to the next one.
-    /// This number is relative to the keys just before the block.
+    /// The boundaries, with depths relative to the depth just before the block.
     boundaries: Boundaries,
-    /// The first boundary of each stretch of [`INDEX_STRIDE`] boundaries.
+    /// Every [`INDEX_STRIDE`]th boundary.
     index: Boundaries,
-    /// The lowest number in `boundaries`.
+    /// The minimum relative depth in `boundaries`.
     depth_min: i64,
 }
 
-/// The number of boundaries in a stretch. A stretch has one or two kilobytes, so that the processor
-/// soon has all of it. Shorter stretches make the excerpts larger.
+/// The number of boundaries per index entry. They take one or two kilobytes, which the CPU loads
+/// quickly. A smaller stride makes the indexes larger.
 const INDEX_STRIDE: usize = 32;
 
-/// A boundary, and how many more intervals contain the keys after it than those before it.
+/// A boundary, and the change in depth at it.
 type BoundaryDelta<'a> = (Cow<'a, [u8]>, i64);
 
-/// Where the interval of a permission begins and ends, if it contains keys. An empty `range_end`
-/// stands for the key alone, and one zero byte for all keys from the key on.
+/// Returns the depth changes at the start and end of a permission's interval, or nothing if it is
+/// empty. `change` is 1 to add the interval, and −1 to remove it. An empty `range_end` means the
+/// single key, and one zero byte means no upper bound.
 fn deltas(permission: &Permission, change: i64) -> impl Iterator<Item = BoundaryDelta<'_>> {
     let Permission { key, range_end, .. } = permission;
     let end = match &range_end[..] {
-        // The smallest key that is larger than this one.
+        // The key's immediate successor.
         [] => Some(Cow::Owned([key, &[0][..]].concat())),
         [0] => None,
         end => Some(Cow::Borrowed(end)),
     };
-    // Data from other releases may contain intervals without keys.
+    // Data from other releases may contain empty intervals.
     let has_keys = end.as_ref().is_none_or(|end| key[..] < **end);
     let begin = Some((Cow::Borrowed(&key[..]), change));
     let end = end.map(|end| (end, -change));
@@ -68,7 +73,8 @@ fn deltas(permission: &Permission, change: i64) -> impl Iterator<Item = Boundary
 }
 
 impl RangeSet {
-    /// The set after it has lost some intervals, which it must have, and gained others.
+    /// Returns a copy of the set without the `removed` intervals, which it must contain, and with
+    /// the `added` ones.
     pub(crate) fn with_changes<'a>(
         &self,
         removed: impl Iterator<Item = &'a Permission>,
@@ -77,8 +83,8 @@ impl RangeSet {
         let removed = removed.flat_map(|permission| deltas(permission, -1));
         let added = added.flat_map(|permission| deltas(permission, 1));
         let mut deltas: Vec<BoundaryDelta<'_>> = removed.chain(added).collect();
-        // The sort is stable, because a stable sort is fast for input that consists of sorted runs.
-        // The permissions of each role are usually such a run.
+        // Use the stable sort, which is fast on sorted runs. Each role's permissions usually form
+        // one.
         deltas.sort_by(|(one, _), (other, _)| one.cmp(other));
         deltas.dedup_by(|(later, change), (key, sum)| {
             let is_same = later == key;
@@ -86,7 +92,8 @@ impl RangeSet {
             is_same
         });
         let (mut changed, mut deltas) = (Self::default(), &deltas[..]);
-        // The boundaries that are in no new block yet, because they are too few for one.
+        // Boundaries that are carried over to the next block, because they are too few to form
+        // their own.
         let mut pending = BoundaryBlock::default();
         for (at, block) in self.blocks.iter().enumerate() {
             let next = self.block_starts.get(at + 1);
@@ -102,15 +109,15 @@ impl RangeSet {
                 changed.push_split(&mem::take(&mut pending));
             }
         }
-        // The former set has no blocks if steps are left here.
+        // Deltas remain here only if the previous set had no blocks.
         pending.extend(&BoundaryBlock::default(), deltas);
         changed.push_split(&pending);
         changed
     }
 
-    /// Whether the set contains every key from `key` up to `range_end`, which is interpreted as in
-    /// a request. If the end is not after the key, the request selects no keys. As in etcd, it then
-    /// needs permission for the key.
+    /// Returns whether the set contains every key from `key` up to `range_end`, which is
+    /// interpreted as in a request. If the end is not after the key, the request selects no keys,
+    /// but as in etcd it still needs permission for `key`.
     pub(crate) fn covers(&self, key: &[u8], range_end: &[u8]) -> bool {
         let Some(first) = self.last_boundary(|boundary| boundary <= key) else { return false };
         let last = match range_end {
@@ -121,8 +128,8 @@ impl RangeSet {
         self.is_covered_between(first, last.map_or(first, |last| last.max(first)))
     }
 
-    /// The last boundary that meets a condition, which all boundaries up to some key meet. Returns
-    /// its block and its position there.
+    /// Returns the block and position of the last boundary that satisfies `predicate`. The
+    /// predicate must be true for a prefix of the boundaries, and false for the rest.
     fn last_boundary(&self, predicate: impl Fn(&[u8]) -> bool) -> Option<(usize, usize)> {
         let at = self
             .block_starts
@@ -134,7 +141,7 @@ impl RangeSet {
         Some((at, boundaries.partition_point(from..to, &predicate).checked_sub(1)?))
     }
 
-    /// Whether the set contains the keys after each boundary from the first to the last one.
+    /// Returns whether every boundary between two positions, inclusive, has a positive depth.
     fn is_covered_between(
         &self,
         (first, from): (usize, usize),
@@ -162,7 +169,7 @@ impl RangeSet {
         }
     }
 
-    /// Adds these boundaries in blocks of about the same length.
+    /// Appends `boundaries`, split into blocks of roughly equal length.
     fn push_split(&mut self, boundaries: &BoundaryBlock) {
         let len = boundaries.boundaries.len();
         let len_max = len.div_ceil(len.div_ceil(*BLOCK_LEN.end()).max(1));
@@ -178,8 +185,8 @@ impl RangeSet {
 }
 
 impl BoundaryBlock {
-    /// Adds the boundaries of a block after these changes. Both are sorted, and sort after the
-    /// boundaries so far.
+    /// Appends the boundaries of `block`, merged with `deltas`. Both must be sorted, and must come
+    /// after the existing boundaries.
     fn extend(&mut self, block: &Self, deltas: &[BoundaryDelta<'_>]) {
         let mut deltas = deltas.iter().peekable();
         for (key, change) in block.deltas() {
@@ -192,7 +199,7 @@ impl BoundaryBlock {
         deltas.for_each(|(key, change)| self.push(key, *change));
     }
 
-    /// Adds a boundary. It is left out if as many intervals end there as begin.
+    /// Appends a boundary, unless the depth does not change there.
     fn push(&mut self, key: &[u8], change: i64) {
         if change == 0 {
             return;
@@ -222,8 +229,8 @@ impl BoundaryBlock {
     }
 }
 
-/// Keys in ascending order, each with a number of intervals. They stand one after the other in
-/// memory, so that a search reads few places.
+/// Keys in ascending order, each with a depth. The keys are packed into one buffer, so that a
+/// search touches few cache lines.
 #[derive(Debug, Default)]
 struct Boundaries {
     bytes: Vec<u8>,
@@ -232,7 +239,7 @@ struct Boundaries {
 
 #[derive(Debug)]
 struct BoundarySlot {
-    /// Where the key begins in `bytes`. It ends where the next one begins.
+    /// The key's offset in `bytes`. The key ends where the next one begins.
     offset: usize,
     depth: i64,
 }
@@ -248,7 +255,7 @@ impl Boundaries {
         Some(&self.bytes[from..to])
     }
 
-    /// The number of the last key.
+    /// Returns the depth at the last key, or 0 if there is none.
     fn last_depth(&self) -> i64 {
         self.slots.last().map_or(0, |slot| slot.depth)
     }
@@ -262,8 +269,8 @@ impl Boundaries {
         self.bytes.extend_from_slice(key);
     }
 
-    /// The number of keys up to the last one that meets a condition, if that number is in `bounds`
-    /// or its end. All keys up to some key meet the condition.
+    /// Returns the index of the first key within `bounds` that does not satisfy `predicate`, like
+    /// [`slice::partition_point`].
     fn partition_point(
         &self,
         bounds: ops::Range<usize>,
@@ -284,7 +291,7 @@ impl Boundaries {
 
 #[cfg(test)]
 mod tests {
-    //! Sets with several blocks.
+    //! Tests with sets that are large enough to span several blocks.
 
     use alloc::format;
     use alloc::vec::Vec;
@@ -294,7 +301,7 @@ mod tests {
 
     use super::RangeSet;
 
-    /// All boundaries are numbers below this one.
+    /// The exclusive upper bound of the numbers that serve as keys.
     const NUMBERS: usize = 20_000;
 
     fn key(number: usize) -> Vec<u8> {
@@ -308,7 +315,7 @@ mod tests {
         Permission { key, range_end, ..Permission::default() }
     }
 
-    /// Random changes, compared with the number of intervals that contain each key.
+    /// Applies random changes, and compares the set with a per-key count of intervals.
     #[test]
     fn a_set_covers_exactly_the_union_of_its_intervals() {
         let mut random = fastrand::Rng::with_seed(1);

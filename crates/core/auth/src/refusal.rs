@@ -1,4 +1,4 @@
-//! Why a request is refused.
+//! The errors of authentication, permission checks and user management.
 
 /// Why a request is refused. Every member refuses it for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -18,7 +18,7 @@ pub enum AuthRefusal {
     /// The user was created without a password.
     #[error("the user has no password")]
     NoPassword,
-    /// Users or roles have changed since the permission was checked.
+    /// The auth revision has changed since the caller was authenticated.
     #[error("users or roles have changed since the permission was checked")]
     OldRevision,
     /// The request contains no permission.
@@ -27,7 +27,7 @@ pub enum AuthRefusal {
     /// The role does not have the permission.
     #[error("the role does not have the permission")]
     PermissionNotGranted,
-    /// The name of the role is empty.
+    /// The role name is empty.
     #[error("the name of the role is empty")]
     RoleEmpty,
     /// The role already exists.
@@ -45,7 +45,7 @@ pub enum AuthRefusal {
     /// There is no user `root`.
     #[error("there is no user root")]
     RootUserMissing,
-    /// The name of the user is empty, or the caller has not said who it is.
+    /// The user name is empty, or the caller is not authenticated.
     #[error("the name of the user is empty")]
     UserEmpty,
     /// The user already exists.

@@ -1,9 +1,9 @@
-//! etcd's decision about a range whose end is before its key.
+//! Reproduces etcd's permission check for a reversed range, whose end is before its key.
 //!
-//! Such a range selects no keys, but its refusal also refuses the rest of a transaction. etcd looks
-//! for a permission that contains the key, in a red-black tree of intervals. That search gives up
-//! at a node whose interval lies between the range's end and its key. So the decision depends on
-//! the shape of the tree, and this module builds a tree of the same shape.
+//! Such a range selects no keys, but denying it also denies the rest of a transaction. etcd
+//! searches a red-black interval tree for a permission that contains the key. The search stops at
+//! any node whose interval lies between the range's end and its key. The result therefore depends
+//! on the tree's shape, so this module builds a tree of the same shape.
 
 use alloc::vec::Vec;
 
@@ -13,13 +13,13 @@ use proto::authpb::Permission;
 /// How permissions that begin at the same key are ordered in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TreeOrder {
-    /// In the order of their insertion, as up to etcd 3.6.
+    /// In insertion order, as in etcd 3.6 and earlier.
     ByKey,
-    /// By their ends, as from etcd 3.7.
+    /// By their range ends, as in etcd 3.7 and later.
     ByKeyAndEnd,
 }
 
-/// A limit of an interval.
+/// The start or end of an interval.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum IntervalBound {
     Key(Bytes),
@@ -27,7 +27,7 @@ enum IntervalBound {
 }
 
 impl IntervalBound {
-    /// As in etcd, the empty key is after all others.
+    /// As in etcd, the empty key sorts after all others.
     fn new(key: Bytes) -> Self {
         if key.is_empty() { Self::AfterAll } else { Self::Key(key) }
     }
@@ -38,11 +38,11 @@ struct IntervalTreeNode {
     end: IntervalBound,
     is_red: bool,
     parent: Option<usize>,
-    /// The left and the right one.
+    /// The left child (side 0) and the right child (side 1).
     children: [Option<usize>; 2],
 }
 
-/// The permissions of a user for one kind of access.
+/// A user's permissions for one access type, in a red-black tree with the same shape as etcd's.
 #[derive(Default)]
 pub(crate) struct EtcdIntervalTree {
     nodes: Vec<IntervalTreeNode>,
@@ -50,7 +50,7 @@ pub(crate) struct EtcdIntervalTree {
 }
 
 impl EtcdIntervalTree {
-    /// The tree after these permissions were inserted one after the other.
+    /// Builds the tree by inserting the permissions in order.
     pub(crate) fn build<'a>(
         permissions: impl Iterator<Item = &'a Permission>,
         order: TreeOrder,
@@ -67,7 +67,7 @@ impl EtcdIntervalTree {
         tree
     }
 
-    /// Whether etcd's search finds a permission for the key. `end` is before `key`.
+    /// Returns whether etcd's search finds a permission for `key`. `end` must be before `key`.
     pub(crate) fn permits(&self, key: &[u8], end: &[u8]) -> bool {
         let [key, end] = [key, end].map(|bytes| IntervalBound::new(Bytes::copy_from_slice(bytes)));
         let mut stack: Vec<usize> = self.root.into_iter().collect();
@@ -100,7 +100,7 @@ impl EtcdIntervalTree {
         self.rebalance(new);
     }
 
-    /// Restores the colours after the insertion of a red node.
+    /// Restores the red-black invariants after a red node is inserted.
     fn rebalance(&mut self, mut at: usize) {
         while let Some(mut parent) = self.nodes[at].parent.filter(|one| self.nodes[*one].is_red) {
             let grandparent = self.nodes[parent].parent.expect("the root is black");
@@ -132,7 +132,7 @@ impl EtcdIntervalTree {
         self.attach(Some(at), 1 - side, Some(parent));
     }
 
-    /// Makes a node a child of another one, or the root.
+    /// Makes `child` the child of `parent` on `side`, or the root if `parent` is `None`.
     fn attach(&mut self, parent: Option<usize>, side: usize, child: Option<usize>) {
         *parent.map_or(&mut self.root, |parent| &mut self.nodes[parent].children[side]) = child;
         if let Some(child) = child {

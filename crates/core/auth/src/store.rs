@@ -1,4 +1,4 @@
-//! The users and roles, and the checks of permissions.
+//! The auth store: users, roles and permission checks.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -20,10 +20,10 @@ use crate::reversed::{EtcdIntervalTree, TreeOrder};
 /// The name of the administrator, and of the role that permits everything.
 pub const ROOT: &str = "root";
 
-/// The revision before the first change. etcd's value.
+/// The initial auth revision, as in etcd.
 const FIRST_REVISION: u64 = 1;
 
-/// The users and roles at one log index. A clone shares those that do not change.
+/// The users and roles at one log index. Clones share the users and roles that have not changed.
 #[derive(Clone)]
 pub struct Auth {
     pub(crate) enabled: bool,
@@ -32,21 +32,24 @@ pub struct Auth {
     pub(crate) roles: BTreeMap<Arc<str>, Arc<authpb::Role>>,
 }
 
-/// A user, with the keys that its roles permit.
+/// A user's stored record, with caches of the keys that its roles permit.
 pub(crate) struct CachedUser {
     pub(crate) stored: Arc<authpb::User>,
-    /// Whether the user has the role `root`. Each check needs this, and a user may have many roles.
+    /// Whether the user has the role `root`. Cached because every check needs it, and a user may
+    /// have many roles.
     is_root: bool,
-    /// Computed at the first check, because most users may never make a request. Later changes of
-    /// roles are applied to it, because to compute it again takes long for a user with many roles.
+    /// Computed on the first check, because most users may never make a request. After that it is
+    /// updated incrementally, because recomputing it is slow for a user with many roles.
     permitted: OnceBox<PermittedKeys>,
-    /// The same if an empty key is the lowest one: see [`Auth::check_from_empty_key`].
+    /// Like `permitted`, but treats a permission's empty key as the lowest key. See
+    /// [`Auth::check_from_empty_key`].
     from_empty_key: OnceBox<PermittedKeys>,
-    /// For each [`TreeOrder`] and [`Access`]. Computed at the first check of a reversed range.
+    /// etcd's interval trees, indexed by [`TreeOrder`] and [`Access`]. Each is built on the first
+    /// check of a reversed range.
     trees: [[OnceBox<EtcdIntervalTree>; 2]; 2],
 }
 
-/// The permissions that a change takes from a user, and those that it adds.
+/// The permissions that a change removes from a user and adds to it.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PermissionDiff<'a> {
     pub(crate) removed: &'a [Permission],
@@ -63,18 +66,18 @@ struct PermittedKeys {
 /// The user for whom a request is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller<'a> {
-    /// The user's name; empty if the caller has not said who it is.
+    /// The user name; empty if the caller is not authenticated.
     pub user: &'a str,
-    /// The revision of [`Auth`] at which the caller proved who it is; 0 if it has not.
+    /// The auth revision at which the caller was authenticated; 0 if it is not authenticated.
     pub revision: u64,
 }
 
-/// What a request does with keys.
+/// The type of access that a request needs to its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// It reads them.
+    /// Reading keys.
     Read,
-    /// It writes or deletes them.
+    /// Writing or deleting keys.
     Write,
 }
 
@@ -83,7 +86,7 @@ pub enum Access {
 pub enum Change {
     /// Whether authentication is enabled.
     Enabled(bool),
-    /// The revision.
+    /// The auth revision.
     Revision(u64),
     /// A role, with its new contents; `None` if it is deleted.
     Role(String, Option<authpb::Role>),
@@ -91,8 +94,8 @@ pub enum Change {
     User(String, Option<authpb::User>),
 }
 
-/// Whether a permission begins at a key. etcd 3.4 stores permissions with an empty key. They permit
-/// nothing, because etcd sorts the empty key of a permission after all others.
+/// Returns whether a permission has a non-empty key. etcd 3.4 can store permissions with an empty
+/// key. They permit nothing, because etcd sorts a permission's empty key after all others.
 fn has_key(permission: &&Permission) -> bool {
     !permission.key.is_empty()
 }
@@ -128,7 +131,8 @@ impl CachedUser {
         Self::with_cache(Arc::new(stored), OnceBox::new())
     }
 
-    /// The user after a change of its record or its permissions.
+    /// Returns a copy of the user with a new record, and with `diff` applied to its cached
+    /// permissions.
     pub(crate) fn with_changes(&self, stored: Arc<authpb::User>, diff: PermissionDiff<'_>) -> Self {
         let cached = self.permitted.get();
         let (removed, added) =
@@ -166,7 +170,8 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// Restores the state from stored records, in any order. Returns `None` if a name is not text.
+    /// Restores the state from stored records, in any order. Returns `None` if a name is not valid
+    /// UTF-8.
     #[must_use]
     pub fn open(
         enabled: bool,
@@ -193,7 +198,7 @@ impl Auth {
         self.enabled
     }
 
-    /// The revision. It rises with every change of users and roles.
+    /// Returns the auth revision, which increases with every change to users or roles.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
@@ -204,8 +209,8 @@ impl Auth {
     ///
     /// # Errors
     ///
-    /// When the caller is unknown, when it proved who it is before the last change of users or
-    /// roles, or when its roles do not permit this access to all of the keys.
+    /// Returns an error if the caller is unknown, was authenticated before the last change to users
+    /// or roles, or lacks this access to any of the keys.
     pub fn check(
         &self,
         caller: Caller<'_>,
@@ -231,12 +236,12 @@ impl Auth {
         }
     }
 
-    /// Like [`check`](Self::check), but with etcd's decision if `range_end` is before `key`. etcd
-    /// refuses some of these ranges although the key is permitted.
+    /// Like [`check`](Self::check), but matches etcd if `range_end` is before `key`. etcd denies
+    /// some of these reversed ranges even though the key is permitted.
     ///
     /// # Errors
     ///
-    /// As [`check`](Self::check).
+    /// Same as [`check`](Self::check).
     pub fn check_as_etcd(
         &self,
         caller: Caller<'_>,
@@ -261,13 +266,13 @@ impl Auth {
         if tree.permits(key, range_end) { Ok(()) } else { Err(AuthRefusal::Denied) }
     }
 
-    /// Like [`check`](Self::check), but a permission with an empty key begins at the lowest key.
-    /// Older versions of this program decide so, and a cluster that has such members must do the
+    /// Like [`check`](Self::check), but a permission with an empty key starts at the lowest key.
+    /// Older etcdd releases behave this way, so a cluster that includes such members must do the
     /// same when it applies commands.
     ///
     /// # Errors
     ///
-    /// As [`check`](Self::check).
+    /// Same as [`check`](Self::check).
     pub fn check_from_empty_key(
         &self,
         caller: Caller<'_>,
@@ -285,22 +290,22 @@ impl Auth {
         if permitted.covers(access, key, range_end) { Ok(()) } else { checked }
     }
 
-    /// Whether a role of the user has a permission with an empty key.
+    /// Returns whether any of the user's roles has a permission with an empty key.
     #[must_use]
     pub fn has_empty_key(&self, user: &str) -> bool {
         let roles = self.users.get(user).into_iter().flat_map(|user| &user.stored.roles);
-        // The permissions of a role are sorted by key.
+        // A role's permissions are sorted by key, so an empty key comes first.
         let mut first_permissions =
             roles.filter_map(|role| self.roles.get(&**role)?.key_permission.first());
         first_permissions.any(|first| !has_key(&first))
     }
 
-    /// Checks that a user has the role `root`. It does not matter at which revision the caller
-    /// proved who it is, as in etcd.
+    /// Checks that a user has the role `root`. As in etcd, the auth revision at which the caller
+    /// was authenticated does not matter.
     ///
     /// # Errors
     ///
-    /// When the caller is unknown, or lacks the role.
+    /// Returns an error if the user is unknown or lacks the role.
     pub fn check_root(&self, user: &str) -> Result<(), AuthRefusal> {
         if !self.enabled {
             return Ok(());
@@ -312,11 +317,12 @@ impl Auth {
         if user.is_root { Ok(()) } else { Err(AuthRefusal::Denied) }
     }
 
-    /// The password's hash, for a user that logs in.
+    /// Returns the password hash of a user that is logging in.
     ///
     /// # Errors
     ///
-    /// When authentication is not enabled, or the user does not exist or has no password.
+    /// Returns an error if authentication is disabled, or if the user does not exist or has no
+    /// password.
     pub fn password(&self, user: &str) -> Result<&Bytes, AuthRefusal> {
         if !self.enabled {
             return Err(AuthRefusal::NotEnabled);
@@ -336,11 +342,11 @@ impl Auth {
         self.roles.keys().map(|name| &**name)
     }
 
-    /// The roles of a user. The user itself can ask for them, and administrators.
+    /// Returns a user's roles. `caller` must be that user or an administrator.
     ///
     /// # Errors
     ///
-    /// When the caller may not ask, or the user does not exist.
+    /// Returns an error if the caller is not authorized, or if the user does not exist.
     pub fn roles_of(&self, user: &str, caller: &str) -> Result<&[String], AuthRefusal> {
         if user != caller {
             self.check_root(caller)?;
@@ -349,16 +355,17 @@ impl Auth {
         Ok(&user.stored.roles)
     }
 
-    /// The permissions of a role. Users that have the role can ask for them, and administrators.
+    /// Returns a role's permissions. `caller` must have that role or be an administrator.
     ///
     /// # Errors
     ///
-    /// When the caller may not ask, or the role does not exist.
+    /// Returns an error if the caller is not authorized, or if the role does not exist.
     pub fn permissions_of(&self, role: &str, caller: &str) -> Result<Vec<Permission>, AuthRefusal> {
         if !self.users.get(caller).is_some_and(|user| user.has_role(role)) {
             self.check_root(caller)?;
         }
         let stored = self.roles.get(role).ok_or(AuthRefusal::RoleNotFound)?;
+        // The role `root` permits everything, regardless of the permissions that it stores.
         if role == ROOT {
             let (perm_type, range_end) = (Type::Readwrite.into(), Bytes::from_static(&[0]));
             return Ok(alloc::vec![Permission { perm_type, key: Bytes::new(), range_end }]);
@@ -366,17 +373,18 @@ impl Auth {
         Ok(stored.key_permission.clone())
     }
 
-    /// The permissions of all roles of a user.
+    /// Returns the permissions of all of a user's roles.
     fn permissions(&self, user: &CachedUser) -> impl Iterator<Item = &Permission> + Clone {
-        // A change takes a role away once, so it must not count twice if the record repeats it.
+        // Deduplicate the roles. Revoking a role subtracts its permissions once, so they must not
+        // be counted twice.
         let roles: BTreeSet<&str> = user.stored.roles.iter().map(String::as_str).collect();
-        // A user may have a role that was deleted and not taken from it. It permits nothing.
+        // A user's record may still list a deleted role, which permits nothing.
         let roles: Vec<_> = roles.iter().filter_map(|role| self.roles.get(*role)).collect();
         roles.into_iter().flat_map(|role| &role.key_permission)
     }
 }
 
-/// Shows no users, because they contain the hashes of passwords.
+/// Omits the users, because they contain password hashes.
 impl fmt::Debug for Auth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Auth")

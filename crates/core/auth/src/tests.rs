@@ -1,4 +1,4 @@
-//! Each test is named after the rule of etcd's authentication that it checks.
+//! Tests that users, roles and permission checks behave as in etcd.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ fn permission(perm_type: Type, key: &[u8], range_end: &[u8]) -> Option<Permissio
     Some(Permission { perm_type: perm_type.into(), key, range_end })
 }
 
-/// A user `root`, and a user `ann` with the role `reader`. Authentication is enabled.
+/// Creates an enabled auth store with the user `root`, and a user `ann` with the role `reader`.
 fn enabled_auth() -> Auth {
     let mut auth = Auth::default();
     for user in ["root", "ann"] {
@@ -151,7 +151,7 @@ fn reading_and_writing_are_separate() {
             .map(|access| check(auth, "ann", access, (key.as_bytes(), b"")).is_ok())
     };
     assert_eq!((allowed(&auth, "a"), allowed(&auth, "b")), ([true, false], [false, true]));
-    // The same range again replaces the permission.
+    // Granting the same range again replaces the permission.
     auth.grant_permission("reader", permission(Type::Write, b"a", b"")).unwrap();
     assert_eq!(allowed(&auth, "a"), [false, true]);
     assert_eq!(auth.permissions_of("reader", "root").unwrap().len(), 2);
@@ -228,7 +228,8 @@ fn debug_output_omits_password_hashes() {
     }
 }
 
-/// Random permissions and questions, compared with a check of each key by itself.
+/// Checks random ranges against random permissions, and compares the result with a check of each
+/// key separately.
 #[test]
 fn a_range_is_permitted_if_each_of_its_keys_is() {
     let mut random = fastrand::Rng::with_seed(1);
@@ -257,8 +258,8 @@ fn a_range_is_permitted_if_each_of_its_keys_is() {
     }
 }
 
-/// A user's permissions are computed once, and then follow the changes of its roles. After random
-/// changes, they must permit the same as permissions that are computed from the stored records.
+/// A user's permissions are computed once and then updated incrementally. After random changes,
+/// they must match the permissions computed from the stored records.
 #[test]
 fn cached_permissions_match_recomputed_ones_after_every_change() {
     const NAMES: [&str; 3] = ["ann", "bob", "root"];
