@@ -1,9 +1,11 @@
-//! The checkpoints and removals of checkpoints that the leader has emitted, but not applied.
+//! Tracks the lease checkpoints and checkpoint removals that the leader has proposed but not yet
+//! applied. A checkpoint records a lease's remaining time in the Raft log.
 //!
 //! A renewal is safe only if no checkpoint of the lease can be committed after it, because the next
-//! leader would use that checkpoint. The commands enter the log in the order in which they are
-//! emitted, but each may be lost. No checkpoint is emitted while a removal may be under way. So
-//! when a removal is applied, every checkpoint of that lease is applied or lost.
+//! leader would use that checkpoint and expire the lease early. The commands enter the log in the
+//! order in which they are emitted, but any of them may be lost. No checkpoint is emitted while a
+//! removal may be in flight. So once a removal is applied, every checkpoint of that lease has been
+//! either applied or lost.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,44 +15,47 @@ use units::{LeaseId, Time};
 
 use crate::schedule::LeaseSchedule;
 
-/// The number of leases in one checkpoint command, as in etcd. It limits the size of the log entry.
+/// The maximum number of leases in one checkpoint command, as in etcd. It limits the size of the
+/// log entry.
 pub(crate) const CHECKPOINTS_MAX: usize = 1_000;
 
-/// The time between two commands with removals, unless the first is full. Many keep-alives then
-/// share a log entry, and none waits much longer than for a commit.
+/// The minimum interval after a removal command that was not full. Many keep-alives then share one
+/// log entry, and none waits much longer than a commit takes.
 const REMOVE_EVERY: Duration = Duration::from_millis(10);
 
-/// How many revoked leases are remembered. Each is forgotten when its commands are applied, so only
-/// lost commands add up to this number. It takes a few MiB.
+/// The maximum number of revoked leases that are still tracked, which take a few MiB. An entry is
+/// dropped when its commands are applied, so only lost commands accumulate.
 const REVOKED_MAX: usize = 65_536;
 
-/// The commands under way for each lease. They outlast a revocation, because a client can be
-/// granted the same id again before they are applied.
+/// The in-flight commands of each lease. An entry outlives the lease's revocation, because the same
+/// ID can be granted again before the commands are applied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InFlightCheckpoints {
     leases: BTreeMap<LeaseId, InFlightCounts>,
-    /// When to emit each removal, for the first time or again.
+    /// When to emit or retry each removal.
     removals: LeaseSchedule,
-    /// The earliest time of the next command with removals.
+    /// The earliest time of the next removal command.
     next_removal_batch: Time,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct InFlightCounts {
     checkpoints: u32,
-    /// A lost removal stays counted, so the lease gets no further checkpoint in this term.
+    /// The removals in flight. A lost removal stays counted, so the lease gets no further
+    /// checkpoint in this term.
     removals: u32,
-    /// The time of this lease's entry in the schedule of removals, if it has one.
+    /// The time of this lease's entry in the removal schedule, if it has one.
     remove_at: Option<Time>,
 }
 
 impl InFlightCheckpoints {
-    /// Whether a checkpoint of the lease may still be applied.
+    /// Returns whether a checkpoint of the lease may still be applied.
     pub(crate) fn has_checkpoint(&self, id: LeaseId) -> bool {
         self.leases.get(&id).is_some_and(|counts| counts.checkpoints > 0)
     }
 
-    /// Counts a checkpoint, and returns whether it may be emitted.
+    /// Returns whether a checkpoint may be emitted, and if so counts it as in flight. None may be
+    /// emitted while a removal is scheduled or in flight.
     pub(crate) fn admit_checkpoint(&mut self, id: LeaseId) -> bool {
         let counts = self.leases.entry(id).or_default();
         let is_admitted = counts.removals == 0 && counts.remove_at.is_none();
@@ -58,7 +63,7 @@ impl InFlightCheckpoints {
         is_admitted
     }
 
-    /// Schedules the removal of the lease's checkpoint, unless it is scheduled.
+    /// Schedules the removal of the lease's checkpoint, unless it is already scheduled.
     pub(crate) fn request_removal(&mut self, now: Time, id: LeaseId) {
         let counts = self.leases.entry(id).or_default();
         if counts.remove_at.is_none() {
@@ -67,13 +72,16 @@ impl InFlightCheckpoints {
         }
     }
 
-    /// A checkpoint of the lease was applied, or a removal if `remaining_s` is not positive.
+    /// Records that a checkpoint of the lease was applied, or a removal if `remaining_s` is not
+    /// positive.
     pub(crate) fn record_applied(&mut self, id: LeaseId, remaining_s: i64) {
         let Some(counts) = self.leases.get_mut(&id) else { return };
         if remaining_s > 0 {
             counts.checkpoints = counts.checkpoints.saturating_sub(1);
         } else if counts.removals > 0 {
             counts.removals -= 1;
+            // All checkpoints were emitted before this removal, so any that are still counted were
+            // lost.
             counts.checkpoints = 0;
             if let Some(at) = counts.remove_at.take() {
                 self.removals.remove(at, id);
@@ -82,7 +90,8 @@ impl InFlightCheckpoints {
         self.forget_if_done(id);
     }
 
-    /// The lease was revoked, and this many others exist.
+    /// Records that a lease was revoked, leaving `existing` leases. Its entry is dropped only if
+    /// too many revoked leases are tracked.
     pub(crate) fn record_revoked(&mut self, id: LeaseId, existing: usize) {
         if self.leases.len() > existing + REVOKED_MAX
             && let Some(InFlightCounts { remove_at: Some(at), .. }) = self.leases.remove(&id)
@@ -91,13 +100,14 @@ impl InFlightCheckpoints {
         }
     }
 
-    /// When the next removal is due.
+    /// Returns when the next removal is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.removals.next_due().map(|first| first.max(self.next_removal_batch))
     }
 
-    /// The removals for one command. They are due again at `retry_at`, unless they are applied.
-    /// `stored_s` returns the checkpoint of a lease that exists.
+    /// Returns the next batch of removals, and schedules their retry at `retry_at` in case they are
+    /// not applied by then. `stored_s` returns a lease's stored checkpoint, or `None` if the lease
+    /// does not exist.
     pub(crate) fn due_removals(
         &mut self,
         now: Time,

@@ -1,9 +1,11 @@
-//! The leases that a leader has taken over, and for which it has received no keep-alive.
+//! Checkpoints the leases that a new leader has inherited and received no keep-alive for. A
+//! checkpoint records a lease's remaining time in the Raft log.
 //!
-//! Each promotion restarts the time of a lease. If leaders change faster than a lease expires, the
-//! lease of a dead client would last forever. So the leader checkpoints such leases in rounds. The
-//! time between rounds doubles, so that a long term writes few checkpoints. The commands of a round
-//! are spread over that time, so that they leave room for the commands of clients.
+//! Every leader change restarts a lease's TTL. If leaders change faster than the lease expires, a
+//! dead client's lease would never expire. So the leader checkpoints such leases in rounds. The
+//! interval between rounds doubles, so that a long term writes few checkpoints. Each round is split
+//! into batches, one command each, which are spread out so that they do not crowd out client
+//! commands.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -14,19 +16,21 @@ use units::{LeaseId, Time};
 
 use crate::in_flight::CHECKPOINTS_MAX;
 
-/// The time from a promotion to the first round. Checkpoints have whole seconds, so an earlier one
+/// The time from a promotion to the first round. Checkpoints store whole seconds, so an earlier one
 /// would not shorten a lease.
 const FIRST_ROUND: Duration = Duration::from_secs(1);
 
-/// The longest time between two commands of a round. It is shorter if the round would otherwise
-/// last until the next one.
+/// The longest interval between two batches of a round. The interval is shorter if the round would
+/// otherwise run into the next one.
 const BATCH_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
-/// A lease with more time left than this is long. It is etcd's interval of periodic checkpoints.
+/// A lease with more than this many seconds left counts as long. The value is etcd's periodic
+/// checkpoint interval.
 const LONG_LEASE_S: i64 = 300;
 
-/// Long leases take part in one of this many rounds: after 1, 8, 64 … seconds. They are often
-/// idle and many, like those of Kubernetes' events. A term still uses up an eighth of its length.
+/// Long leases are checkpointed only in every third round: after 1, 8, 64 … seconds. They are often
+/// numerous and idle, like those of Kubernetes events. Even so, at least an eighth of a term's
+/// length is deducted from them.
 const LONG_LEASE_EVERY_ROUNDS: u32 = 3;
 
 /// The inherited leases that need checkpoints.
@@ -34,9 +38,9 @@ const LONG_LEASE_EVERY_ROUNDS: u32 = 3;
 pub(crate) struct InheritedLeases {
     ids: BTreeSet<LeaseId>,
     promoted_at: Time,
-    /// The time from the promotion to the current or next round: a power of two, in seconds.
+    /// The time from the promotion to the current or next round. Always a power of two seconds.
     round_offset: Duration,
-    /// The next command of the current round; `None` between rounds.
+    /// The current round's next batch; `None` between rounds.
     next: Option<NextCheckpointBatch>,
 }
 
@@ -44,7 +48,7 @@ pub(crate) struct InheritedLeases {
 struct NextCheckpointBatch {
     at: Time,
     first: LeaseId,
-    /// The time between the commands of this round.
+    /// The interval between this round's batches.
     interval: Duration,
 }
 
@@ -57,13 +61,14 @@ impl InheritedLeases {
         self.ids.remove(&id);
     }
 
-    /// When the next leases are due.
+    /// Returns when the next batch is due.
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.ids.is_empty())
             .then(|| self.next.map_or(self.promoted_at + self.round_offset, |next| next.at))
     }
 
-    /// The checkpoints for one command, if one is due. `left_s` returns the time of a lease.
+    /// Returns the next batch of checkpoints, if one is due. `left_s` returns a lease's remaining
+    /// seconds.
     pub(crate) fn due_checkpoints(
         &mut self,
         now: Time,
@@ -92,21 +97,23 @@ impl InheritedLeases {
         self.next =
             rest.next().map(|first| NextCheckpointBatch { at: at + interval, first, interval });
         if self.next.is_none() {
-            // Rounds that this member has missed are left out.
+            // The round is complete. Skip any rounds whose time has already passed.
             let next_s = (now.since(self.promoted_at).as_secs() + 1).next_power_of_two();
             self.round_offset = Duration::from_secs(next_s);
         }
         due
     }
 
-    /// The time between the commands of a round that begins. There must be a lease.
+    /// Returns the interval between batches for a round that is starting. There must be at least
+    /// one lease.
     fn batch_interval(&self) -> Duration {
         let batches = u32::try_from(self.ids.len().div_ceil(CHECKPOINTS_MAX)).unwrap_or(u32::MAX);
         (self.round_offset / batches).min(BATCH_INTERVAL_MAX)
     }
 }
 
-/// The length of the previous term, by the times at which this member applied the first entries.
+/// Measures the previous Raft term's length, from the times at which this member applied each
+/// term's first entry.
 #[derive(Debug, Default)]
 pub(crate) struct TermLengths {
     started_at: Option<Time>,
@@ -119,7 +126,8 @@ impl TermLengths {
             self.started_at.replace(now).map_or(Duration::ZERO, |started_at| now.since(started_at));
     }
 
-    /// The length includes the election that ended the term. It is zero if it is not known.
+    /// Returns the previous term's length, including the election that ended it, or zero if it is
+    /// unknown.
     pub(crate) fn previous(&self) -> Duration {
         self.previous
     }

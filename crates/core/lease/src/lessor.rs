@@ -1,4 +1,7 @@
-//! All leases, and their deadlines on the leader.
+//! The lessor, which holds all leases and, on the leader, tracks their deadlines.
+//!
+//! A *checkpoint* records a lease's remaining time in the Raft log, so that a new leader does not
+//! restart the full TTL. A renewal must first remove it.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -11,15 +14,15 @@ use crate::inherited::{InheritedLeases, TermLengths};
 use crate::schedule::LeaseSchedule;
 use crate::{LeaseRecord, LeaseRefusal, TTL_MAX_S};
 
-/// The number of leases that may expire in one round, as in etcd.
+/// The maximum number of leases that expire in one round, as in etcd.
 const EXPIRED_MAX: usize = 500;
 
-/// The time between two rounds of expiry. At most 1,000 leases expire per second, as in etcd, so
-/// that the revokes leave room for other commands when many leases expire together.
+/// The interval between expiry rounds. As in etcd, at most 1,000 leases expire per second, so that
+/// a mass expiry does not crowd out other commands.
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 
-/// How many deadlines a promotion may set within one second: three quarters of the leases that can
-/// expire in a second. The rest is left to leases that expire at their regular time, as in etcd.
+/// The maximum number of deadlines that a promotion places within one second. As in etcd, this is
+/// three quarters of the expiry rate limit, which leaves the rest for leases that expire normally.
 const DEADLINES_PER_SECOND_MAX: usize = 750;
 
 /// A promotion spreads the deadlines if at least this many leases have no checkpoint.
@@ -31,8 +34,8 @@ pub struct Config {
     /// The minimum TTL in seconds; smaller TTLs are raised to it. It is longer than an election, so
     /// that a lease does not expire only because the leader was lost.
     pub ttl_min_s: i64,
-    /// A promotion adds twice this to the TTL of a lease without a checkpoint, because a former
-    /// leader that is cut off can renew the lease for that long.
+    /// A promotion adds twice this to the TTL of a lease without a checkpoint, because a
+    /// partitioned former leader can keep renewing the lease for that long.
     pub election_timeout: Duration,
     /// How long to wait before proposing a revoke again if the lease still exists.
     pub retry: Duration,
@@ -47,18 +50,18 @@ pub struct Config {
 pub struct Lessor {
     config: Config,
     leases: BTreeMap<LeaseId, LeaseState>,
-    /// On the leader, when each lease must be checked next; empty on other members. Most leases are
-    /// renewed many times before they expire, so a renewal does not move the entry. Each lease has
-    /// one entry, at or before the time when it must be checked.
+    /// When each lease must be checked next; empty except on the leader. Each lease has one entry,
+    /// at or before the time when a check is needed. A renewal does not move the entry, because
+    /// most leases are renewed many times before they expire.
     schedule: LeaseSchedule,
     inherited: InheritedLeases,
     in_flight: InFlightCheckpoints,
     terms: TermLengths,
-    /// Until this time, a former leader may renew leases.
+    /// Until this time, a former leader may still be renewing leases.
     grace_until: Time,
-    /// Whether this member is the leader, so that its deadlines count.
+    /// Whether this member is the leader, which alone tracks expiry.
     primary: bool,
-    /// The earliest time of the next round of expiry.
+    /// The earliest time of the next expiry round.
     next_expiry_round: Time,
     /// The last period in which this member could not renew leases.
     pause: Option<RenewalPause>,
@@ -68,9 +71,9 @@ pub struct Lessor {
 /// A command for the leader to propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Store the remaining times of these leases, so that the next leader does not start them again
-    /// with the whole TTL. A time of 0 removes the checkpoint. These commands must enter the log in
-    /// their order, at most once, and only in this term. Any of them may be lost.
+    /// Store the remaining times of these leases, so that the next leader does not restart their
+    /// full TTL. A time of 0 removes the checkpoint. These commands must enter the log in order, at
+    /// most once, and only in the current term. Any of them may be lost.
     Checkpoint(Vec<(LeaseId, i64)>),
     /// Revoke these leases.
     Expire(Vec<LeaseId>),
@@ -79,16 +82,15 @@ pub enum Effect {
 /// The result of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewalOutcome {
-    /// The lease is past its deadline and will be revoked. Answer the request after the revoke is
-    /// applied.
+    /// The lease is past its deadline and will be revoked. Respond to the request after the
+    /// revocation is applied.
     Expired,
     /// This member is not the leader. Send the request to the leader.
     NotPrimary,
-    /// The lease has a checkpoint, or one is on its way to the log. The next leader would use it
-    /// although the lease was renewed. The lessor emits its removal. Try again when that is
-    /// applied.
+    /// The lease has a checkpoint, or one is in flight. The next leader would use that checkpoint
+    /// despite the renewal, so the lessor emits a command to remove it. Retry once that is applied.
     NeedsCheckpoint,
-    /// The lease was renewed for its whole TTL.
+    /// The lease was renewed for its full TTL.
     Renewed {
         /// The granted TTL in seconds.
         ttl_s: i64,
@@ -114,14 +116,14 @@ struct LeaseState {
     deadline: Time,
     /// Valid only on the leader.
     origin: LeaseOrigin,
-    /// On a leader that checkpoints leases, when to checkpoint this one next. `None` if too little
-    /// time is left.
+    /// When the next periodic checkpoint is due. `None` if periodic checkpoints are disabled, or
+    /// too little time is left.
     checkpoint_at: Option<Time>,
     /// The time of this lease's entry in the schedule, if it has one.
     check_at: Option<Time>,
 }
 
-/// How the leader got a lease.
+/// How the current leader came to hold a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseOrigin {
     /// It was granted in this term.
@@ -132,7 +134,8 @@ enum LeaseOrigin {
     InheritedAndRenewed,
 }
 
-/// A lease whose deadline is later than `from` can be renewed until `until`.
+/// A period in which keep-alives could not be processed. A lease whose deadline is after `from` can
+/// still be renewed until `until`.
 #[derive(Clone, Copy, Debug)]
 struct RenewalPause {
     from: Time,
@@ -140,7 +143,7 @@ struct RenewalPause {
 }
 
 impl Lessor {
-    /// A lessor without leases, on a member that does not lead.
+    /// Creates a lessor without leases, for a member that is not the leader.
     #[must_use]
     pub fn new(config: Config) -> Self {
         Self {
@@ -177,7 +180,8 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// [`LeaseRefusal::TtlTooLarge`], [`LeaseRefusal::Exists`].
+    /// Returns [`LeaseRefusal::TtlTooLarge`] if the TTL exceeds [`TTL_MAX_S`], and
+    /// [`LeaseRefusal::Exists`] if the ID is in use.
     pub fn grant(
         &mut self,
         now: Time,
@@ -198,7 +202,7 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// [`LeaseRefusal::NotFound`].
+    /// Returns [`LeaseRefusal::NotFound`] if the lease does not exist.
     pub fn revoke(&mut self, id: LeaseId) -> Result<(), LeaseRefusal> {
         let lease = self.leases.remove(&id).ok_or(LeaseRefusal::NotFound)?;
         if let Some(check_at) = lease.check_at {
@@ -209,16 +213,15 @@ impl Lessor {
         Ok(())
     }
 
-    /// Stores the remaining time of a lease; 0 removes the checkpoint. Returns the record to
-    /// persist, or `None` if the lease does not exist, because it may have been revoked in the
-    /// meantime.
+    /// Applies a checkpoint command; a `remaining_s` of 0 removes the checkpoint. Returns the
+    /// record to persist, or `None` if the lease has been revoked in the meantime.
     pub fn checkpoint(&mut self, now: Time, id: LeaseId, remaining_s: i64) -> Option<LeaseRecord> {
         self.in_flight.record_applied(id, remaining_s);
         self.set_checkpoint(now, id, remaining_s)
     }
 
-    /// Removes the checkpoints of all leases. Deadlines stay, and emitted commands still count as
-    /// under way.
+    /// Removes the checkpoints of all leases. Deadlines are unchanged, and emitted commands still
+    /// count as in flight.
     pub fn remove_checkpoints(&mut self, now: Time) {
         let checkpointed = self.leases.iter().filter(|(_, lease)| lease.remaining_s != 0);
         let ids: Vec<LeaseId> = checkpointed.map(|(id, _)| *id).collect();
@@ -227,13 +230,14 @@ impl Lessor {
         }
     }
 
-    /// This member applies the first entry of a term.
+    /// Records that this member is applying the first entry of a new term.
     pub fn begin_term(&mut self, now: Time) {
         self.terms.begin_term(now);
     }
 
-    /// This member has become the leader. The new deadline of each lease is its checkpointed
-    /// remaining time, or its whole TTL plus two election timeouts without a checkpoint.
+    /// Starts tracking expiry, because this member has become the leader. Each lease gets its
+    /// checkpointed remaining time or, without a checkpoint, its full TTL plus two election
+    /// timeouts.
     pub fn promote(&mut self, now: Time) {
         self.demote();
         self.primary = true;
@@ -243,15 +247,17 @@ impl Lessor {
             let left = seconds(
                 lease.ttl_after_failover_s() / if planted!(LeaseShortened) { 2 } else { 1 },
             );
-            // No leader can renew a lease while its checkpoint exists.
+            // A checkpointed lease needs no grace period, because no leader can renew it while the
+            // checkpoint exists.
             if lease.remaining_s > 0 {
                 checkpointed.push((now + left, *id));
             } else {
                 restarted.push((self.grace_until + left, *id));
             }
         }
-        // Checkpoints are not spread. Each leader would put a dead client's lease behind those of
-        // live clients again, and give it back the time that it has used up.
+        // Checkpointed deadlines are not spread. Otherwise every new leader would move a dead
+        // client's lease behind those of live clients again, and give back the time that it has
+        // already used.
         if restarted.len() >= SPREAD_LEASES_MIN {
             restarted.sort_unstable();
             spread_deadlines(&mut restarted);
@@ -265,13 +271,15 @@ impl Lessor {
         }
     }
 
-    /// Call this directly after a promotion, if every member removes a checkpoint before it renews
-    /// the lease. Leases that the previous leader may have had no time to expire are then
-    /// checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for them. Long leases
-    /// get fewer checkpoints.
+    /// Starts checkpointing the leases that the previous leader may have had no time to expire.
+    /// They are checkpointed after 1, 2, 4, 8 … seconds, until a keep-alive arrives for them. Long
+    /// leases are checkpointed less often.
+    ///
+    /// Call this directly after a promotion, and only if every member removes a lease's checkpoint
+    /// before renewing it.
     pub fn checkpoint_inherited(&mut self, now: Time) {
         assert!(self.primary, "only the leader checkpoints leases");
-        // The previous leader did not lead during the election, which can take two timeouts.
+        // The previous term's length includes the election, which can take two timeouts.
         let election = self.config.election_timeout.saturating_mul(2);
         let previous_tenure = self.terms.previous().saturating_sub(election);
         let ids = self
@@ -284,18 +292,18 @@ impl Lessor {
         self.inherited = InheritedLeases::new(now, ids.collect());
     }
 
-    /// Ends the checkpoints that [`checkpoint_inherited`](Self::checkpoint_inherited) has started.
+    /// Stops the checkpoints that [`checkpoint_inherited`](Self::checkpoint_inherited) started.
     pub fn stop_inherited_checkpoints(&mut self) {
         self.inherited = InheritedLeases::default();
     }
 
-    /// Call this after a promotion if this lessor replaces another one within a term. The commands
-    /// that the other one has emitted can still be applied.
+    /// Takes over the in-flight commands of `previous`, which may still be applied. Call this after
+    /// the promotion if this lessor replaces another one within a term.
     pub fn continue_term_of(&mut self, previous: &Self) {
         self.in_flight.clone_from(&previous.in_flight);
     }
 
-    /// This member is not the leader any more, so its deadlines do not count.
+    /// Stops tracking expiry, because this member has lost the leadership.
     pub fn demote(&mut self) {
         self.primary = false;
         self.schedule.clear();
@@ -307,13 +315,13 @@ impl Lessor {
         }
     }
 
-    /// This member could not renew leases between these times. A lease whose deadline passed in
-    /// that period can be renewed until one election timeout after its end, so that keep-alives
-    /// that were waiting are not too late.
+    /// Records that this member could not process keep-alives between `from` and `to`. A lease
+    /// whose deadline passed in that period can be renewed until one election timeout after `to`,
+    /// so that the queued keep-alives are not too late.
     pub fn record_pause(&mut self, from: Time, to: Time) {
-        // A pause that begins before the end of the last grace period continues the last pause.
-        // Otherwise, leases whose deadline passed in the last one would lose the rest of their
-        // grace.
+        // A pause that starts within the previous pause's grace period extends that pause.
+        // Otherwise the leases whose deadlines passed in the previous pause would lose the rest of
+        // their grace period.
         let ongoing = self.pause.filter(|pause| from < pause.until);
         let from = ongoing.map_or(from, |pause| pause.from);
         let until = to + self.config.election_timeout;
@@ -322,7 +330,7 @@ impl Lessor {
         self.next_expiry_round = self.next_expiry_round.max(until);
     }
 
-    /// Whether this member is the leader, so that its deadlines count.
+    /// Returns whether this member is the leader, which alone tracks expiry.
     #[must_use]
     pub fn is_primary(&self) -> bool {
         self.primary
@@ -338,7 +346,8 @@ impl Lessor {
             return RenewalOutcome::Unknown;
         };
         if lease.deadline <= now && pause.is_none_or(|pause| lease.deadline <= pause.from) {
-            // The keep-alive blocks its stream until the revoke, so that goes ahead of any backlog.
+            // The keep-alive blocks its stream until the lease is revoked, so move the lease ahead
+            // of any expiry backlog.
             if lease.check_at.is_some_and(|check_at| check_at <= now) {
                 self.schedule_at(id, Time::ZERO);
             }
@@ -348,13 +357,16 @@ impl Lessor {
             lease.origin = LeaseOrigin::InheritedAndRenewed;
             self.inherited.remove(id);
         }
-        // A former leader may answer a later keep-alive for a lease that it knows.
+        // A former leader may still acknowledge a later keep-alive for an inherited lease, so start
+        // its TTL no earlier than the end of the grace period.
         let from =
             if lease.origin == LeaseOrigin::Granted { now } else { now.max(self.grace_until) };
-        // The deadline also moves if the answer has to wait, because the keep-alive came in time.
+        // Extend the deadline even if the response has to wait, because the keep-alive arrived in
+        // time.
         lease.deadline = from + seconds(lease.ttl_s);
         let LeaseState { ttl_s, remaining_s, deadline, check_at, .. } = *lease;
-        // An earlier entry in the schedule stays. `handle_timeout` finds the new deadline there.
+        // Reschedule only if the check would come too late. An earlier check finds the new deadline
+        // and reschedules itself.
         if check_at.is_some_and(|check_at| check_at > deadline) {
             self.schedule_check(id);
         }
@@ -366,22 +378,22 @@ impl Lessor {
         RenewalOutcome::Renewed { ttl_s }
     }
 
-    /// The remaining time of a lease, or `None` if it does not exist.
+    /// Returns the remaining time of a lease, or `None` if it does not exist.
     ///
-    /// Other members than the leader return the whole TTL, because they have no deadlines.
+    /// A member that is not the leader has no deadlines, and returns the full TTL.
     #[must_use]
     pub fn remaining(&self, now: Time, id: LeaseId) -> Option<RemainingTtl> {
         let lease = self.leases.get(&id)?;
         let remaining_s = match lease.origin {
             _ if !self.primary => lease.ttl_s,
             LeaseOrigin::Granted | LeaseOrigin::Inherited => seconds_until(lease.deadline, now),
-            // As in etcd, a renewed lease shows no more than its TTL.
+            // Hide the grace period: as in etcd, a renewed lease reports no more than its TTL.
             LeaseOrigin::InheritedAndRenewed => seconds_until(lease.deadline, now).min(lease.ttl_s),
         };
         Some(RemainingTtl { remaining_s, ttl_s: lease.ttl_s })
     }
 
-    /// The record of a lease, as it is persisted.
+    /// Returns the persistent record of a lease.
     #[must_use]
     pub fn record(&self, id: LeaseId) -> Option<LeaseRecord> {
         let lease = self.leases.get(&id)?;
@@ -394,7 +406,7 @@ impl Lessor {
         self.leases.len()
     }
 
-    /// The IDs of all leases: on the leader ordered by deadline, on other members by ID.
+    /// Returns all lease IDs, ordered by deadline on the leader and by ID on other members.
     #[must_use]
     pub fn ids(&self) -> Vec<LeaseId> {
         let mut ids: Vec<LeaseId> = self.leases.keys().copied().collect();
@@ -404,7 +416,7 @@ impl Lessor {
         ids
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) must be called next.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Time> {
         let scheduled = self.schedule.next_due().map(|first| first.max(self.next_expiry_round));
@@ -414,12 +426,12 @@ impl Lessor {
             .min()
     }
 
-    /// Finds the leases that expire by this time, or need a checkpoint or its removal.
+    /// Emits the revocations, checkpoints and checkpoint removals that are due.
     pub fn handle_timeout(&mut self, now: Time) {
         if !self.primary {
             return;
         }
-        // Keep-alives wait for a removal, so it is repeated sooner than a revocation.
+        // Keep-alives are blocked on a removal, so it is retried sooner than a revocation.
         let retry_at = now + self.config.retry.min(self.config.election_timeout);
         let stored_s = |id: LeaseId| self.leases.get(&id).map(|lease| lease.remaining_s);
         let removals = self.in_flight.due_removals(now, retry_at, stored_s);
@@ -433,12 +445,12 @@ impl Lessor {
         self.emit_checkpoints(checkpoints);
     }
 
-    /// The next command to propose.
+    /// Returns the next command to propose.
     pub fn poll(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }
 
-    /// Does one round of expiry and of periodic checkpoints.
+    /// Runs one round of expiry and periodic checkpoints.
     fn check_scheduled(&mut self, now: Time) {
         let mut expired = Vec::new();
         let mut checkpoints = Vec::new();
@@ -450,7 +462,8 @@ impl Lessor {
             lease.check_at = None;
             if lease.deadline <= now {
                 expired.push(id);
-                // The revoke may be lost, for example when the leader changes.
+                // Schedule a retry, because the revoke proposal may be lost, for example in a
+                // leader change.
                 self.schedule_at(id, now + self.config.retry);
                 continue;
             }
@@ -503,14 +516,14 @@ impl Lessor {
         if self.primary {
             self.schedule_check(id);
         }
-        // The checkpoint of a revoked lease with this id would shorten the new one.
+        // An in-flight checkpoint of a revoked lease with the same ID would shorten the new lease.
         if self.in_flight.has_checkpoint(id) {
             self.in_flight.request_removal(now, id);
         }
     }
 
-    /// The remaining time of the lease, rounded up, if its checkpoint is due. Returns `None` if the
-    /// whole TTL is left, because then a checkpoint would change nothing.
+    /// Returns the lease's remaining time, rounded up, if a periodic checkpoint is due. Returns
+    /// `None` if the full TTL is left, because a checkpoint would then change nothing.
     fn checkpoint_due(&mut self, now: Time, id: LeaseId) -> Option<i64> {
         let every = self.config.checkpoint_every?;
         let lease = self.leases.get_mut(&id)?;
@@ -543,15 +556,15 @@ impl Lessor {
 }
 
 impl Config {
-    /// For how long a leader that is cut off can renew leases. It checks its quorum once in each
-    /// election timeout, and the first check can still succeed.
+    /// Returns how long a partitioned leader can keep renewing leases. It checks its quorum once
+    /// per election timeout, and the first check after the partition can still succeed.
     fn grace_period(&self) -> Duration {
         self.election_timeout.saturating_mul(2)
     }
 
-    /// When to checkpoint a lease with this much time left. A lease with no more than one interval
-    /// left is not checkpointed, even if it is renewed for a long time. A new leader prolongs it
-    /// only a little, and each renewal after a checkpoint costs a log entry.
+    /// Returns when to checkpoint a lease with `left_s` seconds left. A lease with at most one
+    /// interval left is never checkpointed, however long it is renewed: a new leader extends it
+    /// only slightly, and each renewal after a checkpoint would cost a log entry.
     fn next_checkpoint(&self, now: Time, left_s: i64) -> Option<Time> {
         let every = self.checkpoint_every?;
         (seconds(left_s) > every).then_some(now + every)
@@ -559,21 +572,21 @@ impl Config {
 }
 
 impl LeaseState {
-    /// The time to the deadline, for a checkpoint. It is rounded up, because the next leader must
-    /// not let the lease expire early.
+    /// Returns the seconds until the deadline, for a checkpoint. Rounds up, because the next leader
+    /// must not expire the lease early.
     fn remaining_ceil_s(&self, now: Time) -> i64 {
         let left = self.deadline.since(now);
         floor_secs(left).saturating_add(i64::from(left.subsec_nanos() > 0))
     }
 
-    /// The time that the next leader gives the lease, without election timeouts.
+    /// Returns the time that a new leader would give the lease, excluding the grace period.
     fn ttl_after_failover_s(&self) -> i64 {
         if self.remaining_s > 0 { self.remaining_s } else { self.ttl_s }
     }
 }
 
-/// Delays deadlines so that at most [`DEADLINES_PER_SECOND_MAX`] fall into any second. They must be
-/// sorted.
+/// Postpones deadlines so that at most [`DEADLINES_PER_SECOND_MAX`] fall within any second.
+/// `deadlines` must be sorted.
 fn spread_deadlines(deadlines: &mut [(Time, LeaseId)]) {
     debug_assert!(deadlines.is_sorted(), "the deadlines must be sorted");
     for later in DEADLINES_PER_SECOND_MAX..deadlines.len() {
@@ -582,8 +595,8 @@ fn spread_deadlines(deadlines: &mut [(Time, LeaseId)]) {
     }
 }
 
-/// Converts a TTL. It is positive, because grants raise it to the minimum, and at most
-/// [`TTL_MAX_S`].
+/// Converts a TTL to a duration. A TTL is always positive, because grants raise it to the minimum,
+/// and at most [`TTL_MAX_S`].
 fn seconds(ttl_s: i64) -> Duration {
     Duration::from_secs(ttl_s.unsigned_abs())
 }
@@ -592,7 +605,8 @@ fn floor_secs(span: Duration) -> i64 {
     i64::try_from(span.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The seconds from `now` to the deadline, rounded down. Negative if the deadline has passed.
+/// Returns the seconds from `now` to the deadline, rounded down. The result is negative if the
+/// deadline has passed.
 fn seconds_until(deadline: Time, now: Time) -> i64 {
     if deadline >= now {
         return floor_secs(deadline.since(now));

@@ -1,4 +1,4 @@
-//! The leases of the cluster, and when they expire.
+//! The cluster's leases: grants, keep-alives, checkpoints and expiry.
 //!
 //! ```text
 //!   grant, revoke, checkpoint (applied commands) ─┐            ┌─► Expire      propose revokes
@@ -6,40 +6,43 @@
 //!   renew (keep-alives, leader only) ─────────────┘            └─► Checkpoint  propose checkpoints
 //! ```
 //!
-//! Every member stores every lease, but only the leader's deadlines count. The input is applied
-//! commands, changes of leadership and the time. The output is leases to revoke and to checkpoint.
-//! The leader proposes these like other commands, so that all members revoke a lease at the same
+//! Every member stores every lease, but only the leader tracks expiry. The inputs are applied
+//! commands, leader changes and the time. The outputs are the leases to revoke and to checkpoint.
+//! The leader proposes these like any other command, so that all members revoke a lease at the same
 //! log index.
+//!
+//! A *checkpoint* records a lease's remaining time in the Raft log, so that a new leader does not
+//! restart the full TTL.
 //!
 //! # The path of a keep-alive
 //!
-//! 1. `api` takes up to 128 requests of a stream at once. On a follower, `host` forwards them to
+//! 1. `api` takes up to 128 requests from a stream at once. On a follower, `host` forwards them to
 //!    the leader.
-//! 2. In `pipeline`, the request overtakes key writes that wait for the state machine.
-//! 3. The leader moves the deadline in memory, and writes nothing. If the lease has a checkpoint,
-//!    or one is on its way, the response waits until its removal is applied (`under_way.rs`).
-//! 4. Only the leader's deadlines count. It revokes an expired lease, with its keys, through the
-//!    log.
-//! 5. A new leader restarts all deadlines. After a short term, it checkpoints the leases that get
-//!    no keep-alives (`inherited.rs`).
+//! 2. In `pipeline`, the request overtakes key writes that are waiting for the state machine.
+//! 3. The leader extends the deadline in memory, and writes nothing. If the lease has a checkpoint,
+//!    or one is in flight, the response waits until the checkpoint's removal is applied
+//!    (`in_flight.rs`).
+//! 4. When a lease expires, the leader revokes it and its keys through the log.
+//! 5. A new leader restarts all deadlines. If the previous term was short, it checkpoints the
+//!    leases that get no keep-alives (`inherited.rs`).
 //!
 //! # Invariants
 //!
-//! - A lease does not expire early. It expires only after its time has passed on the leader's own
-//!   clock. That time is the whole TTL after a grant or a renewal. After a promotion it is the
-//!   checkpointed remaining time, or the whole TTL and two election timeouts without a checkpoint.
-//! - The same leader does not renew a lease after its deadline. The only exception is a deadline
-//!   that passed while this member could not renew leases ([`Lessor::record_pause`]).
-//! - A change of leader never shortens a lease below its last checkpoint.
-//! - A renewal is not answered while the lease has a checkpoint, or can still get one that was
-//!   emitted before (`under_way.rs`).
-//! - A lease without keep-alives ends even if leaders change again and again, as long as they last
-//!   for more than a second, or two seconds with many leases (`inherited.rs`).
+//! - A lease never expires early, by the leader's own clock. After a grant or a renewal, it lasts
+//!   the full TTL. After a promotion, it lasts the checkpointed remaining time or, without a
+//!   checkpoint, the full TTL plus two election timeouts.
+//! - A leader never renews a lease after its deadline, unless the deadline passed while the member
+//!   was unable to process renewals ([`Lessor::record_pause`]).
+//! - A leader change never shortens a lease below its last checkpoint.
+//! - A renewal is not acknowledged while the lease has a checkpoint, or while one is in flight
+//!   (`in_flight.rs`).
+//! - A lease without keep-alives expires even under repeated leader changes, as long as each leader
+//!   lasts more than one second, or two seconds with many leases (`inherited.rs`).
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The clock, and which keys are attached to a lease. The engine stores these, because there may be
-//! many.
+//! This crate has no clock, and does not track which keys are attached to a lease. The engine
+//! stores those, because there may be many.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! The data of a lease that every member stores.
+//! The replicated record of a lease, and the reasons for refusing a lease command.
 
 use units::LeaseId;
 
@@ -6,19 +6,19 @@ use units::LeaseId;
 /// overflow etcd's clock.
 pub const TTL_MAX_S: i64 = 9_000_000_000;
 
-/// The data of a lease that every member holds and stores.
+/// The replicated state of a lease, which every member persists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRecord {
     /// The lease's ID.
     pub id: LeaseId,
-    /// The granted TTL in seconds. It is at least the minimum TTL of the member that returns it.
+    /// The granted TTL in seconds, raised to this member's minimum TTL.
     pub ttl_s: i64,
     /// The remaining time at the last checkpoint, in seconds; 0 if there was no checkpoint since
     /// the last renewal.
     pub remaining_s: i64,
 }
 
-/// Why a command about a lease is rejected. All members reject it for the same reason.
+/// Why a lease command is refused. All members refuse it for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseRefusal {
     /// A lease with this ID exists.

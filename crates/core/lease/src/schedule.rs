@@ -1,4 +1,4 @@
-//! Leases ordered by time.
+//! A timer queue of lease IDs.
 
 use alloc::collections::BTreeSet;
 

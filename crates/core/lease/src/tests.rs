@@ -1,4 +1,4 @@
-//! Each test is named after the rule of etcd's lease behaviour that it checks.
+//! Tests that the lessor behaves like etcd's.
 
 mod failover;
 
@@ -24,7 +24,7 @@ fn at(millis: u64) -> Time {
     Time(Duration::from_millis(millis))
 }
 
-/// A leader that has granted leases with these TTLs at time 0. Their ids count from 1.
+/// Creates a leader that has granted leases with these TTLs at time 0. The lease IDs start at 1.
 fn leader(config: Config, ttls_s: &[i64]) -> Lessor {
     let mut lessor = Lessor::new(config);
     lessor.promote(at(0));
@@ -34,8 +34,8 @@ fn leader(config: Config, ttls_s: &[i64]) -> Lessor {
     lessor
 }
 
-/// Lets time pass until `until`. Calls the lessor at each of its deadlines and returns its effects
-/// with their times.
+/// Advances time to `until`, firing each of the lessor's timeouts. Returns its effects with their
+/// times.
 fn run(lessor: &mut Lessor, until: Time) -> Vec<(Time, Effect)> {
     let mut effects = Vec::new();
     while let Some(deadline) = lessor.deadline().filter(|deadline| *deadline <= until) {
@@ -181,8 +181,8 @@ fn a_mass_expiry_is_rate_limited() {
     assert_eq!(rounds, [(at(5_000), 500), (at(5_500), 500), (at(6_000), 200)]);
 }
 
-/// Lets time pass as [`run`] does, on a leader whose checkpoints are applied at once. Returns the
-/// checkpoints. No lease may expire.
+/// Like [`run`], but applies each checkpoint immediately. Returns the checkpoints, and panics if a
+/// lease expires.
 fn run_checkpoints(lessor: &mut Lessor, until: Time) -> Vec<(Time, i64, i64)> {
     let mut checkpoints = Vec::new();
     while let Some(deadline) = lessor.deadline().filter(|deadline| *deadline <= until) {
@@ -224,7 +224,7 @@ fn short_leases_are_never_checkpointed() {
 #[test]
 fn a_renewed_lease_is_still_checkpointed_periodically() {
     let mut lessor = leader(CHECKPOINTING, &[1_000]);
-    // At 300 s the whole TTL is left, so there is no checkpoint.
+    // At 300 s the full TTL is left, so there is no checkpoint.
     assert_eq!(lessor.renew(at(300_000), LeaseId(1)), RenewalOutcome::Renewed { ttl_s: 1_000 });
     assert_eq!(run_checkpoints(&mut lessor, at(600_000)), [(at(600_000), 1, 700)]);
     assert_eq!(lessor.renew(at(600_001), LeaseId(1)), RenewalOutcome::NeedsCheckpoint);

@@ -1,4 +1,5 @@
-//! Leases while leaders change, and the order of checkpoints and renewals.
+//! Tests of lease expiry across leader changes, and of the ordering between renewals and
+//! checkpoints, which record a lease's remaining time in the log.
 
 use alloc::vec::Vec;
 
@@ -16,14 +17,14 @@ fn elect(lessor: &mut Lessor, now: Time) {
     lessor.checkpoint_inherited(now);
 }
 
-/// A member that starts with one lease.
+/// Creates a lessor that has restored one lease at startup.
 fn with_stored_lease(ttl_s: i64, remaining_s: i64) -> Lessor {
     let mut lessor = Lessor::new(CONFIG);
     lessor.restore(LeaseRecord { id: ID, ttl_s, remaining_s });
     lessor
 }
 
-/// A leader that has emitted a checkpoint at 1 s, for a lease of 10 s.
+/// Creates a leader that has emitted a checkpoint at 1 s, for a lease of 10 s.
 fn with_emitted_checkpoint() -> Lessor {
     let mut lessor = with_stored_lease(10, 0);
     elect(&mut lessor, at(0));
@@ -35,7 +36,8 @@ fn emitted(millis: u64, remaining_s: i64) -> (Time, Effect) {
     (at(millis), Effect::Checkpoint([(ID, remaining_s)].to_vec()))
 }
 
-/// Lets time pass, and applies checkpoints at once. Returns when the lease expires, if it does.
+/// Advances time to `until`, applying checkpoints immediately. Returns the time at which a lease
+/// expires, if one does.
 fn run_until_expiry(lessor: &mut Lessor, until: Time) -> Option<Time> {
     while let Some(now) = lessor.deadline().filter(|deadline| *deadline <= until) {
         lessor.handle_timeout(now);
@@ -60,7 +62,8 @@ fn an_abandoned_lease_expires_despite_frequent_leader_changes() {
             elect(&mut lessor, at(term * 1_500));
             run_until_expiry(&mut lessor, at(term * 1_500 + 1_499))
         });
-        // Each term uses up one of twelve seconds.
+        // The lease starts with 12 s (its TTL plus the grace period), and each term deducts one
+        // second.
         assert_eq!(end, Some(at(11 * 1_500 + 1_000)));
     }
 }
@@ -76,8 +79,8 @@ fn an_abandoned_lease_expires_although_slow_elections_make_terms_look_long() {
     assert_eq!(end, Some(at(12_000)));
 }
 
-/// Elects a leader at this interval, while 2,000 leases are renewed and one with a higher id is
-/// not. Returns when a lease expires.
+/// Elects a new leader every `term_ms`, while 2,000 leases are renewed and one with a higher ID is
+/// not. Returns the time at which a lease expires.
 fn expiry_among_live_leases(term_ms: u64) -> Option<Time> {
     const LIVE: i64 = 2_000;
     let mut lessor = Lessor::new(CONFIG);
@@ -102,13 +105,14 @@ fn expiry_among_live_leases(term_ms: u64) -> Option<Time> {
 
 #[test]
 fn an_abandoned_lease_among_many_live_ones_expires_despite_short_terms() {
-    // The first leader delays its deadline to 14 s, and each term uses up one of them.
+    // The first leader spreads the abandoned lease's deadline to 14 s, and each term deducts one
+    // second.
     assert_eq!(expiry_among_live_leases(1_500), Some(at(14 * 1_500 + 1_000)));
 }
 
 #[test]
 fn an_abandoned_lease_expires_although_spreading_delays_it_past_the_term() {
-    // Its last checkpoint in the first term is that after 8 s.
+    // The first term's last checkpoint is at 8 s, which leaves 6 s.
     assert_eq!(expiry_among_live_leases(14_000), Some(at(2 * 14_000 + 6_000)));
 }
 
