@@ -1,7 +1,9 @@
-//! Tags peer messages with the sender's timeline, and checks the tags of others.
+//! Tags outgoing peer messages with the sender's timeline, and checks the tags of incoming ones. A
+//! timeline identifies one history of a cluster, so this keeps a restored or forced cluster from
+//! exchanging data with the original.
 //!
-//! A peer message is a version byte followed by protobuf. The tag is one more field at its end,
-//! which etcd and older releases skip. So every transport carries it unchanged.
+//! A peer message is a version byte followed by protobuf. The tag is an extra protobuf field at the
+//! end, which etcd and older releases skip. So every transport carries it unchanged.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -11,7 +13,8 @@ use units::planted;
 
 use crate::timeline::{Timeline, TimelineRelation};
 
-/// A member's timeline, prepared for checking each message. The default accepts all messages.
+/// A member's timeline and its encoded tag, for checking each message cheaply. The default gate
+/// accepts all messages.
 #[derive(Clone, Debug, Default)]
 pub struct TimelineGate {
     timeline: Timeline,
@@ -25,10 +28,10 @@ struct TimelineTag {
 }
 
 impl TimelineGate {
-    /// The gate of a member on this timeline.
+    /// Creates the gate for a member on this timeline.
     #[must_use]
     pub fn new(timeline: &Timeline) -> Self {
-        // The parent and the root show whether two timelines differ, and whether they are related.
+        // The parent and the root are enough to show whether timelines differ or are related.
         let mut abridged = timeline.clone();
         if let [parent, .., root] = abridged.ancestors[..] {
             abridged.ancestors = [parent, root].into();
@@ -37,13 +40,13 @@ impl TimelineGate {
         Self { timeline: timeline.clone(), tag }
     }
 
-    /// The bytes to append to each message. The unknown timeline has none.
+    /// Returns the bytes to append to each message. They are empty if the timeline is unknown.
     #[must_use]
     pub fn tag(&self) -> &[u8] {
         &self.tag
     }
 
-    /// Whether the message may be from this timeline.
+    /// Returns true unless the message is known to come from a different timeline.
     #[must_use]
     pub fn accepts(&self, message: &[u8]) -> bool {
         message.ends_with(&self.tag)
@@ -51,14 +54,16 @@ impl TimelineGate {
             || planted!(TimelineUnchecked)
     }
 
-    /// Whether this timeline began with a bootstrap, and that of the message with another one.
+    /// Returns whether this timeline started with a bootstrap, and the message's timeline descends
+    /// from a different bootstrap.
     #[must_use]
     pub fn is_other_bootstrap(&self, message: &[u8]) -> bool {
         self.timeline.ancestors.is_empty()
             && self.relation_to(message) == TimelineRelation::Unrelated
     }
 
-    /// A malformed message has the unknown timeline. Its own decoder rejects it.
+    /// Compares this timeline with the message's. A malformed message counts as having an unknown
+    /// timeline, and is left for its own decoder to reject.
     fn relation_to(&self, message: &[u8]) -> TimelineRelation {
         let tagged = TimelineTag::decode(message.get(1..).unwrap_or_default()).unwrap_or_default();
         self.timeline.compare(&tagged.timeline.parse().unwrap_or_default())

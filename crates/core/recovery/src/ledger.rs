@@ -1,19 +1,22 @@
-//! What a cluster replicates about its backups.
+//! The replicated record of a cluster's own backups, with which it detects another cluster that
+//! writes to the same backup target.
 //!
-//! A member commits a random identity before it writes the manifest of a scheduled backup. A copy
-//! of the cluster, or a disk that was rolled back, lacks the later identities. So it knows that
-//! another writer has saved those backups, without relying on clocks or addresses.
+//! Before a member writes the manifest of a scheduled backup, it commits a random ID for it, the
+//! backup's *identity*. A clone of the cluster, or a disk that was rolled back, lacks the later
+//! identities. So it can tell that another writer saved those backups, without relying on clocks or
+//! addresses.
 
 use alloc::vec::Vec;
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-/// The identities that a cluster remembers. One would do, but a manifest can fail after its commit,
-/// and a cluster can return to an earlier target. They take 8 kB.
+/// How many identities a cluster retains, which takes 8 kB. The latest one is usually enough, but
+/// writing a manifest can fail after its identity is committed, and a cluster can switch back to an
+/// earlier target.
 const IDENTITIES_MAX: usize = 1_024;
 
-/// The members whose last corruption is remembered. Each manifest has a copy.
+/// For how many members the last corruption is retained. Every manifest contains this list.
 const CORRUPTIONS_MAX: usize = 16;
 
 /// The replicated record of a cluster's backups. Snapshot files do not contain it.
@@ -30,7 +33,7 @@ pub struct BackupLedger {
 /// A CORRUPT alarm, or the repair of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Message, Deserialize, Serialize)]
 pub struct Corruption {
-    /// The member's ID; 0 if the alarm names no member.
+    /// The member's ID; 0 if the alarm does not identify a member.
     #[prost(uint64, tag = "1")]
     pub member: u64,
     /// The Raft index of the alarm or the repair.
@@ -44,7 +47,7 @@ impl BackupLedger {
         push_bounded(&mut self.identities, identity, IDENTITIES_MAX);
     }
 
-    /// Records that a member's data was wrong before this index.
+    /// Records that a member's data was corrupt before this Raft index.
     pub fn add_corruption(&mut self, member: u64, index: u64) {
         self.corruptions.retain(|earlier| earlier.member != member);
         push_bounded(&mut self.corruptions, Corruption { member, index }, CORRUPTIONS_MAX);

@@ -1,32 +1,38 @@
-//! The decisions of disaster recovery.
+//! The rules for disaster recovery and backups, as pure functions.
 //!
-//! Cluster and member IDs survive `--force-new-cluster`, and a restore or a bootstrap can repeat
-//! them. So only a [`Timeline`] answers whether two members or backups have the same history.
+//! Cluster and member IDs survive `--force-new-cluster`, and a restore or a bootstrap can produce
+//! the same IDs again. So only a [`Timeline`], which identifies one history of a cluster, shows
+//! whether two members or backups have the same history.
+//!
+//! Backups are saved to a *target*, a directory or a bucket. A *chain* is a full backup and the
+//! incremental backups that follow it.
 //!
 //! | module | decides | used by |
 //! |---|---|---|
 //! | [`TimelineGate`] | which peer messages are accepted | `node`, `host` |
-//! | [`ledger`] | which backups are a cluster's own | `state`, `backup` |
+//! | [`ledger`] | which backups a cluster has written itself | `state`, `backup` |
 //! | [`succession`] | whether a cluster may add a backup to a target | `backup` |
-//! | [`retention`] | what has expired, and which backup a time selects | `backup`, `autopilot` |
-//! | [`scrub`] | which backup is read back next | `autopilot` |
-//! | [`times`] | which revision a time selects | `member`, `backup`, `etcdctl` |
+//! | [`retention`] | what has expired, and which backup matches a time | `backup`, `autopilot` |
+//! | [`scrub`] | which backup is verified next | `autopilot` |
+//! | [`times`] | which revision matches a time | `member`, `backup`, `etcdctl` |
 //!
 //! # A restored or forced cluster
 //!
-//! 1. The command that sets the cluster's version carries the new timeline, and `state` stores it.
-//! 2. `node` and `host` tag each Raft message and peer RPC with it, and drop those of another
-//!    timeline (`gate.rs`).
-//! 3. `lifecycle` has the silent peers dialed. It reports a conflict, or fences the member.
+//! 1. The command that sets the cluster version carries the new timeline, and `state` stores it.
+//! 2. `node` and `host` tag each Raft message and peer RPC with the timeline, and drop messages
+//!    from other timelines (`gate.rs`).
+//! 3. `lifecycle` requests connections to the peers that have gone silent. It then reports a
+//!    conflict, or fences the member, so that it stops and cannot restart.
 //!
 //! # Invariants
 //!
 //! - An unknown timeline never blocks a peer.
-//! - A backup extends a chain only if the cluster is known to continue that chain.
+//! - A backup extends a chain only if the cluster's data is known to continue that chain.
 //!
 //! # What it does not know
 //!
-//! Clocks, randomness, sockets and files. `sim` runs these decisions in `disasters.rs`.
+//! This crate uses no clocks, randomness, sockets or files. `sim` exercises its rules in
+//! `disasters.rs`.
 //!
 //! # Where to start
 //!

@@ -1,6 +1,10 @@
-//! Decisions that depend on the time. A wall clock can be wrong by years, so something expires only
-//! if monotonic time agrees. Members accumulate that time in the records that they write. Downtime
-//! is not counted, so things can expire late, but never early.
+//! Expiry rules for backups and credentials that tolerate a wrong wall clock.
+//!
+//! A wall clock can be wrong by years, so a record expires only if monotonic time agrees. Members
+//! accumulate monotonic time in the records that they write. Downtime is not counted, so a record
+//! can expire late, but never early.
+//!
+//! A *chain* is a full backup and the incremental backups that follow it.
 
 use alloc::collections::BTreeSet;
 use core::ops::Range;
@@ -9,31 +13,33 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use units::planted;
 
-/// Measures for how long a member has known the newest version of a record.
+/// Measures how long ago a member first saw the latest version of a record.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct VersionTimer(Option<(u64, Duration)>);
 
-/// The monotonic time that members have accumulated in a target, as of one backup.
+/// The monotonic time that members have accumulated in a backup target, as of one backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct BackupClock {
-    /// The time of this backup.
+    /// The accumulated time when this backup was saved.
     pub elapsed_ms: u64,
-    /// The time of its chain's full backup.
+    /// The accumulated time when the chain's full backup was saved.
     pub chain_began_ms: u64,
 }
 
-/// The time since a chain began.
+/// The time since a chain's full backup was saved.
 #[derive(Clone, Copy, Debug)]
 pub struct ChainAge {
-    /// By the wall clock.
+    /// The age by the wall clock.
     pub wall: Duration,
-    /// By accumulated time. `None` if an operator prunes, because a command cannot measure it.
+    /// The age by accumulated monotonic time. It is `None` when an operator prunes, because a
+    /// one-off command cannot measure it.
     pub monotonic: Option<Duration>,
 }
 
 impl VersionTimer {
-    /// The time since the first call with this version. `uptime` is read from a monotonic clock.
+    /// Returns the time since the first call with this version. `uptime` must come from a monotonic
+    /// clock.
     pub fn observe(&mut self, version: u64, uptime: Duration) -> Duration {
         self.0.take_if(|(known, _)| *known != version);
         uptime.saturating_sub(self.0.get_or_insert((version, uptime)).1)
@@ -41,20 +47,20 @@ impl VersionTimer {
 }
 
 impl BackupClock {
-    /// The clock this much later, in the same chain.
+    /// Returns the clock of a backup that is saved `waited` later in the same chain.
     #[must_use]
     pub fn advanced_by(self, waited: Duration) -> Self {
         let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
         Self { elapsed_ms: self.elapsed_ms.saturating_add(waited_ms), ..self }
     }
 
-    /// The clock of a full backup at this time.
+    /// Returns the clock of a full backup that starts a new chain at this time.
     #[must_use]
     pub fn in_new_chain(self) -> Self {
         Self { chain_began_ms: self.elapsed_ms, ..self }
     }
 
-    /// The time since the chain of an earlier backup began.
+    /// Returns the time between the start of `earlier`'s chain and this backup.
     #[must_use]
     pub fn since_chain_of(self, earlier: Self) -> Duration {
         Duration::from_millis(self.elapsed_ms.saturating_sub(earlier.chain_began_ms))
@@ -62,7 +68,8 @@ impl BackupClock {
 }
 
 impl ChainAge {
-    /// Whether this chain and the later ones make the whole period restorable.
+    /// Returns whether the chain is at least `period` old by both clocks, so that it and the later
+    /// chains cover the whole retention period.
     #[must_use]
     pub fn covers(self, period: Duration) -> bool {
         self.wall >= period
@@ -70,17 +77,20 @@ impl ChainAge {
     }
 }
 
-/// The backups to delete if those from `kept_from` on are needed. A hold keeps all before it.
+/// Returns the numbers of the backups to delete, if those from `kept_from` on are still needed. A
+/// hold marks a backup that may belong to a different history than its predecessors, and protects
+/// all earlier backups from deletion.
 #[must_use]
 pub fn expired_backups(kept_from: u64, last_hold: Option<u64>) -> Range<u64> {
     last_hold.map_or(0, |hold| kept_from.min(hold))..kept_from
 }
 
-/// The position of the last backup at or before a time, given the backups' times in their order.
+/// Returns the index of the last backup at or before `time`, given the times of the backups in the
+/// order in which they were saved.
 ///
 /// # Errors
 ///
-/// The positions of the candidates, if the times are out of order.
+/// If `times` is not sorted, returns the indexes of the candidates.
 pub fn select_by_time<T: Ord>(times: &[T], time: &T) -> Result<Option<usize>, BTreeSet<usize>> {
     let is_last = |at: &usize| times[*at] <= *time && times.get(at + 1).is_none_or(|it| it > time);
     let mut matches = (0..times.len()).filter(is_last);
@@ -91,10 +101,11 @@ pub fn select_by_time<T: Ord>(times: &[T], time: &T) -> Result<Option<usize>, BT
     Err(jumps.flat_map(|at| [at - 1, at]).chain(matches).collect())
 }
 
-/// Counts down the life of a token or certificate, and returns whether its record is still needed.
-/// `left_s` is the monotonic time that remains; `None` starts the countdown.
+/// Counts down the lifetime of a token or certificate by `waited`, and returns whether its record
+/// must be kept. `left_s` is the remaining monotonic time; `None` starts the countdown.
 pub fn tick_credential(left_s: &mut Option<u64>, waited: Duration, expires_in_s: i64) -> bool {
-    /// A member whose clock is behind must still find a revocation.
+    /// How long a record outlives its credential, so that a member whose clock is behind still
+    /// finds a revocation.
     const GRACE_S: u64 = 24 * 3_600;
     let full_s = expires_in_s.unsigned_abs().saturating_add(GRACE_S);
     let left = left_s.map_or(full_s, |left| left.saturating_sub(waited.as_secs()));

@@ -1,23 +1,25 @@
-//! Chooses the backups that a member reads back, so that damage shows before a restore.
+//! Backup scrubbing: chooses the backups that a member reads back, so that damage is detected
+//! before a restore needs them.
 //!
-//! The member cycles through the newest chain. Each save allows it to read as many bytes as it has
-//! written, and a little more for the time that has passed.
+//! The member cycles through the newest chain (a full backup and its incremental backups). Each
+//! save adds the bytes that it wrote to the read budget, plus a small allowance for the elapsed
+//! time.
 
 use core::ops::RangeInclusive;
 use core::time::Duration;
 
-/// The extra bytes for each second, which are 1.2 GB a day.
+/// The extra read budget per second, which amounts to 1.2 GB a day.
 const EXTRA_BYTES_PER_S: u64 = 14_000;
 
-/// The most backups that are read after one save. Each takes two requests to a bucket.
+/// The maximum number of backups to read after one save. Each takes two requests to a bucket.
 const BACKUPS_MAX: u64 = 8;
 
-/// The position in the newest chain, and the bytes that may be read.
+/// The scrub's position in the newest chain, and its remaining read budget in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScrubBudget {
     next: u64,
     bytes: u64,
-    /// What each save adds to the bytes that it has written.
+    /// The allowance that each save adds to the budget, on top of the bytes that it wrote.
     extra_bytes: u64,
 }
 
@@ -27,7 +29,8 @@ impl ScrubBudget {
         self.extra_bytes = interval.as_secs().saturating_mul(EXTRA_BYTES_PER_S);
     }
 
-    /// Records a save. Returns the backups to offer to [`try_take`](Self::try_take), until it declines.
+    /// Records a save of `bytes`. Returns the numbers of the backups to scrub next. Call
+    /// [`try_take`](Self::try_take) for each of them, until it returns false.
     pub fn record_save(&mut self, chain: RangeInclusive<u64>, bytes: u64) -> RangeInclusive<u64> {
         if !chain.contains(&self.next) {
             *self = Self { next: *chain.start(), bytes: 0, ..*self };
@@ -36,7 +39,8 @@ impl ScrubBudget {
         self.next..=(self.next + BACKUPS_MAX - 1).min(*chain.end())
     }
 
-    /// Whether the next backup, of this size, may be read. `newest` ends the chain.
+    /// Deducts the next backup's size from the budget and advances, or returns false if the budget
+    /// is too small. `newest` is the number of the chain's last backup.
     pub fn try_take(&mut self, bytes: u64, newest: u64) -> bool {
         let Some(left) = self.bytes.checked_sub(bytes) else { return false };
         // Backups are numbered from 1, so 0 starts the next cycle.

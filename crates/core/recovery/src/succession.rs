@@ -1,17 +1,21 @@
-//! Whether a cluster may add a backup to a target, and whether that continues the newest chain.
+//! Decides whether a cluster may add a backup to a target (a directory or a bucket), and whether
+//! that backup continues the newest chain (a full backup and its incremental backups).
+//!
+//! The decision compares the cluster with the newest backup in the target: their timelines, which
+//! identify one history of a cluster, and their data. In case of doubt, the result is a *hold*: a
+//! full backup that protects all earlier ones from [retention](crate::retention::expired_backups).
+//! An unnecessary hold only costs space.
 //!
 //! | the cluster's timeline is | its data continues the backup | cannot be compared | differs |
 //! |---|---|---|---|
-//! | the backup's, and the backup is its own | continues | new chain | hold |
-//! | the backup's, but another writer has saved it | hold | hold | hold |
+//! | the same, and the cluster saved the backup | continues | new chain | hold |
+//! | the same, but another writer saved it | hold | hold | hold |
 //! | an ancestor, or a fork at a known address | hold | hold | hold |
 //! | a fork at other addresses | refused | refused | refused |
 //! | unknown, as with etcd | continues | new chain | refused |
 //! | unrelated | hold | refused | refused |
 //!
-//! A cluster for which `etcdd init --restore` has chosen the target gets a hold instead of a
-//! refusal. A hold is harmless if it was needless: the backup is a full one, and
-//! [retention](crate::retention::expired_backups) keeps all earlier ones.
+//! A cluster whose target was chosen by `etcdd init --restore` gets a hold instead of a refusal.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,89 +26,96 @@ use units::planted;
 use crate::ledger::{BackupLedger, Corruption};
 use crate::timeline::{Timeline, TimelineRelation};
 
-/// Where a backup comes from. etcd and releases up to 0.1.3 report none of this.
+/// The origin of a backup: the cluster and member that it was read from. etcd and releases up to
+/// 0.1.3 report none of this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Provenance {
     /// The cluster's timeline.
     pub timeline: Timeline,
-    /// A random ID that changes whenever the member that was read starts or gets new data.
+    /// A random ID that changes whenever the source member restarts or has its data replaced.
     pub run: String,
     /// The sorted peer URLs of the cluster.
     pub peer_urls: Vec<String>,
-    /// The ID of that member; 0 in the backups of release 0.1.4.
+    /// The source member's ID; 0 in backups from release 0.1.4.
     pub member: u64,
-    /// The identity that the cluster has committed for this backup, or that of an earlier one.
+    /// The identity that the cluster committed for this backup, or that of an earlier backup.
     pub identity: Option<BackupIdentity>,
-    /// The corruptions that the cluster knew.
+    /// The corruptions that the cluster had recorded.
     pub corruptions: Vec<Corruption>,
 }
 
-/// The last identity on a timeline, as of one backup. A backup without one of its own repeats it,
-/// so that a manual backup cannot hide its writer, or the one before it.
+/// The latest backup identity on a timeline, as of one backup. An identity is a random ID that a
+/// cluster commits to its [`BackupLedger`] for each scheduled backup.
+///
+/// A backup without its own identity carries the previous one forward, so that a manual backup
+/// hides neither its own writer nor the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupIdentity {
-    /// The writer has committed it for this backup.
+    /// The writer committed the identity for this backup.
     Committed(u64),
-    /// The writer has it in its ledger.
+    /// The identity is an earlier backup's, and is in the writer's ledger.
     Shared(u64),
-    /// The writer lacks it.
+    /// The identity is an earlier backup's, and is not in the writer's ledger.
     Missing(u64),
 }
 
-/// What a comparison of the data shows about a cluster and a backup.
+/// The result of comparing a cluster's data with a backup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Continuity {
-    /// The cluster has had the backup's state.
+    /// The cluster's history includes the backup's state.
     Continues,
-    /// It has not.
+    /// The cluster's history does not include the backup's state.
     Differs,
-    /// There is no proof of either.
+    /// The comparison is inconclusive.
     Unknown,
 }
 
-/// Where a cluster runs, compared with the writers of a target.
+/// How a cluster's location relates to the earlier writers of a target.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ClusterPlacement {
-    /// `etcdd init --restore` has chosen the target for it, and nothing was saved since.
+    /// `etcdd init --restore` chose the target for this cluster, and no backup has been saved
+    /// since.
     RestoreTarget,
-    /// It has an address of a cluster that has saved there, or has chosen the target earlier.
+    /// The cluster shares an address with an earlier writer, or chose the target in an earlier
+    /// restore.
     KnownWriter,
-    /// It has only other addresses.
+    /// The cluster shares no address with any earlier writer.
     Elsewhere,
 }
 
-/// A cluster that wants to add a backup, compared with the newest backup in the target.
+/// A cluster's attempt to add a backup, described relative to the newest backup in the target.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupAttempt {
-    /// What its timeline is to the backup's.
+    /// How the cluster's timeline relates to the backup's.
     pub relation: TimelineRelation,
-    /// Whether the backup's identity [shows another writer](Provenance::is_foreign_to).
+    /// Whether the backup's identity shows that [another cluster saved
+    /// it](Provenance::is_foreign_to).
     pub is_foreign: bool,
-    /// Where it runs.
+    /// Where the cluster runs.
     pub placement: ClusterPlacement,
-    /// Whether its data continues the backup.
+    /// Whether the cluster's data continues the backup.
     pub data: Continuity,
 }
 
-/// How a backup follows the newest one.
+/// How a new backup may follow the newest one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupDecision {
-    /// It may extend the chain.
+    /// The backup may extend the chain.
     Continue,
-    /// It starts a chain of the same history.
+    /// The backup starts a new chain of the same history.
     NewChain,
-    /// It starts a chain, and retention holds the earlier ones.
+    /// The backup starts a new chain, and retention keeps all earlier backups.
     Hold,
-    /// It needs an operator's decision.
+    /// The backup is refused until an operator intervenes.
     Refuse(BackupRefusal),
 }
 
 /// Why a cluster may not add a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupRefusal {
-    /// The cluster lacks the saved history.
+    /// The cluster does not have the history that the target's backups record.
     #[error("it has another history")]
     OtherHistory,
     /// The cluster is a fork at other addresses.
@@ -112,12 +123,12 @@ pub enum BackupRefusal {
     Elsewhere,
 }
 
-/// Why backups or their retention need an operator.
+/// The reason why backups or their retention need an operator's attention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackupProblemKind {
     /// The target has the backups of another cluster.
     Refused,
-    /// Two clusters have taken turns.
+    /// Two clusters have been writing to the target alternately.
     SecondWriter,
     /// Retention keeps the backups of an earlier history.
     Hold,
@@ -126,7 +137,8 @@ pub enum BackupProblemKind {
 }
 
 impl BackupIdentity {
-    /// What a cluster with this ledger records in a later backup that gets no identity of its own.
+    /// Returns the value that a cluster with this ledger records in a later backup that has no
+    /// identity of its own.
     #[must_use]
     pub fn carried_forward(self, ledger: &BackupLedger) -> Self {
         let (Self::Committed(identity) | Self::Shared(identity) | Self::Missing(identity)) = self;
@@ -141,7 +153,7 @@ impl BackupProblemKind {
     /// All reasons, the most urgent first.
     pub const ALL: [Self; 4] = [Self::Refused, Self::SecondWriter, Self::Hold, Self::PruneFailed];
 
-    /// The name in RPCs and in metrics.
+    /// Returns the name used in RPCs and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -154,7 +166,7 @@ impl BackupProblemKind {
 }
 
 impl BackupAttempt {
-    /// Decides how the backup follows.
+    /// Applies the decision table in the module documentation.
     #[must_use]
     pub fn decide(self) -> BackupDecision {
         use TimelineRelation::{Ancestor, Descendant, Diverged, Same, Unknown, Unrelated};
@@ -177,11 +189,11 @@ impl BackupAttempt {
 }
 
 impl Provenance {
-    /// Whether this member's data continues a backup that was saved at a Raft index. `hashes` is
-    /// the result of comparing their revisions and hashes.
+    /// Determines whether this member's data continues `backup`, which was saved at Raft index
+    /// `index`. `hashes` is the result of comparing their revisions and hashes.
     #[must_use]
     pub fn continuity(&self, backup: &Self, index: u64, hashes: Continuity) -> Continuity {
-        // Data only moves forward within one run.
+        // Within one run of a member, its data only moves forward.
         let is_same_run = self.shares_run(backup);
         let is_same_timeline = self.timeline.compare(&backup.timeline) == TimelineRelation::Same;
         match hashes {
@@ -196,8 +208,9 @@ impl Provenance {
         }
     }
 
-    /// Where this cluster runs. `tips` are as for [`has_second_writer`]. `reserved` has the numbers
-    /// of the backups that were the newest when one of its machines chose the target for a restore.
+    /// Determines this cluster's placement. `tips` is as for [`has_second_writer`], and `newest` is
+    /// the number of the newest backup. `reserved` lists the backups that were the newest whenever
+    /// one of the cluster's machines chose the target in a restore.
     #[must_use]
     pub fn placement(&self, tips: &[&Self], newest: u64, reserved: &[u64]) -> ClusterPlacement {
         if reserved.contains(&newest) {
@@ -209,13 +222,14 @@ impl Provenance {
         }
     }
 
-    /// Whether a CORRUPT alarm or a repair has followed this Raft index.
+    /// Returns whether a CORRUPT alarm or a repair happened after this Raft index.
     #[must_use]
     pub fn has_corruption_after(&self, index: u64) -> bool {
         self.corruptions.iter().any(|corruption| corruption.index > index)
     }
 
-    /// Whether this cluster has found the member of a backup corrupt after that Raft index.
+    /// Returns whether this cluster found the backup's source member to be corrupt after Raft index
+    /// `index`.
     #[must_use]
     pub fn distrusts(&self, backup: &Self, index: u64) -> bool {
         let is_later_corruption = |corruption: &Corruption| {
@@ -226,40 +240,42 @@ impl Provenance {
             && self.corruptions.iter().any(is_later_corruption)
     }
 
-    /// Whether another cluster than the one with this ledger has saved this backup: only one of the
-    /// two knows its identity. A backup without one belongs to its timeline.
+    /// Returns whether this backup was saved by a different cluster than the one with `ledger`,
+    /// that is, whether only one of the two knows the backup's identity. A backup without an
+    /// identity is attributed to its timeline, and is never foreign.
     #[must_use]
     pub fn is_foreign_to(&self, ledger: &BackupLedger) -> bool {
         let is_missing = |identity| matches!(identity, BackupIdentity::Missing(_));
         self.identity.is_some_and(|it| is_missing(it) != is_missing(it.carried_forward(ledger)))
     }
 
-    /// Whether a backup has no identity of its own, and comes from other addresses. Only its hash
-    /// can then tell a cluster that has moved from a copy.
+    /// Returns whether `backup` has no identity of its own, and shares no address with this
+    /// cluster. Only its hash can then distinguish a cluster that has moved from a clone.
     #[must_use]
     pub fn may_be_copy_of(&self, backup: &Self) -> bool {
         !matches!(backup.identity, Some(BackupIdentity::Committed(_)))
             && !self.shares_address(backup)
     }
 
-    /// Whether both clusters have a peer URL in common.
+    /// Returns whether the two clusters have a peer URL in common.
     #[must_use]
     pub fn shares_address(&self, other: &Self) -> bool {
         self.peer_urls.iter().any(|url| other.peer_urls.contains(url))
     }
 
-    /// Whether both come from one member, which has neither restarted nor got new data between.
+    /// Returns whether both come from the same member, with no restart or data replacement in
+    /// between.
     #[must_use]
     pub fn shares_run(&self, other: &Self) -> bool {
         !self.run.is_empty() && self.run == other.run
     }
 }
 
-/// Whether two clusters have taken turns in a target. `tips` are the last backup before each hold
-/// and the newest one, oldest first.
+/// Returns whether two clusters have been writing to a target alternately. `tips` contains the last
+/// backup before each hold, and the newest backup, oldest first.
 ///
-/// A restore, a force and a rolled-back disk each replace a writer. But a timeline or a process
-/// that returns shows that a writer has not ended.
+/// A restore, a forced start and a rolled-back disk each replace one writer with another. But a
+/// timeline or a process that reappears shows that the earlier writer is still running.
 #[must_use]
 pub fn has_second_writer(tips: &[&Provenance]) -> bool {
     tips.iter().enumerate().any(|(position, earlier)| {

@@ -1,4 +1,8 @@
-//! The identity of a cluster's history, and its text form.
+//! Timelines, which identify one history of a cluster, and their text format.
+//!
+//! Cluster and member IDs can survive a restore or `--force-new-cluster`, which both may discard
+//! writes. Each of these forks a new timeline, which records its ancestors. Comparing timelines
+//! shows whether two members or backups have the same history.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,7 +11,7 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// The ancestors that a timeline remembers: the first one and the latest ones. They take 2 kB.
+/// How many ancestors a timeline retains: the root and the most recent ones. They take 2 kB.
 const ANCESTORS_MAX: usize = 32;
 
 /// The random ID of a timeline.
@@ -15,76 +19,76 @@ const ANCESTORS_MAX: usize = 32;
 pub struct TimelineId(pub u64);
 
 /// One history of a cluster. Each bootstrap, restore and `--force-new-cluster` starts a new one.
-/// The default is the unknown timeline of etcd, of older releases, and of an empty member.
+/// The default is the unknown timeline, which etcd, older releases and empty members have.
 ///
-/// The text form is the ID and the ancestors, separated by commas. An ancestor is `ID@REVISION`,
-/// followed by `+BUMP` if it was restored.
+/// The text form is the ID followed by the ancestors, separated by commas. An ancestor is written
+/// as `ID@REVISION`, followed by `+BUMP` (the revision bump) if the fork was a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Timeline {
-    /// `None` until the first leader has committed it.
+    /// The timeline's ID; `None` until the first leader has committed it.
     pub id: Option<TimelineId>,
-    /// The parent comes first.
+    /// The forks that led to this timeline, starting with the one from its parent.
     pub ancestors: Vec<Fork>,
 }
 
-/// The point at which a timeline was left.
+/// The point at which a timeline was forked from its parent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Fork {
-    /// The timeline that was left.
+    /// The parent timeline.
     pub parent: TimelineId,
     /// The last revision that both timelines share.
     pub revision: i64,
-    /// What the operator did.
+    /// The operation that caused the fork.
     pub cause: ForkCause,
 }
 
-/// Why a timeline was left.
+/// The operation that forked a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ForkCause {
-    /// `--force-new-cluster`
+    /// A start with `--force-new-cluster`.
     Forced,
-    /// A restore, which has raised the revision by this much.
+    /// A restore, which bumped the revision by this amount.
     Restored(u64),
 }
 
-/// What one timeline is to another.
+/// How one timeline relates to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimelineRelation {
     /// They have the same ID.
     Same,
-    /// The other one was forked from it, directly or not.
+    /// The other timeline was forked from this one, directly or indirectly.
     Ancestor,
-    /// It was forked from the other one, directly or not.
+    /// This timeline was forked from the other one, directly or indirectly.
     Descendant,
     /// Both were forked from a third one.
     Diverged,
     /// They have no common ancestor.
     Unrelated,
-    /// One of them has no ID, and may still adopt the other.
+    /// One of them has no ID yet, and may still become the other.
     Unknown,
 }
 
-/// A text is not the text form of a [`Timeline`].
+/// The error for a string that cannot be parsed as a [`Timeline`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the timeline is malformed")]
 #[non_exhaustive]
 pub struct MalformedTimeline;
 
 impl Timeline {
-    /// What this timeline is to the other one.
+    /// Returns how this timeline relates to `other`.
     #[must_use]
     pub fn compare(&self, other: &Self) -> TimelineRelation {
         let lacks_id = self.id.is_none() || other.id.is_none();
-        // Members that were restored from one snapshot wait for the same leader.
+        // Members restored from the same snapshot get their ID from the same leader.
         let is_same_restore = lacks_id && self.ancestors.first() == other.ancestors.first();
         if self.is_unknown() || other.is_unknown() || is_same_restore {
             return TimelineRelation::Unknown;
         }
         match self.common_ancestor(other) {
-            // The tools of etcd and of older releases restore a snapshot without its ancestors.
+            // etcd's tools and older releases drop the ancestors when they restore a snapshot.
             None if lacks_id && (self.ancestors.is_empty() || other.ancestors.is_empty()) => {
                 TimelineRelation::Unknown
             }
@@ -96,19 +100,19 @@ impl Timeline {
         }
     }
 
-    /// Whether it has neither an ID nor an ancestor.
+    /// Returns whether the timeline has neither an ID nor an ancestor.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.id.is_none() && self.ancestors.is_empty()
     }
 
-    /// The same timeline, which takes this ID unless it has one.
+    /// Returns this timeline, with `id` as its ID if it has none.
     #[must_use]
     pub fn or_id(&self, id: TimelineId) -> Self {
         Self { id: self.id.or(Some(id)), ..self.clone() }
     }
 
-    /// The timeline that leaves this one after a revision. It has no ID yet.
+    /// Returns a new timeline that forks from this one after `revision`. It has no ID yet.
     #[must_use]
     pub fn fork(&self, revision: i64, cause: ForkCause) -> Self {
         let fork = self.id.map(|parent| Fork { parent, revision, cause });
@@ -119,7 +123,8 @@ impl Timeline {
         Self { id: None, ancestors }
     }
 
-    /// The last revision that two different timelines share; `None` if they are not related.
+    /// Returns the last revision that two different timelines share, or `None` if they are
+    /// unrelated.
     #[must_use]
     pub fn fork_point(&self, other: &Self) -> Option<i64> {
         let common = self.common_ancestor(other)?;
@@ -127,7 +132,8 @@ impl Timeline {
         forks.filter(|fork| fork.parent == common).map(|fork| fork.revision).min()
     }
 
-    /// How many of this timeline's writes up to a revision the other one lacks.
+    /// Returns how many of this timeline's writes up to `revision` are missing from `other`.
+    /// Revision bumps do not count as writes.
     #[must_use]
     pub fn writes_since_fork(&self, other: &Self, revision: i64) -> u64 {
         let common = self.common_ancestor(other);
@@ -142,7 +148,7 @@ impl Timeline {
         })
     }
 
-    /// The newest timeline in both lineages. It can be one of the two.
+    /// Returns the newest timeline that is in both lineages, which can be `self` or `other`.
     fn common_ancestor(&self, other: &Self) -> Option<TimelineId> {
         self.ids().flatten().find(|id| other.ids().any(|theirs| theirs == Some(*id)))
     }
@@ -153,13 +159,13 @@ impl Timeline {
 }
 
 impl TimelineRelation {
-    /// Whether the timelines are known to differ.
+    /// Returns whether the timelines are known to differ.
     #[must_use]
     pub fn differs(self) -> bool {
         !matches!(self, Self::Same | Self::Unknown)
     }
 
-    /// Whether they differ, and share a part of their history.
+    /// Returns whether the timelines differ, but share some history.
     #[must_use]
     pub fn is_fork(self) -> bool {
         self.differs() && self != Self::Unrelated
@@ -194,7 +200,7 @@ impl FromStr for Timeline {
     type Err = MalformedTimeline;
 
     fn from_str(text: &str) -> Result<Self, MalformedTimeline> {
-        // Surplus ancestors stay in the last part, which makes it malformed.
+        // Excess ancestors stay in the last field, which then fails to parse.
         let mut fields = text.splitn(1 + ANCESTORS_MAX, ',');
         let id = fields.next().filter(|id| !id.is_empty()).map(str::parse).transpose()?;
         let ancestors = fields.map(parse_fork).collect::<Option<_>>().ok_or(MalformedTimeline)?;

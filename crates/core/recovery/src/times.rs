@@ -1,11 +1,12 @@
-//! The map from wall-clock time to revision.
+//! A map from wall-clock time to revision, for finding the revision that was current at a given
+//! time, as in a point-in-time restore.
 //!
 //! A member samples its revision at the start of each second in which it is known to be up to date.
-//! Revisions never decrease along the map. Times do if the clock was set back.
+//! Revisions never decrease along the map. Times can decrease, if the clock was set back.
 //!
-//! The map has one encoding in memory, on disk, in responses and in backups. A sample is two
-//! varints with its distance from the previous sample, and a 16-bit checksum of its absolute
-//! values. So a file only needs appends, and a damaged one is valid up to the damage.
+//! The same encoding is used in memory, on disk, in responses and in backups. A sample is two
+//! varints, the time and revision deltas from the previous sample, followed by a 16-bit checksum of
+//! the absolute values. So a file is append-only, and a damaged file is valid up to the damage.
 
 use alloc::vec::Vec;
 use core::iter;
@@ -14,13 +15,13 @@ use core::ops::RangeInclusive;
 use prost::encoding::{decode_varint, encode_varint};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The size limit. It holds a day with writes in every second. Idle time takes no space.
+/// The size limit of a map. It fits one day with writes in every second. Idle time takes no space.
 pub const BYTES_MAX: usize = 512 << 10;
 
-/// Samples that are further apart leave a gap. This tolerates one missed sample.
+/// Samples that are more seconds apart than this leave a gap. This tolerates one missed sample.
 pub const TOLERANCE_S: i64 = 2;
 
-/// Valid times. They end before the year 9999, so every date library can print them.
+/// The valid Unix times. They end before the year 9999, so every date library can print them.
 const SECONDS: RangeInclusive<i64> = 0..=250_000_000_000;
 
 /// The revision at the start of a second.
@@ -34,43 +35,44 @@ pub struct TimeSample {
     pub follows_jump: bool,
 }
 
-/// A bounded sequence of samples. When it is full, it forgets the oldest ones.
+/// A bounded sequence of samples. When it is full, the oldest samples are dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeMap {
     encoded: Vec<u8>,
     last_encoded: Option<TimeSample>,
-    /// The end of the current period without writes. It is encoded when the period ends.
+    /// The latest sample of the current idle period, which has no writes. It is encoded when the
+    /// period ends.
     idle: Option<TimeSample>,
 }
 
-/// A time that does not select one revision.
+/// The error for a time that does not map to exactly one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AmbiguousTime {
-    /// Why it does not.
+    /// The reason why the time is ambiguous.
     pub cause: AmbiguityCause,
-    /// The candidates, oldest revision first.
+    /// The candidate samples, lowest revision first.
     pub nearest: Vec<TimeSample>,
 }
 
-/// Why a time does not select one revision.
+/// The reason why a time does not map to exactly one revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AmbiguityCause {
-    /// The map starts later, or is empty.
+    /// The time is before the first sample, or the map is empty.
     BeforeStart,
-    /// The map ends earlier.
+    /// The time is at or after the last sample.
     AfterEnd,
     /// Keys changed while no samples were taken.
     Gap,
-    /// The clock has skipped or repeated the time, or has jumped since.
+    /// The clock skipped or repeated this time, or has jumped since.
     ClockJump,
 }
 
-/// A decoded map, for finding the times of many revisions.
+/// A decoded map, for looking up the times of many revisions.
 #[derive(Debug)]
 pub struct RevisionTimes(Vec<TimeSample>);
 
 impl AmbiguityCause {
-    /// The rest of a sentence that starts with the time.
+    /// Returns a description that completes a sentence whose subject is the time.
     #[must_use]
     pub fn description(self) -> &'static str {
         match self {
@@ -83,7 +85,7 @@ impl AmbiguityCause {
 }
 
 impl TimeSample {
-    /// A sample that follows no jump.
+    /// Creates a sample that does not follow a clock jump.
     #[must_use]
     pub fn new(second: i64, revision: i64) -> Self {
         Self { second, revision, follows_jump: false }
@@ -94,7 +96,8 @@ impl TimeSample {
         (xxh3_64(fields.as_flattened()) as u16).to_le_bytes()
     }
 
-    /// Decodes the sample after this one. After a jump, the time is absolute.
+    /// Decodes the sample after this one. After a clock jump, the time is absolute instead of a
+    /// delta.
     fn decode_next(self, bytes: &mut &[u8]) -> Option<Self> {
         let (time, writes) = (decode_varint(bytes).ok()?, decode_varint(bytes).ok()?);
         let follows_jump = time & 1 == 1;
@@ -112,25 +115,27 @@ impl TimeMap {
         decode(bytes).collect()
     }
 
-    /// The encoding. It lacks the end of an idle period until [`flush`](Self::flush) is called.
-    /// It only grows at its end while the first sample stays the same.
+    /// Returns the encoded map. It omits the end of the current idle period until
+    /// [`flush`](Self::flush) is called. As long as the first sample stays the same, bytes are only
+    /// appended.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.encoded
     }
 
-    /// All samples, in the order in which they were taken.
+    /// Returns all samples, in the order in which they were taken.
     pub fn samples(&self) -> impl Iterator<Item = TimeSample> {
         decode(&self.encoded).chain(self.idle)
     }
 
-    /// The newest sample.
+    /// Returns the newest sample.
     #[must_use]
     pub fn last(&self) -> Option<TimeSample> {
         self.idle.or(self.last_encoded)
     }
 
-    /// Adds a sample. A lower revision belongs to another history, so it empties the map.
+    /// Adds a sample. A lower revision than the last one means a different history, so it resets
+    /// the map.
     pub fn record(&mut self, sample: TimeSample) {
         self.append(sample);
         if self.encoded.len() > BYTES_MAX {
@@ -145,7 +150,7 @@ impl TimeMap {
         }
     }
 
-    /// The part with these revisions, and one sample on each side.
+    /// Returns the samples in this revision range, plus one sample on each side.
     #[must_use]
     pub fn slice(&self, revisions: RangeInclusive<i64>) -> Self {
         let before = self.samples().take_while(|it| it.revision < *revisions.start()).count();
@@ -158,7 +163,7 @@ impl TimeMap {
     pub fn join(slices: &[Self]) -> Self {
         let mut map = Self::default();
         for (at, slice) in slices.iter().enumerate() {
-            // A slice can end in the middle of a second, which the next one completes.
+            // A slice can end in the middle of a second. The next slice then has the final sample.
             let mut next = slices.get(at + 1).into_iter().flat_map(Self::samples);
             let superseded = slice.last().filter(|last| next.any(|it| it.second == last.second));
             let end = map.last().map(|last| (last.revision, last.second));
@@ -168,11 +173,11 @@ impl TimeMap {
         map
     }
 
-    /// The revision at the start of a second.
+    /// Returns the revision at the start of `second`.
     ///
     /// # Errors
     ///
-    /// When the map does not have exactly one revision for that time.
+    /// Fails if the map does not have exactly one revision for that time.
     pub fn revision_at(&self, second: i64) -> Result<i64, AmbiguousTime> {
         let (mut nearest, mut skipped, mut matches) = (Vec::new(), Vec::new(), 0);
         for (before, after) in self.samples().zip(self.samples().skip(1)) {
@@ -201,11 +206,12 @@ impl TimeMap {
         Err(AmbiguousTime { cause, nearest })
     }
 
-    /// Like [`revision_at`](Self::revision_at), but uses only the samples since the last jump.
+    /// Like [`revision_at`](Self::revision_at), but uses only the samples since the last clock
+    /// jump.
     ///
     /// # Errors
     ///
-    /// Also when the clock has jumped since then, because it may have been wrong before.
+    /// Also fails if the time is before the last jump, because the clock may have been wrong then.
     pub fn revision_by_current_clock(&self, second: i64) -> Result<i64, AmbiguousTime> {
         let Some((at, jump)) = self.samples().enumerate().filter(|it| it.1.follows_jump).last()
         else {
@@ -223,12 +229,12 @@ impl TimeMap {
         Err(AmbiguousTime { cause: AmbiguityCause::ClockJump, nearest })
     }
 
-    /// The revision at a time that the user has named by the calendar.
+    /// Returns the revision at a date and time that a user has specified.
     ///
     /// # Errors
     ///
-    /// As both [`revision_at`](Self::revision_at) and
-    /// [`revision_by_current_clock`](Self::revision_by_current_clock).
+    /// Fails if either [`revision_at`](Self::revision_at) or
+    /// [`revision_by_current_clock`](Self::revision_by_current_clock) fails.
     pub fn revision_of_date(&self, second: i64) -> Result<i64, AmbiguousTime> {
         self.revision_at(second).and(self.revision_by_current_clock(second))
     }
@@ -278,7 +284,7 @@ impl RevisionTimes {
         Self(map.samples().collect())
     }
 
-    /// The second in which a revision was written, if that is known.
+    /// Returns the second in which a revision was written, if that is known.
     #[must_use]
     pub fn second_of(&self, revision: i64) -> Option<i64> {
         let at = self.0.partition_point(|sample| sample.revision < revision);
