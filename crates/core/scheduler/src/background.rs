@@ -1,10 +1,10 @@
-//! Decides how long background work runs and rests.
+//! Decides how long background jobs run, and how long they pause in between.
 //!
-//! A thread that works without a pause delays requests, however low its priority is. On some
-//! virtual machines, a busy processor handles disk interrupts only at its next clock tick. A sync
-//! of the log then takes two ticks, 8 ms, instead of 0.1 ms. If the thread rests even for a moment,
-//! the processor handles them at once. While there are clients, all work therefore runs in short
-//! stretches, with at least a tiny rest after each one.
+//! A thread that never pauses delays requests, however low its priority is. On some virtual
+//! machines, a busy CPU handles disk interrupts only at its next timer tick, so an fsync of the log
+//! takes two ticks (8 ms) instead of 0.1 ms. If the thread pauses even briefly, the CPU handles
+//! them immediately. While clients are active, all background work therefore runs in short time
+//! slices, with at least a tiny pause after each one.
 
 use core::time::Duration;
 
@@ -12,59 +12,63 @@ use units::Time;
 
 use crate::latency::LatencyTracker;
 
-/// How many times slower requests may become for background work, unless that is configured.
+/// The default factor by which background work may increase request latency.
 pub const DEFAULT_SLOWDOWN: u32 = 3;
 
-/// A member is idle after this time without requests. Clients with fewer requests hardly meet a
-/// stretch of work.
+/// A member counts as idle after this long without requests. Requests that are rarer than this
+/// seldom collide with a time slice.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
-/// Delays are judged in windows of this length, so that one stall counts once.
+/// Latency is evaluated in windows of this length, so that one stall counts only once.
 const WINDOW: Duration = Duration::from_millis(20);
 
-/// The rests shrink by a step after so many windows without slowed requests. They grow after one
-/// window, so few requests are late.
+/// The backoff decreases by one level after this many windows without slowed requests. It increases
+/// after a single bad window, so that few requests are late.
 const GOOD_WINDOWS: u32 = 6;
 
-/// For each step of backing off, the rest in eighths of the stretch before it. The last step is the
-/// floor: all background work together keeps a ninth of the time.
+/// The pause at each backoff level, in eighths of the preceding time slice. Even at the last level,
+/// all background work together gets a ninth of the time.
 const PAUSE_EIGHTHS: [u32; 6] = [0, 4, 8, 16, 32, 64];
 
-/// The last step of backing off.
+/// The highest backoff level.
 const BACKOFF_MAX: usize = PAUSE_EIGHTHS.len() - 1;
 
-/// Awaited work rests this many times less, so it keeps half of the time.
+/// The pauses of [`Priority::Awaited`] work are divided by this, so it gets at least half of the
+/// time.
 const AWAITED_DIVISOR: u32 = 8;
 
-/// The shortest rest. Any rest lets the processor handle interrupts.
+/// The shortest pause. Any pause lets the CPU handle interrupts.
 const PAUSE_MIN: Duration = Duration::from_micros(50);
 
-/// The longest rest. A stretch can be long only because the machine is busy, and a rest does not
-/// end early if a caller begins to wait.
+/// The longest pause. A time slice may have overrun only because the machine is busy, and a pause
+/// does not end early when a caller starts waiting for the job.
 const PAUSE_MAX: Duration = Duration::from_millis(6);
 
-/// Work counts as running for this time after it has asked for a turn: longer than any rest.
+/// A job counts as running for this long after it has requested a time slice. This is longer than
+/// any pause.
 const JOB_ACTIVE_FOR: Duration = Duration::from_millis(20);
 
-/// The stretch on an idle member. The first request waits at most this long for a processor.
+/// The time slice on an idle member. The first request waits at most this long for a CPU.
 const SLICE_IDLE: Duration = Duration::from_millis(2);
 
-/// The stretch while rests are shorter than the work. Each rest costs a context switch.
+/// The time slice while pauses are shorter than slices. It is fairly long, because each pause costs
+/// a context switch.
 const SLICE_LONG: Duration = Duration::from_micros(500);
 
-/// The stretch while rests are long: less than a request takes.
+/// The time slice while pauses are long. It is shorter than a request.
 const SLICE_SHORT: Duration = Duration::from_micros(100);
 
-/// What a delay was measured on. Each signal has its own calm delay.
+/// The kind of operation whose latency was measured. Each kind has its own baseline latency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LatencySignal {
-    /// A proposal, until it was applied.
+    /// A proposal, from submission until it is applied.
     Proposal,
-    /// The wait of a linearizable read for its index.
+    /// A linearizable read's wait for its read index.
     Read,
-    /// A sync of the log. This is what a follower adds to the requests of other members.
+    /// An fsync of the log. This is the latency that a follower adds to the requests of other
+    /// members.
     Sync,
-    /// A short read of the state, or the wait of a long one for a thread.
+    /// A short range read, or a long one's wait for a thread.
     Range,
 }
 
@@ -73,54 +77,55 @@ impl LatencySignal {
     pub const COUNT: usize = 4;
 }
 
-/// How soon the result of some work is needed.
+/// How urgently the result of a background job is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Nothing waits for the work. It yields to requests, and to work of a higher priority.
+    /// Nothing is waiting for the job. It yields to requests, and to jobs of a higher priority.
     Background,
-    /// A client or a peer waits for the work.
+    /// A client or a peer is waiting for the job.
     Awaited,
-    /// The work falls behind the writes, so longer rests would stall them. It takes only the
-    /// shortest rests.
+    /// The job is falling behind the writes, so longer pauses would stall them. It takes only the
+    /// shortest pauses.
     Urgent,
 }
 
-/// When work may go on, and for how long.
+/// A job's permission to continue: a pause, followed by a time slice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Turn {
-    /// How long the work rests now. Zero if there are no requests to protect.
+    /// How long the job must pause first. Zero if there are no requests to protect.
     pub rest: Duration,
-    /// How long it may run afterwards, before it asks again.
+    /// The time slice: how long the job may then run before it calls the scheduler again.
     pub stretch: Duration,
 }
 
 impl Turn {
-    /// The turn of work that disturbs no request.
+    /// No pause and a long time slice, for a job that delays no request.
     pub const FREE: Self = Self { rest: Duration::ZERO, stretch: SLICE_IDLE };
 }
 
-/// Gives background work the time that the requests of one member do not need.
+/// Gives background jobs the time that a member's requests do not need.
 #[derive(Clone, Debug)]
 pub struct Scheduler {
     slowdown: u32,
     trackers: [LatencyTracker; LatencySignal::COUNT],
-    /// How far the work has backed off: a place in [`PAUSE_EIGHTHS`].
+    /// The current backoff level: an index into [`PAUSE_EIGHTHS`].
     backoff: usize,
     window_start: Time,
-    /// The windows without slowed requests since `step` has changed.
+    /// The number of windows without slowed requests since `backoff` last changed.
     good_windows: u32,
     last_request_at: Option<Time>,
     last_job_at: Option<Time>,
-    /// When work above [`Priority::Background`] has last asked for a turn.
+    /// When a job above [`Priority::Background`] last requested a time slice.
     last_awaited_job_at: Option<Time>,
-    /// When the last rest of background work ends, and that of awaited work. The jobs of a priority
-    /// share its part of the time, however many they are.
+    /// When the latest pause ends, for background jobs and for awaited jobs. All jobs of one
+    /// priority share its time budget, however many there are.
     paused_until: [Time; 2],
 }
 
 impl Scheduler {
-    /// A scheduler that lets requests become `slowdown` times slower. With 0, work never rests.
+    /// Creates a scheduler that lets requests become up to `slowdown` times slower. With 0, jobs
+    /// never pause.
     #[must_use]
     pub fn new(slowdown: u32) -> Self {
         Self {
@@ -136,20 +141,21 @@ impl Scheduler {
         }
     }
 
-    /// Records that a client is present, although the delay of its request is unknown.
+    /// Records client activity without a latency sample.
     pub fn record_activity(&mut self, now: Time) {
         if !is_within(self.last_request_at, now, IDLE_AFTER) {
             (self.backoff, self.good_windows) = (0, 0);
         }
         self.last_request_at = Some(now);
-        // A clock that was set back also ends the window.
+        // The window also ends if the clock has jumped backwards.
         if now.since(self.window_start).max(self.window_start.since(now)) >= WINDOW {
             self.window_start = now;
             self.end_window();
         }
     }
 
-    /// Records a request that has ended now, after this delay.
+    /// Records a request that has just completed with this latency. It updates the baseline, unless
+    /// a background job was running during the request.
     pub fn record_latency(&mut self, now: Time, signal: LatencySignal, latency: Duration) {
         let tracker = &mut self.trackers[signal as usize];
         if is_within(self.last_job_at, now - latency, JOB_ACTIVE_FOR) {
@@ -160,7 +166,8 @@ impl Scheduler {
         self.record_activity(now);
     }
 
-    /// The next turn of work that has run for `worked` since its last rest.
+    /// Returns the pause and the next time slice for a job that has run for `worked` since its last
+    /// pause.
     pub fn next_slice(&mut self, now: Time, priority: Priority, worked: Duration) -> Turn {
         self.last_job_at = Some(now);
         if priority > Priority::Background {
@@ -181,7 +188,8 @@ impl Scheduler {
         if !pause.is_zero() {
             let until = &mut self.paused_until[usize::from(priority > Priority::Background)];
             if *until > now {
-                // The rest of another job, and its next stretch, come first.
+                // Queue behind another job's pause and its next time slice, so that the jobs share
+                // one budget.
                 pause = pause.saturating_add(until.since(now)).saturating_add(worked);
             }
             *until = now + pause.min(PAUSE_MAX);

@@ -1,23 +1,25 @@
 //! A queue that is fair among clients, and among the connections of each client.
 //!
-//! Each client has an account of the cost that its requests have caused. The client with the lowest
-//! account is served next, and within it the connection with the lowest account. A client that was
-//! idle starts at the queue's virtual time, so it cannot save up. This is start-time fair queueing
-//! (Goyal, Vin and Cheng, 1996) on two levels.
+//! Each client has an account that accumulates the cost of its requests. The client with the lowest
+//! total is served next, and within that client, the connection with the lowest total. A client
+//! that was idle resumes at the queue's virtual time, so it cannot build up credit. This is
+//! start-time fair queueing (Goyal, Vin and Cheng, 1996) on two levels.
 //!
-//! A request is charged an estimate when it begins. Its measured cost replaces that when it ends.
+//! A request is charged its estimated cost when it starts. The charge is corrected to the measured
+//! cost when it finishes.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Idle accounts are kept until a level has this many, or twice as many as were busy at the last
-/// sweep. So a client that sends one costly request after the other is remembered in between.
+/// Idle accounts are swept only when a level has this many accounts, or twice as many as were
+/// active at the last sweep. So a client that sends expensive requests one at a time keeps its
+/// account between them.
 const ACCOUNTS_MIN: usize = 64;
 
-/// The search for a client without a running request ends after this many clients, because it can
-/// happen for each request. Such a client usually has one of the lowest accounts.
+/// The search for a client without a running request stops after this many clients, because it can
+/// run for every request. Such a client usually has one of the lowest totals.
 const SEARCHED_MAX: usize = 16;
 
-/// The origin of a request.
+/// The client and the connection that a request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientFlow {
@@ -26,7 +28,7 @@ pub struct ClientFlow {
 }
 
 impl ClientFlow {
-    /// The flow of a client's connection. The numbers only tell clients and connections apart.
+    /// Creates the flow for a client's connection. The numbers are opaque IDs.
     #[must_use]
     pub fn new(client: u64, connection: u64) -> Self {
         Self { client, connection }
@@ -41,7 +43,7 @@ pub struct RunningRequest {
     estimate: u64,
 }
 
-/// Requests that wait. Those of one connection keep their order.
+/// A queue of requests, served fairly by cost. The requests of one connection stay in FIFO order.
 #[derive(Debug)]
 pub struct FairQueue<T> {
     clients: CostAccounts<CostAccounts<VecDeque<(u64, T)>>>,
@@ -55,19 +57,19 @@ impl<T> Default for FairQueue<T> {
 }
 
 impl<T> FairQueue<T> {
-    /// The number of requests that wait.
+    /// Returns the number of queued requests.
     #[must_use]
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether no request waits.
+    /// Returns whether no request is queued.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Whether a request of this connection waits.
+    /// Returns whether this connection has a queued request.
     #[must_use]
     pub fn has_waiting(&self, flow: ClientFlow) -> bool {
         let client = self.clients.by_key.get(&flow.client);
@@ -81,14 +83,14 @@ impl<T> FairQueue<T> {
         self.len += 1;
     }
 
-    /// Begins the next request.
+    /// Removes the next request, and counts it as running.
     pub fn pop(&mut self) -> Option<(RunningRequest, T)> {
         let &(_, client) = self.clients.ready.first()?;
         self.start(client)
     }
 
-    /// Begins the next request among the clients that have none running. Only the clients whose
-    /// turns come first are considered.
+    /// Like [`pop`](Self::pop), but skips clients that have a running request. Only the first few
+    /// clients in line are considered.
     pub fn pop_from_idle_client(&mut self) -> Option<(RunningRequest, T)> {
         let CostAccounts { ready, by_key, .. } = &self.clients;
         let mut first = ready.iter().take(SEARCHED_MAX);
@@ -96,7 +98,8 @@ impl<T> FairQueue<T> {
         self.start(client)
     }
 
-    /// Ends a request, and charges its real cost. Call this once for each request that has begun.
+    /// Finishes a request, and charges its measured cost. Call this exactly once for each request
+    /// that was popped.
     pub fn finish(&mut self, request: RunningRequest, cost: u64) {
         let RunningRequest { flow, estimate } = request;
         if let Some(connections) = self.clients.finish(flow.client, estimate, cost) {
@@ -118,10 +121,10 @@ impl<T> FairQueue<T> {
 /// One level of the queue: all clients, or the connections of one client.
 #[derive(Debug, Default)]
 struct CostAccounts<V> {
-    /// The virtual time: the cost that an account has which was always busy.
+    /// The total cost that a continuously busy account would have.
     virtual_time: u64,
     by_key: BTreeMap<u64, CostAccount<V>>,
-    /// The cost and the key of each account with requests that wait.
+    /// The cost and the key of each account with queued requests, lowest cost first.
     ready: BTreeSet<(u64, u64)>,
     /// The number of accounts after the last sweep.
     len_after_sweep: usize,
@@ -152,9 +155,10 @@ impl<V: Default> CostAccounts<V> {
 
     fn start(&mut self, key: u64, estimate: u64) {
         let account = self.by_key.get_mut(&key).expect("an account that waits is kept");
-        // The time also advances by each account's share. Otherwise a series of new accounts would
-        // stop it, and the older ones would wait for ever. It stays near the lowest account,
-        // because estimates may be too high, and a new account would then wait behind all others.
+        // Virtual time also advances by each account's share of the cost. Otherwise a stream of new
+        // accounts would hold it back, and starve the older ones. It is clamped near the lowest
+        // account, because estimates may be too high, and a new account would then wait behind all
+        // others.
         let share = estimate.div_ceil(self.ready.len() as u64);
         self.virtual_time =
             (self.virtual_time + share).clamp(account.cost, account.cost + estimate);

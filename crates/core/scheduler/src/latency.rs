@@ -1,40 +1,43 @@
-//! Learns the calm delay of one kind of request, and counts the requests that are late.
+//! Estimates the baseline latency of one kind of request, which is its latency without background
+//! work, and detects when background work makes too many requests late.
 
 use core::time::Duration;
 
-/// The calm delay rises by one part in so many after a longer delay.
+/// After a sample above the baseline, the baseline rises by itself divided by this.
 const RISE_DIVISOR: u32 = 8;
 
-/// It falls by one part in so many after a shorter delay. With [`RISE_DIVISOR`], it settles where
-/// about 3 % of the delays are longer.
+/// After a sample below the baseline, the baseline falls by itself divided by this. Together with
+/// [`RISE_DIVISOR`], it converges on about the 97th percentile.
 const FALL_DIVISOR: u32 = 256;
 
-/// A calm delay counts as at least this long. Waking a thread varies by as much.
+/// The lower bound of the baseline. The time to wake a thread varies by this much.
 const BASELINE_MIN: Duration = Duration::from_micros(200);
 
-/// The first delay counts as at most this long, because it may include an election. The calm delay
-/// rises quickly and falls slowly.
+/// The cap on the first sample, which may include the wait for an election. The baseline rises
+/// quickly but falls slowly, so it is better to start too low.
 const FIRST_SAMPLE_MAX: Duration = Duration::from_millis(5);
 
-/// A delay during background work lowers the calm delay if it is this many times shorter. The
-/// calm delay then stems from a heavier load.
+/// A sample taken during background work lowers the baseline only if it is this many times lower.
+/// The baseline then dates from a period of heavier load.
 const STALE_FACTOR: u32 = 8;
 
-/// Requests are slowed if more than one in so many is late.
+/// Requests count as slowed if more than one in this many is late.
 const LATE_PENALTY: u32 = 50;
 
-/// The delays of one kind of request.
+/// The latency statistics of one kind of request.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LatencyTracker {
-    /// Nearly all requests take less while no background work runs. `None` before the first one.
+    /// Nearly all requests are faster than this while no background work runs. `None` before the
+    /// first sample.
     baseline: Option<Duration>,
-    /// Each late request adds [`LATE_PENALTY`], and each other one subtracts 1. It outlasts a window,
-    /// which has too few samples to tell a share from a single late request.
+    /// Each late request adds [`LATE_PENALTY`], and each other request subtracts 1. The score
+    /// carries over between windows, because one window has too few samples to tell a trend from a
+    /// single late request.
     late_score: u32,
 }
 
 impl LatencyTracker {
-    /// Records a delay that no background work has caused.
+    /// Records a sample that background work has not affected.
     pub(crate) fn update_baseline(&mut self, latency: Duration) {
         let baseline = self.baseline.unwrap_or(latency.min(FIRST_SAMPLE_MAX)).max(BASELINE_MIN);
         self.baseline = Some(if latency > baseline {
@@ -44,7 +47,8 @@ impl LatencyTracker {
         });
     }
 
-    /// Records a delay during background work. It is late beyond `slowdown` times the calm delay.
+    /// Records a sample taken during background work. The request is late if it took more than
+    /// `slowdown` times the baseline.
     pub(crate) fn check_latency(&mut self, latency: Duration, slowdown: u32) {
         if self.baseline.is_none_or(|baseline| latency < baseline / STALE_FACTOR) {
             self.update_baseline(latency);
@@ -67,8 +71,9 @@ impl LatencyTracker {
         is_slowed
     }
 
-    /// Raises the calm delay a little, because requests are late even with the longest rests. The
-    /// load has then changed, and background work that never pauses would hide the new calm delay.
+    /// Raises the baseline slightly, because requests are late even with the longest pauses. That
+    /// means that the load has changed, and continuous background work would otherwise prevent
+    /// measuring the new baseline.
     pub(crate) fn raise_baseline(&mut self) {
         self.baseline =
             self.baseline.map(|baseline| baseline.saturating_add(baseline / FALL_DIVISOR));

@@ -1,38 +1,42 @@
-//! Shares a member's time between its clients and its background work.
+//! Throttles a member's background work so that it does not slow down client requests, and shares
+//! the member fairly among clients.
 //!
 //! ```text
-//!   delays of proposals, reads and syncs ──┐
-//!                                          ├─► Scheduler ─► Turn: a rest, and the next stretch
-//!   "this work has run for so long" ───────┘
+//!   latencies of proposals, reads and fsyncs ──┐
+//!                                              ├─► Scheduler ─► Turn: a pause, then a time slice
+//!   how long a background job has run ─────────┘
 //! ```
 //!
-//! Snapshots, hashes, compactions, flushes, merges, repairs and the freeing of files work in
-//! stretches, and ask for a [`Turn`] after each one. The [`Scheduler`] learns how long requests
-//! take without such work. It gives the work nearly all time while requests stay within a factor of
-//! that delay, and lengthens the rests when they do not. [`fair`] orders the requests of clients.
+//! Snapshots, hash checks, compactions, flushes, merges, repairs and file deletions run in short
+//! time slices. After each slice, a job requests a [`Turn`]: a pause, and the length of its next
+//! slice. The [`Scheduler`] learns the baseline latency of requests without background work. As
+//! long as requests stay within a configured factor of that baseline, background work gets nearly
+//! all the time. Otherwise the pauses grow. Separately, [`fair`] provides a fair queue for client
+//! requests.
 //!
 //! # The path of background work
 //!
 //! 1. `host` reports request latencies to the member's `Scheduler`.
-//! 2. Each job asks a `Pacer` for its next time slice, with a priority. It gets a pause and a time
-//!    to work (`background.rs`).
-//! 3. The engine gets a pacer for its flushes and merges through `Backend::set_pacer`. The
+//! 2. Each job calls a `Pacer`, a shared handle to the scheduler, with its priority. It gets a
+//!    pause and the length of its next time slice (`background.rs`).
+//! 3. The storage engine gets a pacer for its flushes and merges through `Backend::set_pacer`. The
 //!    simulator runs the same scheduler on its own clock.
 //!
 //! # Invariants
 //!
-//! - Work on a member without clients never rests.
-//! - All work ends: no rest is longer than 6 ms.
-//! - The jobs of a [`Priority`] share one part of the time, which is no smaller than that of a
+//! - Background work never pauses on a member without clients.
+//! - No job starves: no pause is longer than 6 ms.
+//! - All jobs of one [`Priority`] share one time budget, which is at least as large as that of any
 //!   lower priority.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Threads, clocks, and what the work does.
+//! This crate does not know about threads or clocks, or what the background work does.
 //!
 //! # Where to start
 //!
-//! [`Scheduler`] has the rules. Work reaches it through a [`Pacer`], and threads use a [`TimeSlicer`].
+//! [`Scheduler`] implements the policy. Jobs reach it through a [`Pacer`], and a job with its own
+//! thread uses a [`TimeSlicer`].
 
 #![no_std]
 

@@ -1,4 +1,5 @@
-//! How work reaches the scheduler of its member.
+//! The interface through which background jobs are throttled. A job works for a time slice, and
+//! then gets a pause and its next slice from a [`Pacer`].
 
 use core::time::Duration;
 
@@ -6,41 +7,45 @@ use units::Time;
 
 use crate::background::{Priority, Turn};
 
-/// The bytes of records between two looks at the clock: some ten microseconds of work.
+/// The clock is read once per this many bytes of records, which is on the order of ten microseconds
+/// of work.
 const CLOCK_CHECK_BYTES: usize = 8 << 10;
 
-/// A record counts as this many further bytes, because small records also take time.
+/// Each record counts as this many extra bytes, because small records take time too.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
-/// The [`Scheduler`](crate::Scheduler) of a member, with the member's clock.
+/// A shared handle to a member's [`Scheduler`](crate::Scheduler) and its clock.
 pub trait Pacer: Send + Sync {
-    /// The time by the member's clock.
+    /// Returns the current time on the member's clock.
     fn now(&self) -> Time;
 
-    /// The next turn of work that has run for `worked` since its last rest. Does not block.
+    /// Returns the pause and the next time slice for a job that has run for `worked` since its last
+    /// pause. Does not block.
     fn turn(&self, priority: Priority, worked: Duration) -> Turn;
 
-    /// Blocks the calling thread. Only work with a thread of its own calls this.
+    /// Pauses by blocking the calling thread. Only a job with its own thread calls this.
     fn rest(&self, span: Duration);
 
-    /// [`Priority::Awaited`] while a caller waits for the end of the running compaction.
+    /// Returns the priority of the running compaction: [`Priority::Awaited`] while a caller is
+    /// waiting for it to finish.
     fn compaction_priority(&self) -> Priority {
         Priority::Background
     }
 }
 
-/// Cuts the work of a thread into stretches, and rests between them.
+/// Splits a thread's work into time slices, and pauses between them.
 #[derive(Debug, Default)]
 pub struct TimeSlicer {
-    /// `None` before the first look at the clock.
+    /// When the current slice started. `None` until the clock is first read.
     started_at: Option<Time>,
     length: Duration,
-    /// The size of the records since the last look at the clock.
+    /// The size of the records processed since the clock was last read.
     bytes: usize,
 }
 
 impl TimeSlicer {
-    /// Counts a record of this size. If that ends the stretch, rests and returns the turn.
+    /// Accounts for a processed record of this size. If the time slice is over, pauses, and returns
+    /// the scheduler's decision.
     pub fn account(
         &mut self,
         pacer: &dyn Pacer,
@@ -72,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// Lets work rest as long as it has run. Its clock counts microseconds.
+    /// Pauses a job for as long as it has run. Its fake clock counts microseconds.
     struct HalfTimePacer(AtomicU64);
 
     impl Pacer for HalfTimePacer {

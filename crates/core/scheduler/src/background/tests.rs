@@ -1,4 +1,4 @@
-//! The rests of work beside 500 requests a second.
+//! Tests of how long background jobs pause while a member serves 500 requests per second.
 
 use super::*;
 
@@ -11,7 +11,7 @@ struct Member {
 }
 
 impl Member {
-    /// A member that has served calm requests for two seconds.
+    /// Creates a member that has served requests at the baseline latency for two seconds.
     fn warmed_up(slowdown: u32) -> Self {
         let mut member = Self { scheduler: Scheduler::new(slowdown), now: Time::ZERO };
         for _ in 0..1000 {
@@ -25,13 +25,14 @@ impl Member {
         self.scheduler.record_latency(self.now, LatencySignal::Proposal, latency);
     }
 
-    /// The rest of a job while no other one rests.
+    /// Returns the pause that a job gets while no other job is paused.
     fn pause(&mut self, priority: Priority) -> Duration {
         self.scheduler.paused_until = [Time::ZERO; 2];
         self.scheduler.next_slice(self.now, priority, WORKED).rest
     }
 
-    /// The rest of background work after so many requests with this delay beside it.
+    /// Returns the pause of a background job, after it has run concurrently with `requests`
+    /// requests of this latency.
     fn pause_after(&mut self, requests: u32, latency: Duration) -> Duration {
         for _ in 0..requests {
             self.pause(Priority::Background);

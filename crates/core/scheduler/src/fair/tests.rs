@@ -1,4 +1,4 @@
-//! The order in which requests leave the queue.
+//! Tests of the order in which requests leave the fair queue.
 
 use alloc::string::String;
 
@@ -10,7 +10,8 @@ fn fill(queue: &mut FairQueue<char>, flow: ClientFlow, name: char, requests: usi
     }
 }
 
-/// Runs requests one after the other. Those with a capital letter cost ten times their estimate.
+/// Runs requests one at a time, and returns their names. A request with a capital letter costs ten
+/// times its estimate.
 fn serve(queue: &mut FairQueue<char>, requests: usize) -> String {
     let next = |_| {
         let (running, name) = queue.pop().unwrap();
