@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::{Index, NodeId, Term};
 
-/// One entry of the log. Consensus, the raft log and the transport do not interpret its data.
+/// One entry of the Raft log. Consensus, the log and the transport do not interpret its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// What kind of data the entry contains.
@@ -42,8 +42,8 @@ pub struct Position {
     pub index: Index,
 }
 
-/// The state that a member must persist for elections, besides its log. `commit` only saves time
-/// after a restart; losing it does not affect safety.
+/// The state that a member must persist for elections, in addition to its log. `commit` only speeds
+/// up a restart; losing it does not affect safety.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The newest term seen.
@@ -54,9 +54,9 @@ pub struct HardState {
     pub commit: Index,
 }
 
-/// The members that take part in consensus, as in raftpb.ConfState. Each list is sorted and has no
-/// duplicates. While `voters_outgoing` is not empty, the configuration is joint: a decision needs a
-/// majority of `voters` *and* a majority of `voters_outgoing`.
+/// The members that participate in consensus, as in `raftpb.ConfState`. Each list is sorted and has
+/// no duplicates. While `voters_outgoing` is not empty, the configuration is joint: a decision
+/// needs a majority of `voters` *and* a majority of `voters_outgoing`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfState {
     /// The members whose votes and acknowledgements count. In a joint configuration, the incoming
@@ -68,7 +68,7 @@ pub struct ConfState {
     pub voters_outgoing: Vec<NodeId>,
     /// Voters of the outgoing half that become learners when the joint configuration ends.
     pub learners_next: Vec<NodeId>,
-    /// Whether the leader ends the joint configuration by itself once it is committed.
+    /// Whether the leader automatically leaves the joint configuration once it is committed.
     pub auto_leave: bool,
 }
 
@@ -77,7 +77,7 @@ pub struct ConfState {
 pub struct ConfChange {
     /// The ID of the request for this change. The proposer uses it to recognize the result.
     pub id: u64,
-    /// What the change does to the member.
+    /// The kind of change.
     pub kind: ConfChangeKind,
     /// The member, or `None` if the change was invalid. An invalid change keeps its index in the
     /// log and has no effect.

@@ -1,16 +1,17 @@
 //! The basic types that all other crates share.
 //!
-//! Plain values without behaviour: numbers that order things ([`Term`], [`Index`], [`Revision`]),
-//! identifiers ([`NodeId`], [`ClusterId`], [`LeaseId`]), a point in time ([`Time`]), and the data
-//! that consensus stores ([`Entry`], [`HardState`], [`ConfState`]).
+//! These are plain values: ordered counters ([`Term`], [`Index`], [`Revision`]), identifiers
+//! ([`NodeId`], [`ClusterId`], [`LeaseId`]), a point in time ([`Time`]), and the data that
+//! consensus stores ([`Entry`], [`HardState`], [`ConfState`]).
 //!
 //! # Invariants
 //!
-//! Each kind of number is its own type, so that numbers of different kinds cannot be compared.
+//! Each kind of number is a newtype, so that numbers of different kinds cannot be mixed up.
 //!
-//! # What it does not know
+//! # Dependencies
 //!
-//! All other crates. ([`mod@planted`] lists bugs that tests can plant in other crates.)
+//! This crate depends on no other crate in the workspace. It also hosts [`mod@planted`], the list
+//! of deliberate bugs that tests can switch on in other crates.
 //!
 //! # Where to start
 //!

@@ -1,8 +1,8 @@
-//! Numbers and identifiers, each kind a type of its own.
+//! Newtypes for terms, indexes, revisions and IDs.
 
 use core::fmt;
 
-/// A raft term: the number of an election. A term has at most one leader. Terms start at 0, before
+/// A Raft term: the number of an election. A term has at most one leader. Terms start at 0, before
 /// any election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
@@ -29,7 +29,7 @@ pub struct NodeId(pub u64);
 pub struct ClusterId(pub u64);
 
 impl Term {
-    /// The term after this one.
+    /// Returns the next term.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
@@ -37,13 +37,13 @@ impl Term {
 }
 
 impl Index {
-    /// The index after this one.
+    /// Returns the next index.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The index before this one; 0 stays 0.
+    /// Returns the previous index, saturating at 0.
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
@@ -51,7 +51,7 @@ impl Index {
 }
 
 impl Revision {
-    /// The revision after this one.
+    /// Returns the next revision.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

@@ -1,16 +1,17 @@
-//! Bugs that can be planted on purpose, to test that the simulator finds them. It does not run
-//! the code of those whose names begin with `Api`; `cargo xtask nemesis planted` finds these.
+//! Deliberate ("planted") bugs that can be switched on, to check that the tests detect them. The
+//! simulator must find most of them. It does not run the code of those whose names begin with
+//! `Api`; `cargo xtask nemesis planted` finds those in a real cluster.
 //!
-//! Only these two enable the feature `planted`. Without it, [`planted!`] is the constant
-//! `false`, and the compiler removes the code that depends on it. With the feature, one bug at a
-//! time can be planted in the process.
+//! Only those two test tools enable the `planted` feature. Without it, [`planted!`] is the constant
+//! `false`, and the compiler removes the faulty code. With it, one bug at a time can be switched on
+//! for the whole process.
 //!
 //! [`planted!`]: crate::planted!
 
 #[cfg(feature = "planted")]
 use core::sync::atomic::{AtomicU32, Ordering};
 
-/// Whether this bug is planted: `if planted!(SkippedSync) { … }`.
+/// Evaluates to whether this bug is switched on: `if planted!(SkippedSync) { … }`.
 #[macro_export]
 macro_rules! planted {
     ($bug:ident) => {
@@ -22,12 +23,13 @@ macro_rules! planted {
 macro_rules! bugs {
     ($($bug:ident => $does:literal),*; $($later:ident => $later_does:literal,)*) => {
         bugs!(@enum
-            /// A bug that can be planted.
+            /// A deliberate bug that can be switched on.
             #[non_exhaustive]
             PlantedBug: $($bug => $does,)* $($later => $later_does,)*
         );
         bugs!(@enum
-            /// The first variants of [`PlantedBug`], as the exhaustive type that was released.
+            /// The first variants of [`PlantedBug`], as an exhaustive enum that stays for
+            /// compatibility.
             Bug: $($bug => $does,)*
         );
     };
@@ -143,25 +145,26 @@ bugs! {
     QuorumSurvivesForce => "Members with a quorum keep serving next to a forced successor.",
 }
 
-/// The number of the planted bug plus 1, or 0 if no bug is planted.
+/// The discriminant of the active bug plus 1, or 0 if no bug is active.
 #[cfg(feature = "planted")]
 static PLANTED: AtomicU32 = AtomicU32::new(0);
 
 impl PlantedBug {
-    /// Plants this bug in the process and removes the one before it. `None` plants no bug.
+    /// Switches this bug on for the whole process, and any previous one off. `None` switches all
+    /// bugs off.
     #[cfg(feature = "planted")]
     pub fn plant(bug: Option<Self>) {
         PLANTED.store(bug.map_or(0, |bug| bug as u32 + 1), Ordering::Relaxed);
     }
 
-    /// Whether this bug is planted in the process.
+    /// Returns whether this bug is switched on.
     #[cfg(feature = "planted")]
     #[must_use]
     pub fn is_planted(self) -> bool {
         PLANTED.load(Ordering::Relaxed) == self as u32 + 1
     }
 
-    /// Always `false`, because no bug can be planted without the feature `planted`.
+    /// Always returns `false`, because no bug can be switched on without the `planted` feature.
     #[cfg(not(feature = "planted"))]
     #[inline]
     #[must_use]
@@ -170,20 +173,20 @@ impl PlantedBug {
     }
 }
 
-/// [`PlantedBug::plant`] for a [`Bug`].
+/// Like [`PlantedBug::plant`], for a [`Bug`].
 #[cfg(feature = "planted")]
 pub fn plant(bug: Option<Bug>) {
     PlantedBug::plant(bug.map(|bug| PlantedBug::ALL[bug as usize].0));
 }
 
-/// [`PlantedBug::is_planted`] for a [`Bug`].
+/// Like [`PlantedBug::is_planted`], for a [`Bug`].
 #[cfg(feature = "planted")]
 #[must_use]
 pub fn is(bug: Bug) -> bool {
     PlantedBug::ALL[bug as usize].0.is_planted()
 }
 
-/// [`PlantedBug::is_planted`] for a [`Bug`].
+/// Like [`PlantedBug::is_planted`], for a [`Bug`].
 #[cfg(not(feature = "planted"))]
 #[must_use]
 pub const fn is(_bug: Bug) -> bool {

@@ -12,7 +12,7 @@ impl Time {
     /// The origin of the clock.
     pub const ZERO: Self = Self(Duration::ZERO);
 
-    /// The time from `earlier` to this time, or zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
