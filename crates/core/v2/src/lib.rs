@@ -1,25 +1,27 @@
-//! The store of etcd's v2 API, with the behaviour of etcd 3.4.
+//! The store behind etcd's v2 API, with the behavior of etcd 3.4.
 //!
 //! ```text
 //!   Request ──► apply ──► one table of the engine ──► Store::get, Watch::poll
 //!                 └──► Event or Rejection                  (any thread)
 //! ```
 //!
-//! The store is a tree of directories and files. It has one index, which each change raises by one,
-//! and it keeps the last 1,000 changes for watches. Clients' keys and the users and roles of the v2
-//! API are two separate subtrees.
+//! The store is a tree of directories and files. It has a single index, which every change
+//! increments, and it retains the last 1,000 events for watches. Client keys are in one subtree,
+//! and v2 users and roles in another.
 //!
 //! # Invariants
 //!
 //! - The table is empty until the first write.
-//! - The effect of a request depends only on the requests before it. Times are part of requests.
-//! - A rejected request changes nothing but a counter.
-//! - A call of [`apply`] takes bounded memory. If work remains, it returns a request for the rest,
-//!   and no reader may see the table before that is applied.
+//! - The effect of a request depends only on the preceding requests. Timestamps come from the
+//!   requests, never from a clock.
+//! - A rejected request changes only a counter.
+//! - Each call to [`apply`] uses bounded memory. If work remains, it returns a continuation
+//!   request, which must be applied before any reader sees the table.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! HTTP, JSON, the clock, the keys of the v3 API, and what the records of users and roles mean.
+//! This crate knows nothing about HTTP, JSON, the clock, v3 keys, or the contents of user and role
+//! records.
 //!
 //! # Where to start
 //!

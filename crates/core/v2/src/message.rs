@@ -1,5 +1,5 @@
-//! Requests and their results. Their encodings are in log entries and in the table, so the numbers
-//! of fields and variants must not change.
+//! The v2 store's requests, nodes, events and errors. They are encoded in Raft log entries and in
+//! the table, so field tags and variant numbers must not change.
 
 use alloc::format;
 use alloc::string::String;
@@ -16,17 +16,17 @@ const SECOND_NS: i64 = 1_000_000_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub enum Method {
-    /// Removes the nodes that have expired.
+    /// Removes expired nodes.
     Sync = 0,
     /// Sets, creates, updates or swaps a node, depending on the conditions of the request.
     Put = 1,
-    /// Creates a node in a directory, and names it by its index.
+    /// Creates a node in a directory, named after the index of its creation.
     Post = 2,
     /// Deletes a node.
     Delete = 3,
 }
 
-/// A write, with the parameters of etcd's HTTP request. Times are nanoseconds since 1970.
+/// A write request, with the parameters of etcd's HTTP API. Times are Unix times in nanoseconds.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Request {
@@ -37,13 +37,13 @@ pub struct Request {
     /// The value of a file.
     #[prost(bytes = "bytes", tag = "3")]
     pub value: Bytes,
-    /// Whether a directory is created, or may be deleted.
+    /// Whether to create a directory, or to allow deleting one.
     #[prost(bool, tag = "4")]
     pub is_directory: bool,
-    /// The value that the file must have, unless this is empty.
+    /// The value that the file must have. Empty means no condition.
     #[prost(bytes = "bytes", tag = "5")]
     pub prev_value: Bytes,
-    /// The index of the file's last change, unless this is 0.
+    /// The modification index that the file must have. 0 means no condition.
     #[prost(uint64, tag = "6")]
     pub prev_index: u64,
     /// Whether the node must exist, or must not exist.
@@ -52,40 +52,41 @@ pub struct Request {
     /// When the node expires; 0 for never.
     #[prost(int64, tag = "8")]
     pub expiry_ns: i64,
-    /// Whether a directory is deleted with its content.
+    /// Whether to delete a directory together with its contents.
     #[prost(bool, tag = "9")]
     pub is_recursive: bool,
-    /// Whether only the expiry changes. Watches do not get the event.
+    /// Whether to change only the expiry. Watches do not receive the event.
     #[prost(bool, tag = "10")]
     pub is_refresh: bool,
-    /// For [`Method::Sync`], the time up to which nodes expire.
+    /// For [`Method::Sync`], the current time: nodes that expire at or before it are removed.
     #[prost(int64, tag = "11")]
     pub time_ns: i64,
-    /// For a request from the log of etcd, etcd's index before it. See [`load`](crate::load).
+    /// For a request imported from etcd's Raft log, etcd's store index before the request. See
+    /// [`load`](crate::load).
     #[prost(uint64, optional, tag = "12")]
     pub imported_after: Option<u64>,
 }
 
 impl Request {
-    /// A request without value, conditions and expiry.
+    /// Creates a request with no value, conditions or expiry.
     #[must_use]
     pub fn new(method: Method, path: &Path) -> Self {
         Self { method: method.into(), path: path.0.clone(), ..Self::default() }
     }
 
-    /// The request that removes the nodes that expire up to this time.
+    /// Creates a request that removes the nodes that expire at or before `time_ns`.
     #[must_use]
     pub fn sync(time_ns: i64) -> Self {
         Self { method: Method::Sync.into(), time_ns, ..Self::default() }
     }
 
-    /// The path. A [sync](Self::sync) has none.
+    /// Returns the path, or `None` for a [sync](Self::sync).
     #[must_use]
     pub fn path(&self) -> Option<Path> {
         Path::stored(&self.path)
     }
 
-    /// What the request does if it succeeds.
+    /// Returns the action that the request performs if it succeeds.
     #[must_use]
     pub fn action(&self) -> Action {
         let has_condition = self.prev_index != 0 || !self.prev_value.is_empty();
@@ -100,14 +101,14 @@ impl Request {
         }
     }
 
-    /// Whether the request would create a node whose path [is too long](Path::is_too_long).
+    /// Returns whether the request would create a node whose path [is too long](Path::is_too_long).
     #[must_use]
     pub fn creates_too_long_path(&self) -> bool {
         matches!(self.action(), Action::Set | Action::Create)
             && self.target(0).is_some_and(|path| path.is_too_long())
     }
 
-    /// The path of the node that the request changes, if the change gets this index.
+    /// Returns the path of the node that the request changes if it is applied at `index`.
     pub(crate) fn target(&self, index: u64) -> Option<Path> {
         let path = self.path()?;
         if self.method() != Method::Post {
@@ -116,7 +117,8 @@ impl Request {
         Some(Path([&path.0[..], format!("/{index:020}").as_bytes()].concat().into()))
     }
 
-    /// The length of the path and the value if the request stores them, and `None` if it removes.
+    /// Returns the combined length of the path and value, or `None` if the request only removes
+    /// nodes.
     #[must_use]
     pub fn stored_bytes(&self) -> Option<usize> {
         let is_store = matches!(self.method(), Method::Put | Method::Post);
@@ -130,50 +132,50 @@ impl Request {
 pub struct Node {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) path: Bytes,
-    /// The value. Directories have none, and neither has the node of a removal.
+    /// The file's value. It is `None` for a directory, and for the node in a removal event.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: Option<Bytes>,
-    /// Whether it is a directory.
+    /// Whether the node is a directory.
     #[prost(bool, tag = "3")]
     pub is_directory: bool,
-    /// When it expires, in nanoseconds since 1970; 0 for never.
+    /// The expiry as a Unix time in nanoseconds; 0 for never.
     #[prost(int64, tag = "4")]
     pub expiry_ns: i64,
-    /// The index of its last change.
+    /// The index at which the node was last modified.
     #[prost(uint64, tag = "5")]
     pub modified: u64,
-    /// The index of its creation.
+    /// The index at which the node was created.
     #[prost(uint64, tag = "6")]
     pub created: u64,
 }
 
 impl Node {
-    /// A directory that was created at this index.
+    /// Returns a directory created at `index`.
     #[must_use]
     pub fn directory(path: &Path, index: u64) -> Self {
         let path = path.0.clone();
         Self { path, is_directory: true, modified: index, created: index, ..Self::default() }
     }
 
-    /// A file that was created at this index.
+    /// Returns a file created at `index`.
     #[must_use]
     pub fn file(path: &Path, value: Bytes, index: u64) -> Self {
         Self { value: Some(value), is_directory: false, ..Self::directory(path, index) }
     }
 
-    /// The path as etcd stores it, with the name of its subtree.
+    /// Returns the path as etcd stores it, including the subtree prefix (`/1` or `/2`).
     #[must_use]
     pub fn stored_path(&self) -> &[u8] {
         &self.path
     }
 
-    /// The path within its subtree. It is empty for the root.
+    /// Returns the path without the subtree prefix. It is empty for the root.
     #[must_use]
     pub fn key(&self) -> &[u8] {
         relative(&self.path)
     }
 
-    /// The seconds until the node expires, rounded up; `None` if it does not expire.
+    /// Returns the remaining TTL in seconds, rounded up, or `None` if the node does not expire.
     #[must_use]
     pub fn ttl_s(&self, now_ns: i64) -> Option<i64> {
         let remaining_ns = self.expiry_ns.saturating_sub(now_ns);
@@ -182,28 +184,28 @@ impl Node {
     }
 }
 
-/// What has happened to a node.
+/// The kind of change that an event records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 pub enum Action {
-    /// It was created or replaced.
+    /// The node was created or replaced.
     Set = 0,
-    /// It was created, and did not exist before.
+    /// The node was created, and did not exist before.
     Create = 1,
-    /// Its value and its expiry were changed.
+    /// The node's value and expiry were updated.
     Update = 2,
-    /// It was updated after a comparison.
+    /// The node was updated after a successful comparison.
     CompareAndSwap = 3,
-    /// It was deleted.
+    /// The node was deleted.
     Delete = 4,
-    /// It was deleted after a comparison.
+    /// The node was deleted after a successful comparison.
     CompareAndDelete = 5,
-    /// It has expired.
+    /// The node expired.
     Expire = 6,
 }
 
 impl Action {
-    /// The name in etcd's answers.
+    /// Returns the action's name in etcd's responses.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -218,7 +220,7 @@ impl Action {
     }
 }
 
-/// One change. Its index is `node.modified`.
+/// A change to one node. Its index is `node.modified`.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Event {
@@ -235,43 +237,43 @@ pub struct Event {
     pub is_refresh: bool,
 }
 
-/// Why a request is rejected. The numbers are etcd's error codes.
+/// The reason why a request is rejected. The values are etcd's v2 error codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 #[repr(i32)]
 #[non_exhaustive]
 pub enum Code {
-    /// The node or a directory above it does not exist.
+    /// The node or one of its ancestors does not exist.
     KeyNotFound = 100,
-    /// The file has another value or index.
+    /// The file's value or index does not match the condition.
     CompareFailed = 101,
     /// The node is a directory.
     NotAFile = 102,
-    /// The path leads through a file.
+    /// An ancestor in the path is a file.
     NotADirectory = 104,
-    /// The node exists.
+    /// The node already exists.
     KeyExists = 105,
     /// The root cannot be changed.
     RootReadOnly = 107,
-    /// The directory has content.
+    /// The directory is not empty.
     DirectoryNotEmpty = 108,
     /// The path is malformed or too long.
     InvalidField = 209,
-    /// The listing is too large. etcd has this code for all failures of the server.
+    /// The listing is too large. etcd uses this code for all internal errors.
     Internal = 300,
-    /// The history does not reach back to the index.
+    /// The requested index is older than the retained event history.
     HistoryCleared = 401,
 }
 
-/// The answer to a request that has failed, equal on every member.
+/// The error for a rejected request. It is identical on every member.
 #[derive(Clone, PartialEq, Eq, Message)]
 #[non_exhaustive]
 pub struct Rejection {
     #[prost(enumeration = "Code", tag = "1")]
     code: i32,
-    /// etcd's `cause`: usually a path within its subtree.
+    /// etcd's `cause` field, usually a path without its subtree prefix.
     #[prost(string, tag = "2")]
     pub cause: String,
-    /// The index of the store.
+    /// The store's index at the time of the rejection.
     #[prost(uint64, tag = "3")]
     pub index: u64,
 }
@@ -282,10 +284,10 @@ impl Rejection {
     }
 }
 
-/// How many writes of each kind have succeeded and failed.
+/// The number of successful and failed writes for each action.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Counters {
-    /// By the number of the action.
+    /// Indexed by `Action`, as is `failures`.
     #[prost(uint64, repeated, tag = "1")]
     successes: Vec<u64>,
     #[prost(uint64, repeated, tag = "2")]
@@ -293,13 +295,13 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// The number of events with this action.
+    /// Returns the number of events with this action.
     #[must_use]
     pub fn succeeded(&self, action: Action) -> u64 {
         self.successes.get(action as usize).copied().unwrap_or(0)
     }
 
-    /// The number of rejected requests for this action.
+    /// Returns the number of rejected requests with this action.
     #[must_use]
     pub fn failed(&self, action: Action) -> u64 {
         self.failures.get(action as usize).copied().unwrap_or(0)

@@ -1,23 +1,24 @@
-//! Paths. They have etcd's form: `/1/…` for the keys of clients, and `/2/…` for users and roles.
+//! Node paths in the v2 store. As in etcd, client keys are under `/1`, and users and roles under
+//! `/2`.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-/// The most names in the path of a node. Listings and their encodings recurse this deeply.
+/// The maximum depth of a node. It bounds the recursion in building and encoding a listing.
 pub const DEPTH_MAX: usize = 100;
 
-/// The limit of a path's length multiplied by its depth. One request can create all directories of
-/// its path, and the record of each contains a part of the path.
+/// The limit on a path's length multiplied by its depth. A single request can create every
+/// directory in its path, and each directory's record contains a prefix of that path.
 const PATH_BYTES_MAX: usize = 8 << 20;
 
-/// The directory of the keys of clients. It always exists, and has no record.
+/// The root directory of client keys. It always exists, and has no record.
 pub(crate) const KEYS: &[u8] = b"/1";
 
-/// The directory of users and roles.
+/// The root directory of users and roles.
 const AUTH: &[u8] = b"/2";
 
-/// The [record](Path::auth) that is `true` while the authentication of the v2 API is enabled.
+/// The [path](Path::auth) of the record that is `true` while v2 authentication is enabled.
 pub const ENABLED: &str = "/enabled";
 
 /// The [directory](Path::auth) of users.
@@ -26,18 +27,18 @@ pub const USERS: &str = "/users";
 /// The [directory](Path::auth) of roles.
 pub const ROLES: &str = "/roles";
 
-/// A path without empty names, `.` and `..`. It cannot lead from one subtree into the other.
+/// A normalized path: it has no empty, `.` or `..` segments, so it cannot escape its subtree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Path(pub(crate) Bytes);
 
 impl Path {
-    /// The path of a client's key, such as `/a/b`.
+    /// Returns the path of a client key, such as `/a/b`.
     #[must_use]
     pub fn key(path: &[u8]) -> Self {
         Self(clean(KEYS, path))
     }
 
-    /// A path among users and roles, such as `/users/root`.
+    /// Returns a path in the subtree of users and roles, such as `/users/root`.
     #[must_use]
     pub fn auth(path: &[u8]) -> Self {
         Self(clean(AUTH, path))
@@ -51,36 +52,37 @@ impl Path {
         (is_in(KEYS) || is_in(AUTH)).then_some(Self(path))
     }
 
-    /// The path within its subtree. It is empty for the subtree's root.
+    /// Returns the path without the subtree prefix. It is empty for the subtree's root.
     #[must_use]
     pub fn relative(&self) -> &[u8] {
         relative(&self.0)
     }
 
-    /// Whether the path is too deep or too long for a node.
+    /// Returns whether the path is too deep or too long for a node.
     #[must_use]
     pub fn is_too_long(&self) -> bool {
         let depth = self.relative().iter().filter(|byte| **byte == b'/').count();
         depth > DEPTH_MAX || depth.saturating_mul(self.0.len()) > PATH_BYTES_MAX
     }
 
-    /// The directories above the node, from the top down.
+    /// Returns the node's ancestor directories, from the root down.
     pub(crate) fn ancestors(&self) -> impl Iterator<Item = Self> {
         (1..self.0.len()).filter(|at| self.0[*at] == b'/').map(|at| Self(self.0.slice(..at)))
     }
 }
 
-/// A stored path without the name of its subtree.
+/// Strips the subtree prefix from a stored path.
 pub(crate) fn relative(path: &[u8]) -> &[u8] {
     path.get(KEYS.len()..).unwrap_or_default()
 }
 
-/// The rest of a path that is below the directory. It begins with a slash.
+/// If `path` is under `directory`, returns the remainder, which starts with a slash.
 pub(crate) fn strip_directory<'a>(directory: &[u8], path: &'a [u8]) -> Option<&'a [u8]> {
     path.strip_prefix(directory).filter(|rest| rest.starts_with(b"/"))
 }
 
-/// Whether a name in this part of a path begins with an underscore.
+/// Returns whether any segment of `suffix` is hidden, which means that it starts with an
+/// underscore.
 pub(crate) fn has_hidden_name(suffix: &[u8]) -> bool {
     suffix.windows(2).any(|pair| pair == b"/_")
 }

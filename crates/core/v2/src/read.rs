@@ -1,4 +1,4 @@
-//! Reads of a store that does not change.
+//! Read access to an immutable view of the v2 store.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,20 +9,20 @@ use crate::message::{Code, Counters, Node, Rejection};
 use crate::path::{ENABLED, KEYS, Path, ROLES, USERS};
 use crate::table::{self, StoreHeader, Summary};
 
-/// The most memory of a listing. Its JSON takes about as much again, and both must fit into a
-/// member with 1 GiB. Small in tests, so that it is reached there.
+/// The memory limit for a listing. Its JSON needs about as much again, and both must fit on a
+/// member with 1 GiB. Tests use a small limit, so that they can reach it.
 const LISTING_BYTES_MAX: usize = if cfg!(test) { 1 << 20 } else { 128 << 20 };
 
-/// etcd's parameter `recursive` of a read or a watch.
+/// The `recursive` parameter of a read or watch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// The node itself. A listing also has the children of a directory.
+    /// Only the node itself. A listing also includes a directory's direct children.
     Node,
-    /// The node and everything below it.
+    /// The node and all its descendants.
     Tree,
 }
 
-/// A node with the nodes below it.
+/// A node and its listed descendants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listing {
@@ -32,7 +32,7 @@ pub struct Listing {
     pub children: Vec<Listing>,
 }
 
-/// The store in one view of the engine.
+/// The v2 store, as of one view of the storage engine.
 pub struct Store<'a> {
     pub(crate) view: &'a dyn View,
     pub(crate) header: StoreHeader,
@@ -43,18 +43,18 @@ impl<'a> Store<'a> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine reports a fault.
     pub fn open(view: &'a dyn View) -> Result<Self, Fault> {
         Ok(Self { view, header: StoreHeader::read(view)? })
     }
 
-    /// The index and the size.
+    /// Returns the store's index and size.
     #[must_use]
     pub fn summary(&self) -> Summary {
         self.header.summary()
     }
 
-    /// The numbers of writes.
+    /// Returns the write counters.
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.header.counters
@@ -65,17 +65,18 @@ impl<'a> Store<'a> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error is a missing node, or a listing that is too large.
+    /// Fails if the storage engine reports a fault. The inner error means that the node is missing,
+    /// or that the listing is too large.
     pub fn get(&self, path: &Path, scope: Scope) -> Result<Result<Listing, Rejection>, Fault> {
         Ok(self.get_within(path, scope, usize::MAX)?.unwrap_or_else(|| Err(self.too_large())))
     }
 
-    /// Like [`get`](Self::get). Returns `None` if the listing needs more than about `bytes_max`
-    /// bytes of memory, and a larger number can help.
+    /// Like [`get`](Self::get), but returns `None` if the listing needs more than about `bytes_max`
+    /// bytes of memory and might succeed with a higher limit.
     ///
     /// # Errors
     ///
-    /// Like [`get`](Self::get).
+    /// Fails in the same cases as [`get`](Self::get).
     pub fn get_within(
         &self,
         path: &Path,
@@ -86,7 +87,7 @@ impl<'a> Store<'a> {
             Ok(node) => Listing { node, children: Vec::new() },
             Err(rejection) => return Ok(Some(Err(rejection))),
         };
-        // The bytes that are not allowed count as used.
+        // Start the count high enough that it exceeds the fixed limit after `bytes_max` bytes.
         let mut bytes = LISTING_BYTES_MAX.saturating_sub(bytes_max);
         self.list(&mut listing, scope, &mut bytes)?;
         if bytes > LISTING_BYTES_MAX {
@@ -104,16 +105,16 @@ impl<'a> Store<'a> {
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine reports a fault.
     pub fn node(&self, path: &Path) -> Result<Option<Node>, Fault> {
         table::node(self.view, path)
     }
 
-    /// Reads all nodes of both subtrees, also hidden ones. A directory precedes its content.
+    /// Reads all nodes of both subtrees, including hidden ones. A directory precedes its contents.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine reports a fault.
     pub fn nodes(&self) -> Result<Vec<Node>, Fault> {
         let mut nodes = Vec::new();
         table::scan(self.view, table::NODES, table::NODES, &mut |key, record| {
@@ -123,38 +124,38 @@ impl<'a> Store<'a> {
         Ok(nodes)
     }
 
-    /// When the next node expires, in nanoseconds since 1970; `None` if no node has a TTL.
+    /// Returns the earliest expiry as a Unix time in nanoseconds, or `None` if no node has a TTL.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine reports a fault.
     pub fn next_expiry_ns(&self) -> Result<Option<i64>, Fault> {
         Ok(table::first_expiry(self.view, table::EXPIRIES)?.map(|(time_ns, _)| time_ns))
     }
 
-    /// Whether the authentication of the v2 API is enabled: `/enabled` among users and roles has
-    /// the value `true`.
+    /// Returns whether v2 authentication is enabled, which the [`ENABLED`] record stores.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine reports a fault.
     pub fn is_auth_enabled(&self) -> Result<bool, Fault> {
         let value = self.node(&Path::auth(ENABLED.as_bytes()))?.and_then(|node| node.value);
         Ok(value.is_some_and(|value| value == "true"))
     }
 
-    /// Whether there are keys, directories, users or roles.
+    /// Returns whether the store contains any keys, directories, users or roles.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the storage engine reports a fault.
     pub fn has_data(&self) -> Result<bool, Fault> {
         Ok(table::has_children(self.view, KEYS)?
             || table::has_children(self.view, &Path::auth(USERS.as_bytes()).0)?
             || table::has_children(self.view, &Path::auth(ROLES.as_bytes()).0)?)
     }
 
-    /// Adds the children to a listing, and their memory to `bytes`. Stops above the limit.
+    /// Adds the children to `listing`, and their memory use to `bytes`. Stops once `bytes` exceeds
+    /// the limit.
     fn list(&self, listing: &mut Listing, scope: Scope, bytes: &mut usize) -> Result<(), Fault> {
         if !listing.node.is_directory || *bytes > LISTING_BYTES_MAX {
             return Ok(());
@@ -162,6 +163,7 @@ impl<'a> Store<'a> {
         let prefix = table::children_prefix(&listing.node.path);
         table::scan(self.view, &prefix, &prefix, &mut |key, record| {
             let name = &key[prefix.len()..];
+            // This is a descendant of a child, so skip that child's whole subtree.
             if let Some(slash) = name.iter().position(|byte| *byte == b'/') {
                 return Ok(Step::Seek(table::after_prefix(&key[..=prefix.len() + slash])));
             }

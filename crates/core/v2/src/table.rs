@@ -1,4 +1,5 @@
-//! The records of the store. Long keys are folded.
+//! The layout of the v2 store's records in its storage engine table. Keys that exceed the engine's
+//! length limit are shortened with a hash; see [`mvcc::Unfolded`].
 //!
 //! ```text
 //!   "e" · expiry i64 BE · path   → empty
@@ -7,7 +8,7 @@
 //!   "n" · path                   → Node, without its path
 //! ```
 //!
-//! The nodes below a directory are therefore one range of keys, in the order of their names.
+//! So a directory's descendants form one contiguous key range, sorted by name.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -22,13 +23,14 @@ use prost::Message;
 use crate::message::{Code, Counters, Node, Rejection};
 use crate::path::{KEYS, Path};
 
-/// The table of the store.
+/// The storage engine table that holds the v2 store.
 pub const TABLE: Table = Table { id: 15, name: "v2" };
 
-/// The length of the history, as in etcd.
+/// The maximum number of events in the history, as in etcd.
 pub const EVENTS_MAX: u64 = 1000;
 
-/// The index of an unused store. That of etcd has made three changes for its first member.
+/// The index of an unused store. etcd's store starts there too, after three writes for its first
+/// member.
 const FIRST_INDEX: u64 = 3;
 
 pub(crate) const EXPIRIES: &[u8] = b"e";
@@ -36,19 +38,19 @@ pub(crate) const HISTORY: &[u8] = b"h";
 pub(crate) const HEADER: &[u8] = b"m";
 pub(crate) const NODES: &[u8] = b"n";
 
-/// The index and the size of a store.
+/// The index and size of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Summary {
     /// The index of the last change.
     pub index: u64,
-    /// The size of the nodes. The history does not count, so that a deletion frees space.
+    /// The total size of the nodes. It excludes the history, so that a deletion frees space.
     pub bytes: u64,
-    /// Whether the table has records.
+    /// Whether the table has any records.
     pub is_used: bool,
 }
 
-/// The view of an engine without records, for a store that is only in memory.
+/// An empty storage engine view, to use as the base of a purely in-memory store.
 #[derive(Clone, Copy, Debug)]
 pub struct NoRecords;
 
@@ -69,12 +71,12 @@ impl View for NoRecords {
     }
 }
 
-/// The record that describes the whole store.
+/// The metadata record of the store.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct StoreHeader {
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
-    /// The history begins after this index.
+    /// The history holds only the events after this index.
     #[prost(uint64, tag = "2")]
     pub(crate) cleared: u64,
     #[prost(uint64, tag = "3")]
@@ -83,7 +85,8 @@ pub(crate) struct StoreHeader {
     pub(crate) history_bytes: u64,
     #[prost(message, required, tag = "5")]
     pub(crate) counters: Counters,
-    /// The path of a removed directory whose content still has records; empty if there is none.
+    /// The path of a deleted directory whose descendants are still being removed; empty if there is
+    /// none.
     #[prost(bytes = "bytes", tag = "6")]
     pub(crate) removing_directory: Bytes,
 }
@@ -104,17 +107,17 @@ impl StoreHeader {
     }
 }
 
-/// The result of following a path.
+/// The result of resolving a path.
 pub(crate) enum PathLookup {
     Found(Node),
-    /// This is the first node on the path that does not exist.
+    /// The node does not exist. Holds the first missing path from the root down.
     Missing(Path),
-    /// The path leads through this file.
+    /// The ancestor at this path is a file.
     Blocked(Path),
 }
 
 impl PathLookup {
-    /// The node, or the rejection of a request that needs it.
+    /// Returns the node, or the rejection for a request that requires it to exist.
     pub(crate) fn existing(self, index: u64) -> Result<Node, Rejection> {
         match self {
             Self::Found(node) => Ok(node),
@@ -146,13 +149,13 @@ pub(crate) fn node(view: &dyn View, path: &Path) -> Result<Option<Node>, Fault> 
     Ok(Some(Node { path: path.0.clone(), ..Node::decode(record).map_err(corrupt_record)? }))
 }
 
-/// Parses a record that a scan has found.
+/// Decodes a node from a key and record returned by a scan.
 pub(crate) fn scanned_node(key: &[u8], record: &[u8]) -> Result<Node, Fault> {
     let path = Bytes::copy_from_slice(&key[NODES.len()..]);
     Ok(Node { path, ..Node::decode(record).map_err(corrupt_record)? })
 }
 
-/// Whether there are nodes below this path.
+/// Returns whether any node exists under `path`.
 pub(crate) fn has_children(view: &dyn View, path: &[u8]) -> Result<bool, Fault> {
     let (prefix, mut found) = (children_prefix(path), false);
     scan(view, &prefix, &prefix, &mut |_, _| {
@@ -162,7 +165,8 @@ pub(crate) fn has_children(view: &dyn View, path: &[u8]) -> Result<bool, Fault> 
     Ok(found)
 }
 
-/// The time and the path of the node that expires first, from this key of an expiry on.
+/// Returns the expiry time and path of the first node to expire, scanning from the expiry key
+/// `from`.
 pub(crate) fn first_expiry(view: &dyn View, from: &[u8]) -> Result<Option<(i64, Path)>, Fault> {
     let mut first = None;
     scan(view, EXPIRIES, from, &mut |key, _| {
@@ -178,7 +182,8 @@ pub(crate) fn first_expiry(view: &dyn View, from: &[u8]) -> Result<Option<(i64, 
 /// Called with the key and the value of each record.
 type RecordCallback<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<Step, Fault>;
 
-/// Visits the records with a prefix, from the key `first` on. The prefix ends with an ASCII byte.
+/// Visits the records with `prefix`, starting at the key `first`. The prefix must end with an ASCII
+/// byte.
 pub(crate) fn scan(
     view: &dyn View,
     prefix: &[u8],
@@ -202,7 +207,7 @@ pub(crate) fn scan(
     fault.map_or(Ok(()), Err)
 }
 
-/// The first key after all keys with a prefix that ends with an ASCII byte.
+/// Returns the first key after all keys with `prefix`, which must end with an ASCII byte.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     *end.last_mut().expect("a prefix is not empty") += 1;
@@ -213,7 +218,7 @@ pub(crate) fn node_key(path: &[u8]) -> Vec<u8> {
     [NODES, path].concat()
 }
 
-/// The prefix of the keys of all nodes below a directory.
+/// Returns the key prefix of all descendants of a directory.
 pub(crate) fn children_prefix(path: &[u8]) -> Vec<u8> {
     [NODES, path, &b"/"[..]].concat()
 }
@@ -226,14 +231,15 @@ pub(crate) fn history_key(index: u64) -> Vec<u8> {
     [HISTORY, &index.to_be_bytes()[..]].concat()
 }
 
-/// The bytes that a node counts for. The constant stands for its indexes and the engine's overhead.
+/// Returns a node's accounted size. `OVERHEAD` covers its index fields and the storage engine's
+/// overhead.
 pub(crate) fn size(node: &Node) -> usize {
     const OVERHEAD: usize = 64;
     let records = 1 + usize::from(node.expiry_ns > 0);
     records * (OVERHEAD + node.path.len()) + node.value.as_ref().map_or(0, Bytes::len)
 }
 
-/// The fault for a malformed record.
+/// Builds the fault for a malformed record.
 pub(crate) fn corrupt_record(what: impl Display) -> Fault {
     Fault::Corrupt { file: format!("table {}", TABLE.name), what: format!("{what}") }
 }

@@ -1,4 +1,4 @@
-//! Tests of the whole crate, with a store in memory.
+//! Tests of the whole crate against an in-memory store.
 
 mod fixture;
 mod model;

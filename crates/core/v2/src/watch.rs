@@ -1,4 +1,5 @@
-//! Watches. A watch is a position in the history, so the writer of the store does not know it.
+//! Watches on the v2 store. A watch is only a cursor into the event history, so the write path does
+//! not track watches.
 
 use alloc::format;
 
@@ -10,26 +11,27 @@ use crate::path::{Path, has_hidden_name, strip_directory};
 use crate::read::{Scope, Store};
 use crate::table::{self, HISTORY};
 
-/// The events of one path that a client has not received yet.
+/// A watch on one path: a cursor over the events that a client has not received yet.
 #[derive(Clone, Debug)]
 pub struct Watch {
     path: Path,
     scope: Scope,
-    /// The index of the store when the watch began.
+    /// The store's index when the watch was created.
     start_index: u64,
-    /// The first index that was not examined.
+    /// The first index that has not been examined yet.
     next: u64,
 }
 
 impl Watch {
-    /// Begins a watch at `wait_index`, or after the store's present `index` if that is 0.
+    /// Creates a watch that starts at `wait_index`, or after the store's current `index` if
+    /// `wait_index` is 0.
     #[must_use]
     pub fn new(path: Path, scope: Scope, wait_index: u64, index: u64) -> Self {
         let next = if wait_index == 0 { index + 1 } else { wait_index };
         Self { path, scope, start_index: index, next }
     }
 
-    /// The index that the store must reach before [`poll`](Self::poll) can return an event.
+    /// Returns the index that the store must reach before [`poll`](Self::poll) can return an event.
     #[must_use]
     pub fn next_index(&self) -> u64 {
         self.next
@@ -40,8 +42,8 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// A fault of the engine. The inner error means that the history has lost events that the watch
-    /// has not examined.
+    /// Fails if the storage engine reports a fault. The inner error means that the history has
+    /// dropped events that the watch had not examined.
     pub fn poll(&mut self, store: &Store<'_>) -> Result<Result<Option<Event>, Rejection>, Fault> {
         let (index, cleared) = (store.header.index, store.header.cleared);
         if self.next <= cleared {
@@ -68,7 +70,7 @@ impl Watch {
             return false;
         }
         if let Some(rest) = strip_directory(watched, &node.path) {
-            // etcd hides nodes only from a watch that is already waiting.
+            // etcd filters out hidden nodes only for live events, not when it replays the history.
             let is_hidden = node.modified > self.start_index && has_hidden_name(rest);
             return self.scope == Scope::Tree && !is_hidden;
         }

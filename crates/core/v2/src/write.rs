@@ -1,4 +1,4 @@
-//! Applying requests.
+//! The write path of the v2 store: applies requests, expires nodes, and imports a store from etcd.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -12,36 +12,38 @@ use crate::message::{Action, Code, Event, Method, Node, Rejection, Request};
 use crate::path::{DEPTH_MAX, KEYS, Path};
 use crate::table::{self, EVENTS_MAX, HEADER, PathLookup, StoreHeader, Summary, TABLE};
 
-/// The history is shorter than [`EVENTS_MAX`] if it would exceed this size, because it does not
-/// count against the quota. It is enough for values of 30 KiB. Small in tests.
+/// The size limit of the event history, which does not count against the quota. The history holds
+/// fewer than [`EVENTS_MAX`] events only if values exceed about 30 KiB. Tests use a small limit.
 const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 1 << 20 } else { 64 << 20 };
 
-/// After an import, the index continues at a multiple of this. It is far more than the changes of
-/// members in the life of a cluster, and keeps the index within 32 bits for old clients.
+/// After an import, the index continues at a multiple of this step. The step far exceeds the number
+/// of membership changes in a cluster's lifetime, but keeps the index within 32 bits for old
+/// clients.
 const IMPORT_STEP: u64 = 1_000_000;
 
 /// The result of [`apply`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Written {
-    /// The answer for the client. A sync has no event.
+    /// The result for the client. A sync has no event.
     pub result: Result<Option<Event>, Rejection>,
-    /// The index and the size afterwards.
+    /// The store's index and size after the request.
     pub summary: Summary,
-    /// The number of events.
+    /// The number of events that the request produced.
     pub events: u64,
-    /// The memory that the changes take until they are written.
+    /// The memory that the changes use until they are written to the storage engine.
     pub memory_bytes: usize,
-    /// The request that completes this one. It must be applied before anything else.
+    /// A continuation request that does the remaining work. It must be applied before any other
+    /// request.
     pub rest: Option<Request>,
 }
 
-/// Applies a request. Removals stop when the changes take `bytes_max` bytes of memory. Where they
-/// stop has no effect on the final state.
+/// Applies a request. Bulk removals pause once the changes use `bytes_max` bytes of memory, and
+/// continue with [`Written::rest`]. Where they pause does not affect the final state.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine reports a fault.
 pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Result<Written, Fault> {
     let before = StoreHeader::read(&*tables)?;
     let is_imported = request.imported_after.is_some();
@@ -66,15 +68,16 @@ pub fn apply(tables: &mut Overlay, request: &Request, bytes_max: usize) -> Resul
     Ok(Written { result, summary, events: last - first, memory_bytes, rest })
 }
 
-/// Fills an empty table with the nodes of a store of etcd. `last_write` is the index of the last
-/// change of a client there.
+/// Fills an empty table with the nodes of etcd's v2 store. `last_write` is the index of the last
+/// client write in that store.
 ///
-/// The members of a cluster of etcd are converted from different places in their log, and must get
-/// equal tables. So this function and [imported requests](Request::imported_after) store only what
-/// all of them know: no history, no counters, and nothing at all if there are no nodes. etcd's
-/// index also counts changes of members. The store continues at a round number far after the last
-/// write, which is above every index that a client has seen. The rounding also hides the difference
-/// if a member does not know the last write any more, and passes a later index.
+/// The members of an etcd cluster are converted at different log positions, but must end up with
+/// identical tables. So this function and [imported requests](Request::imported_after) store only
+/// what all members agree on: no history, no counters, and nothing at all if there are no nodes.
+///
+/// etcd's index also counts membership changes. So the store continues at a round number well after
+/// the last write, which is above every index that a client has seen. The rounding also hides the
+/// difference if a member has lost track of the last write, and passes a later index.
 pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
     let header = StoreHeader { index: last_write, ..StoreHeader::unused() };
     let mut writer = StoreWriter { tables, header, is_imported: true, memory_bytes: 0 };
@@ -84,11 +87,12 @@ pub fn load(tables: &mut Overlay, nodes: &[Node], last_write: u64) {
     writer.finish(&StoreHeader::unused());
 }
 
-/// Leaves the table as if its nodes were [loaded](load) at the present index.
+/// Discards the history and counters, leaving the table as if its nodes had been [loaded](load) at
+/// the current index.
 ///
 /// # Errors
 ///
-/// A fault of the engine.
+/// Fails if the storage engine reports a fault.
 pub fn forget_history(tables: &mut Overlay) -> Result<(), Fault> {
     let StoreHeader { index, node_bytes, .. } = StoreHeader::read(&*tables)?;
     let mut keys = alloc::vec![HEADER.to_vec()];
@@ -105,7 +109,7 @@ pub fn forget_history(tables: &mut Overlay) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Why a request ends early.
+/// The reason why a request stops early.
 enum WriteAbort {
     Fault(Fault),
     Rejected(Rejection),
@@ -153,7 +157,8 @@ impl StoreWriter<'_> {
         }
     }
 
-    /// All checks come before the first change.
+    /// Validates and applies the change. All checks precede the first write, so a rejection needs
+    /// no rollback.
     fn apply_change(
         &mut self,
         request: &Request,
@@ -241,7 +246,7 @@ impl StoreWriter<'_> {
         }
         let modified = self.header.index + 1;
         let mut node = Node { expiry_ns: request.expiry_ns.max(0), ..old_node.clone() };
-        // As in etcd, a directory keeps its index, and only the event has the new one.
+        // As in etcd, a directory keeps its modification index, and only the event has the new one.
         if !node.is_directory {
             node.modified = modified;
             if !request.is_refresh {
@@ -265,7 +270,8 @@ impl StoreWriter<'_> {
         Ok(self.remove(old_node))
     }
 
-    /// Removes a node. [`remove_pending`](Self::remove_pending) removes the content of a directory.
+    /// Removes a node. A directory's descendants are left for
+    /// [`remove_pending`](Self::remove_pending).
     fn remove(&mut self, old_node: Node) -> NodeChange {
         self.erase(&old_node);
         if old_node.is_directory {
@@ -275,10 +281,11 @@ impl StoreWriter<'_> {
         (Node { value: None, expiry_ns: 0, modified, ..old_node.clone() }, Some(old_node))
     }
 
-    /// Removes the content of a removed directory, and the nodes that expire up to this time.
-    /// Returns whether all are removed. Each call makes progress.
+    /// Removes the descendants of a deleted directory, and the nodes that expire at or before
+    /// `time_ns`. Returns `false` if it paused at `bytes_max`. Every call makes progress.
     fn remove_pending(&mut self, time_ns: i64, bytes_max: usize) -> Result<bool, Fault> {
-        // A scan from the beginning would pass all removed records again for each node.
+        // Resume each scan at the last expiry. Scanning from the start would step over all deleted
+        // records again for every node.
         let mut from = table::EXPIRIES.to_vec();
         while self.remove_descendants(bytes_max)? {
             let first = if time_ns > 0 { table::first_expiry(&*self.tables, &from)? } else { None };
@@ -298,7 +305,8 @@ impl StoreWriter<'_> {
         Ok(false)
     }
 
-    /// Removes at least one node below the removed directory. Returns whether none is left.
+    /// Removes descendants of the deleted directory, at least one per call. Returns whether none
+    /// remain.
     fn remove_descendants(&mut self, bytes_max: usize) -> Result<bool, Fault> {
         if self.header.removing_directory.is_empty() {
             return Ok(true);
@@ -323,7 +331,7 @@ impl StoreWriter<'_> {
         Ok(is_complete)
     }
 
-    /// Raises the index, and adds the event to the history.
+    /// Increments the index, adds the event to the history, and trims the history.
     fn record_event(&mut self, event: &Event) -> Result<(), Fault> {
         let header = &mut self.header;
         header.index += 1;
@@ -367,7 +375,8 @@ impl StoreWriter<'_> {
         self.header.node_bytes = self.header.node_bytes.saturating_sub(table::size(node) as u64);
     }
 
-    /// Writes the header if it has changed.
+    /// Writes the header if it has changed. After an import, first rounds up the index as [`load`]
+    /// describes.
     fn finish(self, before: &StoreHeader) -> Summary {
         let Self { tables, mut header, is_imported, .. } = self;
         if is_imported && header.node_bytes == 0 {

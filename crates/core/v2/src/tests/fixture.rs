@@ -1,4 +1,4 @@
-//! A store that is driven by lines of text.
+//! A test fixture: an in-memory v2 store that runs requests written as lines of text.
 
 use alloc::format;
 use alloc::string::String;
@@ -38,7 +38,7 @@ impl TestStore {
         written.result
     }
 
-    /// Runs a line such as `PUT /a value=1 prevIndex=4`, and describes the answer.
+    /// Runs a line such as `PUT /a value=1 prevIndex=4`, and formats the result.
     pub(super) fn run(&mut self, line: &str) -> String {
         let scope = if line.ends_with(" recursive") { Scope::Tree } else { Scope::Node };
         if let Some(rest) = line.strip_prefix("GET ") {
@@ -50,7 +50,7 @@ impl TestStore {
         show(self.apply(&request(line)))
     }
 
-    /// Runs lines of the form `request => answer`.
+    /// Runs lines of the form `request => expected result`, and asserts each result.
     pub(super) fn script(&mut self, script: &str) {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let (request, expected) = line.split_once(" => ").expect("the line has an answer");
@@ -123,7 +123,7 @@ fn show_rejection(rejection: &Rejection) -> String {
     format!("{} ({}) at {}", i32::from(rejection.code()), rejection.cause, rejection.index)
 }
 
-/// `key=value:created:modified~expiry`. A directory ends with a slash.
+/// Formats a node as `key=value:created:modified~expiry`. A directory ends with a slash.
 fn show_node(node: &Node) -> String {
     let key = node.key().escape_ascii();
     let content = match &node.value {

@@ -1,4 +1,5 @@
-//! Random requests, compared with a map of paths.
+//! A model test: applies random requests to the store and to a simple map of paths, and compares
+//! them.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -10,7 +11,7 @@ use fastrand::Rng;
 use super::fixture::{TestStore, request};
 use crate::{Listing, Path, Scope};
 
-/// For each path, whether it is a directory, and its expiry.
+/// The reference model. It maps each path to whether it is a directory, and its expiry.
 #[derive(Default)]
 struct Model {
     nodes: BTreeMap<String, (bool, i64)>,

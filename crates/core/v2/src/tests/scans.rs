@@ -1,4 +1,4 @@
-//! How many records of the engine a request reads.
+//! Tests that bound how many storage engine records a request reads.
 
 use alloc::format;
 use alloc::sync::Arc;

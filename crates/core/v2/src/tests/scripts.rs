@@ -1,4 +1,4 @@
-//! Requests with the answers of etcd 3.4.
+//! Scripted requests, checked against the responses of etcd 3.4.
 
 use alloc::format;
 
@@ -166,7 +166,8 @@ fn an_import_gives_the_same_table_from_any_log_position() {
     let nodes = [Node::file(&Path::key(b"/k"), "v".into(), 8)];
     load(&mut late.tables, &nodes, 8);
     assert_eq!(early.records(), late.records());
-    // Restarts of members have pushed the last write out of this member's history.
+    // Member restarts have pushed the last client write out of this member's history, so it passes
+    // a later index.
     let mut latest = TestStore::new();
     load(&mut latest.tables, &nodes, 5_000);
     assert_eq!(early.records(), latest.records());
