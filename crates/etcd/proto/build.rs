@@ -24,7 +24,7 @@ const FILES: [&str; 21] = [
     "v3lockpb/v3lock.proto",
     "versionpb/version.proto",
     "walpb/record.proto",
-    // etcdd's own services come last, so that the methods of etcd keep their numbers.
+    // etcdd's own services come last, so that etcd's methods keep their enum discriminants.
     "etcdd/history/v1/history.proto",
     "etcdd/inspect/v1/inspect.proto",
     "etcdd/repair/v1/repair.proto",
@@ -34,8 +34,8 @@ const FILES: [&str; 21] = [
     "etcdd/autopilot/v1/autopilot.proto",
 ];
 
-/// The packages whose methods are variants of `OwnMethod`, because `Method` is released and cannot
-/// grow. Their messages can grow, too.
+/// The packages that may gain methods and fields. Their methods are variants of `OwnMethod`,
+/// because `Method` is a released, exhaustive enum. Their messages are `#[non_exhaustive]`.
 const EXTENSIBLE_PACKAGES: [&str; 5] = [
     "etcdd.autopilot.v1",
     "etcdd.history.v1",
@@ -53,7 +53,7 @@ const JSON_FILES: [&str; 5] = [
     "v3lockpb/v3lock.proto",
 ];
 
-/// The methods for which generated servers answer with types of `crate::spliced`.
+/// The methods whose generated servers respond with the types in `crate::spliced`.
 const SPLICED_METHODS: [(&str, &str); 6] = [
     ("KV", "DeleteRange"),
     ("KV", "Put"),
@@ -63,8 +63,8 @@ const SPLICED_METHODS: [(&str, &str); 6] = [
     ("Watch", "Watch"),
 ];
 
-/// The messages that contain passwords, their hashes or tokens. `src/secrets.rs` implements `Debug`
-/// for them.
+/// The messages that contain passwords, password hashes or tokens. `src/secrets.rs` implements a
+/// redacting `Debug` for them.
 const SECRET_MESSAGES: [&str; 9] = [
     ".authpb.User",
     ".etcdd.autopilot.v1.BackupFactsResponse",
@@ -80,13 +80,13 @@ const SECRET_MESSAGES: [&str; 9] = [
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=proto");
     let mut descriptors = protox::compile(FILES, ["proto"])?;
-    // Only options of etcd's messages use Google's messages, and the generated code has no options.
+    // Google's types are used only by protobuf options, which the generated code omits.
     descriptors.file.retain(|file| !file.package().starts_with("google."));
     write_descriptors(&descriptors)?;
     for message in descriptors.file.iter_mut().flat_map(|file| &mut file.message_type) {
         for field in &mut message.field {
-            // Otherwise the conversion to snake case produces `client_ur_ls`. The encoding does not
-            // contain names.
+            // Without this, the snake case conversion produces `client_ur_ls`. Field names are not
+            // in the wire format, so renaming is safe.
             let name = field.name().replace("URLs", "_urls");
             field.name = Some(name);
         }
@@ -108,7 +108,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Writes enums of all methods, so that the compiler can check that a server handles each.
+/// Writes enums of all RPC methods, so that the compiler can check that a server handles each one.
 fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     let (own, released): (Vec<_>, Vec<_>) =
         descriptors.file.iter().partition(|file| EXTENSIBLE_PACKAGES.contains(&file.package()));
@@ -121,7 +121,7 @@ fn write_methods(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> 
     Ok(fs::write(Path::new(&env::var("OUT_DIR")?).join("methods.rs"), text)?)
 }
 
-/// The code of an enum with the methods of these files, and of a table with their paths.
+/// Returns the source code of an enum of the methods in `files`, and of a table of their paths.
 fn method_enum_source(
     enumeration: &str,
     table: &str,
@@ -130,7 +130,7 @@ fn method_enum_source(
     let (mut names, mut paths) = (String::new(), String::new());
     for file in files {
         for service in &file.service {
-            // `KV` becomes `Kv` in the names of variants.
+            // `KV` becomes `Kv` in variant names.
             let (first, rest) = service.name().split_at(1);
             let is_acronym = service.name().chars().all(char::is_uppercase);
             let rest = if is_acronym { rest.to_lowercase() } else { rest.to_owned() };
@@ -149,7 +149,8 @@ fn method_enum_source(
     ))
 }
 
-/// Writes the descriptors that a conversion to JSON needs, with the names of the `.proto` files.
+/// Writes the descriptors for JSON conversion, with the original field names from the `.proto`
+/// files.
 fn write_descriptors(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Error>> {
     let mut file = descriptors.file.clone();
     file.retain(|file| JSON_FILES.contains(&file.name()));
@@ -162,7 +163,7 @@ fn write_descriptors(descriptors: &FileDescriptorSet) -> Result<(), Box<dyn Erro
     Ok(fs::write(path, FileDescriptorSet { file }.encode_to_vec())?)
 }
 
-/// Generates clients and servers, each if its feature is enabled.
+/// Generates gRPC clients and servers, each only if its Cargo feature is enabled.
 struct ServiceCodegen;
 
 impl ServiceGenerator for ServiceCodegen {
@@ -184,8 +185,8 @@ impl ServiceGenerator for ServiceCodegen {
     }
 }
 
-/// Does not generate functions that connect, because the caller chooses the transport and passes a
-/// channel.
+/// Returns a tonic builder that omits the `connect` functions, because the caller chooses the
+/// transport and passes in a channel.
 fn tonic_builder() -> tonic_prost_build::Builder {
     tonic_prost_build::configure().build_transport(false)
 }

@@ -14,19 +14,19 @@ use crate::{
     pages::open_file,
 };
 
-/// The length of a digest.
+/// The length of a digest in bytes.
 pub const BYTES: usize = 32;
 
-/// The length of a database is a multiple of this. etcd recognizes a digest by the remainder.
+/// A database's length is a multiple of this. etcd detects a trailing digest by the remainder.
 const SECTOR_BYTES: u64 = 512;
-/// Reads of this size fit into the processor's cache, and need few system calls.
+/// The read buffer size. It fits in the CPU cache, and needs few system calls.
 const READ_BYTES: usize = 128 << 10;
 
 /// Computes the SHA-256 of a stream of bytes.
 #[derive(Clone)]
 pub struct Hasher(Context);
 
-/// Whether a file ends with the digest of its other bytes.
+/// The result of comparing a file with the digest at its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DigestCheck {
     /// The file is intact.
@@ -35,14 +35,14 @@ pub enum DigestCheck {
     Missing,
     /// The file is damaged.
     Differs {
-        /// The last bytes of the file.
+        /// The digest at the end of the file.
         stored: [u8; BYTES],
         /// The digest of the bytes before them.
         computed: [u8; BYTES],
     },
 }
 
-/// Whether a snapshot file with this length ends with a digest.
+/// Returns whether a snapshot file with this length ends with a digest.
 pub fn is_present(length: u64) -> bool {
     length % SECTOR_BYTES == BYTES as u64
 }
@@ -55,7 +55,7 @@ pub fn verify(path: &Path) -> Result<DigestCheck, Error> {
 }
 
 impl Hasher {
-    /// Begins with no bytes.
+    /// Creates a hasher with no input.
     pub fn new() -> Self {
         Self(Context::new(&SHA256))
     }

@@ -1,4 +1,4 @@
-//! The reasons why a file cannot be read.
+//! Errors from reading a bbolt file.
 
 use std::{
     io,
@@ -7,7 +7,7 @@ use std::{
 
 use crate::format::VERSION;
 
-/// A file cannot be read. The message names the file, and the page if the problem has one.
+/// An error from reading a bbolt file. The message names the file, and the page where applicable.
 #[derive(Debug, thiserror::Error)]
 #[error("{path:?}: {problem}")]
 pub struct Error {

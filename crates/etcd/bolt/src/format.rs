@@ -9,18 +9,18 @@ const MAGIC: u32 = 0xED0C_DAED;
 
 /// The first page after the two meta pages.
 pub(crate) const FIRST_PAGE: u64 = 2;
-/// A meta page has this in place of a page number if the file does not list its free pages.
+/// The freelist page number in a meta page if the file has no persisted freelist.
 pub(crate) const NO_FREELIST: u64 = u64::MAX;
-/// The binary logarithms of the page sizes that bbolt can open: 1 KiB to 16 MiB.
+/// The base-2 logarithms of the page sizes that bbolt can open: 1 KiB to 16 MiB.
 pub(crate) const PAGE_BITS: std::ops::RangeInclusive<u32> = 10..=24;
 
-/// bbolt's limit for a key.
+/// bbolt's maximum key length.
 pub(crate) const KEY_BYTES_MAX: usize = 32768;
-/// bbolt's limit for a value.
+/// bbolt's maximum value length.
 pub(crate) const VALUE_BYTES_MAX: usize = (1 << 31) - 2;
 
-/// The value of a bucket begins with its root page and a counter that etcd does not use. If the
-/// root page is 0, a leaf follows.
+/// The size of a bucket header: the root page, and a sequence counter that etcd does not use. If
+/// the root page is 0, an inline leaf follows.
 pub(crate) const BUCKET_BYTES: usize = 16;
 
 // The kinds of pages.
@@ -29,17 +29,18 @@ pub(crate) const LEAF: u16 = 0x02;
 const META: u16 = 0x04;
 pub(crate) const FREELIST: u16 = 0x10;
 
-// The flags of an element in a leaf.
+// The flags of a leaf element.
 pub(crate) const RECORD: u32 = 0;
 pub(crate) const BUCKET: u32 = 1;
 
-/// The beginning of a node. Its elements follow, and then their keys and values without gaps.
+/// The header at the start of a node. The elements follow it, and then their keys and values
+/// without gaps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PageHeader {
     pub(crate) page: u64,
     pub(crate) kind: u16,
     pub(crate) count: u16,
-    /// The number of further pages that the node occupies.
+    /// The number of additional pages that the node occupies.
     pub(crate) overflow: u32,
 }
 
@@ -72,7 +73,7 @@ impl PageHeader {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PageElement {
     pub(crate) flags: u32,
-    /// The distance from this element to its key. The value follows the key.
+    /// The offset of the key from the start of this element. The value follows the key.
     pub(crate) key_offset: u32,
     pub(crate) key_bytes: u32,
     pub(crate) value_bytes: u32,
@@ -82,7 +83,7 @@ pub(crate) struct PageElement {
 impl PageElement {
     pub(crate) const BYTES: usize = 16;
 
-    /// The position of the element `index` in its node.
+    /// Returns the byte offset of element `index` in its node.
     pub(crate) fn offset(index: usize) -> usize {
         PageHeader::BYTES + index * Self::BYTES
     }
@@ -119,7 +120,7 @@ impl PageElement {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MetaPage {
     pub(crate) page_bytes: u32,
-    /// The root of the tree of buckets.
+    /// The root page of the bucket tree.
     pub(crate) root: u64,
     pub(crate) freelist: u64,
     /// The high-water mark: the number of pages that belong to the database.
@@ -131,7 +132,8 @@ impl MetaPage {
     /// The used length of a meta page, with its header and its checksum.
     pub(crate) const BYTES: usize = 80;
 
-    /// Decodes the first bytes of the meta page `page`. They can be too few.
+    /// Decodes the meta page `page` from its first bytes. `bytes` may be too short, which is an
+    /// error.
     pub(crate) fn decode(page: u64, bytes: &[u8]) -> Result<Self, ReadProblem> {
         let mut fields = bytes.get(PageHeader::BYTES..).unwrap_or_default();
         if fields.try_get_u32_le() != Ok(MAGIC) {
@@ -163,7 +165,7 @@ impl MetaPage {
         Ok(Self { page_bytes, root, freelist, pages, transaction })
     }
 
-    /// Returns the whole page.
+    /// Encodes the whole page, including its padding.
     pub(crate) fn encode(self) -> Vec<u8> {
         let mut out = Vec::new();
         PageHeader { page: self.page(), kind: META, count: 0, overflow: 0 }.encode(&mut out);
@@ -178,7 +180,7 @@ impl MetaPage {
         out
     }
 
-    /// The page that this transaction writes. Transactions alternate between the two.
+    /// Returns the meta page that this transaction writes. Transactions alternate between the two.
     pub(crate) fn page(self) -> u64 {
         self.transaction % 2
     }
@@ -188,7 +190,7 @@ impl MetaPage {
     }
 }
 
-/// FNV-1a with 64 bits.
+/// Computes the 64-bit FNV-1a hash.
 fn checksum(bytes: &[u8]) -> u64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step)

@@ -1,4 +1,4 @@
-//! Reads single nodes from a file, and validates each before it is used.
+//! Reads individual B+ tree nodes from a bbolt file, and validates each one before it is used.
 
 use std::{
     fs::{self, File},
@@ -18,11 +18,11 @@ use crate::{
     },
 };
 
-/// The size of a read while nodes follow each other in the file. It fits into the processor's
-/// cache, and replaces up to 16 system calls.
+/// The read size while nodes are consecutive in the file. It fits in the CPU cache, and replaces up
+/// to 16 system calls.
 const READ_AHEAD_BYTES: usize = 64 << 10;
 
-/// An open file that contains all pages below its high-water mark.
+/// An open bbolt file, checked to contain all pages below its high-water mark.
 #[derive(Debug)]
 pub(crate) struct PageFile {
     file: File,
@@ -30,21 +30,21 @@ pub(crate) struct PageFile {
     pub(crate) meta: MetaPage,
 }
 
-/// A branch or a leaf. Its elements lie within its bytes, and their keys ascend.
+/// A validated branch or leaf: its elements lie within its bytes, and their keys are ascending.
 #[derive(Debug)]
 pub(crate) struct TreeNode {
     pub(crate) header: PageHeader,
-    /// The page that errors name. For an inline leaf, this is the page that contains it.
+    /// The page number for error messages. For an inline leaf, this is the page that contains it.
     pub(crate) page: u64,
     bytes: Bytes,
 }
 
-/// The bytes after the last node that a cursor has read.
+/// A cursor's read-ahead buffer: the bytes that follow the last node that it read.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
-    /// The page after that node.
+    /// The first page after that node.
     page: u64,
-    /// The beginning of the file from this page on.
+    /// The buffered bytes, starting at that page.
     bytes: Bytes,
 }
 
@@ -83,7 +83,7 @@ impl PageFile {
         self.extend(page, &mut bytes, page_bytes, read_ahead)?;
         let header = self.header(page, &bytes)?;
         let capacity = header.pages() * page_bytes as u64;
-        // The elements decide how much is read, so that a damaged header cannot exhaust memory.
+        // Size the read by the elements, so that a damaged overflow count cannot exhaust memory.
         let elements_end = PageElement::offset(header.count.into());
         if elements_end as u64 <= capacity {
             self.extend(page, &mut bytes, elements_end, read_ahead)?;
@@ -154,7 +154,7 @@ impl PageFile {
     }
 
     /// Reads until `bytes` contains at least `length` bytes from the start of `page`. If a read is
-    /// necessary, it continues up to `read_ahead` bytes, or up to the end of the database.
+    /// needed, it fills `bytes` up to `read_ahead` bytes, but not past the end of the database.
     fn extend(
         &self,
         page: u64,
@@ -225,7 +225,8 @@ pub(crate) fn open_file(path: &Path) -> Result<(File, u64), ReadProblem> {
     Ok((file, length))
 }
 
-/// One invalid meta page is not an error, because a crash during a commit can leave it behind.
+/// Returns the newest valid meta page. One invalid meta page is not an error, because a crash
+/// during a commit can leave one behind.
 fn newest_meta(file: &File, length: u64) -> Result<MetaPage, ReadProblem> {
     if length == 0 {
         return Err(ReadProblem::Empty);

@@ -1,12 +1,13 @@
-//! The text that a data directory of etcdd has in the place of etcd's database.
+//! The placeholder text file that an etcdd data directory has at `member/snap/db`, where etcd
+//! expects its database.
 //!
-//! etcd opens its database before it touches its log, so it refuses such a directory without
-//! changing it. Scripts that test for the file see a member.
+//! etcd opens its database before it touches its WAL, so it fails on such a directory without
+//! modifying it. Scripts that test for the file still see an existing member.
 
-/// The first line, by which the file is recognized. It is shorter than a meta page.
+/// The first line, which identifies the placeholder. It is shorter than a meta page.
 pub const TITLE: &str = "This is a data directory of etcdd. This file is not a database.";
 
-/// The rest of the file.
+/// The rest of the file, which tells an operator what to do.
 pub const ADVICE: &str = "
 
 The member's data is in the other folders of `member`. This file keeps etcd from starting on them.

@@ -1,4 +1,4 @@
-//! Finds buckets and records in the trees of a file.
+//! Looks up and iterates over the buckets and records in a bbolt file.
 
 use std::path::Path;
 
@@ -10,13 +10,14 @@ use crate::{
     pages::{PageFile, ReadAhead, TreeNode},
 };
 
-/// A branch has at least two children, so that no file is large enough for a deeper tree. The
-/// limit ends the descent if pages point to each other.
+/// The maximum tree depth. Every branch has at least two children, so no file is large enough to
+/// exceed it. The limit stops the descent if the pages of a damaged file form a cycle.
 const DEPTH_MAX: usize = 64;
 
-/// A bbolt file that is open for reading. The file is not locked, and must not change meanwhile.
+/// A bbolt file that is open for reading. The file is not locked, and must not change while it is
+/// open.
 ///
-/// Keys and values share a buffer with their neighbours. Copy those that you keep for long.
+/// Returned keys and values share a buffer with their neighbors. Copy any that you keep for long.
 #[derive(Debug)]
 pub struct BoltReader {
     pages: PageFile,
@@ -35,12 +36,12 @@ impl BoltReader {
         PageFile::open(path).map(|pages| Self { pages })
     }
 
-    /// The size of the database in bytes, including free pages. The file can be longer.
+    /// Returns the size of the database in bytes, including free pages. The file can be longer.
     pub fn size(&self) -> u64 {
         self.pages.meta.size()
     }
 
-    /// The names of all buckets, in ascending order.
+    /// Returns the names of all buckets, in ascending order.
     pub fn buckets(&self) -> Result<Vec<Bytes>, Error> {
         let mut cursor = self.root()?;
         let mut names = Vec::new();
@@ -51,18 +52,18 @@ impl BoltReader {
         Ok(names)
     }
 
-    /// All records of a bucket. A bucket that does not exist has none.
+    /// Iterates over all records of a bucket. A bucket that does not exist has none.
     pub fn records(&self, bucket: &[u8]) -> Result<BoltRecords<'_>, Error> {
         self.bucket(bucket).map(|cursor| BoltRecords { cursor })
     }
 
-    /// The value of a key, if the bucket and the key exist.
+    /// Returns the value of a key, if the bucket and the key exist.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, Error> {
         let item = self.bucket(bucket)?.find(key)?;
         item.map(|item| Ok(item.into_record(&self.pages)?.1)).transpose()
     }
 
-    /// The record with the greatest key in a bucket.
+    /// Returns the record with the greatest key in a bucket.
     pub fn last(&self, bucket: &[u8]) -> Result<Option<(Bytes, Bytes)>, Error> {
         let item = self.bucket(bucket)?.seek(|node| node.len().checked_sub(1))?;
         item.map(|item| item.into_record(&self.pages)).transpose()
@@ -94,7 +95,7 @@ impl BoltReader {
         }
     }
 
-    /// Opens the bucket that an item in the tree of buckets describes.
+    /// Opens the bucket that an item of the bucket tree describes.
     fn open_bucket(&self, item: &LeafItem) -> Result<TreeCursor<'_>, Error> {
         if item.flags != BUCKET || item.value.len() < BUCKET_BYTES {
             let why = format!("\"{}\" is not a bucket", item.key.escape_ascii());
@@ -153,7 +154,8 @@ impl<'a> TreeCursor<'a> {
         Self { pages, path, ahead: ReadAhead::default() }
     }
 
-    /// Returns the next item. Calls `on_node_done` for each node whose items have all been returned.
+    /// Returns the next item. Calls `on_node_done` for each node whose items have all been
+    /// returned.
     fn advance(
         &mut self,
         mut on_node_done: impl FnMut(PageHeader) -> Result<(), Error>,
@@ -187,8 +189,8 @@ impl<'a> TreeCursor<'a> {
         Ok(None)
     }
 
-    /// Returns the element `index` of the lowest node if that is a leaf. Otherwise descends into
-    /// this child.
+    /// Returns element `index` of the deepest node, if that node is a leaf. Otherwise descends into
+    /// that child, and returns `None`.
     fn follow(&mut self, index: usize) -> Result<Option<LeafItem>, Error> {
         let depth = self.path.len();
         self.path[depth - 1].1 = index + 1;
@@ -218,7 +220,7 @@ impl<'a> TreeCursor<'a> {
     }
 }
 
-/// The pages that a check has found in a tree or in the freelist.
+/// A bitmap of the pages that [`BoltReader::check`] has seen in a tree or in the freelist.
 struct PageUsage<'a> {
     pages: &'a PageFile,
     bits: Vec<u8>,
@@ -256,7 +258,7 @@ impl PageUsage<'_> {
         self.claim_node(header)?;
         let mut unread = first.slice(PageHeader::BYTES..);
         let mut overflow = list + 1..list + header.pages();
-        // A count that is too large for the header precedes the page numbers.
+        // A count that is too large for the header is stored before the page numbers.
         let count =
             if header.count == u16::MAX { unread.get_u64_le() } else { header.count.into() };
         for _ in 0..count {

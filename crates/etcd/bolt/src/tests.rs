@@ -69,7 +69,7 @@ fn assert_rejected(bytes: &[u8], expected: &str) {
     assert!(error.to_string().starts_with(&format!("{:?}: {expected}", file.path())), "{error}");
 }
 
-/// The bucket `key` with records of equal size.
+/// Returns a model with one bucket, `key`, whose records all have the same size.
 fn uniform(count: usize, key_bytes: usize, value_bytes: usize) -> Model {
     let record = |n| (format!("{n:0key_bytes$}").into(), vec![7; value_bytes].into());
     Model::from([("key".into(), (0..count).map(record).collect())])
@@ -166,7 +166,7 @@ fn each_kind_of_unusable_file_has_its_own_error() {
 
 #[test]
 fn damage_is_reported_with_its_page() {
-    // Pages 2 to 4 are leaves of four records, 5 is their branch, and 6 lists the bucket.
+    // Pages 2 to 4 are leaves with four records each, 5 is their branch, and 6 is the bucket tree.
     let good = image(&uniform(12, 8, 900));
     for (page, offset, byte, expected) in [
         (3, 0, 9, "page 3 is damaged: its header has the number 9"),
@@ -191,8 +191,8 @@ fn damage_is_reported_with_its_page() {
     assert_rejected(&patched(&good, 5 * PAGE, &cycle), "page 5 is damaged: it belongs to a cycle");
 }
 
-/// A file as bbolt leaves it. The first transaction has no buckets. The second has the buckets of
-/// `model`, and lists the page `free`.
+/// Builds a file with two transactions, as bbolt would. The first has no buckets. The second has
+/// the buckets of `model`, and a freelist with the page `free`.
 fn two_transactions(page_bytes: u32, model: &Model, free: u64) -> Vec<u8> {
     let meta = |transaction, root, freelist| {
         MetaPage { page_bytes, root, freelist, pages: 5, transaction }.encode()

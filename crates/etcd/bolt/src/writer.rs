@@ -1,4 +1,4 @@
-//! Builds a file from sorted records. Each node is written once, before its parent.
+//! Builds a bbolt file from sorted records. Each node is written once, before its parent.
 
 use std::{
     fs::File,
@@ -10,26 +10,27 @@ use crate::format::{
     PageElement, PageHeader, RECORD, VALUE_BYTES_MAX,
 };
 
-/// The page size of etcd on most machines. bbolt opens such a file on all machines.
+/// etcd's page size on most machines. bbolt can open such a file on any machine.
 const PAGE_BYTES: usize = 4096;
 /// bbolt stores buckets up to this size inline.
 const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
-/// A leaf grows by further pages until at most one byte in this many is padding. etcd fills its
-/// pages to the same 90 %. A leaf of this many pages always satisfies the condition.
+/// A leaf grows into overflow pages until at most one byte in this many is padding. etcd uses the
+/// same 90% fill factor. A leaf with this many pages always meets the condition.
 const PADDING_DIVISOR: usize = 10;
 /// bbolt panics when it deletes keys below a branch that has fewer children.
 const CHILDREN_MIN: usize = 2;
 /// With writes of this size, the cost of system calls is negligible.
 const FILE_BUFFER_BYTES: usize = 256 << 10;
-/// Values are copied in such pieces. For longer ones glibc can use `rep movsb`, which is many times
-/// slower on some processors of AMD.
+/// Values are copied in chunks of this size. For longer copies, glibc can use `rep movsb`, which is
+/// many times slower on some AMD processors.
 const COPY_BYTES_MAX: usize = 2 << 10;
 
-/// Writes the pages of a file in sequence, from page 2 on. Equal calls produce equal bytes.
+/// Writes the pages of a bbolt file sequentially, starting with page 2. The output is
+/// deterministic.
 ///
-/// The first two pages depend on all others, so [`finish`](Self::finish) returns them. If the
-/// output cannot seek, learn them from a first pass into [`io::sink`]. After an error of the
-/// output, the writer must be discarded.
+/// The two meta pages depend on all others, so [`finish`](Self::finish) returns them separately. If
+/// the output cannot seek, get them from a first pass into [`io::sink`]. After an I/O error, the
+/// writer must be discarded.
 #[derive(Debug)]
 pub struct BoltWriter<W> {
     output: PageOutput<W>,
@@ -38,7 +39,7 @@ pub struct BoltWriter<W> {
     current: Option<(Vec<u8>, TreeBuilder)>,
 }
 
-/// The beginning of a file. It precedes the output of a [`BoltWriter`].
+/// The meta pages at the start of a file. They precede the output of a [`BoltWriter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileHead {
     root: u64,
@@ -64,13 +65,13 @@ pub fn write_file<E: From<io::Error>>(
 }
 
 impl<W: Write> BoltWriter<W> {
-    /// Creates a writer without buckets. It makes small writes, so `out` should have a buffer.
+    /// Creates a writer without buckets. It makes small writes, so `out` should be buffered.
     pub fn new(out: W) -> Self {
         let output = PageOutput { out, next_page: FIRST_PAGE };
         Self { output, buckets: TreeBuilder::default(), current: None }
     }
 
-    /// Begins a bucket. Its name must be greater than the name of the previous one.
+    /// Starts a bucket. Its name must be greater than the name of the previous one.
     pub fn bucket(&mut self, name: &[u8]) -> io::Result<()> {
         let previous = self.current.as_ref().map(|(name, _)| name.as_slice());
         check_key("bucket name", name, previous)?;
@@ -117,12 +118,12 @@ impl FileHead {
     /// The length of [`pages`](Self::pages).
     pub const BYTES: usize = FIRST_PAGE as usize * PAGE_BYTES;
 
-    /// The two meta pages.
+    /// Encodes the two meta pages.
     pub fn pages(&self) -> Vec<u8> {
         [self.meta(0).encode(), self.meta(1).encode()].concat()
     }
 
-    /// The size of the whole file in bytes, including the meta pages.
+    /// Returns the size of the whole file in bytes, including the meta pages.
     pub fn size(&self) -> u64 {
         self.meta(0).size()
     }
@@ -159,7 +160,7 @@ impl<W: Write> PageOutput<W> {
 struct TreeBuilder {
     /// Empty only if the tree is empty.
     leaf: NodeBuilder,
-    /// The parent of the leaves comes first.
+    /// One branch per level, starting with the parent of the leaves.
     branches: Vec<NodeBuilder>,
 }
 
@@ -193,7 +194,7 @@ impl TreeBuilder {
         let branch = &mut self.branches[level];
         branch.push(PageElement { child, ..PageElement::default() }, &key, &[]);
         if branch.pages() > 1 && branch.elements.len() >= 2 * CHILDREN_MIN {
-            // The next branch begins with enough children, because no more may follow.
+            // Carry enough children over to the next branch, in case no more are added.
             let next = branch.split_off(branch.elements.len() - CHILDREN_MIN);
             let written = output.write(BRANCH, branch)?;
             *branch = next;
@@ -215,8 +216,8 @@ impl TreeBuilder {
     }
 }
 
-/// A node that is being filled. The limits for keys, values and padding keep all its lengths
-/// within the integers of the format.
+/// A node that is being filled. The limits on keys, values and padding ensure that all its lengths
+/// fit the format's integer fields.
 #[derive(Debug, Default)]
 struct NodeBuilder {
     elements: Vec<PageElement>,

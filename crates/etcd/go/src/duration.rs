@@ -1,4 +1,4 @@
-//! Reads and writes durations as Go's package `time` does.
+//! Parses and formats durations as Go's `time` package does.
 
 use std::time::Duration;
 
@@ -33,40 +33,41 @@ pub enum DurationError {
     UnknownUnit(String, String),
 }
 
-/// Reads a duration such as `1h5m` or `1.5s`. A negative duration counts as zero.
+/// Parses a duration such as `1h5m` or `1.5s`. A negative duration is clamped to zero.
 ///
 /// # Errors
 ///
-/// When the text is not a duration. The error is Go's.
+/// Returns Go's error message if the text is not a duration.
 pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     Ok(Duration::from_nanos(parse_nanoseconds(text)?.max(0).unsigned_abs()))
 }
 
-/// Like [`parse_duration`], but also with days, weeks and longer names, as in `1d12h`, `10min` or
-/// `2 weeks`. Go has none of these, so this is only for settings that etcd lacks.
+/// Like [`parse_duration`], but also accepts days, weeks and long unit names, as in `1d12h`,
+/// `10min` or `2 weeks`. Go supports none of these, so use this only for settings that etcd does
+/// not have.
 ///
 /// # Errors
 ///
-/// As [`parse_duration`].
+/// Fails like [`parse_duration`].
 pub fn parse_period(text: &str) -> Result<Duration, DurationError> {
     parse_duration(text).or_else(|error| {
         let span = SpanParser::new().parse_span(text).ok();
         let signed =
             span.and_then(|value| value.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
-        // Go's limit is 292 years.
+        // As in Go, the duration must fit into an `i64` of nanoseconds, which is about 292 years.
         let nanoseconds = signed.and_then(|value| i64::try_from(value.as_nanos()).ok());
-        // `10:30` is a time of day.
+        // Reject forms such as `10:30`, which look like a time of day.
         let nanoseconds =
             nanoseconds.filter(|value| *value >= 0 && !text.contains(':')).ok_or(error)?;
         Ok(Duration::from_nanos(nanoseconds.unsigned_abs()))
     })
 }
 
-/// Reads a duration in nanoseconds. As in Go, it may be negative.
+/// Parses a duration into nanoseconds. As in Go, it may be negative.
 ///
 /// # Errors
 ///
-/// When the text is not a duration. The error is Go's.
+/// Returns Go's error message if the text is not a duration.
 pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let (negative, mut rest) = match text.as_bytes().first() {
@@ -110,11 +111,12 @@ pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
     signed.ok_or_else(invalid)
 }
 
-/// How many decimal places are read. Further ones are less than a nanosecond in every unit.
+/// The number of fractional digits that are parsed. Further digits are below a nanosecond in every
+/// unit.
 const FRACTION_DIGITS_MAX: usize = 18;
 
-/// The nanoseconds in the decimal places of a value whose unit has `scale` nanoseconds. Uses
-/// floating point in the same way as Go, so that the results are equal.
+/// Converts the fractional digits of a value to nanoseconds, where its unit is `scale` nanoseconds.
+/// Uses floating point in the same way as Go, so that the results are identical.
 fn fraction_ns(digits: &str, scale: u64) -> u64 {
     let digits = &digits[..digits.len().min(FRACTION_DIGITS_MAX)];
     let value: u64 = digits.parse().unwrap_or(0);
@@ -125,7 +127,7 @@ fn split_at(text: &str, is_end: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(is_end).unwrap_or(text.len()))
 }
 
-/// Writes a duration such as `1m0s`, `1.004149833s` or `3.212464ms`.
+/// Formats a duration as Go does, such as `1m0s`, `1.004149833s` or `3.212464ms`.
 #[must_use]
 pub fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
@@ -146,7 +148,7 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// `value / unit` with `digits` decimal places, without trailing zeros.
+/// Formats `value / unit` with up to `digits` decimal places, without trailing zeros.
 fn decimal(value: u128, unit: u128, digits: usize) -> String {
     let text = format!("{}.{:0digits$}", value / unit, value % unit);
     text.trim_end_matches('0').trim_end_matches('.').to_owned()

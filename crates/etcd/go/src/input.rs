@@ -1,4 +1,4 @@
-//! Input files that may be pipes.
+//! Reads files named by flags, which may be pipes as well as regular files.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -7,21 +7,23 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 
-/// The content of each pipe that was read, by device and inode. Only flags name pipes.
+/// Caches the content of each pipe that was read, by device and inode. The cache stays small,
+/// because the paths come only from flags.
 static PIPES: Mutex<BTreeMap<(u64, u64), Vec<u8>>> = Mutex::new(BTreeMap::new());
 
-/// Reads a file that a flag names. A regular file is read each time, so that it can be replaced. A
-/// pipe can be read only once, so later calls return the same content.
+/// Reads a file named by a flag. A regular file is reread on every call, so that it can be replaced
+/// at runtime. A pipe can be read only once, so later calls return the cached content.
 ///
 /// # Errors
 ///
-/// When the file cannot be read.
+/// Fails if the file cannot be read.
 pub fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     let metadata = fs::metadata(path)?;
     if metadata.is_file() {
         return fs::read(path);
     }
-    // The lock is held while reading, because two readers would each get a part.
+    // Hold the lock while reading, because two concurrent readers would each get only some of the
+    // bytes.
     let mut pipes = PIPES.lock();
     let key = (metadata.dev(), metadata.ino());
     let content = pipes.get(&key).cloned().map_or_else(|| fs::read(path), Ok)?;
@@ -29,11 +31,11 @@ pub fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Like [`read_input`], for text.
+/// Like [`read_input`], but returns a string.
 ///
 /// # Errors
 ///
-/// When the file cannot be read, or is not UTF-8.
+/// Fails if the file cannot be read or is not UTF-8.
 pub fn read_input_to_string(path: &Path) -> io::Result<String> {
     io::read_to_string(&read_input(path)?[..])
 }

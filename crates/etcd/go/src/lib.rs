@@ -1,7 +1,7 @@
-//! Reads and writes numbers, durations and quoted strings in the same way as Go's library.
+//! Parses and formats numbers, durations and quoted strings exactly as Go's standard library does.
 //!
-//! etcd's flags, answers and logs contain values in these forms. Errors have the texts of Go's own
-//! errors. This crate does not know etcd.
+//! etcd's flags, responses and logs use these formats. Error messages match Go's, too. This crate
+//! contains no etcd logic.
 //!
 //! # Where to start
 //!

@@ -1,11 +1,12 @@
-//! Reads numbers as Go's `strconv` does, and writes sizes as etcd's tables do.
+//! Parses numbers as Go's `strconv` package does, and formats sizes as etcd's tables do.
 
 use super::quote::quote;
 
 /// The base in which a number is written.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum NumberBase {
-    /// The prefix decides: `0x`, `0o`, `0`, `0b` or none. Underscores may separate digits.
+    /// The prefix selects the base: `0x`, `0o`, `0`, `0b` or none, like base 0 in Go. Underscores
+    /// may separate digits.
     FromPrefix,
     /// Decimal, without a prefix.
     Ten,
@@ -13,7 +14,7 @@ pub enum NumberBase {
     Sixteen,
 }
 
-/// Why a text is not a number. It is displayed like Go's error.
+/// Why a string is not a valid number. The message matches Go's `strconv` error.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("strconv.{function}: parsing {}: {why}", quote(.text.as_bytes()))]
 pub struct NumberError {
@@ -23,7 +24,7 @@ pub struct NumberError {
 }
 
 impl NumberError {
-    /// The text that Go's `flag` package uses when the number is the value of a flag.
+    /// Returns the message that Go's `flag` package reports for this error in a flag's value.
     #[must_use]
     pub fn flag_message(&self) -> &'static str {
         if self.why == RANGE { RANGE } else { "parse error" }
@@ -33,14 +34,14 @@ impl NumberError {
 const SYNTAX: &str = "invalid syntax";
 const RANGE: &str = "value out of range";
 
-/// Each unit is a thousand of the previous one.
+/// Decimal size units. Each is 1,000 times the previous one.
 const SIZE_UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 
-/// Reads a signed 64-bit number.
+/// Parses a signed 64-bit integer.
 ///
 /// # Errors
 ///
-/// When the text is not a number, or when the number is out of range.
+/// Fails if the text is not a number, or the number is out of range.
 pub fn parse_int(text: &str, base: NumberBase) -> Result<i64, NumberError> {
     let error = |why| NumberError { function: "ParseInt", text: text.to_owned(), why };
     let (negative, digits) = match text.as_bytes().first() {
@@ -54,32 +55,32 @@ pub fn parse_int(text: &str, base: NumberBase) -> Result<i64, NumberError> {
     i64::try_from(value).map_err(|_| error(RANGE))
 }
 
-/// Reads an unsigned 64-bit number.
+/// Parses an unsigned 64-bit integer.
 ///
 /// # Errors
 ///
-/// When the text is not a number, or when the number is out of range.
+/// Fails if the text is not a number, or the number is out of range.
 pub fn parse_uint(text: &str, base: NumberBase) -> Result<u64, NumberError> {
     let error = |why| NumberError { function: "ParseUint", text: text.to_owned(), why };
     parse_digits(text, base, u64::MAX).map_err(error)
 }
 
-/// Reads an unsigned 32-bit number.
+/// Parses an unsigned 32-bit integer.
 ///
 /// # Errors
 ///
-/// When the text is not a number, or when the number is out of range.
+/// Fails if the text is not a number, or the number is out of range.
 pub fn parse_uint32(text: &str, base: NumberBase) -> Result<u32, NumberError> {
     let error = |why| NumberError { function: "ParseUint", text: text.to_owned(), why };
     let value = parse_digits(text, base, u32::MAX.into()).map_err(error)?;
     u32::try_from(value).map_err(|_| error(RANGE))
 }
 
-/// Reads a Boolean: one of Go's words for true and false.
+/// Parses a boolean, accepting the same spellings as Go's `strconv.ParseBool`.
 ///
 /// # Errors
 ///
-/// When the text is another word.
+/// Fails for any other text.
 pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
@@ -88,14 +89,15 @@ pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     }
 }
 
-/// Sixteen hexadecimal digits. A minus sign takes the place of the first one.
+/// Formats a number like Go's `%016x`: 16 hexadecimal digits, with a minus sign in place of the
+/// first if it is negative.
 #[must_use]
 pub fn hex16(value: i64) -> String {
     if value < 0 { format!("-{:015x}", value.unsigned_abs()) } else { format!("{value:016x}") }
 }
 
-/// Writes a size with a decimal unit, such as `25 kB` or `2.1 GB`. A value below ten has one
-/// decimal place, except for bytes.
+/// Formats a size with a decimal unit, such as `25 kB` or `2.1 GB`. A value below ten has one
+/// decimal place, unless the unit is bytes.
 #[must_use]
 pub fn format_size(bytes: u64) -> String {
     if bytes < 10 {
@@ -103,7 +105,7 @@ pub fn format_size(bytes: u64) -> String {
     }
     let exponent = bytes.ilog10() / 3;
     let scaled = bytes as f64 / 1000_f64.powi(exponent.cast_signed());
-    // `go-humanize`, which etcd uses, rounds up at the middle. Rust's formatting does not always.
+    // `go-humanize`, which etcd uses, rounds half up. Rust's formatting does not always do so.
     let value = (scaled * 10.0 + 0.5).floor() / 10.0;
     let unit = SIZE_UNITS[exponent as usize];
     if value < 10.0 { format!("{value:.1} {unit}") } else { format!("{value:.0} {unit}") }
@@ -126,7 +128,7 @@ fn parse_digits(text: &str, base: NumberBase, max: u64) -> Result<u64, &'static 
             continue;
         }
         let digit = character.to_digit(radix).ok_or(SYNTAX)?;
-        // As in Go, a number that is too large is reported before a fault behind it.
+        // As in Go, an overflow is reported even if a syntax error follows later in the text.
         let next = value.checked_mul(radix.into()).and_then(|v| v.checked_add(digit.into()));
         value = next.filter(|next| *next <= max).ok_or(RANGE)?;
         digit_before = true;

@@ -1,6 +1,7 @@
-//! Quotes and unquotes strings as Go's `strconv` and `fmt`'s `%q` do. Go's strings are bytes.
+//! Quotes and unquotes strings like Go's `strconv` package and `%q` verb. Go strings are arbitrary
+//! bytes, so these functions take byte slices.
 
-/// Writes a string in double quotes. Characters that are not printable become escapes.
+/// Formats a string in double quotes, and escapes non-printable characters.
 #[must_use]
 pub fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
@@ -17,7 +18,7 @@ pub fn quote(bytes: &[u8]) -> String {
     quoted
 }
 
-/// Writes each byte as `\x` and two hexadecimal digits.
+/// Formats each byte as `\x` and two hexadecimal digits.
 #[must_use]
 pub fn escape_all(bytes: &[u8]) -> String {
     let mut escaped = String::with_capacity(4 * bytes.len());
@@ -55,26 +56,27 @@ fn push_escaped(quoted: &mut String, character: char) {
     }
 }
 
-/// Whether a non-ASCII character is printable in Go: a letter, mark, number, punctuation or symbol.
+/// Returns whether a non-ASCII character is printable in Go: a letter, mark, number, punctuation or
+/// symbol.
 ///
 /// Rust's `escape_debug` escapes all other characters. It also escapes a combining mark at the
-/// beginning of a string, so this function puts a letter before the character.
+/// start of a string, so this function puts a letter before the character.
 fn is_printable(character: char) -> bool {
     let mut text = [b'x'; 5];
     let length = 1 + character.encode_utf8(&mut text[1..]).len();
     str::from_utf8(&text[..length]).is_ok_and(|text| text.escape_debug().count() == 2)
 }
 
-/// Writes a list of quoted strings, as `%q` writes a slice.
+/// Formats a list of quoted strings, as `%q` formats a slice.
 #[must_use]
 pub fn quote_each(items: &[impl AsRef<[u8]>]) -> String {
     let quoted: Vec<String> = items.iter().map(|item| quote(item.as_ref())).collect();
     format!("[{}]", quoted.join(" "))
 }
 
-/// Reads the quoted string at the beginning of a text. Returns it with the rest of the text, or
-/// `None` if the text does not begin with one. Quotes are double quotes, between which there may be
-/// escapes, or backticks, between which there are none.
+/// Parses the quoted string at the start of `text`. Returns its value and the remaining text, or
+/// `None` if `text` does not start with a valid one. Double-quoted strings may contain escapes, and
+/// backtick strings are raw.
 #[must_use]
 pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     match text.split_first()? {
@@ -100,7 +102,7 @@ pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Reads the escape after a backslash and appends its value. Returns the text after the escape.
+/// Parses the escape sequence after a backslash, and appends its value. Returns the remaining text.
 fn unescape<'a>(text: &'a [u8], value: &mut Vec<u8>) -> Option<&'a [u8]> {
     let (kind, rest) = text.split_first()?;
     let plain = match kind {
@@ -132,7 +134,7 @@ fn unescape<'a>(text: &'a [u8], value: &mut Vec<u8>) -> Option<&'a [u8]> {
     Some(rest)
 }
 
-/// Reads a number of exactly this many digits.
+/// Parses a number with exactly this many digits.
 fn parse_fixed_digits(text: &[u8], digits: usize, radix: u32) -> Option<u32> {
     let digits = text.get(..digits)?.iter();
     digits

@@ -1,12 +1,12 @@
-//! Reads sizes with the units of `go-humanize`, which etcd uses to print them.
+//! Parses byte sizes with the units of `go-humanize`, which etcd uses to print them.
 
-/// The first letters of the units, by their exponent from 1 on.
+/// The unit prefixes, in order of their exponent, starting at 1.
 const PREFIXES: [&str; 6] = ["k", "m", "g", "t", "p", "e"];
 
-/// Reads a number of bytes, such as `4096`, `10MiB` or `1.5 GB`. `k` and `kB` are 1,000 bytes, and
-/// `Ki` and `KiB` are 1,024. Units may be in any case. A fraction of a byte is dropped.
+/// Parses a byte count, such as `4096`, `10MiB` or `1.5 GB`. `k` and `kB` are 1,000 bytes, and `Ki`
+/// and `KiB` are 1,024. Units are case-insensitive. Fractions of a byte are truncated.
 ///
-/// Returns `None` for other texts, and for sizes above [`u64::MAX`].
+/// Returns `None` for invalid input, and for sizes above [`u64::MAX`].
 #[must_use]
 pub fn parse_size(text: &str) -> Option<u64> {
     let is_unit = |character: char| !character.is_ascii_digit() && character != '.';

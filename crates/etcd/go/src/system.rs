@@ -1,9 +1,9 @@
-//! Errors of the operating system.
+//! Formats operating system errors as Go does.
 
 use std::io;
 
-/// The text of a system error as Go's programs print it: it begins with a lower-case letter and has
-/// no error number.
+/// Returns the message of an OS error as Go prints it: with a lower-case first letter, and without
+/// the error number.
 #[must_use]
 pub fn os_error_message(error: &io::Error) -> String {
     let text = error.to_string();

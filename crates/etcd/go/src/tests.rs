@@ -1,4 +1,4 @@
-//! The expected values are the output of Go programs.
+//! Compatibility tests. The expected values are the output of the same operations in Go.
 
 use std::time::Duration;
 

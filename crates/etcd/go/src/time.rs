@@ -1,9 +1,10 @@
-//! Times as etcd's log lines have them.
+//! Formats timestamps as etcd's log lines do.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-/// A time in the machine's zone, with so many digits of a second: `2025-03-01T10:00:00.123+0530`.
+/// Formats a timestamp in the system's time zone, with `digits` fractional digits:
+/// `2025-03-01T10:00:00.123+0530`.
 #[must_use]
 pub fn log_time(time: Timestamp, digits: usize) -> String {
     format_in_zone(time, digits, TimeZone::system())

@@ -1,4 +1,4 @@
-//! The events of a watch, one at a time.
+//! Adapts a watch to yield one event at a time.
 
 use std::vec;
 
@@ -7,13 +7,13 @@ use proto::mvccpb::Event;
 
 use crate::keyspace::Keyspace;
 
-/// A running watch. If it fails because revisions are compacted, its functions return `None`. The
-/// caller then reads the keys again.
+/// A running watch. If the revisions that it needs have been compacted, its methods return `None`,
+/// and the caller reads the keys again.
 pub(crate) struct WatchEvents<K: Keyspace> {
     watcher: K::Watcher,
     /// The header of the last response.
     header: ResponseHeader,
-    /// The events of the last response that are not returned yet.
+    /// The events of the last response that have not been returned yet.
     events: vec::IntoIter<Event>,
 }
 
@@ -27,7 +27,7 @@ impl<K: Keyspace> WatchEvents<K> {
         Ok(watcher.map(|watcher| Self { watcher, header, events }))
     }
 
-    /// Waits for the next event. The header is that of its response.
+    /// Waits for the next event, and returns it with the header of its response.
     pub(crate) async fn next(&mut self) -> Result<Option<(ResponseHeader, Event)>, K::Error> {
         loop {
             if let Some(event) = self.events.next() {
@@ -41,7 +41,7 @@ impl<K: Keyspace> WatchEvents<K> {
         }
     }
 
-    /// Waits for the first event of a new watch.
+    /// Creates a watch, and waits for its first event.
     pub(crate) async fn first_event(
         keyspace: &K,
         request: WatchCreateRequest,

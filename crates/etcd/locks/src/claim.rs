@@ -1,4 +1,5 @@
-//! A session's key from its creation until the session owns the lock or the election, or gives up.
+//! Creates a session's key in the queue of a lock or election, and waits until it is the oldest key
+//! or the session gives up.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -19,12 +20,12 @@ use crate::ownership::{Ownership, created_at, operation};
 use crate::pending::DetachOnDrop;
 use crate::queue::KeyQueue;
 
-/// A session's key that may still have to wait. Dropping this value deletes the key in the
-/// background, so that the key of a caller that has gone does not block the others.
+/// A guard for a session's key that may still be waiting in the queue. Dropping it deletes the key
+/// in the background, so that a canceled caller does not block the other sessions.
 pub(crate) struct QueuedKey<K: Keyspace> {
     keyspace: K,
     ownership: Ownership,
-    /// Whether the key stays when this value is dropped.
+    /// Whether the key is left in place when this guard is dropped.
     keep_on_drop: bool,
 }
 
@@ -34,12 +35,12 @@ pub(crate) struct Enqueued<K: Keyspace> {
     pub(crate) header: ResponseHeader,
     /// Whether the key is the oldest one, so that the session need not wait.
     pub(crate) is_first: bool,
-    /// The value of the key if it existed before.
+    /// The key's value, if the key already existed.
     pub(crate) existing_value: Option<Bytes>,
 }
 
-/// Creates the key of the session with this lease. If the session already has a key in this queue,
-/// that key is used.
+/// Creates the key for the session with this lease. If the session already has a key in this queue,
+/// that key is reused.
 ///
 /// If the caller drops the future, the transaction completes in the background, because only its
 /// response shows whether there is a key to delete.
@@ -56,7 +57,8 @@ pub(crate) async fn enqueue<K: Keyspace>(
         .await
 }
 
-/// Executes the put if its key does not exist. `oldest` reads the oldest key of the queue.
+/// Executes `put` unless its key exists. The same transaction runs `oldest`, which reads the
+/// queue's oldest key.
 async fn create_key<K: Keyspace>(
     keyspace: K,
     put: PutRequest,
@@ -76,7 +78,8 @@ async fn create_key<K: Keyspace>(
     let (existing, oldest) = (keys.next().flatten(), keys.next().flatten());
     let revision = existing.as_ref().map_or(header.revision, |kv| kv.create_revision);
     let is_first = oldest.is_some_and(|kv| kv.create_revision == revision);
-    // Another caller with the same lease may rely on a key that already owns the lock.
+    // If the key already existed and holds the lock, another caller with the same lease may rely on
+    // it, so do not delete it on drop.
     let keep_on_drop = existing.is_some() && is_first;
     let claim = QueuedKey { keyspace, ownership: Ownership { key, revision, lease }, keep_on_drop };
     Ok(Enqueued { claim, header, is_first, existing_value: existing.map(|kv| kv.value) })
@@ -94,13 +97,14 @@ impl<K: Keyspace> QueuedKey<K> {
         &self.ownership
     }
 
-    /// Leaves the key in place.
+    /// Disarms the guard, leaving the key in place.
     pub(crate) fn keep(mut self) -> Ownership {
         self.keep_on_drop = true;
         self.ownership.clone()
     }
 
-    /// Deletes the key. If that fails, the key is deleted with its lease.
+    /// Deletes the key, unless it is to be kept. If the deletion fails, the key remains until its
+    /// lease ends.
     pub(crate) async fn withdraw(self) -> Result<(), K::Error> {
         if !self.keep_on_drop {
             let keyspace = self.keyspace.clone();
@@ -120,7 +124,7 @@ impl<K: Keyspace> QueuedKey<K> {
                 Ok(header.map(|header| (ownership, header)))
             }
             Err(error) => {
-                // The caller learns why waiting failed, and not why deleting the key failed.
+                // Report why waiting failed, even if deleting the key fails too.
                 drop(self.withdraw().await);
                 Err(error)
             }
@@ -131,14 +135,16 @@ impl<K: Keyspace> QueuedKey<K> {
 impl<K: Keyspace> Drop for QueuedKey<K> {
     fn drop(&mut self) {
         if !self.keep_on_drop {
-            // The deletion runs in the background, because its future is dropped.
+            // Dropping this future spawns the deletion in the background.
             drop(self.ownership.delete_key(&self.keyspace));
         }
     }
 }
 
-/// Watches only the session's key and the one before it, so that a deletion wakes one session and
-/// not all. The session's key may disappear first. Returns `None` then.
+/// Waits until the session's key is the oldest. Returns `None` if that key is deleted first.
+///
+/// Watches only the session's key and its predecessor, so that a deletion wakes one session instead
+/// of all.
 async fn wait_for_predecessors<K: Keyspace>(
     keyspace: &K,
     queue: &KeyQueue,
@@ -162,12 +168,13 @@ async fn wait_for_predecessors<K: Keyspace>(
             ..WatchCreateRequest::default()
         };
         let previous = WatchEvents::first_event(keyspace, deletion(previous.key));
-        // If the revisions are compacted, there is no event. The next read shows what has changed.
+        // If the watched revisions were compacted, there is no event, and the next read shows what
+        // has changed.
         race(previous, WatchEvents::first_event(keyspace, deletion(ownership.key.clone()))).await?;
     }
 }
 
-/// The output of the future that completes first.
+/// Returns the output of the future that completes first.
 async fn race<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     let mut one = pin!(one);
     let mut other = pin!(other);

@@ -1,4 +1,5 @@
-//! Elections.
+//! Leader election: campaigning, proclaiming, resigning and observing, as in etcd's `concurrency`
+//! package.
 
 use std::mem;
 
@@ -17,15 +18,15 @@ use crate::keyspace::Keyspace;
 use crate::ownership::Ownership;
 use crate::queue::KeyQueue;
 
-/// Waits until the session with this lease leads the election. Observers see the value, for example
-/// the address of the leader. The header is that of the response that created the session's key.
+/// Waits until the session with this lease leads the election. Observers see `value`, for example
+/// the leader's address. Also returns the header of the response that created the session's key.
 ///
-/// If the session is already a candidate or the leader, this changes its value if necessary.
-/// Dropped futures and errors have the same effects as in [`lock`](crate::lock).
+/// If the session is already a candidate or the leader, its value is updated if it differs.
+/// Cancellation and errors have the same effects as in [`lock`](crate::lock).
 ///
 /// # Errors
 ///
-/// - [`Error::NotLeader`], when the session's key was deleted while it waited.
+/// - [`Error::NotLeader`] if the session's key was deleted while it waited.
 /// - [`Error::Keyspace`], as in [`lock`](crate::lock).
 pub async fn campaign<K: Keyspace>(
     keyspace: &K,
@@ -40,7 +41,7 @@ pub async fn campaign<K: Keyspace>(
     if found.is_some_and(|found| found != value)
         && let Err(error) = proclaim(keyspace, claim.ownership(), value).await
     {
-        // The caller learns why the change failed, and not why deleting the key failed.
+        // Report why the update failed, even if deleting the key fails too.
         drop(claim.withdraw().await);
         return Err(error);
     }
@@ -55,8 +56,8 @@ pub async fn campaign<K: Keyspace>(
 ///
 /// # Errors
 ///
-/// - [`Error::NotLeader`], when the session does not lead the election any more.
-/// - [`Error::Keyspace`], when the request failed.
+/// - [`Error::NotLeader`] if the session no longer leads the election.
+/// - [`Error::Keyspace`] if the request failed.
 pub async fn proclaim<K: Keyspace>(
     keyspace: &K,
     leadership: &Ownership,
@@ -68,13 +69,13 @@ pub async fn proclaim<K: Keyspace>(
     if response.succeeded { Ok(response.header.unwrap_or_default()) } else { Err(Error::NotLeader) }
 }
 
-/// Gives up the leadership. The next candidate then leads. If the session does not lead any more,
-/// this changes nothing and succeeds. If the caller drops the future, the request completes in the
+/// Gives up the leadership, so that the next candidate leads. If the session no longer leads, this
+/// changes nothing and succeeds. If the caller drops the future, the request completes in the
 /// background.
 ///
 /// # Errors
 ///
-/// [`Error::Keyspace`], when the request failed.
+/// Returns [`Error::Keyspace`] if the request failed.
 pub async fn resign<K: Keyspace>(
     keyspace: &K,
     leadership: &Ownership,
@@ -83,12 +84,12 @@ pub async fn resign<K: Keyspace>(
     Ok(response.header.unwrap_or_default())
 }
 
-/// The leader's key and value.
+/// Returns the leader's key and value.
 ///
 /// # Errors
 ///
-/// - [`Error::NoLeader`], when there is no candidate.
-/// - [`Error::Keyspace`], when the request failed.
+/// - [`Error::NoLeader`] if there is no candidate.
+/// - [`Error::Keyspace`] if the request failed.
 pub async fn leader<K: Keyspace>(
     keyspace: &K,
     name: &[u8],
@@ -99,7 +100,7 @@ pub async fn leader<K: Keyspace>(
     Ok(LeaderResponse { header: response.header, kv: Some(kv) })
 }
 
-/// Observes who leads an election, from the current leader on.
+/// Observes the leaders of an election, starting with the current one.
 pub fn observe<K: Keyspace>(keyspace: &K, name: &[u8]) -> LeaderObserver<K> {
     LeaderObserver {
         keyspace: keyspace.clone(),
@@ -109,12 +110,12 @@ pub fn observe<K: Keyspace>(keyspace: &K, name: &[u8]) -> LeaderObserver<K> {
     }
 }
 
-/// The leaders of an election and their values, in order. It may skip leaders and values that were
-/// replaced soon, but never the last one.
+/// A stream of an election's leaders and their values, in order. It may skip short-lived leaders or
+/// values, but never the latest one.
 pub struct LeaderObserver<K: Keyspace> {
     keyspace: K,
     queue: KeyQueue,
-    /// The leader's key as it was last returned.
+    /// The most recently returned key-value pair, used to suppress duplicates.
     last_returned: Option<KeyValue>,
     step: ObserverStep<K>,
 }
@@ -125,17 +126,17 @@ enum ObserverStep<K: Keyspace> {
     Read,
     /// Watch the leader's key.
     Watch(WatchCreateRequest),
-    /// Wait for changes of the leader's key.
+    /// Wait for changes to the leader's key.
     Wait(WatchEvents<K>),
 }
 
 impl<K: Keyspace> LeaderObserver<K> {
-    /// Waits for the next leader, or for a new value of the current one. The response always
-    /// contains a key. If the caller drops the future, the next call continues.
+    /// Waits for the next leader, or for a new value from the current one. The response always
+    /// contains a key. This method is cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Keyspace`], when a request or a watch failed. The next call then tries again.
+    /// Returns [`Error::Keyspace`] if a request or watch failed. The next call tries again.
     pub async fn next(&mut self) -> Result<LeaderResponse, Error<K::Error>> {
         loop {
             let found = self.advance().await.map_err(Error::Keyspace)?;
@@ -148,9 +149,11 @@ impl<K: Keyspace> LeaderObserver<K> {
         }
     }
 
-    /// Does one step. Returns the leader's key if this step has read or received it.
+    /// Performs one step. Returns the leader's key if the step read it or received it from the
+    /// watch.
     async fn advance(&mut self) -> Result<Option<(ResponseHeader, KeyValue)>, K::Error> {
-        // The observer reads the leader again after a step that fails or is dropped.
+        // Reset to `Read` first, so that the observer rereads the leader if this step fails or is
+        // canceled.
         match mem::replace(&mut self.step, ObserverStep::Read) {
             ObserverStep::Read => {
                 let Some((header, kv)) = self.read_leader().await? else { return Ok(None) };
@@ -178,8 +181,8 @@ impl<K: Keyspace> LeaderObserver<K> {
         }
     }
 
-    /// Reads the leader. If there is none, waits for the first candidate. Returns `None` if the
-    /// watch for it needs compacted revisions.
+    /// Reads the leader. If there is none, waits for the first candidate. Returns `None` if that
+    /// watch fails because of a compaction.
     async fn read_leader(&mut self) -> Result<Option<(ResponseHeader, KeyValue)>, K::Error> {
         let response = self.keyspace.range(self.queue.oldest_request()).await?;
         let header = response.header.unwrap_or_default();
@@ -191,14 +194,16 @@ impl<K: Keyspace> LeaderObserver<K> {
             range_end: self.queue.end.clone(),
             start_revision: header.revision + 1,
             filters: vec![FilterType::Nodelete.into()],
-            // Only the first event is needed, and a revision can be as large as the keyspace.
+            // Only the first event is needed, and one revision can be as large as the whole
+            // keyspace.
             fragment: true,
             ..WatchCreateRequest::default()
         };
         let first = WatchEvents::first_event(&self.keyspace, candidates).await?;
         Ok(first.and_then(|(header, event)| {
             let kv = event.kv?;
-            // The response may contain later events. They must be received again.
+            // The response may contain later events. Report this event's revision, so that the next
+            // watch receives them again.
             Some((ResponseHeader { revision: kv.mod_revision, ..header }, kv))
         }))
     }

@@ -1,4 +1,4 @@
-//! The errors of locks and elections, in etcd's words.
+//! The errors of locks and elections, with the same messages as in etcd.
 
 /// Why a lock or an election failed. `E` is the error of the [`Keyspace`](crate::Keyspace).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]

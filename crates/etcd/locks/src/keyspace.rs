@@ -1,4 +1,4 @@
-//! The access to etcd's keys that the algorithms need.
+//! The key-value operations that the lock and election algorithms need.
 
 use proto::etcdserverpb::{
     RangeRequest, RangeResponse, TxnRequest, TxnResponse, WatchCreateRequest, WatchResponse,
@@ -6,9 +6,9 @@ use proto::etcdserverpb::{
 
 use crate::pending::PendingLockRequests;
 
-/// Access to etcd's keys. A server implements it in its process, and a client over the network.
+/// Access to etcd's keys. The server implements it in process, and the client over the network.
 ///
-/// Clones access the same keys. The algorithms clone this value often, so it must be cheap.
+/// Clones access the same keys. The algorithms clone this value often, so cloning must be cheap.
 pub trait Keyspace: Clone + Send + Sync + 'static {
     /// Why a request or a watch failed.
     type Error: Send;
@@ -22,7 +22,7 @@ pub trait Keyspace: Clone + Send + Sync + 'static {
         request: RangeRequest,
     ) -> impl Future<Output = Result<RangeResponse, Self::Error>> + Send;
 
-    /// Executes a transaction. An implementation must not repeat one that may have been executed.
+    /// Executes a transaction. An implementation must not retry one that may have been executed.
     fn txn(
         &self,
         request: TxnRequest,
@@ -38,25 +38,26 @@ pub trait Keyspace: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// When the watch has ended. A response that cancels a watch must be returned as an error.
+    /// Fails if the watch has ended. A response that cancels the watch must be returned as an
+    /// error.
     fn next(
         watcher: &mut Self::Watcher,
     ) -> impl Future<Output = Result<WatchResponse, Self::Error>> + Send;
 
-    /// Whether a watch failed because revisions that it needs are compacted. The algorithms then
-    /// read the keys again and continue.
+    /// Returns whether a watch failed because the revisions that it needs were compacted. The
+    /// algorithms then reread the keys and continue.
     fn is_compacted(error: &Self::Error) -> bool;
 
-    /// Runs a future in the background, for example as a task of Tokio. It completes after a few
-    /// requests.
+    /// Runs a future in the background, for example as a Tokio task. The future completes after a
+    /// few requests.
     ///
     /// The algorithms call this when a caller drops one of their futures. The background work
     /// deletes the session's key, which would otherwise block all other sessions until the lease
-    /// ends. This function is called from destructors, so it must not panic. `tokio::spawn` panics
-    /// outside of a runtime, but `spawn` on a stored handle of the runtime does not.
+    /// ends. This method is called from destructors, so it must not panic. `tokio::spawn` panics
+    /// outside a runtime, but `spawn` on a stored runtime handle does not.
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static);
 
-    /// The list of unfinished requests. All callers that may use the same lease must share one
-    /// list: a server has one, and a client has one for all its clones.
+    /// Returns the tracker of in-flight requests. All callers that may use the same lease must
+    /// share one tracker: a server has one, and a client has one for all its clones.
     fn pending_requests(&self) -> &PendingLockRequests;
 }

@@ -1,40 +1,42 @@
-//! etcd's algorithms for locks and elections.
+//! etcd's algorithms for distributed locks and leader elections, shared by the client and the
+//! server.
 //!
 //! ```text
 //!   lock, try_lock, unlock ─────────────┐
 //!   campaign, proclaim, resign, leader ─┼─► transactions, reads, watches ─► Keyspace
-//!   Observer ◄── leaders and values ────┘
+//!   LeaderObserver ◄── leaders, values ─┘
 //! ```
 //!
-//! A session creates a key below the name of the lock or the election and attaches it to its lease.
-//! The session with the oldest key holds the lock, or leads. Each other session waits until the key
-//! before its own is deleted. So the sessions get their turn in the order in which they came.
+//! A session, identified by its lease, creates a key under the name of the lock or election, and
+//! attaches the key to that lease. The session with the oldest key holds the lock, or leads. Every
+//! other session waits for the key before its own to be deleted, so sessions are served in arrival
+//! order.
 //!
-//! The inputs are names, leases and a [`Keyspace`]. The outputs are the [`Ownership`] of locks and
-//! elections, and the responses of etcd's services.
+//! The functions take a name, a lease and a [`Keyspace`]. They return the [`Ownership`] of a lock
+//! or election, or the response of the corresponding etcd RPC.
 //!
 //! # Invariants
 //!
-//! - Keys, comparisons and the order of the sessions are etcd's. Sessions of this crate and of
-//!   etcd's own clients and servers therefore compete for the same locks.
-//! - If a caller stops waiting, its key is deleted. The keyspace runs this in the background if the
-//!   caller drops the future.
-//! - The deletion of a key wakes one waiting session, and not all.
-//! - Calls with the same name and the same lease share one key. If one of them stops waiting, all
-//!   lose their place, as in etcd.
+//! - Key names, comparisons and the order of sessions are the same as in etcd. Sessions of this
+//!   crate and of etcd's own clients and servers therefore compete for the same locks.
+//! - If a caller stops waiting, its key is deleted. If the caller drops the future, the deletion
+//!   runs in the background.
+//! - Deleting a key wakes one waiting session, not all of them.
+//! - Calls with the same name and lease share one key. If one of them stops waiting, all lose their
+//!   place in the queue, as in etcd.
 //!
-//! A lease can expire while its session still works. A session that must not write after that adds
+//! A lease can expire while its session is still working. To fence its writes, a session adds
 //! [`Ownership::compare`] to its transactions.
 //!
-//! # What it does not know
+//! # Scope
 //!
-//! Leases: callers grant them and keep them alive. It also needs no particular runtime and no
-//! clock.
+//! Callers grant the leases and keep them alive. The crate needs no particular async runtime, and
+//! no clock.
 //!
 //! # Where to start
 //!
-//! [`lock`] and [`campaign`]; then `claim.rs`, which creates keys and waits, and `unfinished.rs`,
-//! which deletes keys after their callers have gone.
+//! [`lock`] and [`campaign`]; then `claim.rs`, which creates keys and waits, and `pending.rs`,
+//! which finishes requests whose futures were dropped.
 
 mod changes;
 mod claim;

@@ -1,4 +1,4 @@
-//! Locks.
+//! Distributed locks, compatible with the mutex in etcd's `concurrency` package.
 
 use bytes::Bytes;
 use proto::etcdserverpb::ResponseHeader;
@@ -9,18 +9,18 @@ use crate::keyspace::Keyspace;
 use crate::ownership::Ownership;
 use crate::queue::KeyQueue;
 
-/// Waits until the session with this lease holds the lock. The header is that of the response that
-/// proved it. If the session already holds the lock, this succeeds at once.
+/// Waits until the session with this lease holds the lock. Also returns the header of the response
+/// that confirmed the ownership. Succeeds immediately if the session already holds the lock.
 ///
 /// If the caller drops the future, the session's key is deleted in the background. If this function
 /// returns an error, it has tried to delete the key.
 ///
 /// # Errors
 ///
-/// - [`Error::SessionExpired`], when the session's key was deleted while it waited.
-/// - [`Error::Keyspace`], when a request or a watch failed. If the very first request failed after
-///   the server had received it, the session's key may exist. It then waits for the lock until the
-///   lease ends, or until another call with the same lease takes over.
+/// - [`Error::SessionExpired`] if the session's key was deleted while it waited.
+/// - [`Error::Keyspace`] if a request or watch failed. If the very first request failed after the
+///   server had received it, the session's key may exist. The key then stays in the queue until the
+///   lease ends, or until another call with the same lease reuses it.
 pub async fn lock<K: Keyspace>(
     keyspace: &K,
     name: &[u8],
@@ -36,11 +36,12 @@ pub async fn lock<K: Keyspace>(
     acquired.ok_or(Error::SessionExpired)
 }
 
-/// Takes the lock if no other session holds it or waits for it. Otherwise as [`lock`].
+/// Acquires the lock if no other session holds it or is waiting for it. Otherwise behaves like
+/// [`lock`], but does not wait.
 ///
 /// # Errors
 ///
-/// - [`Error::Locked`], when another session holds the lock.
+/// - [`Error::Locked`] if another session holds the lock.
 /// - [`Error::Keyspace`], as in [`lock`].
 pub async fn try_lock<K: Keyspace>(
     keyspace: &K,
@@ -57,14 +58,14 @@ pub async fn try_lock<K: Keyspace>(
     Err(Error::Locked)
 }
 
-/// Releases a lock. The next session then gets it. If the caller drops the future, the request
-/// completes in the background.
+/// Releases a lock, which passes it to the next session. If the caller drops the future, the
+/// request completes in the background.
 ///
 /// # Errors
 ///
-/// - [`Error::Released`], when the session did not hold the lock any more, for example because its
-///   lease had expired. Another session may have held the lock since.
-/// - [`Error::Keyspace`], when the request failed.
+/// - [`Error::Released`] if the session no longer held the lock, for example because its lease had
+///   expired. Another session may have held the lock since.
+/// - [`Error::Keyspace`] if the request failed.
 pub async fn unlock<K: Keyspace>(
     keyspace: &K,
     lock: &Ownership,

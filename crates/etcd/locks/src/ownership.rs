@@ -1,4 +1,4 @@
-//! The key with which a session holds a lock or leads an election.
+//! The key through which a session holds a lock or leads an election.
 
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -8,28 +8,29 @@ use proto::etcdserverpb::{Compare, DeleteRangeRequest, RequestOp, TxnRequest, Tx
 use crate::keyspace::Keyspace;
 use crate::pending::DetachOnDrop;
 
-/// The key with which a session holds a lock or leads an election. The session loses it when the
-/// key is deleted, for example because its lease has expired. Dropping this value changes nothing.
+/// The key through which a session holds a lock or leads an election. The session loses ownership
+/// when the key is deleted, for example because its lease has expired. Dropping this value does not
+/// release it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[must_use = "the lock or the election stays occupied until the key is deleted"]
 pub struct Ownership {
-    /// The name of the lock or the election, `/`, and the id of the lease.
+    /// The key: `<name>/<lease ID in hex>`.
     pub key: Bytes,
-    /// The revision that created the key. Sessions get their turn in the order of these revisions.
+    /// The key's create revision. Sessions are served in the order of these revisions.
     pub revision: i64,
-    /// The session's lease. The key is deleted when it ends.
+    /// The session's lease. The key is deleted when the lease ends.
     pub lease: i64,
 }
 
 impl Ownership {
-    /// A comparison that holds as long as the session has this ownership. A session that writes
-    /// with it in its transactions changes nothing after it has lost the lock.
+    /// Returns a comparison that holds as long as the session has this ownership. A transaction
+    /// that includes it changes nothing once the lock is lost.
     pub fn compare(&self) -> Compare {
         created_at(self.key.clone(), self.revision)
     }
 
-    /// Deletes the key if the session still has this ownership. The deletion takes place even if
-    /// the future is dropped.
+    /// Deletes the key if the session still has this ownership. The deletion happens even if the
+    /// future is dropped.
     pub(crate) fn delete_key<'a, K: Keyspace>(
         &self,
         keyspace: &'a K,
@@ -53,7 +54,8 @@ impl Ownership {
     }
 }
 
-/// Holds if this revision has created the key. Revision 0 means that the key does not exist.
+/// Returns a comparison that holds if the key's create revision is `revision`. Revision 0 means
+/// that the key does not exist.
 pub(crate) fn created_at(key: Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),

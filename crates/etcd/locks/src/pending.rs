@@ -1,4 +1,5 @@
-//! Requests that complete even if their callers have gone.
+//! Cancellation safety: requests that run to completion even if their futures are dropped, and a
+//! tracker that lets later calls wait for them.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -11,25 +12,25 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::keyspace::Keyspace;
 
-/// The requests that create and delete keys of locks and elections and are not finished yet.
-/// Clones share them.
+/// Tracks the in-flight requests that create or delete lock and election keys. Clones share the
+/// same state.
 ///
 /// If a caller stops waiting for a lock, its key is deleted in the background. If the same session
-/// asks for the lock again, it must not use the key that is about to be deleted. So the new call
-/// first waits for the request in this list.
+/// requests the lock again, it must not reuse the key that is about to be deleted. The new call
+/// therefore first waits for the requests tracked here.
 #[derive(Clone, Debug, Default)]
 pub struct PendingLockRequests(Arc<Mutex<BTreeMap<Bytes, KeyRequests>>>);
 
-/// The unfinished requests for one key.
+/// The in-flight requests for one key.
 #[derive(Debug, Default)]
 struct KeyRequests {
     count: usize,
-    /// The calls that wait until there are none.
+    /// The tasks that are waiting for `count` to reach zero.
     wakers: Vec<Waker>,
 }
 
 impl PendingLockRequests {
-    /// Waits until there is no unfinished request for this key.
+    /// Waits until no request for this key is in flight.
     pub(crate) async fn wait(&self, key: &Bytes) {
         poll_fn(|context| match self.keys().get_mut(key) {
             None => Poll::Ready(()),
@@ -54,7 +55,7 @@ impl PendingLockRequests {
     }
 }
 
-/// An unfinished request. It is finished when this value is dropped.
+/// Marks a request as in flight until it is dropped.
 struct InFlightGuard {
     pending: PendingLockRequests,
     key: Bytes,
@@ -75,8 +76,8 @@ impl Drop for InFlightGuard {
 
 type BoxedRequest<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A request that completes in the background if its future is dropped. Its output is dropped then.
-/// The request also runs if the future was never polled.
+/// A request future that is spawned in the background if it is dropped before completion, even if
+/// it was never polled. Its output is then discarded.
 #[must_use = "the request runs in the background if this future is not awaited"]
 pub(crate) struct DetachOnDrop<'a, K: Keyspace, T: 'static> {
     keyspace: &'a K,
@@ -85,7 +86,7 @@ pub(crate) struct DetachOnDrop<'a, K: Keyspace, T: 'static> {
 }
 
 impl<'a, K: Keyspace, T: 'static> DetachOnDrop<'a, K, T> {
-    /// A request that creates or deletes this key.
+    /// Wraps a request that creates or deletes `key`, and tracks it as in flight.
     pub(crate) fn new(
         keyspace: &'a K,
         key: Bytes,
@@ -113,8 +114,8 @@ impl<K: Keyspace, T: 'static> Drop for DetachOnDrop<'_, K, T> {
     fn drop(&mut self) {
         if let Some((work, guard)) = self.work.take() {
             self.keyspace.spawn(async move {
-                // Dropping the output may begin another request for the same key. This one is
-                // finished only afterwards, so that no waiting call runs between them.
+                // Dropping the output may start another request for the same key. Release the guard
+                // only afterwards, so that no waiting call runs between the two.
                 drop(work.await);
                 drop(guard);
             });

@@ -1,16 +1,16 @@
-//! The keys of all sessions that compete for the same lock or election.
+//! The wait queue of a lock or election: the keys of all sessions that compete for it.
 
 use bytes::Bytes;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 
-/// The keys that begin with the name of a lock or an election and `/`. The oldest one belongs to
-/// the session that holds the lock or leads. The others wait in the order of their creation.
+/// The range of keys with the prefix `<name>/`. The oldest key belongs to the session that holds
+/// the lock or leads. The other sessions wait in the order of their keys' create revisions.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyQueue {
-    /// The first key that could be in the queue.
+    /// The inclusive start of the key range.
     pub(crate) start: Bytes,
-    /// The first key after the queue.
+    /// The exclusive end of the key range.
     pub(crate) end: Bytes,
 }
 
@@ -20,21 +20,21 @@ impl KeyQueue {
         Self { start: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() }
     }
 
-    /// The key of the session with this lease. The id is written as Go's `%x` writes it, which puts
-    /// a minus sign before the digits of a negative number.
+    /// Returns the key of the session with this lease. The lease ID is formatted like Go's `%x`,
+    /// which writes a negative number with a minus sign.
     pub(crate) fn key(&self, lease: i64) -> Bytes {
         let sign = if lease < 0 { "-" } else { "" };
         let id = format!("{sign}{:x}", lease.unsigned_abs());
         [&self.start[..], id.as_bytes()].concat().into()
     }
 
-    /// Reads the oldest key.
+    /// Builds a request for the oldest key.
     pub(crate) fn oldest_request(&self) -> RangeRequest {
         RangeRequest { limit: 1, ..self.sorted_request(SortOrder::Ascend) }
     }
 
-    /// Reads the names of the key that this revision has created, and of the last one before it, in
-    /// this order.
+    /// Builds a keys-only request for the key created at `revision` and its predecessor, in that
+    /// order.
     pub(crate) fn predecessor_request(&self, revision: i64) -> RangeRequest {
         RangeRequest {
             limit: 2,
@@ -57,7 +57,7 @@ impl KeyQueue {
 
 #[cfg(test)]
 mod tests {
-    //! The names of keys, which every client and server must agree on.
+    //! Tests of key names, which every client and server must agree on.
 
     use super::KeyQueue;
 

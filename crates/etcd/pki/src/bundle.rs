@@ -1,35 +1,36 @@
-//! PEM texts with several certificates.
+//! Parses and edits PEM bundles, which are texts with several certificates.
 
 use pem::{EncodeConfig, LineEnding, Pem};
 use tls::ParsedCertificate;
 
-/// The well-formed certificates in a text.
+/// Returns the well-formed certificates in a PEM text, and skips the others.
 #[must_use]
 pub fn parse(text: &str) -> Vec<ParsedCertificate> {
     let blocks = blocks(text, "CERTIFICATE");
     blocks.iter().flat_map(|block| ParsedCertificate::from_der(block.contents())).collect()
 }
 
-/// The text of these certificates.
+/// Encodes certificates as PEM.
 pub fn encode<'a>(certificates: impl IntoIterator<Item = &'a ParsedCertificate>) -> String {
     certificates.into_iter().map(|it| encode_block(&Pem::new("CERTIFICATE", it.der()))).collect()
 }
 
-/// The first certificate of a chain.
+/// Returns the first certificate of a chain, in PEM.
 #[must_use]
 pub fn first(chain: &str) -> String {
     encode(parse(chain).first())
 }
 
-/// Whether the intermediate CAs that follow a certificate all belong to this chain.
+/// Returns whether all intermediate CAs that follow the first certificate in `text` belong to
+/// `chain`.
 #[must_use]
 pub fn has_issuers_from(text: &str, chain: &str) -> bool {
     let chain = parse(chain);
     parse(text).iter().skip(1).all(|ca| chain.contains(ca))
 }
 
-/// Removes retired CAs, and the issuers that only they needed. Through those, a client would still
-/// trust a retired intermediate.
+/// Removes the `retired` CAs from a bundle, along with the issuers that only they needed. A client
+/// would otherwise still trust a retired intermediate CA through its issuer.
 #[must_use]
 pub fn without_chains(text: &str, retired: &str) -> String {
     let (mut remaining, mut dropped) = (parse(text), parse(retired));
@@ -43,7 +44,8 @@ pub fn without_chains(text: &str, retired: &str) -> String {
     update(text, &encode(&remaining), text)
 }
 
-/// Adds and removes certificates, and keeps all others. Without a change, the text stays as it is.
+/// Adds and removes certificates in a bundle, and keeps all others. If nothing changes, the text is
+/// returned verbatim.
 #[must_use]
 pub fn update(current: &str, to_add: &str, to_remove: &str) -> String {
     let (before, to_remove, mut after) = (parse(current), parse(to_remove), Vec::new());
@@ -57,7 +59,7 @@ pub fn update(current: &str, to_add: &str, to_remove: &str) -> String {
     if is_same { current.to_owned() } else { encode(&after) }
 }
 
-/// The private keys in a text, each in PEM.
+/// Returns the private keys in a PEM text, each as its own PEM block.
 pub(crate) fn keys(text: &str) -> Vec<String> {
     blocks(text, "PRIVATE KEY").iter().map(encode_block).collect()
 }

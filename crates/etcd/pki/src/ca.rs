@@ -1,4 +1,4 @@
-//! Signs certificates.
+//! Generates and imports CAs, and signs certificates with them.
 
 use std::cmp::Reverse;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -21,80 +21,81 @@ use crate::bundle;
 use crate::error::Error;
 use crate::token::{hash, hex, new_secret, serial_of, unhex};
 
-/// The life of a generated CA, and the longest of any certificate. It outlasts a cluster.
+/// The lifetime of a generated CA, and the limit for any certificate. It is meant to outlast the
+/// cluster.
 pub const LIFE_MAX: Duration = Duration::from_secs(50 * 365 * 24 * 3_600);
 
-/// A certificate is valid from this long before it is signed, because clocks differ.
+/// How far a certificate's `notBefore` is set before its signing time, to allow for clock skew.
 pub const BACKDATED: Duration = Duration::from_secs(3_600);
 
-/// How the serial numbers of user certificates end. This tells them from certificates that another
-/// tool has signed with the same CA, and has not [backdated](BACKDATED).
+/// The suffix of a user certificate's serial number. It distinguishes these certificates from those
+/// that another tool has signed with the same CA, which are not [backdated](BACKDATED).
 pub const USER_SERIAL_SUFFIX: &str = "e7cdd015";
 
-/// The length of an uncompressed point on the curve P-256.
+/// The length of an uncompressed P-256 point.
 pub(crate) const POINT_BYTES: usize = 65;
 
-/// A certificate that can sign others, and its key.
+/// A CA certificate with its private key.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct CertificateAuthority {
-    /// Its certificate, followed by those of its issuers, in PEM.
+    /// The CA's certificate, followed by those of its issuers, in PEM.
     pub certificate: String,
     pub(crate) key: String,
 }
 
-/// A private key on the curve P-256.
+/// A P-256 private key.
 pub struct PrivateKey(pub(crate) KeyPair);
 
-/// For what a certificate can be used.
+/// The permitted use of a certificate.
 #[derive(Clone, Copy)]
 pub enum CertificateUsage {
-    /// To connect.
+    /// Client authentication, as the user in the common name.
     Client,
-    /// To connect without being a user. The name is not a common name.
+    /// Client authentication without a user. The certificate has no common name.
     Anonymous,
-    /// To accept connections.
+    /// Server authentication.
     Server,
-    /// For both.
+    /// Both client and server authentication.
     Peer,
 }
 
-/// What a certificate says.
+/// The contents of a certificate to be signed.
 #[derive(Clone, Copy)]
 pub struct CertificateSpec<'a> {
-    /// The common name. For a client, it is the user.
+    /// The common name. For a client certificate, this is the user.
     pub name: &'a str,
-    /// The hosts and addresses.
+    /// The SANs: host names and IP addresses.
     pub hosts: &'a [&'a str],
-    /// For what it can be used.
+    /// The permitted use.
     pub purpose: CertificateUsage,
-    /// The result of [`serial_of`].
+    /// The serial number in hex, as [`serial_of`] returns it.
     pub serial: &'a str,
-    /// For how long it is valid.
+    /// The lifetime.
     pub life: Duration,
 }
 
 struct P256PublicKey<'a>(&'a [u8]);
 
 impl PrivateKey {
-    /// A new key.
+    /// Generates a new key.
     pub fn generate() -> Result<Self, Error> {
         Ok(Self(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?))
     }
 
-    /// The key in a PEM text that belongs to this certificate.
+    /// Finds the private key of `certificate` among the PEM blocks in `keys`.
     #[must_use]
     pub fn for_certificate(certificate: &ParsedCertificate, keys: &str) -> Option<Self> {
         let mut keys = bundle::keys(keys).into_iter().flat_map(|key| KeyPair::from_pem(&key));
         keys.find(|key| certificate.public_key().ends_with(&hex(key.der_bytes()))).map(Self)
     }
 
-    /// The public key, for [`CertificateAuthority::sign`].
+    /// Returns the public key, in the format that [`CertificateAuthority::sign`] takes.
     #[must_use]
     pub fn public(&self) -> Vec<u8> {
         self.0.der_bytes().to_vec()
     }
 
-    /// The private key in PEM.
+    /// Returns the private key in PEM.
     #[must_use]
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
@@ -102,18 +103,21 @@ impl PrivateKey {
 }
 
 impl CertificateAuthority {
-    /// A new authority. Its name gets a random part, so that errors tell clusters apart.
+    /// Generates a self-signed CA. Its name gets a random suffix, so that error messages
+    /// distinguish clusters.
     pub fn generate(name: &str) -> Result<Self, Error> {
         let mut params = params(&format!("{name} {:.8}", new_secret()), &[], LIFE_MAX)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        // A CA from a machine whose clock is ahead must work on the others.
+        // Start no later than a fixed date, so that a CA from a machine whose clock is ahead works
+        // on the others.
         params.not_before = params.not_before.min(date_time_ymd(2026, 1, 1));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = PrivateKey::generate()?;
         Ok(Self { certificate: params.self_signed(&key.0)?.pem(), key: key.to_pem() })
     }
 
-    /// An existing CA, from its key and from its chain in any order. Fails unless it can sign.
+    /// Imports an existing CA from its key and its certificate chain, which may be in any order.
+    /// Fails unless the CA can sign.
     pub fn import(certificates: &str, key: &str) -> Result<Self, Error> {
         let reject = |reason: &str| Err(Error(reason.to_owned()));
         let (mut others, Some(key)) =
@@ -126,7 +130,7 @@ impl CertificateAuthority {
         }
         let mut ca = Self { certificate: String::new(), key };
         ca.key()?;
-        // Of several certificates for one key, the chain gets the one that lasts longest.
+        // If several certificates have the same key, use the one that expires last.
         others.sort_by_key(|it| Reverse(it.validity()[1]));
         let mut next =
             others.iter().position(|it| PrivateKey::for_certificate(it, &ca.key).is_some());
@@ -152,14 +156,16 @@ impl CertificateAuthority {
         Ok(ca)
     }
 
-    /// The hash of the public key in a PEM text with exactly one certificate.
+    /// Returns the SHA-256 of a certificate's public key. The PEM text must contain exactly one
+    /// certificate.
     pub fn fingerprint(certificate: &str) -> Result<String, Error> {
         let key = parse_single(certificate)?.subject_public_key_info.to_der();
         key.map(hash).map_err(|error| Error(error.to_string()))
     }
 
-    /// Makes a certificate in PEM for a [public key](PrivateKey::public), with the intermediate CAs.
-    /// Fails if the CA's constraints or its validity would make it unusable.
+    /// Signs a certificate for a [public key](PrivateKey::public), and returns it in PEM, followed
+    /// by the intermediate CAs. Fails if the CA's constraints or validity period would make it
+    /// unusable.
     pub fn sign(&self, subject: CertificateSpec<'_>, public_key: &[u8]) -> Result<String, Error> {
         if public_key.len() != POINT_BYTES {
             return Err(Error("the public key is not a point on the curve P-256".to_owned()));
@@ -216,20 +222,20 @@ impl PublicKeyData for P256PublicKey<'_> {
     }
 }
 
-/// A random serial number for a user's certificate.
+/// Returns a random serial number for a user certificate.
 #[must_use]
 pub fn new_user_serial() -> String {
     format!("4{:.23}{USER_SERIAL_SUFFIX}", new_secret())
 }
 
-/// The earliest time at which a user's certificate can have been signed.
+/// Returns the earliest time at which a user certificate can have been signed.
 #[must_use]
 pub fn issued_at(certificate: &ParsedCertificate) -> SystemTime {
     let is_backdated = certificate.serial().ends_with(USER_SERIAL_SUFFIX);
     certificate.validity()[0] + if is_backdated { BACKDATED } else { Duration::ZERO }
 }
 
-/// The life with which a certificate was signed.
+/// Returns the lifetime with which a certificate was signed, without the backdating.
 #[must_use]
 pub fn lifetime_of(certificate: &ParsedCertificate) -> Duration {
     let [start, end] = certificate.validity();
@@ -247,7 +253,8 @@ fn params(name: &str, hosts: &[&str], life: Duration) -> Result<CertificateParam
     Ok(params)
 }
 
-/// A second certificate in the text would be trusted, although no fingerprint covers it.
+/// Parses exactly one certificate. A second one is an error, because it would be trusted although
+/// no fingerprint covers it.
 fn parse_single(text: &str) -> Result<TbsCertificate, Error> {
     let block = pem::parse(text).ok().filter(|_| text.matches("BEGIN ").count() == 1);
     let block = block.filter(|block| tls::has_valid_lengths(block.contents()));
@@ -256,8 +263,8 @@ fn parse_single(text: &str) -> Result<TbsCertificate, Error> {
     Ok(certificate.ok_or_else(|| Error(reason.to_owned()))?.tbs_certificate)
 }
 
-/// Signs a certificate again with its issuer's exact name. Go compares names by their bytes, and
-/// rcgen cannot express every name, such as Active Directory's `DC=com,DC=corp`.
+/// Re-signs a certificate with its issuer's exact name. Go compares names byte by byte, and rcgen
+/// cannot express every name, such as Active Directory's `DC=com,DC=corp`.
 fn with_issuer_name(der: &[u8], name: Name, key: &KeyPair) -> Result<Vec<u8>, Error> {
     let malformed = |error| Error(format!("cannot encode a certificate: {error}"));
     let mut certificate = Certificate::from_der(der).map_err(malformed)?;

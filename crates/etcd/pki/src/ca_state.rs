@@ -1,4 +1,7 @@
-//! Which CAs a cluster trusts, and which of them sign.
+//! The state of a CA rotation: which CAs a cluster trusts, and which of them sign.
+//!
+//! A cluster has a pair of CAs, one for clients and one for peers. A rotation replaces the current
+//! pair with the next pair in two phases. "Machines" are the hosts that run members.
 //!
 //! | phase | trusted | signs for users | signs for machines |
 //! |---|---|---|---|
@@ -6,8 +9,8 @@
 //! | `Trusting` | both | next | current |
 //! | `Reissuing` | both | next | next |
 //!
-//! Users move first, because a client gets the new CA together with its new certificate. So each
-//! client is updated once, and knows the new CA before any server presents it.
+//! Users switch first, because a client receives the new CA together with its new certificate. Each
+//! client is therefore updated only once, and trusts the new CA before any server presents it.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -20,75 +23,79 @@ use crate::ca::CertificateAuthority;
 use crate::error::Error;
 use crate::token::serial_prefix;
 
-/// How many retired pairs are remembered. They must fit into the registry.
+/// How many retired CA pairs are remembered. They must fit into the registry, the autopilot's
+/// replicated state.
 const RETIRED_MAX: usize = 16;
 
-/// The chains of the client CA and of the peer CA, in PEM.
+/// The certificate chains of the client CA and of the peer CA, in that order, in PEM.
 pub type CaPair = [String; 2];
 
-/// The public part of a cluster's CAs. The registry has it from the first rotation on.
+/// The certificates of a cluster's CAs, and the progress of their rotation. It contains no private
+/// keys, and is replicated from the first rotation on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct CaState {
-    /// Each step of a rotation raises this by one.
+    /// Incremented by each rotation step.
     pub version: u64,
-    /// How far a rotation has come.
+    /// The phase of the rotation.
     pub phase: RotationPhase,
-    /// The CAs that a rotation replaces.
+    /// The CAs in use, which a rotation replaces.
     pub current: CaPair,
-    /// The CAs that replace them, during a rotation.
+    /// The replacement CAs, during a rotation.
     pub next: Option<CaPair>,
     /// The CAs that are no longer trusted, without their issuers.
     pub retired: Vec<CaPair>,
-    /// The members' own public keys whose peer connections were open when their CA was retired.
-    /// Closing those would lose requests.
+    /// The public keys of the members whose peer connections were open when their CA was retired.
+    /// Those connections stay open, because closing them would lose requests.
     pub spared_keys: BTreeSet<String>,
     /// The [serial prefixes](serial_prefix) of the machines that were removed before the last step.
-    /// This outlives a restore of an older registry.
+    /// They are kept here so that they survive the restore of an older registry.
     pub removed_machines: BTreeSet<String>,
     /// The backup recipients whose private keys have leaked. No CA key is encrypted to them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaked_recipients: BTreeSet<String>,
-    /// Whether a machine was removed during the last rotation, and so may have its new keys.
+    /// Whether a machine was removed during the last rotation, and so may have the new CA keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_lost_machine: bool,
-    /// Whether machines may have certificates from the new CAs, although that step was undone.
+    /// Whether the reissue step was undone, so that machines may still have certificates from the
+    /// new CAs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_reissued: bool,
 }
 
-/// The steps of a CA rotation.
+/// The phases of a CA rotation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RotationPhase {
-    /// There is no rotation.
+    /// No rotation is in progress.
     #[default]
     Idle,
-    /// Users get certificates from the new CA.
+    /// Both CA pairs are trusted, and users get certificates from the new client CA.
     Trusting,
-    /// Machines do, too.
+    /// Machines also get certificates from the new CAs.
     Reissuing,
 }
 
 impl CaState {
-    /// The state after the start of a rotation.
+    /// Returns the state that starts a rotation to the `next` CAs.
     #[must_use]
     pub fn trusting(&self, next: CaPair) -> Self {
         Self { next: Some(next), ..self.next_version(RotationPhase::Trusting) }
     }
 
-    /// The state in which machines move to the new CAs.
+    /// Returns the state in which machines switch to the new CAs.
     #[must_use]
     pub fn reissuing(&self) -> Self {
         self.next_version(RotationPhase::Reissuing)
     }
 
-    /// The state in which machines return to the old CAs. Both stay trusted.
+    /// Returns the state in which machines switch back to the old CAs. Both pairs stay trusted.
     #[must_use]
     pub fn reverted(&self) -> Self {
         Self { has_reissued: true, ..self.next_version(RotationPhase::Trusting) }
     }
 
-    /// The state without the old CAs, or without the new ones if machines do not use them yet.
+    /// Returns the state that ends the rotation. It retires the old CAs, or the new ones if
+    /// machines do not use them yet.
     #[must_use]
     pub fn concluded(&self, spared_keys: BTreeSet<String>) -> Self {
         let mut state = Self { spared_keys, ..self.next_version(RotationPhase::Idle) };
@@ -102,43 +109,45 @@ impl CaState {
         state
     }
 
-    /// The CAs that sign for machines.
+    /// Returns the CAs that sign machine certificates.
     #[must_use]
     pub fn for_machines(&self) -> &CaPair {
         if self.phase == RotationPhase::Reissuing { self.newest() } else { &self.current }
     }
 
-    /// The CAs that remain after a rotation.
+    /// Returns the new CAs during a rotation, and otherwise the current ones.
     #[must_use]
     pub fn newest(&self) -> &CaPair {
         self.next.as_ref().unwrap_or(&self.current)
     }
 
-    /// The CAs that members accept.
+    /// Returns the CAs that members trust.
     pub fn trusted(&self) -> impl Iterator<Item = &CaPair> {
         [&self.current].into_iter().chain(&self.next)
     }
 
-    /// Whether a rotation has retired a peer CA. Besides its credential, a machine then needs a
-    /// [`KeyProof`](crate::KeyProof) or a token.
+    /// Returns whether a rotation has retired a peer CA. To get certificates, a machine then needs
+    /// a [`KeyProof`](crate::KeyProof) or a token in addition to its credential.
     #[must_use]
     pub fn has_rotated(&self) -> bool {
         self.retired.iter().any(|[_, peers]| !peers.is_empty())
     }
 
-    /// What a client needs to verify the members. OpenSSL needs the root of each chain.
+    /// Returns the CA bundle with which a client verifies the members. It has the full chains,
+    /// because OpenSSL needs their roots.
     #[must_use]
     pub fn client_bundle(&self) -> String {
         bundle::update("", &String::from_iter(self.trusted().map(|[it, _]| &**it)), "")
     }
 
-    /// All retired CAs in PEM.
+    /// Returns all retired CAs in PEM.
     #[must_use]
     pub fn retired_bundle(&self) -> String {
         self.retired.concat().concat()
     }
 
-    /// Fails if members would refuse the certificates of the current client CA.
+    /// Fails if the current client CA reuses the key of a retired CA, or was issued by one. Members
+    /// would reject its certificates.
     pub fn check_not_retired(&self) -> Result<(), Error> {
         let retired = bundle::parse(&self.retired_bundle());
         for ca in bundle::parse(&self.current[0]) {
@@ -151,12 +160,12 @@ impl CaState {
         Ok(())
     }
 
-    /// The fingerprint that join tokens name.
+    /// Returns the fingerprint of the peer CA, which join tokens pin.
     pub fn fingerprint(&self) -> Result<String, Error> {
         CertificateAuthority::fingerprint(&self.for_machines()[1])
     }
 
-    /// The fingerprints of all peer CAs that this cluster has or had.
+    /// Returns the fingerprints of all trusted and retired peer CAs.
     #[must_use]
     pub fn fingerprints(&self) -> Vec<String> {
         self.trusted()
@@ -165,21 +174,21 @@ impl CaState {
             .collect()
     }
 
-    /// Whether this is a later state of the same cluster. Neither an old snapshot nor a foreign
-    /// one may change a machine's CAs.
+    /// Returns whether this is a later state of the same cluster as `other`. Neither an old
+    /// snapshot nor one from another cluster may change a machine's CAs.
     #[must_use]
     pub fn is_successor_of(&self, other: &Self) -> bool {
         self.version > other.version
             && other.fingerprint().is_ok_and(|it| self.fingerprints().contains(&it))
     }
 
-    /// Whether the client CA of the machines, or one of its issuers, has expired.
+    /// Returns whether the client CA that signs for machines, or one of its issuers, has expired.
     #[must_use]
     pub fn has_expired(&self) -> bool {
         bundle::parse(&self.for_machines()[0]).iter().any(|ca| ca.validity()[1] < SystemTime::now())
     }
 
-    /// Whether the machine with this hash must not get certificates from these CAs.
+    /// Returns whether the machine with this credential hash is barred from getting certificates.
     #[must_use]
     pub fn excludes(&self, machine_hash: &str) -> bool {
         self.removed_machines.contains(&serial_prefix(machine_hash))

@@ -1,15 +1,15 @@
-//! The error of all operations.
+//! The crate's error type.
 
 use std::io;
 use std::path::Path;
 
-/// Why an operation has failed. The message contains no secret.
+/// An error from a PKI or file operation. Its message never contains a secret.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Error(pub(crate) String);
 
 impl Error {
-    /// Converts the error of an attempt to `verb` a file.
+    /// Returns a function that converts an I/O error to "cannot `verb` `path`: cause".
     pub(crate) fn file(verb: &str, path: &Path) -> impl Fn(io::Error) -> Self {
         move |cause| {
             Self(format!("cannot {verb} {}: {}", path.display(), go::os_error_message(&cause)))

@@ -1,4 +1,4 @@
-//! Small private files, and the files of variables that systemd and shells read.
+//! Reads and writes small private files, and the environment files that systemd and shells load.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
@@ -9,14 +9,14 @@ use std::path::Path;
 
 use crate::error::Error;
 
-/// The characters that have a meaning within double quotes.
+/// The characters that must be escaped within double quotes.
 const SPECIAL: [char; 4] = ['\\', '"', '$', '`'];
 
-/// The values of variables, by their names.
+/// Environment variables or settings, as a map from name to value.
 pub type Variables = BTreeMap<String, String>;
 
-/// Durably creates a directory that only its owner can enter, unless it exists. Any user can pass
-/// through the parents that this creates, so the directory can get another owner.
+/// Durably creates a directory with mode 0700, unless it exists. Missing parents are created with
+/// mode 0755, so that the directory stays accessible if it is given to another user.
 pub fn make_directory(path: &Path) -> Result<(), Error> {
     let parents = path.ancestors().skip(1);
     let missing = Vec::from_iter(parents.take_while(|it| *it != Path::new("") && !it.exists()));
@@ -29,12 +29,13 @@ pub fn make_directory(path: &Path) -> Result<(), Error> {
         .map_err(Error::file("create", path))
 }
 
-/// The text of a file.
+/// Reads a text file.
 pub fn read(path: &Path) -> Result<String, Error> {
     go::read_input_to_string(path).map_err(Error::file("read", path))
 }
 
-/// The text of a file that may be missing or damaged.
+/// Reads a file that may be missing or damaged. A missing file is empty, and invalid UTF-8 is
+/// replaced.
 pub(crate) fn read_if_present(path: &Path) -> Result<String, Error> {
     match fs::read(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
@@ -42,7 +43,8 @@ pub(crate) fn read_if_present(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// The password in a file, without what editors add at its ends.
+/// Reads a password from a file, without the byte order mark and trailing newlines that editors
+/// add.
 pub fn read_password(path: &Path) -> Result<String, Error> {
     match read(path)?.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
         "" => Err(Error(format!("{} has no password", path.display()))),
@@ -50,12 +52,12 @@ pub fn read_password(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// Replaces a file atomically and durably. Only its owner can read it.
+/// Replaces a file atomically and durably. Only its owner can read the new file.
 pub fn write(path: &Path, text: &str) -> Result<(), Error> {
     write_atomically(path, text, None)
 }
 
-/// Like [`write()`], but an existing file keeps its owner, its mode and the links to it.
+/// Like [`write()`], but preserves an existing file's owner and mode, and follows symbolic links.
 pub fn replace(path: &Path, text: &str) -> Result<(), Error> {
     let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     write_atomically(&target, text, target.metadata().ok().as_ref())
@@ -88,8 +90,8 @@ pub(crate) fn remove(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Writes a comment, and a line `NAME="value"` for each variable. The comments that an operator has
-/// added to the file stay above the variable that followed them.
+/// Writes an environment file: a comment, and then a `NAME="value"` line for each variable.
+/// Comments that an operator has added stay above the variable that followed them.
 pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Result<(), Error> {
     let mut text = format!("# {comment}\n");
     let (mut comments, mut pending) = (BTreeMap::<&str, String>::new(), String::new());
@@ -116,13 +118,14 @@ pub fn write_variables(path: &Path, comment: &str, variables: &Variables) -> Res
     write(path, &(text + &pending))
 }
 
-/// Reads lines `NAME=value`, with or without quotes and `export`.
+/// Reads an environment file of `NAME=value` lines, with or without quotes and `export`.
 pub fn read_variables(path: &Path) -> Result<Variables, Error> {
     let (variables, malformed) = read_valid_variables(path)?;
     malformed.into_iter().next().map_or(Ok(variables), Err)
 }
 
-/// Like [`read_variables`], but returns an error for each malformed line besides the others.
+/// Like [`read_variables`], but returns the valid variables along with an error for each malformed
+/// line.
 pub fn read_valid_variables(path: &Path) -> Result<(Variables, Vec<Error>), Error> {
     let (text, mut variables, mut malformed) = (read(path)?, Variables::new(), Vec::new());
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {

@@ -1,4 +1,7 @@
-//! A cluster's CAs with their keys, and the certificates that they issue to machines.
+//! A cluster's CAs with their private keys, and the certificates that they issue to machines.
+//!
+//! A machine is a host that runs a member. It gets three certificates: one for serving clients, one
+//! for peer connections, and one for the `root` user.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,60 +15,63 @@ use crate::ca_state::{CaPair, CaState};
 use crate::error::Error;
 use crate::token::{hash, new_secret, serial_of, serial_prefix};
 
-/// The SANs that each machine gets, unless its CA has name constraints.
+/// The SANs that every machine gets, unless the CA's name constraints forbid them.
 pub(crate) const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// How the name of a generated client CA begins.
+/// The prefix of a generated client CA's name.
 const CLIENT_CA_NAME: &str = "etcdd clients";
 
-/// The CAs of a cluster, and the private keys that a voter has for them.
+/// The CAs of a cluster with their private keys, as a voter holds them.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct Keyring {
-    /// The certificates.
+    /// The CA certificates and the rotation state.
     pub state: CaState,
-    /// The keys of client CAs and of peer CAs, in PEM.
+    /// The keys of the client CAs and of the peer CAs, as two PEM bundles.
     pub(crate) keys: [String; 2],
 }
 
-/// What a machine's certificates must have besides its name and address.
+/// The parameters of a machine's certificates, other than its name and address.
 #[derive(Clone)]
 pub struct CertificateProfile {
-    /// For how long they are valid.
+    /// The lifetime of the certificates.
     pub life: Duration,
-    /// Further SANs of the server certificate, in canonical form.
+    /// Additional SANs for the server certificate, in canonical form.
     pub sans: BTreeSet<String>,
-    /// Whether each renewal has a new serial number. Release 0.1.3 could not revoke those.
+    /// Whether each renewal gets a new serial number. Release 0.1.3 cannot revoke such
+    /// certificates.
     pub has_unique_serials: bool,
 }
 
-/// With this, a machine gets certificates for as long as it belongs to the cluster.
+/// The long-lived credential with which a machine gets certificates, for as long as it belongs to
+/// the cluster.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct MachineCredential {
-    /// The cluster stores only its hash.
+    /// A random secret. The cluster stores only its hash.
     pub secret: String,
-    /// The name of its member.
+    /// The name of the machine's member.
     pub name: String,
-    /// The peer URL of its member.
+    /// The peer URL of the machine's member.
     pub peer_url: String,
 }
 
-/// Both authorities of a cluster.
+/// A client CA and a peer CA, with their keys.
 #[derive(Clone, Deserialize, Serialize)]
 pub struct SigningCas {
-    /// It signs for clients, and for the servers that they use.
+    /// Signs client certificates, and the server certificates of the client URLs.
     pub clients: CertificateAuthority,
-    /// It signs only for members, so a client's certificate is never a peer's.
+    /// Signs only peer certificates, so that a client can never pass as a peer.
     pub peers: CertificateAuthority,
 }
 
-/// The new keys of a machine's certificates.
+/// Newly generated private keys for a machine's server, peer and `root` certificates.
 pub struct MachineKeys(pub(crate) [PrivateKey; 3]);
 
-/// Their public keys.
+/// The public halves of [`MachineKeys`].
 #[derive(Deserialize, Serialize)]
 pub struct MachinePublicKeys([Vec<u8>; 3]);
 
-/// What a machine gets from the authorities, in PEM.
+/// The certificates issued to a machine, with the CA certificates and, for a voter, the CA keys.
+/// All are in PEM.
 #[derive(Deserialize, Serialize)]
 pub struct IssuedCertificates {
     pub(crate) certificates: [String; 3],
@@ -76,12 +82,12 @@ pub struct IssuedCertificates {
 }
 
 impl MachineKeys {
-    /// New keys.
+    /// Generates the three keys.
     pub fn generate() -> Result<Self, Error> {
         Ok(Self([PrivateKey::generate()?, PrivateKey::generate()?, PrivateKey::generate()?]))
     }
 
-    /// What the authorities sign.
+    /// Returns the public keys, for the CAs to sign.
     #[must_use]
     pub fn public(&self) -> MachinePublicKeys {
         MachinePublicKeys(self.0.each_ref().map(PrivateKey::public))
@@ -89,7 +95,7 @@ impl MachineKeys {
 }
 
 impl MachineCredential {
-    /// The host of the peer URL.
+    /// Returns the host of the peer URL.
     pub fn host(&self) -> Result<String, Error> {
         let url = self.peer_url.parse::<Url>().map_err(|error| Error(error.to_string()))?;
         Ok(url.host().to_owned())
@@ -97,7 +103,7 @@ impl MachineCredential {
 }
 
 impl SigningCas {
-    /// A new peer CA, with this client CA or a new one.
+    /// Generates a peer CA, and also a client CA unless `clients` provides one.
     pub fn generate(clients: Option<CertificateAuthority>) -> Result<Self, Error> {
         let clients = clients.map_or_else(|| CertificateAuthority::generate(CLIENT_CA_NAME), Ok)?;
         Ok(Self { clients, peers: CertificateAuthority::generate("etcdd peers")? })
@@ -106,7 +112,8 @@ impl SigningCas {
 
 impl From<SigningCas> for Keyring {
     fn from(SigningCas { clients, peers }: SigningCas) -> Self {
-        // A backup of release 0.1.3 has the whole `ca.crt`, which can contain unrelated CAs.
+        // Extract each CA's own chain. A backup of release 0.1.3 has the whole `ca.crt`, which can
+        // contain unrelated CAs.
         let chain = |ca: &CertificateAuthority| {
             CertificateAuthority::import(&ca.certificate, &ca.key)
                 .map_or_else(|_| ca.certificate.clone(), |it| it.certificate)
@@ -117,7 +124,7 @@ impl From<SigningCas> for Keyring {
 }
 
 impl Keyring {
-    /// A pair of the state's CAs with their keys.
+    /// Returns the CAs in `pair` with their keys. Fails if the keyring lacks one of the keys.
     pub fn signers(&self, pair: &CaPair) -> Result<SigningCas, Error> {
         let signer = |index: usize| {
             let certificate = bundle::parse(&pair[index]).into_iter().next();
@@ -133,7 +140,7 @@ impl Keyring {
         Ok(SigningCas { clients: signer(0)?, peers: signer(1)? })
     }
 
-    /// The same with another client CA, at once. This ends a rotation.
+    /// Replaces the client CA immediately, without a rotation. This ends any rotation in progress.
     pub fn with_client_ca(self, clients: CertificateAuthority) -> Result<Self, Error> {
         let peers = self.signers(self.state.for_machines())?.peers;
         let mut replaced = Self::from(SigningCas { clients, peers });
@@ -143,7 +150,7 @@ impl Keyring {
         let old_ca = bundle::first(&self.state.current[0]);
         let (current, phase) = (replaced.state.current, replaced.state.phase);
         replaced.state = CaState { current, phase, next: None, ..self.state };
-        // A CA may have been extended with the same key.
+        // Do not retire the old CA if the new one only extends its validity with the same key.
         if bundle::parse(&old_ca)
             .iter()
             .all(|ca| PrivateKey::for_certificate(ca, &replaced.keys[0]).is_none())
@@ -153,7 +160,8 @@ impl Keyring {
         replaced.state.check_not_retired().map(|()| replaced)
     }
 
-    /// The same without the keys of a rotation that has not been recorded yet.
+    /// Drops the keys of CAs that are not trusted yet, because their rotation has not been
+    /// committed.
     #[must_use]
     pub fn without_pending_keys(self) -> Self {
         let signers = Vec::from_iter(self.state.trusted().flat_map(|pair| self.signers(pair)));
@@ -161,13 +169,13 @@ impl Keyring {
         Self { keys: [clients, signers.iter().map(|it| &*it.peers.key).collect()], ..self }
     }
 
-    /// Whether there is a key for each trusted CA.
+    /// Returns whether the keyring has a key for each trusted CA.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.state.trusted().all(|pair| self.signers(pair).is_ok())
     }
 
-    /// Signs the certificates of a machine. The result includes the keys of the CAs.
+    /// Signs the certificates of a machine. The result includes the CA keys.
     pub fn issue(
         &self,
         machine: &MachineCredential,
@@ -198,7 +206,8 @@ impl Keyring {
         let sign_server = |optional: &[&str]| {
             let hosts = profile.sans.iter().map(String::as_str).chain(optional.iter().copied());
             let hosts = &Vec::from_iter([&*host].into_iter().chain(hosts.filter(|it| *it != host)));
-            // Browsers refuse a server whose serial number they have seen with another key.
+            // Always use a new serial number. Browsers reject one that they have seen with another
+            // key.
             let serial = &serial_of(&new_secret());
             clients.sign(
                 CertificateSpec { name, hosts, purpose: CertificateUsage::Server, serial, life },
@@ -217,7 +226,8 @@ impl Keyring {
         })
     }
 
-    /// Checks that the CAs may sign for this machine, also after a rotation that has begun.
+    /// Checks that the CAs can issue certificates to this machine, including the new CAs of an
+    /// ongoing rotation.
     pub fn check_can_issue(
         &self,
         machine: &MachineCredential,
@@ -233,7 +243,7 @@ impl Keyring {
 }
 
 impl IssuedCertificates {
-    /// The same for a machine that is no voter.
+    /// Removes the CA keys, for a machine that is not a voter.
     #[must_use]
     pub fn without_keys(self) -> Self {
         Self { keys: None, ..self }
@@ -245,7 +255,8 @@ impl IssuedCertificates {
     }
 }
 
-/// Whether the operator has provided the client CA with this chain.
+/// Returns whether the client CA with this chain was provided by the operator, instead of being
+/// generated.
 #[must_use]
 pub fn is_external_ca(chain: &str) -> bool {
     bundle::parse(chain)

@@ -1,24 +1,27 @@
-//! The certificate authorities of a cluster, its tokens, and the files of a machine.
+//! The PKI of an autopilot cluster: its two CAs, its join tokens, and each machine's certificate
+//! files. A machine is a host that has run `etcdd init` or `etcdd join`.
 //!
 //! ```text
-//!   the clients' authority ──► each member's server certificate, `root`, and other users
-//!   the peers' authority ────► each member's peer certificate; a Token names its key
+//!   client CA ──► each member's server certificate, `root`, and other users
+//!   peer CA ────► each member's peer certificate; a join token pins this CA's key
 //! ```
 //!
 //! # Invariants
 //!
-//! - The key of a certificate is made where it is used, and is never sent.
-//! - A file appears whole or not at all, and only its owner can read it.
-//! - The serial numbers with which a machine logs in share a prefix, so one revocation covers all.
+//! - A certificate's private key is generated where it is used, and is never sent.
+//! - Files are written atomically, and only their owner can read them.
+//! - A machine's peer and `root` certificates share a serial number prefix, so one revocation
+//!   covers them all.
 //! - A certificate is verified before it is handed out.
 //!
-//! # What it does not know
+//! # Scope
 //!
-//! Sockets, and which tokens and machines are valid. The crate `autopilot` decides that.
+//! This crate does no networking, and does not know which tokens and machines are valid. The
+//! `autopilot` crate decides that.
 //!
 //! # Where to start
 //!
-//! [`MachineDir`], then [`CaState`] and [`Keyring`].
+//! Start with [`MachineDir`], then read [`CaState`] and [`Keyring`].
 
 pub mod bundle;
 mod ca;

@@ -1,5 +1,6 @@
-//! What a machine keeps outside its data directory. `docs/reference/data-directory.md` lists the
-//! files.
+//! The machine directory, in which a host keeps its credential, certificates and configuration. It
+//! is separate from the data directory, so it survives the replacement of the host's member.
+//! `docs/reference/data-directory.md` lists the files.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -32,47 +33,51 @@ const PEERS: &str = "peers";
 const CA_KEY_FILES: [&str; 2] = ["ca.key", "peer-ca.key"];
 const CA_FILES: [&str; 2] = [MachineDir::CLIENT_CA, MachineDir::PEER_CA];
 
-/// The directory of a machine.
+/// The path of a machine directory, with accessors for its files.
 #[derive(Clone, Debug)]
 pub struct MachineDir(pub PathBuf);
 
-/// What a machine has last learned from its cluster, for the time before its member runs.
+/// The cluster state that a machine caches for use before its member is running.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct ClusterCache {
     /// The values from `etcdctl config set`.
     pub settings: Variables,
-    /// Whether all members revoke by the prefix of a serial number.
+    /// Whether all members revoke machines by serial number prefix, so that each renewal can get a
+    /// new serial number.
     pub has_unique_serials: bool,
 }
 
 impl MachineDir {
-    /// The certificate of the clients' authority.
+    /// The client CA's certificate.
     pub const CLIENT_CA: &str = "ca.crt";
-    /// The certificate of the peers' authority.
+    /// The peer CA's certificate.
     pub const PEER_CA: &str = "peer-ca.crt";
-    /// The certificate and the key for the client URLs.
+    /// The certificate and key for the client URLs.
     pub const SERVER: &str = "server.pem";
-    /// The certificate and the key between members.
+    /// The certificate and key for peer connections.
     pub const PEER: &str = "peer.pem";
-    /// The certificate and the key of the user `root`.
+    /// The certificate and key of the `root` user.
     pub const ROOT: &str = "root.pem";
-    /// Each of these files has a certificate with its key, so that both are replaced at once.
+    /// The machine's certificate files. Each also contains the private key, so that both are
+    /// replaced atomically.
     pub const CERTIFICATES: [&str; 3] = [Self::SERVER, Self::PEER, Self::ROOT];
-    /// The variables of the member.
+    /// The member's environment file.
     pub const CONFIGURATION: &str = "etcdd.conf";
-    /// The variables of `etcdctl`.
+    /// The environment file for `etcdctl`.
     pub const ETCDCTL: &str = "etcdctl.env";
-    /// The directory in which the cluster is known to have backups.
+    /// Records the directory in which the cluster is known to have backups, and its mount point.
     pub const USED_TARGET: &str = "backup-target";
-    /// Exists until `init` is done or its member has served. It names the source of a restore.
+    /// A marker that exists until `etcdd init` has finished, or its member has served. It contains
+    /// the restore source, if any.
     pub const UNFINISHED: &str = "unfinished";
-    /// Exists until the member has told its cluster of a new address.
+    /// A marker that exists until the member has reported its new address to the cluster.
     pub const MOVING: &str = "moving";
-    /// The directory that the packaged unit reads.
+    /// The machine directory that the packaged systemd unit uses.
     pub const SYSTEM_PATH: &str = "/etc/etcdd/machine";
 
-    /// The directory in `ETCDD_DIR`, or else that of the system for root, or that of the user.
+    /// Returns the default directory: `ETCDD_DIR` if it is set, otherwise the system directory for
+    /// root, or one in the home directory for other users.
     #[must_use]
     pub fn default_for_user(user_id: u32) -> Option<Self> {
         let from_env = env::var_os("ETCDD_DIR").filter(|path| !path.is_empty()).map(PathBuf::from);
@@ -80,19 +85,19 @@ impl MachineDir {
         from_env.or(system).or_else(|| Some(env::home_dir()?.join(".local/state/etcdd"))).map(Self)
     }
 
-    /// The path of a file in the directory.
+    /// Returns the path of a file in the directory.
     #[must_use]
     pub fn file(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Whether the machine has a credential.
+    /// Returns whether the machine has a credential.
     #[must_use]
     pub fn has_credential(&self) -> bool {
         self.file(CREDENTIAL).exists()
     }
 
-    /// The machine's credential.
+    /// Reads the machine's credential.
     pub fn credential(&self) -> Result<MachineCredential, Error> {
         self.read_json(CREDENTIAL)
     }
@@ -102,19 +107,20 @@ impl MachineDir {
         self.set_json(CREDENTIAL, credential)
     }
 
-    /// What the machine has last learned. A running member replaces a missing or damaged file.
+    /// Reads the cached cluster state, or returns the default if the file is missing or damaged. A
+    /// running member rewrites the file.
     #[must_use]
     pub fn cache(&self) -> ClusterCache {
         self.read_json(CACHE).unwrap_or_default()
     }
 
-    /// Replaces that.
+    /// Replaces the cached cluster state.
     pub fn set_cache(&self, cache: &ClusterCache) -> Result<(), Error> {
         let _lock = self.lock()?;
         self.set_json(CACHE, Some(cache))
     }
 
-    /// Fails if a file exists that cannot be read, and that the member cannot write again.
+    /// Fails if a file that the member cannot regenerate exists, but is unreadable.
     pub fn check_readable(&self) -> Result<(), Error> {
         let names = [CA_STATE, CREDENTIAL].into_iter().chain(CA_KEY_FILES).chain(CA_FILES);
         let errors =
@@ -124,7 +130,7 @@ impl MachineDir {
         })
     }
 
-    /// Writes the variables with which `etcdctl` reaches these endpoints as `root`.
+    /// Writes the environment file with which `etcdctl` connects to `endpoints` as `root`.
     pub fn write_etcdctl_env(&self, endpoints: &str) -> Result<(), Error> {
         let [ca, root] =
             [Self::CLIENT_CA, Self::ROOT].map(|it| self.file(it).display().to_string());
@@ -135,14 +141,15 @@ impl MachineDir {
         write_variables(&self.file(Self::ETCDCTL), comment, &variables.into())
     }
 
-    /// A proof for each intact certificate with which the machine logs in.
+    /// Returns a key proof for each of the machine's peer and `root` certificates that is intact.
     #[must_use]
     pub fn proofs(&self, credential: &MachineCredential) -> Vec<KeyProof> {
         let texts = [Self::PEER, Self::ROOT].map(|name| self.read_best_effort(name));
         texts.iter().filter_map(|text| KeyProof::new(text, credential)).collect()
     }
 
-    /// Stores new certificates, and stores or removes the keys of the CAs.
+    /// Stores newly issued certificates. Also stores the CA keys if they are included, and
+    /// otherwise deletes them.
     pub fn install(&self, keys: &MachineKeys, issued: &IssuedCertificates) -> Result<(), Error> {
         let (_lock, state) = (self.lock()?, issued.state());
         self.check_readable()?;
@@ -151,7 +158,8 @@ impl MachineDir {
                 "the certificates are from before a step of a CA rotation".to_owned(),
             ));
         }
-        // The keys come after their certificates, so a machine that can sign has both.
+        // Write the CA certificates before their keys, so that a machine that has the keys always
+        // has both.
         self.write_state(&state)?;
         issued.keys.as_ref().map_or_else(|| self.delete_keys(), |keys| self.merge_keys(keys))?;
         for (index, name) in Self::CERTIFICATES.into_iter().enumerate() {
@@ -163,19 +171,19 @@ impl MachineDir {
         Ok(())
     }
 
-    /// Signs and stores new certificates for this machine, with the CAs themselves.
+    /// Signs and stores new certificates for this machine, using the CA keys in `keyring`.
     pub fn renew(&self, keyring: &Keyring, profile: &CertificateProfile) -> Result<(), Error> {
         let keys = MachineKeys::generate()?;
         self.install(&keys, &keyring.issue(&self.credential()?, &keys.public(), profile)?)
     }
 
-    /// The first certificate in one of the machine's files.
+    /// Returns the first certificate in one of the machine's files.
     #[must_use]
     pub fn certificate(&self, name: &str) -> Option<ParsedCertificate> {
         bundle::parse(&self.read_best_effort(name)).into_iter().next()
     }
 
-    /// Whether all the machine's certificates are from these CAs.
+    /// Returns whether all of the machine's certificates were issued by these CAs.
     #[must_use]
     pub fn is_certified_by(&self, [clients, peers]: &CaPair) -> bool {
         Self::CERTIFICATES.into_iter().zip([clients, peers, clients]).all(|(name, chain)| {
@@ -185,7 +193,7 @@ impl MachineDir {
         })
     }
 
-    /// The SANs of the server certificate, without those of the loopback interface.
+    /// Returns the SANs of the server certificate, except the loopback ones.
     #[must_use]
     pub fn sans(&self) -> BTreeSet<String> {
         let names = self.certificate(Self::SERVER).map(|it| it.names()).unwrap_or_default();
@@ -194,8 +202,8 @@ impl MachineDir {
         hosts.chain(addresses).filter(|it| !LOOPBACK.contains(&&**it)).collect()
     }
 
-    /// Why the machine needs new certificates, if it does. The profile's SANs must include the
-    /// machine's own host.
+    /// Returns the reason why the machine needs new certificates, or `None` if it does not. The
+    /// profile's SANs must include the machine's own host.
     #[must_use]
     pub fn renewal_reason(
         &self,
@@ -221,7 +229,8 @@ impl MachineDir {
             return Some("they are from another CA");
         }
         let required = profile.sans.iter().filter(|it| !LOOPBACK.contains(&it.as_str()));
-        // The server certificate may have had a new address as an extra SAN already.
+        // Check the peer certificate too. After a move, the server certificate may already have the
+        // new address as an extra SAN.
         let lacks_address = || {
             let host = self.credential().ok()?.host().ok()?;
             self.certificate(Self::PEER)?
@@ -231,19 +240,19 @@ impl MachineDir {
         (required.ne(&self.sans()) || lacks_address().is_some()).then_some("they have other SANs")
     }
 
-    /// The peer URLs that this machine has last known.
+    /// Reads the last known peer URLs of the cluster.
     pub fn peers(&self) -> Result<Vec<Url>, Error> {
         let path = self.file(PEERS);
         let urls: Result<_, _> = read(&path)?.split_whitespace().map(str::parse::<Url>).collect();
         urls.map_err(|error| Error(format!("{}: {error}", path.display())))
     }
 
-    /// Replaces those URLs.
+    /// Replaces the stored peer URLs.
     pub fn set_peers(&self, urls: &[String]) -> Result<(), Error> {
         self.set(PEERS, Some(&(urls.join("\n") + "\n")))
     }
 
-    /// Writes a file unless it has this text, or removes it.
+    /// Writes `text` to a file if its content differs, or removes the file if `text` is `None`.
     pub fn set(&self, name: &str, text: Option<&str>) -> Result<(), Error> {
         let path = self.file(name);
         match text {
@@ -253,18 +262,18 @@ impl MachineDir {
         }
     }
 
-    /// Keeps out other threads and processes that change several files.
+    /// Locks the directory against other threads and processes, for a change to several files.
     fn lock(&self) -> Result<File, Error> {
         let locked = File::open(&self.0).and_then(|file| file.lock().map(|()| file));
         locked.map_err(Error::file("lock", &self.0))
     }
 
-    /// The text of a file that may be missing.
+    /// Reads a file, which counts as empty if it is missing.
     fn read_or_empty(&self, name: &str) -> Result<String, Error> {
         read_if_present(&self.file(name))
     }
 
-    /// The text of a file that a renewal replaces if it cannot be read.
+    /// Reads a file that a renewal can replace, so any read error yields an empty string.
     fn read_best_effort(&self, name: &str) -> String {
         self.read_or_empty(name).unwrap_or_default()
     }

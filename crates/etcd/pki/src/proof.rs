@@ -1,7 +1,8 @@
-//! How a machine shows that it has followed a CA rotation.
+//! Key proofs, with which a machine (a host that runs a member) shows that it took part in the last
+//! CA rotation.
 //!
-//! A credential never changes, so a copy of an old disk has it too. The key of a certificate from
-//! the new CAs is only on a machine that was present during the rotation.
+//! A machine's credential never changes, so a copy of an old disk has it too. Only a machine that
+//! was present during the rotation has the private key of a certificate from the new CAs.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rcgen::SigningKey;
@@ -13,7 +14,8 @@ use crate::ca_state::CaState;
 use crate::keyring::MachineCredential;
 use crate::token::{hash, hex, serial_prefix, unhex};
 
-/// A certificate of a machine, and a signature by its key. The certificate may have expired.
+/// A machine's certificate, and a signature made with its private key. The certificate may have
+/// expired.
 #[derive(Deserialize, Serialize)]
 pub struct KeyProof {
     certificate: String,
@@ -21,7 +23,8 @@ pub struct KeyProof {
 }
 
 impl KeyProof {
-    /// Signs with the certificate and the key in a PEM text; `None` if it lacks one of them.
+    /// Creates a proof from the certificate and key in a PEM text. Returns `None` if either is
+    /// missing.
     pub(crate) fn new(text: &str, machine: &MachineCredential) -> Option<Self> {
         let certificate = bundle::parse(text).into_iter().next()?;
         let signature = PrivateKey::for_certificate(&certificate, text)?
@@ -31,7 +34,8 @@ impl KeyProof {
         Some(Self { certificate: bundle::encode([&certificate]), signature: hex(&signature) })
     }
 
-    /// Whether a trusted CA has issued the certificate to this machine, and the sender has its key.
+    /// Returns whether a trusted CA issued the certificate to this machine, and the sender has its
+    /// private key.
     #[must_use]
     pub fn is_valid(&self, machine: &MachineCredential, state: &CaState) -> bool {
         let Some(certificate) = bundle::parse(&self.certificate).pop() else { return false };
@@ -47,7 +51,8 @@ impl KeyProof {
     }
 }
 
-/// No TLS handshake signs a text with this beginning.
+/// Returns the message that a proof signs. Its prefix ensures that no signature from a TLS
+/// handshake can pass as a proof.
 fn signed_message(machine: &MachineCredential) -> Vec<u8> {
     format!("etcdd machine {}", machine.secret).into_bytes()
 }

@@ -1,4 +1,5 @@
-//! Secrets, and the token with which a machine joins.
+//! Join tokens, with which a new machine joins a cluster, and helpers for secrets and serial
+//! numbers.
 
 use std::str::FromStr;
 
@@ -7,21 +8,23 @@ use urls::Url;
 
 use crate::error::Error;
 
-/// The random bytes of a secret. No search finds that many, so a fast hash protects them.
+/// The number of random bytes in a secret. This is too many to brute-force, so a fast hash is
+/// enough to protect a secret.
 const SECRET_BYTES: usize = 16;
 
-/// What a machine needs to join: `SECRET.AUTHORITY@HOST:PORT,HOST:PORT`.
+/// A token with which a machine joins a cluster. Its text form is
+/// `SECRET.FINGERPRINT@HOST:PORT,HOST:PORT`.
 pub struct JoinToken {
-    /// It proves that an operator has invited the machine.
+    /// The secret, which proves that an operator has invited the machine.
     pub secret: String,
-    /// The [fingerprint](crate::CertificateAuthority::fingerprint) of the peers' authority.
+    /// The [fingerprint](crate::CertificateAuthority::fingerprint) of the peer CA.
     pub ca_fingerprint: String,
     /// The peer URLs of some members.
     pub peers: Vec<Url>,
 }
 
 impl JoinToken {
-    /// The text, with the secret.
+    /// Returns the text form, which includes the secret.
     #[must_use]
     pub fn encode(&self) -> String {
         let addresses: Vec<String> = self.peers.iter().map(Url::address).collect();
@@ -51,11 +54,11 @@ impl FromStr for JoinToken {
     }
 }
 
-/// A random text.
+/// Returns a new random secret in hex.
 ///
 /// # Panics
 ///
-/// When the system has no entropy.
+/// Panics if the system's random number generator fails.
 #[must_use]
 pub fn new_secret() -> String {
     let mut bytes = [0; SECRET_BYTES];
@@ -63,18 +66,18 @@ pub fn new_secret() -> String {
     hex(&bytes)
 }
 
-/// The SHA-256 of a secret or a key, in hexadecimal.
+/// Returns the SHA-256 of a secret or a key, in hex.
 pub fn hash(bytes: impl AsRef<[u8]>) -> String {
     hex(digest::digest(&digest::SHA256, bytes.as_ref()).as_ref())
 }
 
-/// A serial number from random hexadecimal digits. It is positive, and has no leading zero.
+/// Builds a serial number from random hex digits. It is positive, and has no leading zero.
 #[must_use]
 pub fn serial_of(digits: &str) -> String {
     format!("4{digits:.31}")
 }
 
-/// How the serial numbers of a machine begin, from the hash of its credential.
+/// Returns the prefix of a machine's serial numbers, given the hash of its credential.
 #[must_use]
 pub fn serial_prefix(hash: &str) -> String {
     format!("4{hash:.23}")

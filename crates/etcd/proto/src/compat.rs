@@ -1,6 +1,8 @@
-//! The calls about limits and migrations in the form of releases up to 0.1.2: as actions of
-//! `Maintenance.Downgrade`, with their arguments and answers in the field `version`. Their
-//! successors are [`limitspb`](crate::limitspb) and [`migratepb`](crate::migratepb).
+//! The legacy encoding of the limits and migration RPCs, which releases up to 0.1.2 use.
+//!
+//! These RPCs are sent as extra actions of `Maintenance.Downgrade`, with their arguments and
+//! results in the `version` field. The services in [`limitspb`](crate::limitspb) and
+//! [`migratepb`](crate::migratepb) supersede them.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,79 +13,79 @@ use crate::etcdserverpb::DowngradeRequest;
 use crate::limitspb::LimitList;
 use crate::limitspb::change_request::LimitChange;
 
-/// The text of the status with which a server that does not know limits rejects their calls.
+/// The error message with which a server that does not support limits rejects their RPCs.
 pub const UNSUPPORTED: &str = "etcdserver: unknown method";
 
-/// An action of `Maintenance.Downgrade` that only etcdd knows. Its argument and its answer are in
-/// the field `version`. Proxies pass these calls on, and etcd rejects them without an effect.
-/// Their successor is the service in [`migratepb`](crate::migratepb).
+/// An etcdd-specific `Maintenance.Downgrade` action for migrating between etcd and etcdd. Its
+/// argument and result are in the `version` field. Proxies forward these calls, and etcd rejects
+/// them without side effects. The service in [`migratepb`](crate::migratepb) supersedes them.
 ///
 /// The numbers are far from etcd's, so that etcd can add actions of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MigrationAction {
-    /// Asks which program each member runs. Learners answer it, too. The answer looks like
-    /// `{"open":"3.5","members":[{"id":1,"program":"etcd 3.5.33"}]}`, and `open` is `null` in a
-    /// closed cluster.
+    /// Lists the software that each member runs. Learners also serve this action. The result looks
+    /// like `{"open":"3.5","members":[{"id":1,"program":"etcd 3.5.33"}]}`, where `open` is the etcd
+    /// version that may join, or `null` in an etcdd-only cluster.
     Status = 0x6d00,
-    /// Closes the cluster for etcd.
+    /// Finishes the migration, after which etcd members cannot join.
     Finish = 0x6d01,
-    /// Opens the cluster for the version of etcd in the argument, such as `3.6`. Without an
-    /// argument, it is the version from which the cluster came, or else the newest.
+    /// Lets members of the etcd version in the argument, such as `3.6`, join again. The default is
+    /// the version that the cluster migrated from, or else the newest.
     Reopen = 0x6d02,
-    /// Asks for the result of `HashKV` on any member, also on a learner. The argument is the
-    /// member's id and the revision, both decimal, with a space between them. The answer looks like
-    /// `{"hash":7,"compacted":2,"newest":9}`. Learners answer it, too.
+    /// Requests the `HashKV` result of any member, including a learner. The argument is the member
+    /// ID and the revision, in decimal and separated by a space. The result looks like
+    /// `{"hash":7,"compacted":2,"newest":9}`. Learners also serve this action.
     Hash = 0x6d03,
 }
 
 impl MigrationAction {
-    /// The action with this number in `DowngradeRequest::action`.
+    /// Returns the action for a value of `DowngradeRequest::action`.
     #[must_use]
     pub fn of(number: i32) -> Option<Self> {
         let all = [Self::Status, Self::Finish, Self::Reopen, Self::Hash];
         all.into_iter().find(|action| action.number() == number)
     }
 
-    /// The number for `DowngradeRequest::action`.
+    /// Returns the value for `DowngradeRequest::action`.
     #[must_use]
     pub fn number(self) -> i32 {
         self as i32
     }
 
-    /// Whether the action changes nothing.
+    /// Returns whether the action is read-only.
     #[must_use]
     pub fn only_reads(self) -> bool {
         matches!(self, Self::Status | Self::Hash)
     }
 }
 
-/// An action of `Maintenance.Downgrade` about limits. The caller must have the role `root`.
-/// Arguments and answers are protobuf messages in hexadecimal. The successor of these actions is
-/// the service in [`limitspb`](crate::limitspb).
+/// A `Maintenance.Downgrade` action for prefix quotas and per-user limits. The caller must have the
+/// `root` role. Arguments and results are hex-encoded protobuf messages. The service in
+/// [`limitspb`](crate::limitspb) supersedes these actions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LimitAction {
-    /// Asks for the [`LimitList`], by a linearizable read.
+    /// Returns the [`LimitList`], using a linearizable read.
     List = 0x6e00,
-    /// Makes a [`LimitChange`]. The answer is the [`LimitList`] after it.
+    /// Applies a [`LimitChange`], and returns the updated [`LimitList`].
     Change = 0x6e01,
 }
 
 impl LimitAction {
-    /// The action with this number in `DowngradeRequest::action`.
+    /// Returns the action for a value of `DowngradeRequest::action`.
     #[must_use]
     pub fn of(number: i32) -> Option<Self> {
         [Self::List, Self::Change].into_iter().find(|action| action.number() == number)
     }
 
-    /// The number for `DowngradeRequest::action`.
+    /// Returns the value for `DowngradeRequest::action`.
     #[must_use]
     pub fn number(self) -> i32 {
         self as i32
     }
 
-    /// Whether the action changes nothing.
+    /// Returns whether the action is read-only.
     #[must_use]
     pub fn only_reads(self) -> bool {
         self == Self::List
@@ -91,19 +93,19 @@ impl LimitAction {
 }
 
 impl LimitList {
-    /// The request that asks for the list.
+    /// Returns the request that fetches the list.
     #[must_use]
     pub fn request() -> DowngradeRequest {
         DowngradeRequest { action: LimitAction::List.number(), version: String::new() }
     }
 
-    /// Parses `DowngradeResponse::version`.
+    /// Parses the list from `DowngradeResponse::version`.
     #[must_use]
     pub fn from_answer(text: &str) -> Option<Self> {
         Self::from_record(&from_hex(text)?)
     }
 
-    /// The text for `DowngradeResponse::version`.
+    /// Encodes the list for `DowngradeResponse::version`.
     #[must_use]
     pub fn to_answer(&self) -> String {
         to_hex(&self.encode_to_vec())
@@ -111,13 +113,13 @@ impl LimitList {
 }
 
 impl LimitChange {
-    /// The request that makes this change.
+    /// Returns the request that applies this change.
     #[must_use]
     pub fn request(&self) -> DowngradeRequest {
         DowngradeRequest { action: LimitAction::Change.number(), version: to_hex(&self.to_bytes()) }
     }
 
-    /// Parses `DowngradeRequest::version`.
+    /// Parses the change from `DowngradeRequest::version`.
     #[must_use]
     pub fn from_argument(text: &str) -> Option<Self> {
         Self::from_bytes(&from_hex(text)?)

@@ -1,5 +1,5 @@
-//! Describes requests about keys in etcd's words, for log lines. A description has the size of a
-//! value instead of the value.
+//! Formats key-value requests for log lines, in the same format as etcd. Values are replaced by
+//! their sizes.
 
 use alloc::format;
 use alloc::string::String;
@@ -13,14 +13,14 @@ use crate::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 
-/// Longer keys are cut, because requests wait while a line is logged. A byte of a key takes up to
-/// five bytes in a line of JSON.
+/// Longer keys are truncated, because requests wait while a line is logged. One byte of a key can
+/// take up to five bytes in a JSON log line.
 const KEY_BYTES_MAX: usize = 1 << 10;
 
-/// Longer descriptions are cut, for the same reason. Names and transactions can be long.
+/// Longer descriptions are truncated for the same reason. Names and transactions can be long.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// Shortens a description that is too long for a log line.
+/// Truncates a description that is too long for a log line.
 #[must_use]
 pub fn cut(mut text: String) -> String {
     if text.len() > TEXT_BYTES_MAX {
@@ -30,7 +30,7 @@ pub fn cut(mut text: String) -> String {
     text
 }
 
-/// Describes a range.
+/// Describes a range request.
 #[must_use]
 pub fn range(request: &RangeRequest) -> String {
     let mut fields = LogFieldWriter::default();
@@ -56,7 +56,7 @@ pub fn range(request: &RangeRequest) -> String {
     fields.0
 }
 
-/// Describes a transaction, with nested ones.
+/// Describes a transaction, including its nested transactions.
 #[must_use]
 pub fn txn(request: &TxnRequest) -> String {
     let compares: Vec<String> = request.compare.iter().map(compare).collect();
@@ -69,7 +69,7 @@ pub fn txn(request: &TxnRequest) -> String {
     ))
 }
 
-/// Describes a put.
+/// Describes a put request.
 #[must_use]
 pub fn put(request: &PutRequest) -> String {
     let mut fields = LogFieldWriter::default();
@@ -82,7 +82,7 @@ pub fn put(request: &PutRequest) -> String {
     fields.0
 }
 
-/// Describes a deletion.
+/// Describes a delete request.
 #[must_use]
 pub fn delete_range(request: &DeleteRangeRequest) -> String {
     let mut fields = LogFieldWriter::default();
@@ -123,8 +123,7 @@ fn compare(compare: &Compare) -> String {
     fields.0
 }
 
-/// Collects fields as `name:value`, separated by spaces. Fields with their default value are left
-/// out.
+/// Writes fields as `name:value`, separated by spaces. Fields with their default value are omitted.
 #[derive(Default)]
 struct LogFieldWriter(String);
 
@@ -161,7 +160,7 @@ impl LogFieldWriter {
         }
     }
 
-    /// Adds an enum field, by its name if the number is known.
+    /// Adds an enum field, as its variant name if `number` is known, and as a number otherwise.
     fn enumeration(&mut self, name: &str, number: i32, variant: Option<&str>) {
         match variant {
             Some(variant) if number != 0 => self.push(name, variant),

@@ -1,4 +1,4 @@
-//! The HTTP paths of etcd's JSON gateway, and its messages.
+//! The HTTP paths and message descriptors of etcd's JSON gateway.
 
 use crate::Method;
 
@@ -6,8 +6,8 @@ use crate::Method;
 /// `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// Each path and the method that it calls. Some methods have a second path, because the calls about
-/// leases were below `kv` in early releases.
+/// Each path and the method that it calls. Some lease methods have a second path, because early
+/// etcd releases had them under `/v3/kv/`.
 const PATHS: &[(&str, Method)] = &[
     ("/v3/kv/range", Method::KvRange),
     ("/v3/kv/put", Method::KvPut),
@@ -63,13 +63,13 @@ const PATHS: &[(&str, Method)] = &[
 ];
 
 impl Method {
-    /// The method that the JSON gateway calls for this HTTP path.
+    /// Returns the method that the JSON gateway calls for an HTTP path.
     #[must_use]
     pub fn of_gateway(path: &str) -> Option<Self> {
         PATHS.iter().find(|(known, _)| *known == path).map(|(_, method)| *method)
     }
 
-    /// All paths of the JSON gateway with their methods.
+    /// Returns all paths of the JSON gateway, each with its method.
     pub fn gateway_paths() -> impl Iterator<Item = (&'static str, Self)> {
         PATHS.iter().copied()
     }

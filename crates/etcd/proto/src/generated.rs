@@ -21,79 +21,80 @@ pub mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }
 
-/// The nesting follows the name of the package, because generated paths are relative.
+/// The modules are nested like the package names, because generated code uses relative paths.
 pub(crate) mod etcdd {
     pub(crate) mod autopilot {
-        /// etcdd's own service for the autopilot, package `etcdd.autopilot.v1`.
+        /// etcdd's service for the autopilot, which joins machines, issues certificates and
+        /// schedules backups. Package `etcdd.autopilot.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.autopilot.v1.rs"));
         }
     }
 
     pub(crate) mod history {
-        /// etcdd's own service for the times of revisions, package `etcdd.history.v1`.
+        /// etcdd's service for revision timestamps, package `etcdd.history.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.history.v1.rs"));
         }
     }
 
     pub(crate) mod inspect {
-        /// etcdd's own service for sizes and traffic, package `etcdd.inspect.v1`.
+        /// etcdd's service for prefix sizes and traffic statistics, package `etcdd.inspect.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.inspect.v1.rs"));
         }
     }
 
     pub(crate) mod limits {
-        /// etcdd's own service for quotas and limits, package `etcdd.limits.v1`.
+        /// etcdd's service for prefix quotas and per-user limits, package `etcdd.limits.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.limits.v1.rs"));
         }
     }
 
     pub(crate) mod migrate {
-        /// etcdd's own service for the move from and to etcd, package `etcdd.migrate.v1`.
+        /// etcdd's service for migrating from and to etcd, package `etcdd.migrate.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.migrate.v1.rs"));
         }
     }
 
     pub(crate) mod repair {
-        /// etcdd's own service for the repair of members, package `etcdd.repair.v1`.
+        /// etcdd's service for member repair, package `etcdd.repair.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.repair.v1.rs"));
         }
     }
 
     pub(crate) mod upgrade {
-        /// etcdd's own service for upgrades, package `etcdd.upgrade.v1`.
+        /// etcdd's service for upgrades, package `etcdd.upgrade.v1`.
         pub mod v1 {
             include!(concat!(env!("OUT_DIR"), "/etcdd.upgrade.v1.rs"));
         }
     }
 }
 
-/// Leases: the stored form, and the requests about them between members.
+/// Stored leases, and lease requests between members.
 pub mod leasepb {
     include!(concat!(env!("OUT_DIR"), "/leasepb.rs"));
 }
 
-/// Membership: the form in log entries and the stored form.
+/// Cluster membership, as it is stored and as it appears in log entries.
 pub mod membershippb {
     include!(concat!(env!("OUT_DIR"), "/membershippb.rs"));
 }
 
-/// Keys with their values, and events.
+/// Key-value pairs and watch events.
 pub mod mvccpb {
     include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
 }
 
-/// Entries, peer messages, configuration changes.
+/// Raft log entries, peer messages and configuration changes.
 pub mod raftpb {
     include!(concat!(env!("OUT_DIR"), "/raftpb.rs"));
 }
 
-/// The file of a raft snapshot.
+/// The Raft snapshot file format.
 pub mod snappb {
     include!(concat!(env!("OUT_DIR"), "/snappb.rs"));
 }

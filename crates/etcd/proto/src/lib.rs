@@ -1,30 +1,29 @@
-//! etcd's messages and services, generated from `proto/`.
+//! etcd's protobuf messages and gRPC services, generated from `proto/`.
 //!
-//! Each protobuf package has a module (`etcdserverpb`, `raftpb`, …). The module [`spliced`] has
-//! answers for servers that send stored records without decoding them. [`Method`] lists the methods
-//! of the services with their paths, and [`Reason`] the errors. [`DESCRIPTORS`] describes messages
-//! that are converted to JSON.
+//! Each protobuf package has a module (`etcdserverpb`, `raftpb`, …). The [`spliced`] module has
+//! response types that let a server send stored records without decoding them. [`Method`] lists the
+//! RPCs with their paths, and [`Reason`] lists etcd's errors. [`DESCRIPTORS`] describes the
+//! messages that are converted to JSON.
 //!
-//! The features `client` and `server` add the gRPC services. Without them the crate does not need
-//! `std`.
+//! The `client` and `server` features add the gRPC services. Without them, the crate is `no_std`.
 //!
 //! # Invariants
 //!
-//! - `proto/` and etcd 3.7 agree in every name, number, type, label, default and presence. A test
-//!   compares them with a table of etcd's own descriptors. Only `proto/etcdd/` is an addition.
-//! - No decoded message is nested so deeply that it overflows a stack. Messages with deeper nesting
-//!   are rejected.
-//! - No message shows a password, the hash of one, or a token in its `Debug` output.
-//! - A spliced message and its ordinary twin have the same encoding.
+//! - `proto/` matches etcd 3.7 in every name, number, type, label, default and field presence. A
+//!   test compares it with a table of etcd's own descriptors. The only addition is `proto/etcdd/`.
+//! - No decoded message is nested deeply enough to overflow a stack. Deeper nesting is rejected.
+//! - No message shows a password, a password hash or a token in its `Debug` output.
+//! - A spliced message has the same encoding as its ordinary counterpart.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Which fields are required, what they mean, and what a server does with them.
+//! This crate does not define which fields are required, what they mean, or how a server handles
+//! them.
 //!
 //! # Where to start
 //!
-//! `proto/etcdserverpb/rpc.proto` has the API for clients. `proto/etcdserverpb/raft_internal.proto`
-//! has the contents of log entries.
+//! `proto/etcdserverpb/rpc.proto` defines the client API. `proto/etcdserverpb/raft_internal.proto`
+//! defines the contents of Raft log entries.
 
 #![cfg_attr(not(any(feature = "client", feature = "server")), no_std)]
 

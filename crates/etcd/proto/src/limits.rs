@@ -1,9 +1,9 @@
-//! Limits for tenants: quotas of prefixes, and limits of users. [`limitspb`](crate::limitspb) has
-//! their service.
+//! Tenant limits: prefix quotas and per-user limits. Their gRPC service is in
+//! [`limitspb`](crate::limitspb).
 //!
-//! A snapshot file has the limits in the [`BUCKET`], which etcd ignores. The usage of quotas is not
-//! in the file, because it is counted when the file is loaded. So the bucket stays valid if a
-//! backup adds changes of keys to the file.
+//! A snapshot file stores the limits in [`BUCKET`], which etcd ignores. Quota usage is not stored,
+//! but recomputed when the file is loaded. The bucket therefore stays valid when a backup applies
+//! further key changes to the file.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,22 +16,22 @@ use crate::limitspb::ChangeRequest;
 pub use crate::limitspb::change_request::LimitChange;
 pub use crate::limitspb::{LimitList, PrefixQuota, UserLimit};
 
-/// The bucket of a snapshot file that has the limits. A file without limits lacks it.
+/// The bucket that holds the limits in a snapshot file. It is absent if there are no limits.
 pub const BUCKET: &str = "etcdd_limits";
 
 /// The key of the only record in the [`BUCKET`]. Its value is [`LimitList::to_record`].
 pub const RECORD_KEY: &[u8] = b"limits";
 
-/// The most quotas of a cluster, and the most limits of users. With [`NAME_BYTES_MAX`], their list
-/// fits into the 4 MiB that gRPC clients accept by default.
+/// The maximum number of quotas in a cluster, and also of per-user limits. With [`NAME_BYTES_MAX`],
+/// this keeps the list within the 4 MiB that gRPC clients accept by default.
 pub const LIMITS_MAX: usize = 1 << 10;
 
-/// The longest prefix of a quota, and the longest name of a user with a limit. Both are part of a
-/// key in the engine, and labels of metrics.
+/// The maximum length of a quota's prefix, and of the user name in a limit. Both are used in
+/// storage engine keys and as metric labels.
 pub const NAME_BYTES_MAX: usize = 512;
 
 impl PrefixQuota {
-    /// A quota without usage.
+    /// Creates a quota with zero usage.
     #[must_use]
     pub fn new(prefix: impl Into<Bytes>, bytes_max: Option<u64>, keys_max: Option<u64>) -> Self {
         Self { prefix: prefix.into(), bytes_max, keys_max, bytes: 0, keys: 0, counted_at: 0 }
@@ -39,7 +39,7 @@ impl PrefixQuota {
 }
 
 impl UserLimit {
-    /// The limits of this user.
+    /// Creates the limits for `user`.
     #[must_use]
     pub fn new(
         user: impl Into<String>,
@@ -51,14 +51,14 @@ impl UserLimit {
 }
 
 impl LimitList {
-    /// Parses the record of a snapshot file.
+    /// Parses the record from a snapshot file.
     #[must_use]
     pub fn from_record(value: &[u8]) -> Option<Self> {
         Self::decode(value).ok()
     }
 
-    /// The value of the record in a snapshot file. It lacks the usage, so it changes only if a
-    /// limit changes.
+    /// Encodes the record for a snapshot file. It omits the usage, so it changes only when a limit
+    /// changes.
     #[must_use]
     pub fn to_record(&self) -> Vec<u8> {
         let without_usage =
@@ -67,7 +67,7 @@ impl LimitList {
         Self { quotas, users: self.users.clone() }.encode_to_vec()
     }
 
-    /// Whether there is no limit.
+    /// Returns whether there are no quotas and no per-user limits.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.quotas.is_empty() && self.users.is_empty()
@@ -75,7 +75,7 @@ impl LimitList {
 }
 
 impl LimitChange {
-    /// The encoding of the change. It is never empty.
+    /// Encodes the change. The result is never empty.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
         ChangeRequest::from(self.clone()).encode_to_vec()
@@ -87,8 +87,8 @@ impl LimitChange {
         ChangeRequest::decode(bytes).ok()?.limit_change
     }
 
-    /// Whether the prefix or the name has at most [`NAME_BYTES_MAX`] bytes, and the name is not
-    /// empty.
+    /// Returns whether the prefix or user name has at most [`NAME_BYTES_MAX`] bytes. A user name
+    /// must also be non-empty.
     #[must_use]
     pub fn is_valid(&self) -> bool {
         match self {

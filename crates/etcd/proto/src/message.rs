@@ -1,6 +1,7 @@
-//! A literal for messages that can grow.
+//! A macro that replaces struct literals for `#[non_exhaustive]` messages.
 
-/// Makes a `#[non_exhaustive]` message with these fields. The others have their defaults.
+/// Creates a `#[non_exhaustive]` message with the given fields. All other fields have their
+/// defaults.
 ///
 /// ```
 /// let request = proto::message!(proto::autopilotpb::DrainRequest { member: 7 });

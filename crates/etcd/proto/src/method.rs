@@ -1,24 +1,24 @@
-//! The methods of all services, by their paths.
+//! Enums of all gRPC methods, with conversions from and to their HTTP paths.
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 macro_rules! with_paths {
     ($($methods:ident in $paths:ident),*) => {$(
         impl $methods {
-            /// The method with this HTTP path.
+            /// Returns the method with the given HTTP path.
             #[must_use]
             pub fn of(path: &str) -> Option<Self> {
                 $paths.iter().find(|(_, known)| *known == path).map(|(method, _)| *method)
             }
 
-            /// The HTTP path of the method.
+            /// Returns the method's HTTP path.
             #[must_use]
             pub fn path(self) -> &'static str {
                 let (_, path) = $paths[self as usize];
                 path
             }
 
-            /// All methods.
+            /// Returns all methods.
             pub fn all() -> impl Iterator<Item = Self> {
                 $paths.iter().map(|(method, _)| *method)
             }

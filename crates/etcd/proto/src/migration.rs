@@ -1,4 +1,4 @@
-//! The move of a cluster between etcd and etcdd.
+//! Constants and conversions for migrating a cluster between etcd and etcdd.
 
 use alloc::borrow::ToOwned;
 use alloc::format;
@@ -6,16 +6,16 @@ use alloc::string::String;
 
 use crate::migratepb::{MemberProgram, Program};
 
-/// The beginning of each error of a member that is out of service, because its data differs from
-/// etcd's. Such a member has not begun the call that it refuses.
+/// The prefix of every error from a member that is out of service because its data differs from
+/// etcd's. Such a member rejects a call before executing any of it.
 pub const OUT_OF_SERVICE: &str = "etcdd: this member is out of service";
 
-/// The most levels of a key of the v2 API in an open cluster. The parser of JSON allows 128 levels,
-/// and each directory takes two in a snapshot of etcd.
+/// The maximum depth of a v2 key in a mixed cluster of etcd and etcdd. The JSON parser allows 128
+/// levels of nesting, and each directory takes two in an etcd snapshot.
 pub const V2_DEPTH_MAX: usize = 60;
 
 impl MemberProgram {
-    /// The member with the program of this [name](Self::name).
+    /// Creates the entry for member `id` by parsing a software [name](Self::name).
     #[must_use]
     pub fn named(id: u64, name: &str) -> Self {
         let (software, release) = match name.strip_prefix("etcd ") {
@@ -26,7 +26,8 @@ impl MemberProgram {
         Self { id, program: software.into(), etcd_release: release.to_owned() }
     }
 
-    /// `etcd` with its release, `etcdd` or `unreachable`.
+    /// Returns the name of the member's software: `etcd` with its release, `etcdd` or
+    /// `unreachable`.
     #[must_use]
     pub fn name(&self) -> String {
         match self.program() {

@@ -1,9 +1,9 @@
 //! Decodes nested transactions, with a limit that protects the stack.
 //!
-//! Transactions are etcd's only messages that can contain messages of the same type. `prost` limits
-//! the nesting of all messages together. A log entry contains a transaction one level deeper than a
-//! request does. So with that limit alone, members could accept a request and then fail to decode
-//! its entry. The limit here counts only transactions, so it is the same in requests and entries.
+//! Transactions are etcd's only recursive messages. `prost` has a recursion limit, but it counts
+//! all nested messages, and a log entry wraps a transaction one level deeper than a request does.
+//! With that limit alone, a member could accept a request and then fail to decode its log entry.
+//! The limit here counts only transactions, so it is the same for requests and entries.
 
 use alloc::vec::Vec;
 
@@ -14,8 +14,8 @@ use prost::{DecodeError, Message};
 use crate::etcdserverpb::request_op::Request;
 use crate::etcdserverpb::{Compare, RequestOp};
 
-/// How many levels of transactions one transaction may contain. To check, apply and answer it takes
-/// at most a quarter of a stack of 2 MiB, even in a build without optimization. etcd allows deeper
+/// The maximum nesting depth of transactions. Validating, applying and responding to one this deep
+/// uses at most a quarter of a 2 MiB stack, even in an unoptimized build. etcd allows deeper
 /// nesting, but by default only 128 operations in a transaction.
 pub const NESTING_MAX: usize = 200;
 
@@ -25,9 +25,9 @@ pub const NESTING_MAX: usize = 200;
 pub struct TxnRequest {
     /// The comparisons.
     pub compare: Vec<Compare>,
-    /// The operations if all comparisons hold.
+    /// The operations to run if all comparisons hold.
     pub success: Vec<RequestOp>,
-    /// The operations if a comparison does not hold.
+    /// The operations to run if any comparison fails.
     pub failure: Vec<RequestOp>,
 }
 
@@ -37,7 +37,7 @@ const FAILURE: u32 = 3;
 /// The tag of a transaction in a [`RequestOp`].
 const REQUEST_TXN: u32 = 4;
 
-/// A field that is being decoded.
+/// The tag, wire type and decoding context of the field that is being decoded.
 struct FieldHeader {
     tag: u32,
     wire_type: WireType,

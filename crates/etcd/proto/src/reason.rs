@@ -1,10 +1,10 @@
 //! etcd's errors, with their messages and gRPC status codes.
 
-/// Defines [`ActionReason`] from the codes and messages with which etcd's servers answer. The messages
-/// must be exactly etcd's, because clients distinguish errors by them and not by their codes.
+/// Defines [`ActionReason`] from the status codes and messages that etcd servers return. The messages
+/// must match etcd's exactly, because clients identify errors by message, not by code.
 macro_rules! reasons {
     ($($name:ident = $code:ident $message:literal,)*) => {
-        /// An error with which a member answers.
+        /// An error that a member returns to a client.
         #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
         #[non_exhaustive]
         pub enum Reason {
@@ -17,7 +17,8 @@ macro_rules! reasons {
             /// All errors except [`Other`](Self::Other).
             pub const KNOWN: &'static [Self] = &[$(Self::$name,)*];
 
-            /// The error with this message.
+            /// Returns the error with the given message, or [`Other`](Self::Other) if it is
+            /// unknown.
             #[must_use]
             pub fn of(message: &str) -> Self {
                 match message {
@@ -26,7 +27,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// The message, or `None` for [`Other`](Self::Other).
+            /// Returns the message, or `None` for [`Other`](Self::Other).
             #[must_use]
             pub fn message(self) -> Option<&'static str> {
                 match self {
@@ -35,7 +36,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// The number of the gRPC status code with which members send this error.
+            /// Returns the numeric gRPC status code with which members send this error.
             #[must_use]
             pub fn code(self) -> i32 {
                 match self {

@@ -1,4 +1,7 @@
-//! The rules of the autopilot's replicated state.
+//! Methods on the registry, which is the autopilot's replicated state: members, join tokens,
+//! machines, certificates and shared settings.
+//!
+//! The autopilot is the component that joins machines, issues certificates and schedules backups.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -6,24 +9,26 @@ use alloc::vec::Vec;
 
 use crate::autopilotpb::{CaRotateRequest, Certificate, Registry, Token};
 
-/// Short-lived users must not fill the registry.
+/// The maximum number of revoked user names, so that short-lived users cannot fill the registry.
 const REVOKED_USERS_MAX: usize = 500;
 
 impl Registry {
-    /// The limit of the encoding. Each change is an entry with the whole registry. This is enough
-    /// for about 1,500 certificates.
+    /// The maximum encoded size, which is enough for about 1,500 certificates. It is limited
+    /// because each change writes the whole registry to the Raft log.
     pub const BYTES_MAX: usize = 256 << 10;
 
-    /// Whether a member with this name belongs into the cluster.
+    /// Returns whether a member with this name belongs in the cluster. If no names are configured,
+    /// any name does.
     #[must_use]
     pub fn wants(&self, name: &str) -> bool {
         self.names.is_empty() || self.names.iter().any(|wanted| wanted == name)
     }
 
-    /// The user certificates that are neither revoked nor replaced. They may have expired.
+    /// Returns the user certificates that are neither revoked nor replaced. They may have expired.
     pub fn certificates_in_use(&self) -> impl Iterator<Item = &Certificate> {
         let is_confirmed = |it: &Certificate| !it.is_revoked && !it.is_unconfirmed;
-        // Another replacement counts only if its file was written, as a later renewal shows.
+        // An unconfirmed renewal counts only if its file was written. A later renewal that replaces
+        // it proves that.
         let written = BTreeSet::from_iter(self.certificates.iter().map(|it| &it.replaces));
         let replacing =
             self.certificates.iter().filter(|it| is_confirmed(it) || written.contains(&it.serial));
@@ -35,8 +40,10 @@ impl Registry {
         valid.filter(move |it| !replaced.contains(&it.serial))
     }
 
-    /// Revokes the certificates that a user has got until now. Returns the name whose revocation
-    /// this has displaced: the oldest that is not a user, whose certificates have no rights anyway.
+    /// Revokes all certificates that were issued to `user` up to `now_s`.
+    ///
+    /// If the list of revocations is full, this evicts the oldest entry and returns its name. Names
+    /// that are not users are evicted first, because their certificates grant no access anyway.
     #[doc(hidden)]
     pub fn revoke_user(
         &mut self,
@@ -54,7 +61,8 @@ impl Registry {
         users.remove_entry(&evicted).map(|(name, _)| name)
     }
 
-    /// The registry of a cluster that is restored from this one; `None` if nothing remains.
+    /// Returns the registry to store in a snapshot, for a cluster that is restored from this one.
+    /// Returns `None` if that registry would be empty.
     #[must_use]
     pub fn for_snapshot(&self) -> Option<Self> {
         let origin = if self.history.is_empty() { &self.restored_from } else { &self.history };
@@ -71,7 +79,8 @@ impl Registry {
 }
 
 impl CaRotateRequest {
-    /// Whether it names a lost machine or a backup key.
+    /// Returns whether the request lists a lost machine, or a leaked or replacement backup
+    /// recipient.
     #[doc(hidden)]
     #[must_use]
     pub fn has_compromised_keys(&self) -> bool {
@@ -81,7 +90,8 @@ impl CaRotateRequest {
 }
 
 impl Certificate {
-    /// Whether a quarter of its life or less is left, and at most 30 days. Renewals come earlier.
+    /// Returns whether the certificate is in the last quarter of its lifetime, and expires within
+    /// 30 days. Renewals happen before this point.
     #[must_use]
     pub fn is_expiring(&self, now_s: i64) -> bool {
         const WARNING_MAX_S: i64 = 30 * 24 * 3_600;
@@ -91,7 +101,7 @@ impl Certificate {
 }
 
 impl Token {
-    /// The name under which an operator lists and revokes the token.
+    /// Returns the ID with which an operator lists and revokes the token.
     #[must_use]
     pub fn id(&self) -> &str {
         self.hash.get(..12).unwrap_or(&self.hash)

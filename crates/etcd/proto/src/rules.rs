@@ -1,11 +1,11 @@
-//! The rules for applying an entry that patch releases of etcd have added.
+//! Changes that etcd patch releases have made to how a committed entry is applied.
 //!
-//! etcdd follows all of them. A release of etcd that lacks a rule applies some entries that etcdd
-//! refuses, and their data differs from then on.
+//! etcdd follows all of these rules. An etcd release that lacks one applies some entries that etcdd
+//! refuses, so the two diverge if they are in the same cluster.
 
 use core::fmt;
 
-/// The first release of a minor version that has a rule, if none has it.
+/// The placeholder patch number for a minor version in which no release has the rule.
 const NEVER: u16 = u16::MAX;
 
 /// A rule by which newer releases of etcd refuse a committed entry.
@@ -17,40 +17,40 @@ pub enum ApplyRule {
     /// Permissions are checked in nested transactions. A release without this rule also lacks
     /// [`PermissionsInTransactions`](Self::PermissionsInTransactions).
     NestedPermissions,
-    /// A put in a nested transaction is refused during the alarm NOSPACE.
+    /// A put in a nested transaction is refused during the NOSPACE alarm.
     NestedPutsNeedSpace,
-    /// The permissions of a role that have the same key stay in the order of their grants. Unlike
-    /// the other rules, this one changes the effect of an entry, and no release has it.
+    /// A role's permissions for the same key stay in the order in which they were granted. Unlike
+    /// the other rules, this one changes an entry's effect, and no etcd release has it.
     PermissionOrder,
     /// Permissions are checked while an alarm is active.
     PermissionsDuringAlarms,
-    /// Permissions are checked in nested transactions, and for `prev_kv` and the leases of puts in
-    /// transactions.
+    /// Permissions are checked in nested transactions, and for the `prev_kv` and `lease` fields of
+    /// puts in transactions.
     PermissionsInTransactions,
-    /// Each of the alarms NOSPACE and CORRUPT stays in force when the other one begins or ends.
+    /// The NOSPACE and CORRUPT alarms each stay in effect when the other is raised or cleared.
     SeparateAlarms,
-    /// A transaction writes nothing if one of its ranges fails. Without this rule, only the member
-    /// whose client waits refuses it.
+    /// A transaction writes nothing if one of its range requests fails. Without this rule, only the
+    /// member that received the request refuses it.
     RangesInTransactions,
 }
 
 impl ApplyRule {
-    /// Whether the release with these three numbers has the rule.
+    /// Returns whether the etcd release `[major, minor, patch]` has the rule.
     #[must_use]
     pub fn is_in(self, release: [u16; 3]) -> bool {
         self.first_release(release).is_some_and(|first| first <= release)
     }
 
-    /// The first release that has the rule, among those with the minor version of this release.
+    /// Returns the first patch release of the given minor version that has the rule, if any.
     #[must_use]
     pub fn first_release(self, [major, minor, _]: [u16; 3]) -> Option<[u16; 3]> {
-        // The patch numbers for 3.4, 3.5, 3.6 and 3.7.
+        // The first patch release of 3.4, 3.5, 3.6 and 3.7 that has the rule.
         let patches = match self {
             Self::GrantedRanges => [25, 8, 0, 0],
             Self::NestedPermissions => [42, 28, 9, 0],
             Self::NestedPutsNeedSpace => [NEVER, 33, 14, 1],
             Self::PermissionOrder => [NEVER; 4],
-            // 3.5.33 lacks it. The patches in between count as lacking it, which is the safe guess.
+            // 3.5.33 lacks this rule. To be safe, 3.5.34 to 3.5.36 are assumed to lack it too.
             Self::PermissionsDuringAlarms => [NEVER, 37, 0, 0],
             Self::PermissionsInTransactions => [44, 30, 11, 0],
             Self::RangesInTransactions => [NEVER, NEVER, NEVER, 0],
@@ -65,7 +65,7 @@ impl ApplyRule {
     }
 }
 
-/// What a release without the rule does.
+/// Describes what a release without the rule does.
 impl fmt::Display for ApplyRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -1,5 +1,5 @@
-//! `Debug` for messages with passwords or tokens, because messages end up in logs and in test
-//! output. The secrets are left out.
+//! `Debug` implementations that omit passwords and tokens, because messages end up in logs and test
+//! output.
 
 use core::fmt;
 
@@ -10,7 +10,7 @@ use crate::etcdserverpb::{
     InternalAuthenticateRequest,
 };
 
-/// Implements `Debug` with these fields of a message.
+/// Implements `Debug` for each message, showing only the listed fields.
 macro_rules! shown {
     ($($message:ident: $($field:ident)*;)*) => {
         $(impl fmt::Debug for $message {

@@ -1,11 +1,11 @@
-//! Sums of the figures that `Inspect.Top` reports.
+//! Arithmetic on the traffic statistics that `Inspect.Top` reports.
 
 use core::ops::AddAssign;
 
 use crate::inspectpb::Traffic;
 
 impl Traffic {
-    /// The bytes in both directions.
+    /// Returns the sum of the bytes received and sent.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.received_bytes.saturating_add(self.sent_bytes)

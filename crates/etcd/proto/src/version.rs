@@ -1,14 +1,14 @@
 //! The version of etcd that this project is compatible with.
 
-/// The release of etcd that members and tools behave like, and report. Operators for Kubernetes
-/// refuse to replace etcd with a lower number, so it follows the newest patch.
+/// The etcd release that etcdd's servers and tools emulate and report. It tracks the newest patch
+/// release, because Kubernetes operators refuse to replace etcd with a lower version.
 pub const ETCD_VERSION: &str = "3.7.5";
 
-/// The header of the page `/version` in which a member names its release of etcdd. The body of that
-/// page is etcd's.
+/// The `/version` response header in which a member reports its etcdd release. The body is the same
+/// as etcd's.
 pub const RELEASE_HEADER: &str = "etcdd-release";
 
-/// The revision with which `HashKV` asks whether a member has data of the v2 API. If it has, it
-/// answers with the index of that store as `hash_revision`. Otherwise it refuses the revision as a
-/// future one, and so do etcd and the versions of etcdd without the v2 API.
+/// A sentinel revision for `HashKV` that probes whether a member has v2 data. If it does, it
+/// responds with the v2 store's index in `hash_revision`. Otherwise it rejects the revision as a
+/// future one, as do etcd and the etcdd releases without the v2 API.
 pub const V2_PROBE_REVISION: i64 = i64::MAX - 0x7632;

@@ -1,19 +1,19 @@
-//! The names of etcd's SRV records, and the URLs that the records stand for.
+//! The names of etcd's SRV records, and the conversion of those records to URLs.
 
 use std::net::Ipv4Addr;
 
 use crate::resolver::DnsResolver;
 
-/// The place of a cluster's records.
+/// The DNS domain that holds a cluster's SRV records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Domain {
-    /// `--discovery-srv`: the domain's name.
+    /// The domain name, from `--discovery-srv`.
     pub name: String,
-    /// `--discovery-srv-name`: tells several clusters in one domain apart. It may be empty.
+    /// Distinguishes several clusters in one domain, from `--discovery-srv-name`. It may be empty.
     pub suffix: String,
 }
 
-/// Which URLs of the members are looked up.
+/// Which of the members' URLs to look up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Service {
     /// The client URLs.
@@ -22,7 +22,7 @@ pub enum Service {
     Peers,
 }
 
-/// The URL that a record stands for, and how much it is preferred (RFC 2782).
+/// The URL from an SRV record, with the record's priority and weight (RFC 2782).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WeightedUrl {
@@ -30,20 +30,20 @@ pub struct WeightedUrl {
     pub url: String,
     /// URLs with a lower number are used first.
     pub priority: u16,
-    /// Its share among the URLs of its priority.
+    /// The relative share of traffic among URLs with the same priority.
     pub weight: u16,
 }
 
 impl Domain {
-    /// Looks up the URLs with `https`, and those with `http`. Each list is sorted by priority, and
-    /// is not empty. The errors have Go's words.
+    /// Looks up the `https` URLs and the `http` URLs, and returns them in that order. Each list is
+    /// sorted by priority and is non-empty. Error messages match Go's.
     pub fn urls(&self, service: Service) -> [Result<Vec<String>, String>; 2] {
         let urls =
             |records: Vec<WeightedUrl>| records.into_iter().map(|record| record.url).collect();
         self.records(service).map(|found| found.map(urls))
     }
 
-    /// The same as [`urls`](Self::urls), with priorities and weights.
+    /// Like [`urls`](Self::urls), but includes priorities and weights.
     pub fn records(&self, service: Service) -> [Result<Vec<WeightedUrl>, String>; 2] {
         let resolver = DnsResolver::from_system();
         let service_name = match service {
@@ -62,7 +62,7 @@ impl Domain {
                 Service::Peers => format!("error querying DNS SRV records for {label} {why}"),
             })?;
             let urls = records.iter().map(|record| {
-                // etcd's clients keep the final dot of a name, and its members drop it.
+                // etcd's clients keep the trailing dot of a host name, and its members drop it.
                 let is_name = record.host.parse::<Ipv4Addr>().is_err();
                 let dot = if is_name && service == Service::Clients { "." } else { "" };
                 let url = format!("{scheme}://{}{dot}:{}", record.host, record.port);

@@ -1,8 +1,8 @@
-//! Finds the members of a cluster in DNS SRV records, under the names that etcd uses.
+//! DNS discovery: finds a cluster's members in SRV records, under the same names that etcd uses.
 //!
-//! A domain goes in, and URLs come out. The name servers are those of `/etc/resolv.conf`, or the
-//! one in the variable `ETCDD_DNS_SERVER`. Lookups block. This crate does not resolve the hosts in
-//! the records.
+//! The input is a domain, and the output is a list of URLs. The name servers come from
+//! `/etc/resolv.conf`, unless the `ETCDD_DNS_SERVER` environment variable names one. Lookups are
+//! blocking. This crate does not resolve the host names in the records.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,5 @@
-//! Asks name servers for SRV records: over UDP, and over TCP if the answer is too long for that.
+//! A minimal blocking DNS client for SRV and PTR records. It uses UDP, and falls back to TCP if the
+//! response is truncated.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Read, Write};
@@ -9,34 +10,35 @@ use std::{env, fs};
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
 
-/// The variable with the address of a name server that replaces the system's settings.
+/// The environment variable that overrides the system's name servers with one address.
 const DNS_SERVER_ENV: &str = "ETCDD_DNS_SERVER";
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 const DNS_PORT: u16 = 53;
 
-/// The length of a message's header, in bytes.
+/// The size of a DNS message header, in bytes.
 const HEADER_BYTES: usize = 12;
 
-/// The longest answer over UDP that a query offers to receive (EDNS0, RFC 6891). Go has the same
-/// value, because such a datagram fits into every IPv6 packet.
+/// The UDP payload size that a query advertises (EDNS0, RFC 6891). Go uses the same value, because
+/// such a datagram fits into the minimum IPv6 MTU.
 const DATAGRAM_BYTES_MAX: u16 = 1_232;
 
-/// How many datagrams are read for one query. The port may get late answers to its former users.
+/// The maximum number of datagrams read for one query. The ephemeral port may receive late
+/// responses that were meant for an earlier socket.
 const DATAGRAMS_MAX: usize = 4;
 
-/// An SRV record. The order of the fields is the order of preference.
+/// An SRV record. The field order defines the sort order, so the preferred record sorts first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SrvRecord {
     pub(crate) priority: u16,
-    /// The target, without a final dot.
+    /// The target host, without a trailing dot.
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) weight: u16,
 }
 
-/// Takes the records of one type from an answer.
+/// Extracts the records of one type from a DNS response.
 type ExtractRecords<T> = fn(&Packet<'_>) -> io::Result<Vec<T>>;
 
 /// Why a DNS lookup failed. The messages are Go's.
@@ -73,14 +75,15 @@ pub struct ServerFailure {
     error: io::Error,
 }
 
-/// Name servers, and how they are asked.
+/// The name servers to query, and the `resolv.conf` options.
 pub(crate) struct DnsResolver {
     servers: Vec<SocketAddr>,
     config: resolv_conf::Config,
 }
 
 impl DnsResolver {
-    /// The resolver of the variable, or that of the system.
+    /// Creates a resolver from `ETCDD_DNS_SERVER` if that is set, and otherwise from
+    /// `/etc/resolv.conf`.
     pub(crate) fn from_system() -> Result<Self, LookupError> {
         if let Some(text) = env::var_os(DNS_SERVER_ENV).filter(|text| !text.is_empty()) {
             let text = text.to_string_lossy();
@@ -97,14 +100,14 @@ impl DnsResolver {
     }
 
     fn parse(text: &[u8]) -> Self {
-        // The C library also skips the lines that it does not know.
+        // Ignore unknown lines, as the C library does.
         let (config, _) = resolv_conf::Config::parse_with_errors(text);
         let servers = config.get_nameservers_or_local();
         let servers = servers.iter().map(|ip| SocketAddr::new(ip.into(), DNS_PORT)).collect();
         Self { servers, config }
     }
 
-    /// The records of a name, sorted. It is an error if there are none.
+    /// Returns the sorted SRV records of a name. Fails if there are none.
     pub(crate) fn lookup(&self, name: &str) -> Result<Vec<SrvRecord>, LookupError> {
         let mut last_error = None;
         for candidate in self.candidates(name) {
@@ -122,7 +125,7 @@ impl DnsResolver {
         })
     }
 
-    /// The targets of the PTR records of a name.
+    /// Returns the targets of a name's PTR records.
     pub(crate) fn lookup_ptr(&self, name: &str) -> Result<Vec<String>, LookupError> {
         let name = Name::new(name).map_err(LookupError::InvalidName)?;
         self.query_any_server(&name, TYPE::PTR, |response| {
@@ -135,7 +138,8 @@ impl DnsResolver {
         .map_err(LookupError::ReverseFailed)
     }
 
-    /// The name alone and in each search domain, in the order of resolv.conf(5).
+    /// Returns the names to try: `name` itself and `name` in each search domain, in the order that
+    /// resolv.conf(5) specifies.
     fn candidates(&self, name: &str) -> Vec<String> {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];
@@ -149,7 +153,8 @@ impl DnsResolver {
         names
     }
 
-    /// Asks one server after the other, until one knows whether the name has records.
+    /// Queries the servers in order until one gives a conclusive response, which may have no
+    /// records.
     fn query_any_server<T>(
         &self,
         name: &Name<'_>,
@@ -157,7 +162,7 @@ impl DnsResolver {
         extract: ExtractRecords<T>,
     ) -> Result<Vec<T>, ServerFailure> {
         let mut last_error = None;
-        // The limit is that of resolv.conf(5).
+        // resolv.conf(5) caps `attempts` at 5.
         for server in (0..self.config.attempts.clamp(1, 5)).flat_map(|_| &self.servers) {
             match self.query_server(*server, name, record_type, extract) {
                 Ok(records) => return Ok(records),
@@ -174,7 +179,8 @@ impl DnsResolver {
         record_type: TYPE,
         extract: ExtractRecords<T>,
     ) -> io::Result<Vec<T>> {
-        // The id must be unpredictable, so that answers are hard to forge. The hasher's keys are.
+        // The query ID must be unpredictable, so that responses are hard to forge. `RandomState`
+        // has random keys, so its hash is.
         let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
         query.set_flags(PacketFlag::RECURSION_DESIRED);
         query.questions.push(Question::new(
@@ -186,7 +192,7 @@ impl DnsResolver {
         *query.opt_mut() =
             Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0 });
         let mut response = self.exchange(server, &query)?;
-        // A server without EDNS0 rejects the query.
+        // A server without EDNS0 rejects the query, so retry without the OPT record.
         if matches!(header_buffer::rcode(&response), Ok(RCODE::FormatError | RCODE::NotImplemented))
         {
             *query.opt_mut() = None;
@@ -202,7 +208,7 @@ impl DnsResolver {
         {
             return Err(misbehaving());
         }
-        // Only a server that has the zone or asks others can know that a name has no records.
+        // Only an authoritative or recursive server can know that a name has no records.
         let is_conclusive = response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
             || response.has_flags(PacketFlag::RECURSION_AVAILABLE);
         match response.rcode() {
@@ -215,7 +221,7 @@ impl DnsResolver {
     }
 
     fn exchange(&self, server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<u8>> {
-        // The limit is that of resolv.conf(5).
+        // resolv.conf(5) caps `timeout` at 30 seconds.
         let timeout = Duration::from_secs(self.config.timeout.clamp(1, 30).into());
         let query = query.build_bytes_vec().map_err(io::Error::other)?;
         if !self.config.use_vc {
@@ -235,11 +241,11 @@ fn srv_records(response: &Packet<'_>) -> io::Result<Vec<SrvRecord>> {
     for record in &response.answers {
         let RData::SRV(srv) = &record.rdata else { continue };
         let host = srv.target.to_string();
-        // The host becomes a part of a URL, in which other characters have a meaning.
+        // The host goes into a URL, where other characters have a special meaning.
         if !host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
             return Err(io::Error::other("the answer contains an invalid host name"));
         }
-        // The root as a target means that the service does not exist (RFC 2782).
+        // A target of `.` means that the service is not available (RFC 2782).
         if !host.is_empty() {
             let (priority, port, weight) = (srv.priority, srv.port, srv.weight);
             records.push(SrvRecord { priority, host, port, weight });
@@ -262,7 +268,7 @@ fn exchange_udp(server: SocketAddr, query: &[u8], timeout: Duration) -> io::Resu
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             other => other?,
         };
-        // A message begins with its id.
+        // The first two bytes are the message ID, which must match the query's.
         if length >= HEADER_BYTES && response[..2] == query[..2] {
             response.truncate(length);
             return Ok(response);

@@ -1,15 +1,17 @@
-//! All names of an address. The C library returns only the first one.
+//! Reverse DNS lookups that return all names of an address. The C library returns only the first
+//! one.
 
 use std::fs;
 use std::net::IpAddr;
 
 use crate::resolver::{DnsResolver, LookupError};
 
-/// The names of an address in `/etc/hosts`, or else in DNS, as Go finds them. This blocks.
+/// Returns the names of an address from `/etc/hosts` or, if it has none there, from DNS, as Go
+/// does. This function blocks.
 ///
 /// # Errors
 ///
-/// When no name server answers.
+/// Fails if no name server gives a usable response.
 pub fn reverse_names(address: IpAddr) -> Result<Vec<String>, LookupError> {
     // The file is optional.
     let hosts = fs::read("/etc/hosts").unwrap_or_default();
@@ -29,7 +31,7 @@ fn names_in_hosts_file(text: &str, address: IpAddr) -> Vec<String> {
     names.flatten().map(str::to_owned).collect()
 }
 
-/// The name whose PTR records belong to an address.
+/// Returns the `in-addr.arpa` or `ip6.arpa` name that holds an address's PTR records.
 fn ptr_name(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => {

@@ -1,4 +1,4 @@
-//! TLS for servers: accepts connections and verifies the certificates of clients.
+//! The server side of TLS: accepts connections and verifies client certificates.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -21,17 +21,17 @@ use crate::revocations::Revocations;
 use crate::verify::{CertificateRules, ClientVerifier, RejectionSlot};
 use crate::{Error, Handshake, Protocol, Refused, Settings, read};
 
-/// How long a handshake may take, as in etcd.
+/// The time limit for a TLS handshake. etcd uses the same value.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Performs handshakes with clients and rejects those whose certificates are invalid or not
-/// allowed. Clones share the contents of the files.
+/// Performs server-side handshakes, and rejects clients whose certificates are invalid or not
+/// allowed. Clones share the loaded certificates and keys.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
     loaded: Arc<Reloading<LoadedServerTls>>,
     checks_addresses: bool,
     revocations: Revocations,
-    /// The protocol whose clients need no certificate.
+    /// Clients that offer this ALPN protocol are not asked for a certificate.
     anonymous_protocol: Option<&'static [u8]>,
 }
 
@@ -39,19 +39,20 @@ pub struct Acceptor {
 #[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Rejected {
-    /// The server name that the client asked for, if it sent one.
+    /// The server name (SNI) that the client requested, or an empty string.
     pub server_name: String,
-    /// The names in the client's certificate, if one was read.
+    /// The names in the client's certificate, if a certificate was rejected.
     pub names: Option<Names>,
-    /// The reason, in the words of Go's library.
+    /// The reason, worded like the errors of Go's `crypto/tls`.
     pub why: String,
-    /// Whether the client sent nothing. A monitor that checks whether the port is open does that.
+    /// Whether the client closed the connection before the handshake finished. A TCP health check
+    /// does this without sending anything.
     pub was_silent: bool,
 }
 
 impl Acceptor {
-    /// An acceptor for these application protocols, the preferred one first. It does not read the
-    /// files yet. [`config`](Self::config) tells whether they are usable.
+    /// Creates an acceptor for these ALPN protocols, in order of preference. The files are not read
+    /// yet; call [`config`](Self::config) to validate them.
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
         let files = settings.server_files();
@@ -69,54 +70,56 @@ impl Acceptor {
         }
     }
 
-    /// The same acceptor, except that [`accept`](Self::accept) asks no client for a certificate
-    /// that offers this application protocol. **The server must treat clients without one as
-    /// strangers.**
+    /// Allows anonymous clients ("guests"): [`accept`](Self::accept) does not request a certificate
+    /// from a client that offers this ALPN protocol. **The server must treat clients without a
+    /// certificate as unauthenticated.**
     #[must_use]
     pub fn with_guests(self, protocol: &'static [u8]) -> Self {
         Self { anonymous_protocol: Some(protocol), ..self }
     }
 
-    /// The certificates that this acceptor refuses, besides those in the file of its settings.
+    /// Returns the runtime revocations that this acceptor enforces in addition to the CRL file in
+    /// its settings.
     #[must_use]
     pub fn revocations(&self) -> &Revocations {
         &self.revocations
     }
 
-    /// The configuration for the next handshake.
+    /// Returns the `rustls` configuration for the next handshake.
     ///
     /// # Errors
     ///
-    /// When the files are not usable and never were.
+    /// Fails if the TLS files have never been loaded successfully, and cannot be loaded now.
     pub fn config(&self) -> Result<Arc<ServerConfig>, Error> {
         self.handshake().map(|handshake| handshake.config())
     }
 
-    /// The configuration for one handshake, with a place for the reason if it refuses a
-    /// certificate.
+    /// Returns the configuration for one handshake, wrapped in a [`Handshake`] that records why a
+    /// certificate was rejected.
     ///
     /// # Errors
     ///
-    /// When the files are not usable and never were.
+    /// Fails if the TLS files have never been loaded successfully, and cannot be loaded now.
     pub fn handshake(&self) -> Result<Handshake<ServerConfig>, Error> {
         let loaded = self.loaded.current()?;
         Handshake::new(|slot| loaded.configure(slot))
     }
 
-    /// Performs the handshake with a client. `from` is the client's address, or `None` if it has
-    /// connected over a Unix socket.
+    /// Performs the handshake with a client. `from` is the client's IP address, or `None` for a
+    /// Unix socket.
     ///
     /// # Errors
     ///
-    /// When the client's certificate is refused, or when the handshake fails or times out.
+    /// Returns an error if the client's certificate is rejected, or if the handshake fails or times
+    /// out.
     pub async fn accept<S>(&self, stream: S, from: Option<IpAddr>) -> Result<TlsStream<S>, Rejected>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let mut server_name = String::new();
         let accepted = time::timeout(HANDSHAKE_TIMEOUT, async {
-            // This acceptor stops after the client's first message. It contains the server name,
-            // with which a rejection is reported.
+            // `LazyConfigAcceptor` pauses after the ClientHello. That message has the server name,
+            // which is needed to report a rejection.
             let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
             let start =
                 start.await.map_err(|error| HandshakeFailure::from_io_error(&error, None))?;
@@ -145,6 +148,7 @@ impl Acceptor {
         Err(Rejected { server_name, names, why, was_silent })
     }
 
+    /// Returns a configuration that offers only `protocol`, and requests no client certificate.
     fn anonymous_handshake(&self, protocol: &[u8]) -> Result<Handshake<ServerConfig>, Error> {
         let regular = LoadedServerTls::clone(&*self.loaded.current()?);
         let anonymous = LoadedServerTls {
@@ -155,7 +159,8 @@ impl Acceptor {
         Handshake::new(|slot| anonymous.configure(slot))
     }
 
-    /// Checks that the certificate is valid for the client's address, if the settings require that.
+    /// Checks that the client's certificate is valid for its IP address, if the settings require
+    /// it.
     async fn check_client_address<S>(
         &self,
         stream: &TlsStream<S>,
@@ -171,14 +176,14 @@ impl Acceptor {
     }
 }
 
-/// The contents of the files, parsed for handshakes.
+/// The parsed contents of a server's TLS files, from which each handshake's configuration is built.
 #[derive(Clone)]
 struct LoadedServerTls {
     provider: Arc<CryptoProvider>,
     protocol: Protocol,
     application_protocols: Vec<Vec<u8>>,
     cert_resolver: Arc<dyn ResolvesServerCert>,
-    /// The rules for certificates of clients, or `None` if clients need no certificate.
+    /// The rules for client certificates, or `None` if clients need no certificate.
     client_rules: Option<Arc<CertificateRules>>,
 }
 
@@ -192,7 +197,7 @@ impl LoadedServerTls {
         let own = settings.own.as_ref().ok_or(Error::NoCertificate)?;
         let own = read::identity(own, &provider)?;
         if let Some(pair) = &settings.client {
-            // Files that cannot be used are reported at the start, not at the first connection.
+            // Report invalid client files at startup, instead of on the first outgoing connection.
             read::identity(pair, &provider)?;
         }
         let algorithms = provider.signature_verification_algorithms;
@@ -207,8 +212,8 @@ impl LoadedServerTls {
             application_protocols: application_protocols.to_vec(),
             cert_resolver: own,
         };
-        // This reports settings that `rustls` does not accept before the first handshake needs
-        // them.
+        // Build one configuration now, so that settings that `rustls` rejects are reported before
+        // the first handshake.
         loaded.configure(&RejectionSlot::default())?;
         Ok(loaded)
     }
@@ -233,6 +238,7 @@ impl LoadedServerTls {
 }
 
 impl Settings {
+    /// Returns the files that an acceptor checks for changes.
     fn server_files(&self) -> Vec<PathBuf> {
         let pair = self.own.iter().flat_map(|pair| [&pair.certificate, &pair.key]);
         pair.chain(&self.trusted).chain(&self.revoked).cloned().collect()

@@ -1,4 +1,4 @@
-//! Checks a client's certificate against the address that the client connects from. Members of etcd
+//! Checks a client's certificate against the IP address that the client connects from. etcd members
 //! check their peers in this way, so that a stolen certificate does not work on another machine.
 
 use std::net::IpAddr;
@@ -9,13 +9,13 @@ use tokio::task::spawn_blocking;
 
 use crate::{Names, Refused};
 
-/// Checks that a client's certificate is valid for the address that the client connects from. It
-/// must contain the address, or a host that has the address. A certificate without hosts and
-/// addresses is valid for every address.
+/// Checks that a client's certificate is valid for the IP address that the client connects from.
+/// The SANs must include that address, or a DNS name that resolves to it. A certificate with
+/// neither DNS nor IP SANs is valid for every address.
 ///
 /// # Errors
 ///
-/// When the certificate is not valid for the address, or when it cannot be read.
+/// Returns an error if the certificate is not valid for the address, or cannot be parsed.
 pub async fn check_address(certificate: &CertificateDer<'_>, from: IpAddr) -> Result<(), Refused> {
     let parse_error = |why| Refused { why, names: Names::default() };
     let names = Names::of(certificate).map_err(parse_error)?;
@@ -36,19 +36,19 @@ pub async fn check_address(certificate: &CertificateDer<'_>, from: IpAddr) -> Re
     Err(Refused { why, names })
 }
 
-/// Whether one of the hosts, which may begin with `*`, has this address.
+/// Returns whether `address` belongs to one of the DNS names in `hosts`, which may be wildcards.
 async fn matches_any_host(address: IpAddr, hosts: &[String]) -> bool {
     if hosts.is_empty() {
         return false;
     }
     for host in hosts.iter().filter(|host| !host.starts_with("*.")) {
-        // A host that cannot be resolved has no address.
+        // A name that fails to resolve does not match.
         let mut addresses = lookup_host((host.as_str(), 0)).await.into_iter().flatten();
         if addresses.any(|resolved| resolved.ip().to_canonical() == address) {
             return true;
         }
     }
-    // A wildcard can only be compared with the names that the address has in reverse DNS.
+    // A wildcard cannot be resolved, so compare the names with the address's reverse DNS names.
     let hosts = hosts.to_vec();
     let matches = move |name: &String| {
         let name = name.strip_suffix('.').unwrap_or(name);
@@ -57,7 +57,8 @@ async fn matches_any_host(address: IpAddr, hosts: &[String]) -> bool {
             None => name == host,
         })
     };
-    // The C library knows further sources of names, but returns only one name.
+    // Try both resolvers: the C library also consults sources other than DNS, but returns only one
+    // name.
     let reverse_lookup = spawn_blocking(move || {
         dns_lookup::lookup_addr(&address).is_ok_and(|name| matches(&name))
             || srv::reverse_names(address).is_ok_and(|names| names.iter().any(matches))

@@ -1,5 +1,5 @@
-//! A certificate authority for tests. Its keys are on the curve P-256, because generating those is
-//! fastest.
+//! A certificate authority (CA) for tests. It uses P-256 keys, because they are the fastest to
+//! generate.
 
 use std::fs;
 use std::path::Path;
@@ -16,37 +16,37 @@ use crate::{Pair, Settings};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// An authority that signs certificates.
+/// A self-signed test CA that issues certificates and revocation lists.
 pub struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     next_serial: AtomicU64,
 }
 
-/// The subject of a certificate.
+/// Describes a certificate to issue.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
     /// The common name.
     pub common_name: &'a str,
-    /// The hosts and addresses that the certificate is valid for.
+    /// The SANs: the DNS names and IP addresses that the certificate is valid for.
     pub hosts: &'a [&'a str],
-    /// Whether the certificate has expired.
+    /// Whether to issue a certificate that has already expired.
     pub is_expired: bool,
 }
 
 impl<'a> Subject<'a> {
-    /// A server or client on this machine.
+    /// Returns a subject that is valid for `localhost` and the loopback addresses.
     #[must_use]
     pub fn here(common_name: &'a str) -> Self {
         Self { common_name, hosts: &["localhost", "127.0.0.1", "::1"], is_expired: false }
     }
 }
 
-/// A certificate and its key.
+/// An issued certificate and its private key.
 #[derive(Clone, Debug)]
 pub struct Certified {
     /// The certificate, in PEM.
     pub certificate: String,
-    /// The key, in PEM.
+    /// The private key, in PEM.
     pub key: String,
     /// The serial number.
     pub serial: u64,
@@ -58,7 +58,7 @@ impl Certified {
     ///
     /// # Panics
     ///
-    /// When a file cannot be written.
+    /// Panics if a file cannot be written.
     pub fn write(&self, directory: &Path, name: &str) -> Pair {
         let pair = Pair {
             certificate: directory.join(format!("{name}.pem")),
@@ -71,11 +71,11 @@ impl Certified {
 }
 
 impl Authority {
-    /// Creates an authority with this name.
+    /// Creates a CA with this common name.
     ///
     /// # Panics
     ///
-    /// When the system has no entropy.
+    /// Panics if the system's random number generator fails.
     #[must_use]
     pub fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();
@@ -87,18 +87,19 @@ impl Authority {
         Self { issuer, next_serial: AtomicU64::new(1000) }
     }
 
-    /// The authority's own certificate, in PEM.
+    /// Returns the CA's own certificate, in PEM.
     #[must_use]
     pub fn certificate(&self) -> String {
         self.issuer.pem()
     }
 
-    /// Writes the authority's certificate to `ca.pem`, and a new one to the files of its common
-    /// name. Returns settings that trust the first and present the second.
+    /// Writes the CA certificate to `ca.pem`, issues a certificate for `subject`, and writes it to
+    /// files named after its common name. Returns settings that trust the CA and present the new
+    /// certificate.
     ///
     /// # Panics
     ///
-    /// When a file cannot be written.
+    /// Panics if a file cannot be written.
     pub fn settings(&self, directory: &Path, subject: Subject<'_>) -> Settings {
         let trusted = directory.join("ca.pem");
         fs::write(&trusted, self.certificate()).expect("a test's directory is writable");
@@ -106,11 +107,11 @@ impl Authority {
         Settings { own: Some(own), trusted: Some(trusted), ..Settings::default() }
     }
 
-    /// Signs a certificate for servers and clients.
+    /// Issues a certificate that is valid for both server and client authentication.
     ///
     /// # Panics
     ///
-    /// When a host in the subject is neither a name nor an address.
+    /// Panics if a host in the subject is neither a DNS name nor an IP address.
     pub fn certify(&self, subject: Subject<'_>) -> Certified {
         let hosts: Vec<String> = subject.hosts.iter().map(|host| (*host).to_owned()).collect();
         let mut params = CertificateParams::new(hosts).expect("a test uses valid hosts");
@@ -128,11 +129,11 @@ impl Authority {
         Certified { certificate: certificate.pem(), key: key.serialize_pem(), serial }
     }
 
-    /// A revocation list with these serial numbers, in DER.
+    /// Returns a DER-encoded certificate revocation list (CRL) with these serial numbers.
     ///
     /// # Panics
     ///
-    /// When the list cannot be signed.
+    /// Panics if the list cannot be signed.
     pub fn revoke(&self, serials: &[u64]) -> Vec<u8> {
         let now = date_time_ymd(1970, 1, 1) + since_unix_epoch();
         let revoked = serials.iter().map(|serial| RevokedCertParams {

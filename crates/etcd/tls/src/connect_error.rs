@@ -1,4 +1,4 @@
-//! Why a connection could not be opened.
+//! The error type for failed outgoing connections.
 
 use std::error::Error;
 use std::{io, iter};
@@ -21,20 +21,21 @@ pub enum ConnectErrorKind {
     Other,
 }
 
-/// A failed connection or request. Its text matches Go's, because operators search for it.
+/// A failed connection or request. Its message matches Go's, because operators search their logs
+/// for it.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 #[non_exhaustive]
 pub struct ConnectError {
-    /// What failed.
+    /// The step that failed.
     pub kind: ConnectErrorKind,
-    /// The reason, for users.
+    /// A human-readable reason.
     pub message: String,
 }
 
 impl ConnectError {
-    /// Finds the connector's error among the sources of `error`. Without one, the kind is
-    /// [`ConnectErrorKind::Other`].
+    /// Extracts the `ConnectError` from the source chain of `error`. If there is none, returns the
+    /// innermost error's message with [`ConnectErrorKind::Other`].
     #[must_use]
     pub fn of(error: &(dyn Error + 'static)) -> Self {
         let connect_error = iter::successors(Some(error), |&error| error.source())
@@ -42,16 +43,18 @@ impl ConnectError {
         connect_error.cloned().unwrap_or_else(|| innermost(error).into())
     }
 
-    /// Whether nothing listens at the address.
+    /// Returns whether the connection was refused, which means that nothing listens at the address.
     #[must_use]
     pub fn is_refused(&self) -> bool {
         self.kind == ConnectErrorKind::Dial(io::ErrorKind::ConnectionRefused)
     }
 
+    /// Creates the error for a failure to connect, wrapped in an `io::Error`.
     pub(crate) fn dial(kind: io::ErrorKind, message: String) -> io::Error {
         io::Error::new(kind, Self { kind: ConnectErrorKind::Dial(kind), message })
     }
 
+    /// Creates the error for a failed TLS handshake, wrapped in an `io::Error`.
     pub(crate) fn handshake(
         handshake: &Handshake<ClientConfig>,
         cause: &io::Error,

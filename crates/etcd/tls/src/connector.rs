@@ -37,7 +37,7 @@ use crate::secured::Secured;
 use crate::verify::{CertificateRules, HostCheck, RejectionSlot, ServerVerifier};
 use crate::{ConnectError, Error, Handshake, Pair, Refused, Settings, read};
 
-/// The default ports of URLs.
+/// The default ports for URLs without one.
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
 
@@ -45,12 +45,12 @@ const HTTPS_PORT: u16 = 443;
 /// value. NAT devices drop idle connections after minutes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 
-/// The kernel closes the connection after three probes without an answer. That is a minute after
-/// the server has vanished.
+/// The interval between keep-alive probes. The kernel closes the connection after three
+/// unacknowledged probes, which is one minute after the server has disappeared.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
 
-/// Opens connections. Clones share the contents of the TLS files.
+/// Opens client connections, with or without TLS. Clones share the loaded certificates and keys.
 ///
 /// As a [`Service`] it connects to the host of a URI, with TLS if the scheme is `https`.
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ pub struct Connector {
     revocations: Option<Revocations>,
 }
 
-/// What a connection is opened to.
+/// Where a connector dials.
 #[derive(Clone, Debug)]
 enum DialTarget {
     /// The addresses to which the system resolves the host.
@@ -77,7 +77,7 @@ enum DialTarget {
     UnixSocket(PathBuf),
 }
 
-/// Reads the certificate that a connector presents, and its key.
+/// A function that loads the client certificate and its private key.
 type ReadIdentity = fn(&Pair, &CryptoProvider) -> Result<Arc<SingleCertAndKey>, Error>;
 
 /// A connection: TCP or a Unix socket, with or without TLS.
@@ -86,16 +86,16 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 impl Connector {
-    /// A connector that offers these application protocols over TLS, the preferred one first. It
-    /// does not read the files yet. [`config`](Self::config) tells whether they are usable.
+    /// Creates a connector that offers these ALPN protocols, in order of preference. The files are
+    /// not read yet; call [`config`](Self::config) to validate them.
     #[must_use]
     pub fn new(settings: &Settings, protocols: &[&[u8]]) -> Self {
         Self::with_identity_reader(read::identity, settings, protocols)
     }
 
-    /// The same as [`new`](Self::new), but it never presents a certificate with a common name,
-    /// which members take for the name of a user. Such a certificate makes the files unusable, also
-    /// if it replaces another one.
+    /// Like [`new`](Self::new), but never presents a certificate with a common name, because
+    /// members treat the common name as a user name. Such a certificate fails to load, both
+    /// initially and on a reload.
     #[must_use]
     pub fn anonymous(settings: &Settings, protocols: &[&[u8]]) -> Self {
         Self::with_identity_reader(read::anonymous_identity, settings, protocols)
@@ -124,83 +124,84 @@ impl Connector {
         }
     }
 
-    /// Limits how long connecting may take. If a name has several addresses, each of them gets a
-    /// share of that time, so that an address that does not answer leaves time for the next one.
+    /// Sets the connect timeout. If a name resolves to several addresses, the timeout is divided
+    /// among them, so that an unresponsive address leaves time for the next one.
     #[must_use]
     pub fn with_connect_timeout(self, timeout: Duration) -> Self {
         Self { connect_timeout: Some(timeout), ..self }
     }
 
-    /// Connects over TCP from this address. Only servers with an address of the same family are
+    /// Binds TCP connections to this local address. Only servers in the same address family are
     /// then reachable.
     #[must_use]
     pub fn with_local_address(self, address: Option<IpAddr>) -> Self {
         Self { local_address: address, ..self }
     }
 
-    /// As a service, connects to this Unix socket for every URI. The server's certificate must be
-    /// valid for the URI's host.
+    /// Makes the [`Service`] implementation connect to this Unix socket for every URI. The server's
+    /// certificate must still be valid for the URI's host.
     #[must_use]
     pub fn with_unix_socket(self, path: impl Into<PathBuf>) -> Self {
         Self { target: DialTarget::UnixSocket(path.into()), ..self }
     }
 
-    /// As a service, connects through the proxy in `HTTPS_PROXY`, as etcd's client does. `NO_PROXY`
-    /// lists exceptions.
+    /// Makes the [`Service`] implementation connect through the proxy in `HTTPS_PROXY`, as etcd's
+    /// client does. `NO_PROXY` lists the exceptions.
     #[must_use]
     pub fn with_proxy_of_environment(self) -> Self {
         Self { proxy: ProxyRules::from_env(), ..self }
     }
 
-    /// Accepts a server's valid certificate for any host, as PostgreSQL's `verify-ca` does. That is
-    /// safe only with an authority that certifies no other servers.
+    /// Skips hostname verification, like PostgreSQL's `verify-ca` mode. This is safe only if the CA
+    /// issues certificates to no other servers.
     #[must_use]
     pub fn with_any_host(self) -> Self {
         Self { host_check: HostCheck::Skipped, ..self }
     }
 
-    /// Refuses the servers whose certificates are revoked. The connections that it opens as a
-    /// service also close when that happens later.
+    /// Rejects servers whose certificates are revoked. Connections opened through the [`Service`]
+    /// implementation are also closed if the certificate is revoked later.
     #[must_use]
     pub fn with_revocations(self, revocations: Option<&Revocations>) -> Self {
         Self { revocations: revocations.cloned(), ..self }
     }
 
-    /// The configuration for the next handshake.
+    /// Returns the `rustls` configuration for the next handshake.
     ///
     /// # Errors
     ///
-    /// When the files are not usable and never were.
+    /// Fails if the TLS files have never been loaded successfully, and cannot be loaded now.
     pub fn config(&self) -> Result<Arc<ClientConfig>, Error> {
         self.handshake().map(|handshake| handshake.config())
     }
 
-    /// The configuration for one handshake, with a place for the reason if it refuses a
-    /// certificate.
+    /// Returns the configuration for one handshake, wrapped in a [`Handshake`] that records why a
+    /// certificate was rejected.
     ///
     /// # Errors
     ///
-    /// When the files are not usable and never were.
+    /// Fails if the TLS files have never been loaded successfully, and cannot be loaded now.
     pub fn handshake(&self) -> Result<Handshake<ClientConfig>, Error> {
         let loaded = self.loaded.current()?;
         Handshake::new(|slot| Ok(loaded.configure(slot, self.host_check)))
     }
 
-    /// Connects to a host, which is a name or an address, with TLS.
+    /// Connects with TLS to `host`, which is a DNS name or an IP address.
     ///
     /// # Errors
     ///
-    /// When the host cannot be reached, or when one side does not accept the other's certificate.
+    /// Returns an error if the host is unreachable, or if either side rejects the other's
+    /// certificate.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Secured<TcpStream>> {
         let stream = self.connect_plain(host, port).await?;
         self.over(stream, host).await
     }
 
-    /// Connects to a host, which is a name or an address, without TLS.
+    /// Connects without TLS to `host`, which is a DNS name or an IP address.
     ///
     /// # Errors
     ///
-    /// When the host cannot be reached.
+    /// Returns an error if the host is unreachable.
     pub async fn connect_plain(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = match self.resolve(host, port).await {
             Ok(addresses) => self.connect_any(addresses, port).await,
@@ -226,9 +227,9 @@ impl Connector {
         Ok(lookup_host((host.as_str(), port)).await?.collect())
     }
 
-    /// Connects to the address that answers first. As in Go's `net.Dialer` (RFC 6555), the
-    /// addresses of the first one's family are tried in order. After 300 ms, those of the other
-    /// family are tried at the same time.
+    /// Connects to the first address that accepts, using Happy Eyeballs (RFC 6555) like Go's
+    /// `net.Dialer`. The addresses in the same family as the first one are tried in order. After
+    /// 300 ms, the other family is tried in parallel.
     async fn connect_any(&self, addresses: Vec<SocketAddr>, port: u16) -> io::Result<TcpStream> {
         let mut tcp = HttpConnector::new_with_resolver(StaticResolver(addresses));
         tcp.set_connect_timeout(self.connect_timeout);
@@ -237,7 +238,8 @@ impl Connector {
         tcp.set_keepalive(Some(KEEPALIVE_IDLE));
         tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
         tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
-        // `HttpConnector` only accepts URIs. `Resolved` ignores the name in this one.
+        // `HttpConnector` only accepts URIs. The host name is a placeholder, which `StaticResolver`
+        // ignores.
         let uri = Uri::try_from(format!("http://server:{port}")).map_err(io::Error::other)?;
         match tcp.call(uri).await {
             Ok(stream) => Ok(stream.into_inner()),
@@ -245,12 +247,14 @@ impl Connector {
         }
     }
 
-    /// Performs the TLS handshake on a connection to this host, which is a name or an address.
+    /// Performs the TLS handshake over an existing connection to `host`, which is a DNS name or an
+    /// IP address.
     ///
     /// # Errors
     ///
-    /// When the connection is lost or the handshake fails. With TLS 1.3, the server can reject this
-    /// client's certificate later. A read or write then fails.
+    /// Returns an error if the connection is lost or the handshake fails. With TLS 1.3, the server
+    /// can reject the client's certificate after this function has returned. A later read or write
+    /// then fails.
     pub async fn over<S>(&self, stream: S, host: &str) -> io::Result<Secured<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -277,7 +281,7 @@ impl Connector {
         Ok(secured)
     }
 
-    /// Connects to the host of a URI, within the configured time.
+    /// Connects to the host of a URI, within the connect timeout.
     async fn open(&self, uri: &Uri) -> io::Result<Box<dyn Stream>> {
         let Some(timeout) = self.connect_timeout else {
             return self.open_without_timeout(uri).await;
@@ -334,6 +338,8 @@ impl Connector {
         }
     }
 
+    /// Boxes the stream. If revocations are configured, the stream fails as soon as the server's
+    /// certificate is revoked.
     fn close_on_revocation(&self, stream: Secured<impl Stream + 'static>) -> Box<dyn Stream> {
         let Some(revocations) = &self.revocations else { return Box::new(stream) };
         let chain = stream.server_chain().to_vec();
@@ -356,7 +362,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// A resolver for a name whose addresses are known.
+/// A DNS resolver that returns the same addresses for every name.
 #[derive(Clone)]
 struct StaticResolver(Vec<SocketAddr>);
 
@@ -374,7 +380,7 @@ impl Service<Name> for StaticResolver {
     }
 }
 
-/// The operating system's error inside another error.
+/// Returns a copy of the first `io::Error` in the source chain of `error`.
 fn root_io_error(error: &(dyn StdError + 'static)) -> io::Error {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -390,10 +396,10 @@ fn root_io_error(error: &(dyn StdError + 'static)) -> io::Error {
     io::Error::other(error.to_string())
 }
 
-/// The contents of the files, parsed for handshakes.
+/// The parsed contents of a client's TLS files, from which each handshake's configuration is built.
 struct LoadedClientTls {
     config: ClientConfig,
-    /// The rules for certificates of servers, or `None` if every certificate is accepted.
+    /// The rules for server certificates, or `None` if every certificate is accepted.
     server_rules: Option<Arc<CertificateRules>>,
 }
 
@@ -409,8 +415,8 @@ impl LoadedClientTls {
         let servers = (!settings.trusts_any_server).then(rules).transpose()?;
         let own = settings.client.as_ref().or(settings.own.as_ref());
         let own = own.map(|pair| identity(pair, &provider)).transpose()?;
-        // `configure` replaces this verifier for each handshake, to find out why it refuses a
-        // certificate.
+        // This verifier is a placeholder. `configure` installs a new one for each handshake, so
+        // that each handshake records its own rejection reason.
         let verifier = ServerVerifier::new(servers.as_ref(), algorithms, &RejectionSlot::default());
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(settings.protocol.versions())
@@ -438,6 +444,7 @@ impl LoadedClientTls {
 }
 
 impl Settings {
+    /// Returns the files that a connector checks for changes.
     fn client_files(&self) -> Vec<PathBuf> {
         let pair = self.client.as_ref().or(self.own.as_ref());
         let pair = pair.into_iter().flat_map(|pair| [&pair.certificate, &pair.key]);

@@ -1,14 +1,14 @@
-//! Errors of the files with certificates and keys.
+//! Errors from loading certificate and key files.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use rustls::pki_types::pem;
 
-/// Why the files are not usable for TLS. Each error is displayed in one line.
+/// Why the TLS files could not be loaded. Each error is displayed on one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The contents of a file are not usable.
+    /// A file has invalid contents.
     #[error("{}: {why}", .path.display())]
     Content {
         /// The file.
@@ -24,10 +24,10 @@ pub enum Error {
     Open {
         /// The file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The operating system's error message.
         why: String,
     },
-    /// The contents of the files do not match, or their kind is not supported.
+    /// The files do not match each other, or use something that is not supported.
     #[error("{0}")]
     Tls(String),
 }
@@ -46,8 +46,8 @@ impl Error {
     }
 }
 
-/// The text of an error's innermost source. For a failed connection that is the reason. The outer
-/// errors only tell that it failed.
+/// Returns the message of an error's root cause. For a failed connection, the root cause gives the
+/// reason, while the outer errors only say that it failed.
 #[must_use]
 pub fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut error = error;

@@ -1,4 +1,4 @@
-//! When certificates expire.
+//! Reads the expiry times of the certificates in a file or on a server.
 
 use std::io;
 use std::path::Path;
@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use crate::x509::{Certificate, CertificateSyntaxError};
 use crate::{Connector, Error, Settings, read};
 
-/// The end of a certificate's validity.
+/// A certificate's common name and expiry time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Expiry {
@@ -20,21 +20,22 @@ pub struct Expiry {
 }
 
 impl Expiry {
-    /// The expiries of all certificates in a PEM file.
+    /// Returns the expiry of each certificate in a PEM file.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read, or has no valid certificates.
+    /// Returns an error if the file cannot be read, or does not contain valid certificates.
     pub fn of_file(file: &Path) -> Result<Vec<Self>, Error> {
         Self::from_chain(&read::certificates(file)?).map_err(|why| Error::content(file, why))
     }
 
-    /// The expiries of the certificates that a server presents. They are not verified, so expired
-    /// ones are among them. The connection is closed after the handshake.
+    /// Connects to a server, and returns the expiry of each certificate that it presents. The
+    /// certificates are not verified, so expired ones are included. The connection is closed after
+    /// the handshake.
     ///
     /// # Errors
     ///
-    /// When the host cannot be reached, or when the handshake fails.
+    /// Returns an error if the host is unreachable, or if the handshake fails.
     pub async fn of_server(settings: &Settings, host: &str, port: u16) -> io::Result<Vec<Self>> {
         let settings = Settings { trusts_any_server: true, ..settings.clone() };
         let stream = Connector::new(&settings, &[]).connect(host, port).await?;

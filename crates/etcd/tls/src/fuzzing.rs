@@ -1,4 +1,4 @@
-//! The parsers and the verifier, for fuzzing. This module can change in any release.
+//! Exposes the parsers and the verifier to the fuzz targets. This module can change in any release.
 
 use std::path::Path;
 
@@ -8,8 +8,8 @@ use rustls::pki_types::UnixTime;
 use crate::read;
 use crate::x509::{Certificate, CertificateRole, TrustStore};
 
-/// Verifies the first of the `sent` certificates: for a server with this host, or for a client if
-/// the host is empty. Returns the common name.
+/// Verifies the first of the `sent` certificates, as a server certificate for `host`, or as a
+/// client certificate if `host` is empty. Returns its common name.
 pub fn verify(
     sent: &[Vec<u8>],
     trusted: &[Vec<u8>],
@@ -29,7 +29,7 @@ pub fn verify(
     Ok(certificate.common_name().to_owned())
 }
 
-/// Whether the contents of a file are a revocation list.
+/// Returns whether `bytes` parses as a certificate revocation list (CRL).
 pub fn is_revocation_list(bytes: &[u8]) -> bool {
     read::parse_crl(Path::new("list"), bytes.to_vec()).is_ok()
 }

@@ -1,4 +1,5 @@
-//! Errors of handshakes in the words of Go's library, because operators search their logs for them.
+//! Translates `rustls` handshake errors into the messages of Go's `crypto/tls`, because operators
+//! search their logs for those.
 
 use std::io;
 
@@ -10,9 +11,10 @@ use crate::{Names, Refused};
 #[derive(Debug)]
 pub(crate) struct HandshakeFailure {
     pub(crate) why: String,
-    /// The names in the refused certificate, if one was refused.
+    /// The names in the rejected certificate, if there is one.
     pub(crate) names: Option<Names>,
-    /// Whether the other side sent nothing.
+    /// Whether the remote side closed the connection before the handshake finished, as a TCP health
+    /// check does.
     pub(crate) was_silent: bool,
 }
 
@@ -27,8 +29,8 @@ impl HandshakeFailure {
         Self { why, names: None, was_silent: false }
     }
 
-    /// The reason for a failed handshake. If it failed because of the other side's certificate,
-    /// `refused` has the reason.
+    /// Converts the I/O error of a failed handshake. For a certificate error, the reason comes from
+    /// `refused`.
     pub(crate) fn from_io_error(error: &io::Error, refused: Option<&Refused>) -> Self {
         match (error.get_ref().and_then(|error| error.downcast_ref::<Error>()), refused) {
             (Some(Error::InvalidCertificate(_)), Some(refused)) => refused.clone().into(),
@@ -41,7 +43,7 @@ impl HandshakeFailure {
     }
 }
 
-/// The text of an error of `rustls`, in the words of Go's library if that has a similar error.
+/// Returns the message for a `rustls` error, using Go's wording if Go has an equivalent error.
 #[must_use]
 pub fn in_words(error: &Error) -> String {
     match error {
@@ -50,7 +52,7 @@ pub fn in_words(error: &Error) -> String {
         Error::InvalidCertificate(CertificateError::BadSignature) => {
             "tls: invalid signature by the certificate".to_owned()
         }
-        // `Handshake::refused` has the reason.
+        // `Handshake::refused` has the detailed reason.
         Error::InvalidCertificate(_) => "tls: failed to verify certificate".to_owned(),
         Error::InvalidMessage(
             InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
@@ -78,7 +80,7 @@ pub fn in_words(error: &Error) -> String {
     }
 }
 
-/// Replaces names such as `MissingKeyShare` by the words that they consist of.
+/// Turns identifiers such as `MissingKeyShare` into lower-case words.
 fn split_camel_case(text: &str) -> String {
     let mut words = String::with_capacity(text.len() + 8);
     let mut previous = ' ';

@@ -1,4 +1,5 @@
-//! The HTTP/1.1 client of all programs. It has no pool and follows no redirects.
+//! A minimal HTTP/1.1 client, shared by all binaries. It has no connection pool, and does not
+//! follow redirects.
 
 use std::error::Error;
 use std::fmt;
@@ -18,16 +19,17 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// A connection that carries one request at a time. Dropping it closes the socket.
 pub struct Connection<B> {
     sender: SendRequest<B>,
-    /// Its errors also reach the request that uses the connection.
+    /// Drives the connection. Its result can be ignored, because errors also reach the request in
+    /// flight.
     _task: JoinSet<hyper::Result<()>>,
 }
 
 impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static> Connection<B> {
-    /// Begins to use a stream. This must be called on a runtime.
+    /// Starts an HTTP/1.1 connection over `stream`. Must be called within a Tokio runtime.
     ///
     /// # Errors
     ///
-    /// When the stream fails.
+    /// Returns an error if the stream fails.
     pub async fn over(stream: impl Read + Write + Unpin + Send + 'static) -> hyper::Result<Self> {
         let (sender, connection) = handshake(stream).await?;
         let mut task = JoinSet::new();
@@ -35,20 +37,20 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static> Connection<B> 
         Ok(Self { sender, _task: task })
     }
 
-    /// Waits until a connection that was used before can take another request.
+    /// Waits until a reused connection is ready for another request.
     ///
     /// # Errors
     ///
-    /// When it is closed.
+    /// Returns an error if the connection is closed.
     pub async fn ready(&mut self) -> hyper::Result<()> {
         self.sender.ready().await
     }
 
-    /// Sends a request, and waits for the head of the response.
+    /// Sends a request, and waits for the response headers.
     ///
     /// # Errors
     ///
-    /// When the connection fails, or the response is malformed.
+    /// Returns an error if the connection fails, or if the response is malformed.
     pub async fn send(&mut self, request: Request<B>) -> hyper::Result<Response<Incoming>> {
         self.sender.send_request(request).await
     }
@@ -57,7 +59,7 @@ impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static> Connection<B> 
     ///
     /// # Errors
     ///
-    /// As [`send`](Self::send), and when the body has more than `bytes_max` bytes.
+    /// Fails like [`send`](Self::send), and also if the body is larger than `bytes_max`.
     pub async fn exchange(
         mut self,
         request: Request<B>,
@@ -74,11 +76,13 @@ impl<B> fmt::Debug for Connection<B> {
     }
 }
 
-/// Reads a page of the server at `uri`, or at a Unix socket, on a new connection.
+/// Sends a GET request for `path` on a new connection to the server at `uri`, or to the Unix socket
+/// `socket` if there is one.
 ///
 /// # Errors
 ///
-/// When the URI is invalid or the server cannot be reached, and as [`Connection::exchange`].
+/// Fails like [`Connection::exchange`], and also if the URI is invalid or the server is
+/// unreachable.
 pub async fn get(
     mut connector: Connector,
     (uri, socket): (&str, Option<String>),

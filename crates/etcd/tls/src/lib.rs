@@ -1,37 +1,37 @@
-//! TLS from files that may be replaced at any time.
+//! TLS for servers and clients, with certificate files that can be replaced at runtime.
 //!
 //! ```text
 //!   flags ──► Settings ─┬─► Acceptor ──► config(), each handshake ─► a connection of a client
 //!   files ──────────────┴─► Connector ─► config(), each handshake ─► a connection to a server
 //! ```
 //!
-//! [`Settings`] contain the paths of certificates, keys, trusted authorities and revocation lists,
-//! and the values of etcd's flags about which certificates are accepted. From these, this crate
-//! makes configurations of `rustls`. TCP and Unix sockets use them through [`Acceptor::accept`] and
-//! [`Connector::connect`]. QUIC takes them from [`Acceptor::handshake`] and
+//! [`Settings`] holds the paths of the certificates, keys, trusted CAs and certificate revocation
+//! lists (CRLs), and the values of etcd's flags that restrict which certificates are accepted. This
+//! crate builds `rustls` configurations from those settings. TCP and Unix sockets use them through
+//! [`Acceptor::accept`] and [`Connector::connect`]. QUIC gets them from [`Acceptor::handshake`] and
 //! [`Connector::handshake`].
 //!
-//! A [`Connector`] also opens connections without TLS. So a program connects to all its servers in
-//! the same way: to the address that answers first, or to a Unix socket.
+//! A [`Connector`] also opens plaintext connections, so an application dials all its servers in the
+//! same way: over TCP to the first address that accepts the connection, or over a Unix socket.
 //!
 //! # Invariants
 //!
-//! - Each handshake uses the current contents of the files. If they are not usable, that is logged
-//!   once, and the last usable contents stay in use.
-//! - Certificates are verified for every connection. No session is resumed, because the certificate
-//!   of an earlier connection may no longer be accepted.
-//! - The handshake checks everything about a certificate: authority, time, purpose, revocation and
-//!   allowed names. So no transport can forget a check. The exception is [`check_address`], which
-//!   needs the client's address.
+//! - Each handshake uses the current contents of the files. If they are invalid, the error is
+//!   logged once, and the last valid contents stay in use.
+//! - Certificates are verified for every connection. Session resumption is disabled, because the
+//!   certificate of an earlier connection may no longer be accepted.
+//! - The handshake runs all certificate checks: issuer, validity period, key usage, revocation and
+//!   allowed names. A transport therefore cannot forget one. The exception is [`check_address`],
+//!   which needs the client's IP address.
 //! - A certificate is valid if and only if it is valid for etcd, which follows the rules of Go's
-//!   `crypto/x509` (see the module `x509`). [`Handshake::refused`] names a refused certificate and
-//!   the reason. The other side gets the same alert as from etcd.
-//! - There is one crypto library, AWS-LC.
+//!   `crypto/x509` (see the `x509` module). [`Handshake::refused`] reports which certificate was
+//!   rejected, and why. The remote side receives the same TLS alert that etcd would send.
+//! - AWS-LC is the only crypto library.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Members and HTTP. It supports neither TLS before version 1.2 nor cipher suites with CBC, with
-//! RC4 or without forward secrecy, because `rustls` does not have them.
+//! This crate knows nothing about cluster members or HTTP APIs. Like `rustls`, it does not support
+//! TLS versions before 1.2, or cipher suites that use CBC or RC4 or lack forward secrecy.
 //!
 //! # Where to start
 //!

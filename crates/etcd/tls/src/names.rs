@@ -1,4 +1,4 @@
-//! The names in a certificate.
+//! The subject and the subject alternative names (SANs) of a certificate.
 
 use std::net::IpAddr;
 
@@ -6,25 +6,25 @@ use rustls::pki_types::CertificateDer;
 
 use crate::x509::Certificate;
 
-/// The names in a certificate: its subject, and the hosts and addresses that it is valid for.
+/// The names in a certificate: its subject, and its DNS and IP SANs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     /// The subject in text form, such as `CN=client,O=example`.
     pub subject: String,
-    /// The subject's common name, which may be empty. etcd uses it as the name of a user.
+    /// The subject's common name, which may be empty. etcd uses it as the user name.
     pub common_name: String,
-    /// The hosts that the certificate is valid for. Some may begin with `*`.
+    /// The DNS SANs, which may be wildcards.
     pub hosts: Vec<String>,
-    /// The addresses that the certificate is valid for.
+    /// The IP SANs.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Names {
-    /// Reads a certificate.
+    /// Parses a certificate, and returns its names.
     ///
     /// # Errors
     ///
-    /// When the certificate is malformed. The error is in Go's words.
+    /// Returns an error with Go's message if the certificate is malformed.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
         Ok(Self::from(&Certificate::parse(certificate).map_err(|error| error.to_string())?))
     }

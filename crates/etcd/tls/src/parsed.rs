@@ -1,4 +1,4 @@
-//! A certificate for programs that manage certificates.
+//! A parsed X.509 certificate, for code that inspects or manages certificates.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -14,68 +14,69 @@ use crate::{Error, Names, Protocol, read};
 pub struct ParsedCertificate(Certificate);
 
 impl ParsedCertificate {
-    /// Parses a certificate.
+    /// Parses a DER-encoded certificate.
     ///
     /// # Errors
     ///
-    /// When it is malformed.
+    /// Returns an error if the certificate is malformed.
     pub fn from_der(der: &[u8]) -> Result<Self, String> {
         Certificate::parse(der).map(Self).map_err(|error| error.to_string())
     }
 
-    /// Parses the certificates in a PEM file. There is at least one.
+    /// Parses the certificates in a PEM file. The result is never empty.
     ///
     /// # Errors
     ///
-    /// When the file cannot be read, has no certificate, or has a malformed one.
+    /// Returns an error if the file cannot be read, has no certificate, or has a malformed one.
     pub fn from_file(file: &Path) -> Result<Vec<Self>, Error> {
         let parse = |der: &[u8]| Self::from_der(der).map_err(|why| Error::content(file, why));
         read::certificates(file)?.iter().map(|der| parse(der)).collect()
     }
 
-    /// The encoded certificate.
+    /// Returns the DER encoding.
     #[must_use]
     pub fn der(&self) -> &[u8] {
         &self.0.der
     }
 
-    /// The serial number in lower-case hexadecimal, without leading zero bytes.
+    /// Returns the serial number in lower-case hexadecimal, without leading zero bytes.
     #[must_use]
     pub fn serial(&self) -> String {
         hex(self.0.serial())
     }
 
-    /// The `SubjectPublicKeyInfo` in lower-case hexadecimal.
+    /// Returns the `SubjectPublicKeyInfo` in lower-case hexadecimal.
     #[must_use]
     pub fn public_key(&self) -> String {
         hex(self.0.spki_der())
     }
 
-    /// The subject and the SANs.
+    /// Returns the subject and the SANs.
     #[must_use]
     pub fn names(&self) -> Names {
         Names::from(&self.0)
     }
 
-    /// The first and the last time at which the certificate is valid.
+    /// Returns the validity period as `[not_before, not_after]`. Both bounds are inclusive.
     #[must_use]
     pub fn validity(&self) -> [SystemTime; 2] {
         [self.0.not_before, self.0.not_after()]
             .map(|time| SystemTime::UNIX_EPOCH + Duration::from_secs(time.as_secs()))
     }
 
-    /// Whether this CA has signed the certificate directly.
+    /// Returns whether `ca` has signed this certificate directly.
     #[must_use]
     pub fn is_signed_by(&self, ca: &Self) -> bool {
         self.0.is_signed_by(&ca.0, algorithms())
     }
 
-    /// Verifies the certificate as a handshake would: for a server at `host`, or else for a client.
-    /// Only the last of the `issuers` is trusted.
+    /// Verifies the certificate as a handshake would: as a server certificate for `host`, or as a
+    /// client certificate if `host` is `None`. The last of the `issuers` is the trusted root, and
+    /// the others are intermediates.
     ///
     /// # Errors
     ///
-    /// When a handshake would refuse it.
+    /// Returns an error if a handshake would reject the certificate.
     pub fn verify(&self, issuers: &[Self], host: Option<&str>) -> Result<(), String> {
         let mut intermediates = Vec::from_iter(issuers.iter().map(|issuer| issuer.0.clone()));
         let trusted = TrustStore::new(intermediates.pop().into_iter().collect());

@@ -1,4 +1,4 @@
-//! The enabled versions of TLS and cipher suites.
+//! Selects the TLS versions and cipher suites from etcd's flags.
 
 use std::sync::{Arc, LazyLock};
 
@@ -8,10 +8,10 @@ use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};
 
 use crate::x509::SmallRsaKeyProvider;
 
-/// The names of versions in etcd's flags.
+/// The TLS version names that etcd's flags accept.
 const VERSION_NAMES: [&str; 2] = ["TLS1.2", "TLS1.3"];
 
-/// Cipher suites by their names in Go, which are also the names in etcd's flags.
+/// The supported cipher suites, by their Go names, which etcd's flags also use.
 const SUITES: [(&str, SupportedCipherSuite); 11] = {
     use aws_lc_rs::cipher_suite as suite;
     [
@@ -41,8 +41,8 @@ const SUITES: [(&str, SupportedCipherSuite); 11] = {
     ]
 };
 
-/// The suites that Go has and `rustls` does not: those with RC4, 3DES or CBC, and those without
-/// forward secrecy.
+/// The suites that Go supports and `rustls` does not: those with RC4, 3DES or CBC, and those
+/// without forward secrecy.
 const GO_ONLY_SUITES: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
@@ -62,11 +62,12 @@ const GO_ONLY_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
-/// The suites of TLS 1.2, without the number of records after which `rustls` closes a connection.
+/// The TLS 1.2 suites without their confidentiality limit, which is the number of records after
+/// which `rustls` closes a connection.
 ///
-/// With AES-GCM the limit is 2^24 records, which a busy member sends within hours. TLS 1.3 changes
-/// its keys at that point, but TLS 1.2 cannot. All calls on the connection would then fail. Go has
-/// no such limit.
+/// With AES-GCM the limit is 2^24 records, which a busy member sends within hours. TLS 1.3 updates
+/// its keys at that point, but TLS 1.2 cannot, so all RPCs on the connection would fail. Go has no
+/// such limit.
 static UNLIMITED_TLS12_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
     let tls12_suites = SUITES.iter().filter_map(|(_, suite)| match suite {
         SupportedCipherSuite::Tls12(suite) => Some(*suite),
@@ -78,7 +79,7 @@ static UNLIMITED_TLS12_SUITES: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::n
             let common =
                 CipherSuiteCommon { suite, hash_provider, confidentiality_limit: u64::MAX };
             let (prf_provider, kx, sign, aead_alg) = (*prf_provider, *kx, *sign, *aead_alg);
-            // `rustls` needs suites with a static lifetime. There are eight, so this leaks little.
+            // `rustls` needs suites with a static lifetime. There are only eight, so the leak is small.
             let suite = Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg };
             SupportedCipherSuite::Tls12(Box::leak(Box::new(suite)))
         });
@@ -91,18 +92,19 @@ static ALL_VERSIONS: &Versions = &[&TLS13, &TLS12];
 static TLS12_ONLY: &Versions = &[&TLS12];
 static TLS13_ONLY: &Versions = &[&TLS13];
 
-/// The enabled versions and cipher suites. By default, all are enabled.
+/// The enabled TLS versions and cipher suites. By default, all are enabled.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Protocol {
     versions: &'static Versions,
-    /// The chosen suites of TLS 1.2, the preferred one first. As in Go, those of TLS 1.3 cannot be
-    /// chosen.
+    /// The configured TLS 1.2 suites, in order of preference. As in Go, the TLS 1.3 suites are not
+    /// configurable.
     suites: Option<Vec<SupportedCipherSuite>>,
-    /// The names of chosen suites that `rustls` does not have.
+    /// The names of the configured suites that `rustls` does not support.
     unsupported: Vec<String>,
 }
 
-/// Why a choice of versions and cipher suites is invalid. The texts are etcd's where etcd has one.
+/// Why the configured TLS versions or cipher suites are invalid. The messages match etcd's where
+/// etcd has the same error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadProtocol {
     /// The minimum version is greater than the maximum version.
@@ -113,7 +115,7 @@ pub enum BadProtocol {
         /// The maximum.
         max: String,
     },
-    /// Go has these cipher suites, but `rustls` has none of them.
+    /// All the configured cipher suites are supported only by Go, and not by `rustls`.
     #[error(
         "etcdd supports none of the TLS cipher suites {0}: name one with ECDHE and GCM or \
          ChaCha20, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"
@@ -122,7 +124,7 @@ pub enum BadProtocol {
     /// The cipher suite does not exist.
     #[error("unexpected TLS cipher suite {0:?}")]
     Suite(String),
-    /// Cipher suites are chosen, but only for TLS 1.2, and that version is disabled.
+    /// Cipher suites are configured, but they apply only to TLS 1.2, which is disabled.
     #[error("cipher suites cannot be configured when only TLS1.3 is enabled")]
     SuitesOf13,
     /// The version does not exist or is not supported.
@@ -137,13 +139,14 @@ impl Default for Protocol {
 }
 
 impl Protocol {
-    /// Reads the values of `--tls-min-version`, `--tls-max-version` and `--cipher-suites`. An empty
-    /// version is no limit, and without suites all are enabled. Suites that `rustls` does not have
-    /// are ignored ([`unsupported_suites`](Self::unsupported_suites)).
+    /// Parses the values of `--tls-min-version`, `--tls-max-version` and `--cipher-suites`. An
+    /// empty version means no limit, and an empty list enables all suites. Suites that `rustls`
+    /// does not support are ignored, and listed by
+    /// [`unsupported_suites`](Self::unsupported_suites).
     ///
     /// # Errors
     ///
-    /// When a value is invalid, or when `rustls` has none of the suites.
+    /// Returns an error if a value is invalid, or if `rustls` supports none of the suites.
     pub fn of(min: &str, max: &str, suites: &[String]) -> Result<Self, BadProtocol> {
         let position = |name: &str| {
             let found = VERSION_NAMES.iter().position(|known| *known == name);
@@ -177,19 +180,19 @@ impl Protocol {
         Ok(Self { versions, suites, unsupported })
     }
 
-    /// The names of the chosen suites that `rustls` does not have.
+    /// Returns the names of the configured suites that `rustls` does not support.
     #[must_use]
     pub fn unsupported_suites(&self) -> &[String] {
         &self.unsupported
     }
 
-    /// Whether TLS 1.3 is enabled. QUIC needs it.
+    /// Returns whether TLS 1.3, which QUIC requires, is enabled.
     #[must_use]
     pub fn has_13(&self) -> bool {
         self.versions.contains(&&TLS13)
     }
 
-    /// The names of the chosen suites. Empty if none were chosen.
+    /// Returns the names of the configured suites, or an empty list if none were configured.
     #[must_use]
     pub fn suites(&self) -> Vec<&'static str> {
         let name = |chosen: &SupportedCipherSuite| {
@@ -203,7 +206,7 @@ impl Protocol {
         self.versions
     }
 
-    /// The cryptography for `rustls`, with the enabled suites.
+    /// Returns the `rustls` crypto provider, restricted to the enabled suites.
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider =
             CryptoProvider { key_provider: &SmallRsaKeyProvider, ..aws_lc_rs::default_provider() };

@@ -1,4 +1,4 @@
-//! The proxy that the environment names, by the rules of Go's gRPC client.
+//! Selects an HTTP proxy from environment variables, following the rules of Go's gRPC client.
 
 use std::env;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use http::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-/// The values of `HTTPS_PROXY` and `NO_PROXY`. They hold with and without TLS.
+/// The values of `HTTPS_PROXY` and `NO_PROXY`. They apply to both TLS and plaintext connections.
 #[derive(Clone, Default)]
 pub(crate) struct ProxyRules {
     proxy: String,
@@ -22,13 +22,15 @@ impl ProxyRules {
         Self { proxy: read_env("HTTPS_PROXY"), no_proxy: read_env("NO_PROXY") }
     }
 
-    /// The proxy for a server, if it has one. This machine has none.
+    /// Returns the proxy to use for a server, if any. `localhost` and loopback addresses are never
+    /// proxied.
     pub(crate) fn proxy_for(&self, host: &str, port: u16) -> Option<Intercept> {
         let is_loopback = host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback());
         if self.proxy.is_empty() || is_loopback || host.eq_ignore_ascii_case("localhost") {
             return None;
         }
-        // The library knows no ports among the exceptions, and no `*` before a domain.
+        // `hyper_util` supports neither ports nor a leading `*` in `NO_PROXY` entries, so handle
+        // both here.
         let no_proxy = self.no_proxy.split(',').map(str::trim).filter_map(|entry| {
             let entry = entry.strip_prefix('*').filter(|rest| !rest.is_empty()).unwrap_or(entry);
             match entry
@@ -50,14 +52,14 @@ impl ProxyRules {
     }
 }
 
-/// Shows no URL, because it can contain a password.
+/// Omits the proxy URL, because it can contain a password.
 impl std::fmt::Debug for ProxyRules {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ProxyRules").finish_non_exhaustive()
     }
 }
 
-/// The URI of a server, as the request `CONNECT` needs it.
+/// Returns the server's URI in the form that a `CONNECT` request needs.
 pub(crate) fn tunnel_uri(host: &str, port: u16) -> Option<Uri> {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
     format!("https://{host}:{port}").parse().ok()

@@ -1,4 +1,4 @@
-//! Reads certificates, keys, authorities and revocation lists from files.
+//! Loads certificates, private keys, CA bundles and certificate revocation lists (CRLs) from files.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,11 +19,11 @@ use crate::{Error, Names, Pair};
 /// The beginning of each PEM block.
 const PEM_BEGIN: &[u8] = b"-----BEGIN";
 
-/// Texts that only files with encrypted keys contain, in PKCS #8 and in older formats.
+/// Strings that occur only in encrypted key files, in the PKCS #8 and legacy PEM formats.
 const ENCRYPTED_KEY_MARKERS: [&[u8]; 2] =
     [b"BEGIN ENCRYPTED PRIVATE KEY", b"Proc-Type: 4,ENCRYPTED"];
 
-/// The certificate that this side presents, with its key and the intermediate certificates.
+/// Loads the certificate chain that this side presents, and its private key.
 pub(crate) fn identity(
     pair: &Pair,
     provider: &CryptoProvider,
@@ -32,7 +32,7 @@ pub(crate) fn identity(
     attach_key(parse_certificates(&pair.certificate, &text)?, text, pair, provider)
 }
 
-/// The same, for a certificate that must not have a common name. The error has etcd's text.
+/// Like [`identity`], but rejects a certificate that has a common name, with etcd's error message.
 pub(crate) fn anonymous_identity(
     pair: &Pair,
     provider: &CryptoProvider,
@@ -48,7 +48,8 @@ pub(crate) fn anonymous_identity(
     attach_key(certificates, text, pair, provider)
 }
 
-/// Adds the key of a pair to its certificates, which were parsed from `text`.
+/// Loads the private key of `pair`, and combines it with `certificates`. `text` is the contents of
+/// the certificate file.
 fn attach_key(
     certificates: Vec<CertificateDer<'static>>,
     text: Vec<u8>,
@@ -57,10 +58,11 @@ fn attach_key(
 ) -> Result<Arc<SingleCertAndKey>, Error> {
     let leaf = Certificate::parse(&certificates[0])
         .map_err(|why| Error::content(&pair.certificate, why))?;
-    // A file with both is read once, because a renewal can replace it at any time.
+    // If one file holds both the certificate and the key, read it only once, because a renewal can
+    // replace it at any time.
     let text = if pair.key == pair.certificate { text } else { bytes(&pair.key)? };
     let key = private_key(&pair.key, &text, provider)?;
-    // `rustls` has the same check, but it cannot read certificates of version 1.
+    // `rustls` has the same check, but cannot parse X.509 v1 certificates.
     if key.public_key().is_some_and(|key| key.as_ref() != leaf.spki_der()) {
         return Err(Error::content(
             &pair.certificate,
@@ -70,7 +72,7 @@ fn attach_key(
     Ok(Arc::new(CertifiedKey::new(certificates, key).into()))
 }
 
-/// The first key in the file.
+/// Parses the first private key in `text`. `file` is used for error messages.
 fn private_key(
     file: &Path,
     text: &[u8],
@@ -89,7 +91,7 @@ fn private_key(
     };
     let key = PrivateKeyDer::from_pem_slice(text)
         .map_err(|error| unreadable(format!("failed to find a private key: {error}")))?;
-    // The label of the PEM block may name another encoding. Like Go, this function tries them all.
+    // The PEM label may not match the actual encoding. Like Go, try all encodings.
     let der = key.secret_der();
     let encodings = [
         PrivateKeyDer::Pkcs1(der.to_vec().into()),
@@ -105,7 +107,7 @@ fn contains(text: &[u8], marker: &[u8]) -> bool {
     text.windows(marker.len()).any(|window| window == marker)
 }
 
-/// The authorities in a file, or those that the machine trusts if there is no file.
+/// Loads the trusted CAs from `file`, or from the system trust store if `file` is `None`.
 pub(crate) fn trust_store(file: Option<&Path>) -> Result<TrustStore, Error> {
     let trusted = match file {
         Some(file) => {
@@ -120,9 +122,9 @@ pub(crate) fn trust_store(file: Option<&Path>) -> Result<TrustStore, Error> {
             let read = certificates(file)?.into_iter().map(|der| Certificate::parse(&der));
             read.collect::<Result<_, _>>().map_err(|why| Error::content(file, why))?
         }
-        // A machine trusts many authorities, and an unreadable certificate among them is skipped.
-        // If there are no authorities at all, every certificate is refused. That is not an error
-        // here, because many connections need no authorities.
+        // The system trust store has many CAs, so skip any that cannot be parsed. If it is empty,
+        // every certificate is rejected. That is not an error here, because many connections need
+        // no CA.
         None => {
             let certificates = rustls_native_certs::load_native_certs().certs;
             certificates.iter().flat_map(|der| Certificate::parse(der)).collect()
@@ -131,18 +133,19 @@ pub(crate) fn trust_store(file: Option<&Path>) -> Result<TrustStore, Error> {
     Ok(TrustStore::new(trusted))
 }
 
-/// The labels of the PEM blocks in a text.
+/// Returns the label of each PEM block in `text`.
 fn pem_labels(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let lines = text.split(|byte| matches!(byte, b'\n' | b'\r'));
     lines.filter_map(|line| line.strip_prefix(PEM_BEGIN)?.trim_ascii().strip_suffix(b"-----"))
 }
 
-/// The serial numbers in a revocation list.
+/// Loads a CRL file, and returns the revoked serial numbers.
 pub(crate) fn revoked_serials(file: &Path) -> Result<BTreeSet<Vec<u8>>, Error> {
     parse_crl(file, bytes(file)?)
 }
 
-/// The serial numbers in the contents of a file with a revocation list.
+/// Parses a CRL in PEM or DER, and returns the revoked serial numbers. `file` is used for error
+/// messages.
 pub(crate) fn parse_crl(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>, Error> {
     let der = if bytes.starts_with(PEM_BEGIN) {
         CertificateRevocationListDer::from_pem_slice(&bytes)
@@ -168,7 +171,7 @@ pub(crate) fn parse_crl(file: &Path, bytes: Vec<u8>) -> Result<BTreeSet<Vec<u8>>
     Ok(serials.collect())
 }
 
-/// Whether a revocation list has version 1. Such a list does not contain its version.
+/// Returns whether a CRL has version 1, which omits the version field.
 fn is_v1_crl(list: &[u8]) -> bool {
     let signed =
         DerReader::new(list).read_nested(SEQUENCE).and_then(|mut list| list.read_nested(SEQUENCE));

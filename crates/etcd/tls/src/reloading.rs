@@ -1,4 +1,4 @@
-//! A value that is made from files, and made again when they have changed.
+//! A cached value that is loaded from files, and reloaded when they change.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,12 @@ use tracing::{info, warn};
 
 use crate::Error;
 
-/// The coarsest resolution of time stamps in file systems. Within this time after a change, a file
-/// may change again and keep its time stamp.
+/// The coarsest timestamp resolution among file systems. A file that is modified twice within this
+/// time may keep the same timestamp.
 const TIMESTAMP_RESOLUTION_NS: i128 = 2_000_000_000;
 
-/// A value that is made from files. Checking whether the files have changed takes microseconds, so
-/// every handshake can do it.
+/// A value that is loaded from files, and reloaded when they change. Checking for changes takes
+/// microseconds, so every handshake can do it.
 pub(crate) struct Reloading<T> {
     files: Vec<PathBuf>,
     load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
@@ -25,16 +25,16 @@ pub(crate) struct Reloading<T> {
 
 struct ReloadState<T> {
     value: Option<Arc<T>>,
-    /// The metadata of the files just before the last attempt to make the value.
+    /// The metadata of each file, taken just before the last attempt to load the value.
     stamps: Vec<Option<FileStamp>>,
-    /// Whether every further change of a file changes its metadata. This is not so shortly after a
-    /// change, see [`TIMESTAMP_RESOLUTION_NS`].
+    /// Whether any further change to a file is certain to change its stamp. This is false shortly
+    /// after a change; see [`TIMESTAMP_RESOLUTION_NS`].
     are_stamps_reliable: bool,
     /// The last error, so that it is logged once.
     logged_error: Option<Error>,
 }
 
-/// The metadata that shows whether a file has changed.
+/// The file metadata that is compared to detect a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FileStamp {
     device: u64,
@@ -45,7 +45,7 @@ struct FileStamp {
 }
 
 impl<T> Reloading<T> {
-    /// Does not read the files yet.
+    /// Creates the cache without reading the files yet.
     pub(crate) fn new(
         files: Vec<PathBuf>,
         load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
@@ -59,12 +59,12 @@ impl<T> Reloading<T> {
         Self { files, load: Box::new(load), state: Mutex::new(state) }
     }
 
-    /// The value for the current contents of the files. If they are not usable, returns the last
-    /// value.
+    /// Returns the value for the current contents of the files. If they cannot be loaded, returns
+    /// the last good value.
     ///
     /// # Errors
     ///
-    /// When the files are not usable and never were.
+    /// Fails if the files have never been loaded successfully, and cannot be loaded now.
     pub(crate) fn current(&self) -> Result<Arc<T>, Error> {
         self.current_at(SystemTime::now())
     }
@@ -78,8 +78,8 @@ impl<T> Reloading<T> {
         {
             return Ok(Arc::clone(value));
         }
-        // This stores the metadata from before the files are read. If a file is written while it is
-        // read, the next call notices a difference.
+        // Store the metadata from before the load. If a file is written during the load, the next
+        // call sees a difference.
         let now_ns = nanoseconds(now);
         state.are_stamps_reliable =
             stamps.iter().flatten().all(|stamp| stamp.ctime_ns + TIMESTAMP_RESOLUTION_NS < now_ns);
@@ -89,7 +89,8 @@ impl<T> Reloading<T> {
                 let value = Arc::new(value);
                 let previous = state.value.replace(Arc::clone(&value));
                 state.logged_error = None;
-                // Shortly after a change, files are read again although their metadata is the same.
+                // Shortly after a change, the files are reloaded even if their metadata is the
+                // same. Do not log those reloads.
                 if previous.is_some() && !is_unchanged {
                     info!("files" = ?self.files, "using changed TLS files");
                 }
@@ -117,7 +118,7 @@ impl<T> fmt::Debug for Reloading<T> {
 }
 
 impl FileStamp {
-    /// The metadata of a file, or `None` if it cannot be read.
+    /// Reads a file's metadata. Returns `None` if that fails.
     fn read(file: &Path) -> Option<Self> {
         let metadata = fs::metadata(file).ok()?;
         let ns = |seconds: i64, nanos: i64| i128::from(seconds) * 1_000_000_000 + i128::from(nanos);

@@ -1,4 +1,4 @@
-//! Certificates that are revoked while a server runs, without a file.
+//! Revokes certificates at runtime, without a CRL file, and closes the connections that use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -16,37 +16,41 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::parsed::ParsedCertificate;
 
-/// The revoked certificates of a server, and its open connections. Clones share them.
+/// A set of revocation rules, and the open connections to which they apply. Clones share both.
 #[derive(Clone, Debug, Default)]
 pub struct Revocations(Arc<Mutex<ConnectionTable>>);
 
-/// Which clients a server refuses and disconnects. The default affects none.
+/// Decides which clients a server rejects and disconnects. The default rejects none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RevocationRules {
     /// The revoked [serial numbers](ParsedCertificate::serial).
     pub serials: BTreeSet<String>,
-    /// Serial numbers with one of these prefixes are revoked, too.
+    /// Serial numbers that start with one of these prefixes are also revoked.
     pub serial_prefixes: Vec<String>,
-    /// A certificate with such a common name is revoked if it was issued by that time.
+    /// Maps a common name to a cutoff time. Certificates with that name are revoked if they were
+    /// issued at or before the cutoff.
     pub common_names: BTreeMap<String, SystemTime>,
-    /// The CAs whose certificates are valid from this long before they are issued.
+    /// The CAs that backdate their certificates, each with the amount. The amount is added to a
+    /// certificate's `not_before` to find its issue time for `common_names`.
     pub backdating_cas: Vec<(ParsedCertificate, Duration)>,
-    /// Only serial numbers with this suffix are backdated. Other tools can use the same CAs.
+    /// Only certificates whose serial number has this suffix count as backdated, because other
+    /// tools can issue certificates from the same CAs.
     pub backdated_suffix: String,
     /// The serial numbers that are exempt from `common_names`.
     pub exempt_serials: BTreeSet<String>,
-    /// The prefixes of the serial numbers that are exempt from `common_names`.
+    /// Serial numbers that start with one of these prefixes are also exempt from `common_names`.
     pub exempt_prefixes: Vec<String>,
-    /// The CAs whose signatures no longer count.
+    /// The CAs that are no longer trusted. A chain that one of them has signed is rejected.
     pub retired_cas: Vec<ParsedCertificate>,
-    /// The [keys](ParsedCertificate::public_key) whose connections outlive a retired CA.
+    /// The [public keys](ParsedCertificate::public_key) that are exempt from `retired_cas`, so that
+    /// their connections stay open.
     pub spared_keys: BTreeSet<String>,
     /// Whether a client may omit its certificate. With `None`, the TLS settings decide.
     pub admits_anonymous: Option<bool>,
 }
 
-/// A connection whose reads and writes fail once the other side's certificate is revoked.
+/// A connection whose reads and writes fail once the remote side's certificate is revoked.
 #[derive(Debug)]
 pub struct Revocable<S> {
     stream: S,
@@ -56,17 +60,20 @@ pub struct Revocable<S> {
 #[derive(Debug, Default)]
 struct ConnectionTable {
     rules: RevocationRules,
-    /// By the encoded chain, because many connections present the same one.
+    /// The open connections, grouped by DER-encoded certificate chain, because many connections
+    /// present the same chain.
     groups: BTreeMap<Arc<[u8]>, ConnectionGroup>,
     last_id: u64,
 }
 
+/// The open connections that presented the same certificate chain.
 #[derive(Debug)]
 struct ConnectionGroup {
     chain: Vec<ParsedCertificate>,
     signals: BTreeMap<u64, Arc<CloseSignal>>,
 }
 
+/// Marks one connection as revoked, and wakes its pending read.
 #[derive(Debug)]
 struct CloseSignal {
     is_set: AtomicBool,
@@ -84,12 +91,13 @@ struct Registration {
 }
 
 impl Revocations {
-    /// Replaces the serial numbers. They are in lower-case hexadecimal, without leading zero bytes.
+    /// Replaces all rules with this set of revoked serial numbers. They are in lower-case
+    /// hexadecimal, without leading zero bytes.
     pub fn set(&self, serials: BTreeSet<String>) {
         self.set_rules(RevocationRules { serials, ..RevocationRules::default() });
     }
 
-    /// Replaces the rules, and closes the connections that they exclude.
+    /// Replaces the rules, and closes the connections that the new rules reject.
     pub fn set_rules(&self, rules: RevocationRules) {
         let mut table = self.0.lock();
         if table.rules == rules {
@@ -101,12 +109,12 @@ impl Revocations {
         table.rules = rules;
     }
 
-    /// Watches over a connection whose client has presented this certificate.
+    /// Wraps a connection so that it fails once the client's certificate is revoked.
     pub fn guard<S>(&self, stream: S, presented: Option<&CertificateDer<'_>>) -> Revocable<S> {
         self.guard_chain(stream, presented.map(slice::from_ref).unwrap_or_default())
     }
 
-    /// Like [`guard`](Self::guard), with the intermediate certificates.
+    /// Like [`guard`](Self::guard), but takes the whole certificate chain, leaf first.
     pub fn guard_chain<S>(&self, stream: S, presented: &[CertificateDer<'_>]) -> Revocable<S> {
         let encoded: Arc<[u8]> = presented.iter().flat_map(|der| der.iter().copied()).collect();
         let chain =
@@ -127,14 +135,14 @@ impl Revocations {
         Revocable { stream, registration }
     }
 
-    /// The client certificates of the open connections.
+    /// Returns the client certificates of the open connections.
     #[must_use]
     pub fn connected(&self) -> Vec<ParsedCertificate> {
         self.0.lock().groups.values().filter_map(|group| group.chain.first().cloned()).collect()
     }
 
-    /// The client certificates of the connections that have been open since before this time.
-    /// `None` stands for the clients without one.
+    /// Returns the client certificates of the open connections that were established before `time`.
+    /// `None` stands for clients without a certificate.
     #[must_use]
     pub fn connected_before(&self, time: SystemTime) -> Vec<Option<ParsedCertificate>> {
         let table = self.0.lock();

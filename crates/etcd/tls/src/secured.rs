@@ -1,4 +1,4 @@
-//! A client's connection with TLS.
+//! A client-side TLS stream whose errors are worded like Go's.
 
 use std::io::{self, IoSlice};
 use std::ops::{Deref, DerefMut};
@@ -11,15 +11,15 @@ use tokio_rustls::client::TlsStream;
 
 use crate::in_words;
 
-/// A client's connection with TLS. Errors of reading and writing have the texts of Go's library.
+/// A client-side TLS stream. Its read and write errors use the messages of Go's `crypto/tls`.
 ///
-/// This matters with TLS 1.3: the client's handshake is complete before the server verifies the
-/// client's certificate. So the server's alert arrives as an error of a later read or write.
+/// This matters with TLS 1.3, where the client completes its handshake before the server verifies
+/// the client's certificate. The server's alert then surfaces as an error in a later read or write.
 #[derive(Debug)]
 pub struct Secured<S>(pub(crate) TlsStream<S>);
 
 impl<S> Secured<S> {
-    /// The certificates that the server has presented.
+    /// Returns the certificate chain that the server presented.
     pub(crate) fn server_chain(&self) -> &[CertificateDer<'static>] {
         self.0.get_ref().1.peer_certificates().unwrap_or_default()
     }
@@ -45,6 +45,7 @@ impl<S> From<Secured<S>> for TlsStream<S> {
     }
 }
 
+/// Replaces the message of a `rustls` error with Go's. Other results pass through.
 fn with_go_message<T>(result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
     result.map_err(|error| {
         let tls_error = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());

@@ -1,4 +1,4 @@
-//! Self-signed certificates that a member creates for itself.
+//! Generates the self-signed certificates for `--auto-tls` and `--peer-auto-tls`.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::Write;
@@ -19,18 +19,19 @@ const DIRECTORY_MODE: u32 = 0o700;
 const CERTIFICATE_MODE: u32 = 0o644;
 const KEY_MODE: u32 = 0o600;
 
-/// The length of a year of validity, as in etcd.
+/// One year of certificate validity is 365 days, as in etcd.
 const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The self-signed certificate in this directory, with its key. If there is none, creates one that
-/// is valid for these hosts (names and addresses) and for this number of years.
+/// Returns the paths of the self-signed certificate and key in `directory`. If they do not exist,
+/// generates a certificate that is valid for `years` years, with `hosts` (DNS names and IP
+/// addresses) as its SANs.
 ///
-/// The key is on the curve P-256. Unlike etcd's, the certificate is not an authority, because some
-/// TLS libraries reject a server whose certificate is one.
+/// The key is a P-256 key. Unlike etcd's, the certificate is not marked as a CA, because some TLS
+/// libraries reject a CA certificate from a server.
 ///
 /// # Errors
 ///
-/// When the certificate cannot be created or stored.
+/// Returns an error if the certificate cannot be generated or written.
 pub fn self_made(directory: &Path, hosts: &[&str], years: u32) -> Result<Pair, Error> {
     let pair = Pair { certificate: directory.join("cert.pem"), key: directory.join("key.pem") };
     if pair.certificate.exists() && pair.key.exists() {
@@ -51,6 +52,7 @@ pub fn self_made(directory: &Path, hosts: &[&str], years: u32) -> Result<Pair, E
     Ok(pair)
 }
 
+/// Returns a new certificate and its private key, both in PEM.
 fn generate(hosts: &[&str], years: u32) -> Result<(String, String), rcgen::Error> {
     let hosts: Vec<String> = hosts.iter().map(|host| (*host).to_owned()).collect();
     let mut params = CertificateParams::new(hosts)?;

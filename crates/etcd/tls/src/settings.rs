@@ -1,4 +1,4 @@
-//! TLS settings for one kind of connection: those with clients, or those with peers.
+//! TLS settings for either client or peer connections.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -7,70 +7,71 @@ use go::quote_each;
 
 use crate::Protocol;
 
-/// The TLS settings for one kind of connection, which correspond to etcd's flags. The default has
-/// no certificates, and trusts the same authorities as the machine.
+/// The TLS settings for either client or peer connections, which correspond to etcd's flags. The
+/// default has no certificates, and uses the system trust store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
     /// The certificate that this side presents as a server, and as a client if `client` is `None`.
     pub own: Option<Pair>,
-    /// The certificate that this side presents as a client, if it is another one.
+    /// A separate certificate to present when this side connects as a client.
     pub client: Option<Pair>,
-    /// A file with the certificates of trusted authorities. Without it, the machine's are trusted.
+    /// The file with the trusted CA certificates. If `None`, the system trust store is used.
     pub trusted: Option<PathBuf>,
-    /// Whether clients must present a certificate. If `trusted` is set, they must in any case.
+    /// Whether clients must present a certificate (`--client-cert-auth`). Setting `trusted` has the
+    /// same effect.
     pub asks_clients: bool,
-    /// A file with a list of revoked certificates, in DER or PEM.
+    /// A certificate revocation list (CRL) file, in DER or PEM.
     pub revoked: Option<PathBuf>,
-    /// Which names a certificate may have.
+    /// The names that the remote side's certificate may have.
     pub allowed: Allowed,
-    /// Whether a client's certificate must be valid for the address that the client connects from.
-    /// Certificates without hosts and addresses are accepted from every address.
+    /// Whether a client's certificate must be valid for the IP address that the client connects
+    /// from. Certificates with neither DNS nor IP SANs are accepted from every address.
     pub checks_addresses: bool,
-    /// The enabled versions and cipher suites.
+    /// The enabled TLS versions and cipher suites.
     pub protocol: Protocol,
-    /// Whether this side accepts every server's certificate when it connects as a client.
+    /// Whether to skip the verification of server certificates when connecting as a client.
     pub trusts_any_server: bool,
-    /// The name for which a server's certificate must be valid, instead of the server's host. It
+    /// The name against which a server's certificate is verified, instead of the dialed host. It
     /// does not apply to QUIC.
     pub server_name: Option<String>,
 }
 
-/// The files of a certificate and its key, in PEM.
+/// The paths of a PEM certificate and its private key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
     /// The file with the certificate, followed by the intermediate certificates.
     pub certificate: PathBuf,
-    /// The file with the key of the first certificate.
+    /// The file with the private key of the first certificate.
     pub key: PathBuf,
 }
 
-/// Which valid certificates are accepted.
+/// An allowlist of names that further restricts which valid certificates are accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Allowed {
-    /// All of them.
+    /// Every valid certificate.
     #[default]
     All,
     /// Certificates whose subject has one of these common names.
     CommonNames(Vec<String>),
-    /// Certificates that are valid for one of these hosts or addresses.
+    /// Certificates that are valid for one of these DNS names or IP addresses.
     HostNames(Vec<String>),
 }
 
-/// Why settings are invalid. The texts are etcd's.
+/// Why the TLS settings are invalid. The messages match etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSettings {
-    /// Both common names and hosts are given.
+    /// Both allowed common names and allowed host names are set.
     #[error(
         "AllowedCNs and AllowedHostnames are mutually exclusive (cns={}, hostnames={})",
         quote_each(.common_names), quote_each(.host_names)
     )]
     Allowed {
-        /// The common names.
+        /// The allowed common names.
         common_names: Vec<String>,
-        /// The hosts.
+        /// The allowed host names.
         host_names: Vec<String>,
     },
-    /// For clients, a certificate is given without a key, or a key without a certificate.
+    /// Only one of the client certificate and the client key is set.
     #[error(
         "ClientKeyFile and ClientCertFile must both be present or both absent: key: {key}, cert: \
          {certificate}]"
@@ -81,7 +82,7 @@ pub enum BadSettings {
         /// The path of the certificate, or an empty string.
         certificate: String,
     },
-    /// A certificate is given without a key, or a key without a certificate.
+    /// Only one of the certificate and the key is set.
     #[error("KeyFile and CertFile must both be present[key: {key}, cert: {certificate}]")]
     HalfAPair {
         /// The path of the key, or an empty string.
@@ -92,11 +93,11 @@ pub enum BadSettings {
 }
 
 impl Pair {
-    /// A pair of files, or `None` if both paths are empty.
+    /// Creates a pair from two paths. Returns `None` if both are empty.
     ///
     /// # Errors
     ///
-    /// When only one path is empty.
+    /// Returns an error if exactly one path is empty.
     pub fn of(certificate: &str, key: &str) -> Result<Option<Self>, BadSettings> {
         match (certificate, key) {
             ("", "") => Ok(None),
@@ -108,11 +109,11 @@ impl Pair {
         }
     }
 
-    /// A pair of files for clients, or `None` if both paths are empty.
+    /// Like [`of`](Self::of), but with the error for a client certificate.
     ///
     /// # Errors
     ///
-    /// When only one path is empty.
+    /// Returns an error if exactly one path is empty.
     pub fn of_client(certificate: &str, key: &str) -> Result<Option<Self>, BadSettings> {
         Self::of(certificate, key).map_err(|_| BadSettings::HalfAClientPair {
             key: key.to_owned(),
@@ -122,11 +123,11 @@ impl Pair {
 }
 
 impl Allowed {
-    /// The certificates that two lists of names allow. If both lists are empty, all are allowed.
+    /// Creates the allowlist from one of the two lists. If both are empty, every name is allowed.
     ///
     /// # Errors
     ///
-    /// When both lists have names.
+    /// Returns an error if both lists are non-empty.
     pub fn of(common_names: Vec<String>, host_names: Vec<String>) -> Result<Self, BadSettings> {
         match (common_names.is_empty(), host_names.is_empty()) {
             (true, true) => Ok(Self::All),
@@ -138,7 +139,7 @@ impl Allowed {
 }
 
 impl Settings {
-    /// Whether clients must present a certificate.
+    /// Returns whether clients must present a certificate.
     pub(crate) fn requires_client_certs(&self) -> bool {
         self.asks_clients || self.trusted.is_some()
     }

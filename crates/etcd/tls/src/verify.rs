@@ -1,4 +1,5 @@
-//! Verifies the other side's certificate, by the rules of X.509 (see `x509`) and by etcd's flags.
+//! The `rustls` certificate verifiers. They check the remote side's certificate against the X.509
+//! rules in the `x509` module, and then against etcd's allowed names and revocation lists.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -17,13 +18,13 @@ use crate::x509::{
 };
 use crate::{Allowed, Error, Names, Settings, read};
 
-/// A refused certificate, and the reason.
+/// Describes a rejected certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Refused {
-    /// The reason, in etcd's words.
+    /// The reason, worded as in etcd.
     pub why: String,
-    /// The names in the certificate. Empty if the certificate cannot be read.
+    /// The names in the certificate. Empty if the certificate cannot be parsed.
     pub names: Names,
 }
 
@@ -34,7 +35,7 @@ impl From<Refused> for rustls::Error {
 }
 
 impl Refused {
-    /// The reason, with the certificate's subject.
+    /// Returns the reason, followed by the certificate's subject.
     #[must_use]
     pub fn with_subject(&self) -> String {
         match self.names.subject.as_str() {
@@ -44,22 +45,22 @@ impl Refused {
     }
 }
 
-/// One handshake: its configuration, and the certificate that it refused.
+/// The configuration for one handshake, which also records why a certificate was rejected.
 ///
-/// An error of `rustls` selects the alert for the other side, but it cannot contain the reason. So
-/// the reason is stored here.
+/// The error that a verifier returns to `rustls` selects the TLS alert, but cannot carry the
+/// reason. The reason is stored here instead.
 #[derive(Clone, Debug)]
 pub struct Handshake<C> {
     config: Arc<C>,
     slot: RejectionSlot,
 }
 
-/// The place where a verifier stores why it refused a certificate.
+/// A shared slot in which a verifier records why it rejected a certificate.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RejectionSlot(Arc<OnceLock<(CertRejectionKind, Refused)>>);
 
 impl<C> Handshake<C> {
-    /// Passes the place for a refusal to `configure`, which makes the configuration.
+    /// Creates an empty rejection slot, and passes it to `configure` to build the configuration.
     pub(crate) fn new<E>(
         configure: impl FnOnce(&RejectionSlot) -> Result<C, E>,
     ) -> Result<Self, E> {
@@ -67,19 +68,20 @@ impl<C> Handshake<C> {
         Ok(Self { config: Arc::new(configure(&slot)?), slot })
     }
 
-    /// The configuration, for one connection.
+    /// Returns the configuration, which must be used for only one connection.
     #[must_use]
     pub fn config(&self) -> Arc<C> {
         Arc::clone(&self.config)
     }
 
-    /// The certificate of the other side that was refused, if one was.
+    /// Returns the reason and the certificate's names, if this handshake rejected the remote side's
+    /// certificate.
     #[must_use]
     pub fn refused(&self) -> Option<&Refused> {
         self.slot.0.get().map(|(_, refused)| refused)
     }
 
-    /// Whether the certificate was refused because no trusted CA has signed it.
+    /// Returns whether the certificate was rejected because no trusted CA has signed it.
     pub(crate) fn has_unknown_ca(&self) -> bool {
         matches!(
             self.slot.0.get(),
@@ -89,33 +91,35 @@ impl<C> Handshake<C> {
 }
 
 impl RejectionSlot {
-    /// Stores the reason. Returns the error with which `rustls` sends the right alert.
+    /// Records the reason, and returns the error that makes `rustls` send `alert`.
     fn record(
         &self,
         kind: CertRejectionKind,
         refused: Refused,
         alert: CertificateError,
     ) -> rustls::Error {
-        // The place is still free, because a handshake refuses at most one certificate.
+        // The slot is still empty, because a handshake rejects at most one certificate.
         self.0.get_or_init(|| (kind, refused));
         alert.into()
     }
 }
 
-/// The rules for certificates of the other side.
+/// The rules that the remote side's certificate must satisfy.
 #[derive(Debug)]
 pub(crate) struct CertificateRules {
     trust_store: TrustStore,
-    /// The names of the authorities. A server sends them, so that clients can choose a certificate.
+    /// The subject names of the trusted CAs. A server sends them, so that clients can choose a
+    /// certificate.
     ca_subjects: Vec<DistinguishedName>,
     allowed: Allowed,
-    /// Serial numbers. Like etcd, this crate does not compare the issuer.
+    /// The serial numbers in the CRL file. Like etcd, this crate ignores the issuer when it
+    /// compares them.
     crl_serials: BTreeSet<Vec<u8>>,
     revocations: Revocations,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-/// What is wrong with a certificate.
+/// Why a certificate was rejected.
 #[derive(Debug)]
 enum CertRejectionKind {
     /// It violates the rules of X.509.
@@ -127,7 +131,7 @@ enum CertRejectionKind {
 }
 
 impl CertificateRules {
-    /// Reads the files with the authorities and the revoked certificates.
+    /// Loads the trusted CAs and the CRL.
     pub(crate) fn load(
         settings: &Settings,
         algorithms: WebPkiSupportedAlgorithms,
@@ -184,8 +188,8 @@ impl CertificateRules {
             let why = "client certificate authentication failed".to_owned();
             return Err(reject(CertRejectionKind::NotAllowed, why));
         }
-        // Like etcd, this checks every certificate that the other side sent, even if the chain does
-        // not need it.
+        // Like etcd, check every certificate that the remote side sent for revocation, even if the
+        // chain does not use it.
         let mut serials = [&certificate].into_iter().chain(&intermediates).map(Certificate::serial);
         match serials
             .find(|it| self.crl_serials.contains(*it) || self.revocations.contains(&hex(it)))
@@ -211,7 +215,7 @@ impl CertificateRules {
     }
 }
 
-/// Verifies the certificates of clients.
+/// Verifies client certificates.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     rules: Arc<CertificateRules>,
@@ -281,17 +285,18 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// Verifies the certificates of servers.
+/// Verifies server certificates.
 #[derive(Debug)]
 pub(crate) struct ServerVerifier {
-    /// `None` if every certificate is accepted. The server must still have the certificate's key.
+    /// `None` if every certificate is accepted. The server must still prove that it has the private
+    /// key.
     rules: Option<Arc<CertificateRules>>,
     algorithms: WebPkiSupportedAlgorithms,
     slot: RejectionSlot,
     host_check: HostCheck,
 }
 
-/// Whether a server's certificate must be valid for its host.
+/// Whether a server's certificate must match the host name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum HostCheck {
     Required,
@@ -358,7 +363,7 @@ impl ServerCertVerifier for ServerVerifier {
     }
 }
 
-/// The error for which `rustls` sends the alert `bad_certificate`.
+/// The error that makes `rustls` send the `bad_certificate` alert.
 const BAD_CERTIFICATE: CertificateError = CertificateError::BadEncoding;
 
 fn verify_handshake(

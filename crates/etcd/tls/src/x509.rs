@@ -1,24 +1,26 @@
-//! Verifies certificates by the rules of Go's `crypto/x509`, because those are etcd's rules.
+//! Verifies certificates by the rules of Go's `crypto/x509`, so that etcdd accepts the same
+//! certificates as etcd.
 //!
-//! `rustls` has a verifier of its own, `webpki`. It rejects certificates that etcd accepts: X.509
-//! version 1, a self-signed certificate that is also the authority, RSA keys of 1024 bits. It also
-//! accepts some that etcd rejects. This module therefore decides alone, as etcd 3.7 (Go 1.26) does.
+//! The default verifier of `rustls`, `webpki`, rejects certificates that etcd accepts: X.509 v1
+//! certificates, self-signed certificates that are their own CA, and 1024-bit RSA keys. It also
+//! accepts some that etcd rejects. This module therefore replaces `webpki` entirely, and follows
+//! etcd 3.7 (Go 1.26).
 //!
 //! ```text
-//!   DER ──► Certificate::read ──► Authorities::verify
-//!                                   ├─► hosts          is the certificate valid for the server?
-//!                                   ├─► chain          the chains to a trusted authority
-//!                                   │     └─► signature, rsa
-//!                                   └─► policies, purposes, constraints: rules for whole chains
+//!   DER ──► Certificate::parse ──► TrustStore::verify
+//!                                    ├─► hosts          hostname verification
+//!                                    ├─► chain          builds chains to a trusted CA
+//!                                    │     └─► signature, rsa
+//!                                    └─► policies, key usage, constraints: rules for whole chains
 //! ```
 //!
-//! The tests in `fuzz/` compare both on generated chains. Only Go accepts signatures by keys on the
-//! curve P-224, dates before 1970, some violations of DER, and some addresses in excluded networks
-//! with unusual forms. Go leaves it to the handshake to reject keys of unknown kinds. Both give up
-//! after 100 signatures, but they try the candidates in different orders.
+//! The tests in `fuzz/` compare this module with Go on generated chains. Only Go accepts signatures
+//! by P-224 keys, dates before 1970, some DER violations, and some IP addresses in excluded
+//! networks that have an unusual form. Go leaves it to the handshake to reject unknown key types.
+//! Both give up after 100 signature checks, but try the candidates in different orders.
 //!
 //! AWS-LC does the cryptography. This module does not use revocation lists, etcd's flags or the
-//! network. Comments name the function in Go's source if a rule is surprising.
+//! network. Where a rule is surprising, a comment names the Go function that it comes from.
 
 mod certificate;
 mod chain;
@@ -39,9 +41,9 @@ pub(crate) use self::reader::{DerReader, SEQUENCE};
 pub(crate) use self::rsa::SmallRsaKeyProvider;
 pub(crate) use self::signature::{TlsVersion, schemes, verify_handshake};
 
-/// Whether each element of some DER ends within the one around it. The library `x509-cert`
-/// allocates the length that an element claims before it reads the element, so its input needs this
-/// check.
+/// Returns whether every element in `der` fits inside its enclosing element. Check this before
+/// passing input to the `x509-cert` crate, which allocates an element's declared length before it
+/// reads the element.
 #[must_use]
 pub fn has_valid_lengths(der: &[u8]) -> bool {
     DerReader::new(der).has_valid_lengths()

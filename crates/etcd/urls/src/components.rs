@@ -1,34 +1,34 @@
-//! Reads and writes the components of a URL as Go's library `net/url` does, with its errors.
+//! Parses and formats URLs as Go's `net/url` package does, with the same error messages.
 //!
-//! The ids of members and clusters are hashes of URLs in the form in which Go writes them. Members
-//! agree on these ids only if each of them reads and writes URLs in the same way.
+//! Member and cluster IDs are hashes of URLs in Go's normalized form. Members agree on these IDs
+//! only if they all parse and format URLs in the same way.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use crate::BadUrl;
 
-/// The host of any URL, with its port. It may be empty.
+/// Returns the host and port of any URL. The result may be empty.
 ///
 /// # Errors
 ///
-/// When Go rejects the URL, or its escapes are not UTF-8.
+/// Fails if Go would reject the URL, or if its percent-escapes do not decode to UTF-8.
 pub fn host_of(url: &str) -> Result<String, BadUrl> {
     UrlComponents::parse(url).map(|components| components.host)
 }
 
-/// The components of a URL, without escapes.
+/// The components of a URL, with percent-escapes decoded.
 #[derive(Debug)]
 pub(super) struct UrlComponents {
     /// The scheme in lower case, or an empty string.
     pub(super) scheme: String,
-    /// A name or an address, with its port if there is one. An IPv6 address is in brackets.
+    /// A host name or IP address, with the port if there is one. An IPv6 address is in brackets.
     pub(super) host: String,
     pub(super) path: String,
-    /// The whole URL as Go writes it.
+    /// The whole URL as Go formats it.
     pub(super) text: String,
 }
 
-/// A component of a URL. Each has its own rules for escapes.
+/// A component of a URL. Each has its own percent-encoding rules.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum UrlComponentKind {
     Fragment,
@@ -112,7 +112,7 @@ impl UrlComponents {
             }
             text.push_str(&escape(&host, UrlComponentKind::Host));
         }
-        // Go does not change a path that does not begin with a slash.
+        // Go treats a path without a leading slash as opaque, and leaves it unchanged.
         let is_opaque = !scheme.is_empty() && !rest.starts_with('/');
         if is_opaque {
             text.push_str(path);
@@ -126,7 +126,7 @@ impl UrlComponents {
     }
 }
 
-/// The scheme, and what follows its colon.
+/// Splits a URL into its scheme and the text after the colon. The scheme is empty if there is none.
 fn split_scheme(url: &str) -> Result<(&str, &str), UrlSyntaxError> {
     for (at, c) in url.char_indices() {
         match c {
@@ -140,7 +140,7 @@ fn split_scheme(url: &str) -> Result<(&str, &str), UrlSyntaxError> {
     Ok(("", url))
 }
 
-/// Reads a host with its port, without the escapes.
+/// Parses `host[:port]`, and decodes its percent-escapes.
 fn parse_host(scheme: &str, text: &str) -> Result<String, UrlSyntaxError> {
     match text.rfind('[') {
         None => {}
@@ -153,7 +153,7 @@ fn parse_host(scheme: &str, text: &str) -> Result<String, UrlSyntaxError> {
     unescape(text, UrlComponentKind::Host)
 }
 
-/// Reads an IPv6 address, whose opening bracket the caller has removed.
+/// Parses a bracketed IPv6 address and its port. The caller has removed the opening bracket.
 fn parse_ip_literal(text: &str) -> Result<String, UrlSyntaxError> {
     let (address, port) = text.rsplit_once(']').ok_or(UrlSyntaxError::MissingBracket)?;
     check_port(port)?;
@@ -163,7 +163,7 @@ fn parse_ip_literal(text: &str) -> Result<String, UrlSyntaxError> {
     if address.parse::<Ipv4Addr>().is_ok() && zone.is_empty() {
         return Err(UrlSyntaxError::InvalidIpLiteral);
     }
-    // The zone begins with its percent sign.
+    // `zone` includes its leading percent sign, so a length of 1 means an empty zone.
     if address.parse::<Ipv6Addr>().is_err() || zone.len() == 1 {
         let host = format!("{address}{zone}");
         return Err(UrlSyntaxError::InvalidIp(host));
@@ -171,7 +171,7 @@ fn parse_ip_literal(text: &str) -> Result<String, UrlSyntaxError> {
     Ok(format!("[{address}{zone}]{port}"))
 }
 
-/// Checks what follows a host: nothing, or a colon and digits.
+/// Checks the text after a host, which must be empty, or a colon and digits.
 fn check_port(port: &str) -> Result<(), UrlSyntaxError> {
     let is_port = match port.strip_prefix(':') {
         Some(digits) => digits.bytes().all(|digit| digit.is_ascii_digit()),
@@ -180,7 +180,7 @@ fn check_port(port: &str) -> Result<(), UrlSyntaxError> {
     if is_port { Ok(()) } else { Err(UrlSyntaxError::InvalidPort(port.to_owned())) }
 }
 
-/// A user's name, perhaps with a password, as Go writes it.
+/// Normalizes the `user[:password]` component as Go does.
 fn normalize_userinfo(user: &str) -> Result<String, UrlSyntaxError> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || "-._:~!$&'()*+,;=%@".contains(c);
     if !user.chars().all(is_valid) {
@@ -198,14 +198,14 @@ fn normalize_userinfo(user: &str) -> Result<String, UrlSyntaxError> {
     }
 }
 
-/// A path or a fragment as Go writes it: unchanged if it was written in a valid way.
+/// Normalizes a path or fragment as Go does. It is unchanged if it is already validly encoded.
 fn normalize(text: &str, component: UrlComponentKind) -> Result<String, UrlSyntaxError> {
     let plain = unescape(text, component)?;
     let is_valid = |byte| needs_no_escape(byte, component) || b"!$&'()*+,;=:@[]%".contains(&byte);
     Ok(if text.bytes().all(is_valid) { text.to_owned() } else { escape(&plain, component) })
 }
 
-/// The text with its escapes resolved.
+/// Decodes the percent-escapes in `text`.
 fn unescape(text: &str, component: UrlComponentKind) -> Result<String, UrlSyntaxError> {
     let mut bytes = Vec::new();
     let mut rest = text;
@@ -246,7 +246,7 @@ fn unescape(text: &str, component: UrlComponentKind) -> Result<String, UrlSyntax
     String::from_utf8(bytes).map_err(|_| UrlSyntaxError::InvalidUtf8(text.to_owned()))
 }
 
-/// The text with escapes where they are needed.
+/// Percent-encodes the bytes that are not allowed in this component.
 fn escape(text: &str, component: UrlComponentKind) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {

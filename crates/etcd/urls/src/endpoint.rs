@@ -1,6 +1,6 @@
-//! Endpoints of clients, read as etcd's clients read them.
+//! Parses client endpoints as etcd's clients do.
 
-/// The server that an endpoint names.
+/// The server that a client endpoint refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointTarget {
     /// The server's URI. The server's certificate must be valid for its host.
@@ -10,12 +10,12 @@ pub struct EndpointTarget {
 }
 
 impl EndpointTarget {
-    /// Reads an endpoint. If it has no scheme, or the scheme `unix`, the connection uses TLS if the
-    /// client has TLS settings (`has_tls`).
+    /// Parses an endpoint. If it has no scheme, or the `unix` scheme, the connection uses TLS only
+    /// if the client has TLS settings (`has_tls`).
     ///
     /// # Errors
     ///
-    /// When the text is not an endpoint. The error is the reason.
+    /// Returns the reason if the text is not a valid endpoint.
     pub fn parse(endpoint: &str, has_tls: bool) -> Result<Self, &'static str> {
         let (scheme, rest) = match endpoint.split_once("://") {
             Some(split) => split,
@@ -35,10 +35,11 @@ impl EndpointTarget {
             if rest.is_empty() {
                 return Err("the endpoint has no path");
             }
-            // The file's name, up to a colon, is the server's name: `unixs://localhost:2379`.
+            // The socket's file name, up to a colon, is the TLS server name:
+            // `unixs://localhost:2379`.
             let file = rest.rsplit_once('/').map_or(rest, |(_, file)| file);
             let name = file.split_once(':').map_or(file, |(name, _)| name);
-            // A file's name is not always a valid host. Without TLS, any host will do.
+            // A file name is not always a valid host name. Without TLS, any host name will do.
             let name = if is_secure { name } else { "localhost" };
             return Ok(Self {
                 uri: format!("{http_scheme}://{name}"),
@@ -49,7 +50,7 @@ impl EndpointTarget {
         if authority.is_empty() {
             return Err("the endpoint has no host");
         }
-        // As in Go, a port without a host is on this machine.
+        // As in Go, a port without a host means `localhost`.
         let host = if authority.starts_with(':') { "localhost" } else { "" };
         Ok(Self { uri: format!("{http_scheme}://{host}{authority}"), socket: None })
     }

@@ -1,24 +1,24 @@
-//! The ids of members and clusters, computed as etcd computes them, so that equal flags give equal
-//! ids on every member.
+//! Computes member and cluster IDs as etcd does, so that the same flags give the same IDs on every
+//! member.
 
 use sha1::{Digest, Sha1};
 use units::{ClusterId, NodeId};
 
 use crate::Urls;
 
-/// A founding member's id, from its peer URLs and the cluster's token.
+/// Returns the ID of a bootstrap member, from its peer URLs and the initial cluster token.
 #[must_use]
 pub fn bootstrap_member(peer_urls: &Urls, token: &str) -> NodeId {
     NodeId(truncate_to_u64(hash_urls(&peer_urls.to_strings()).chain_update(token)))
 }
 
-/// The id of a member that is added later, from its peer URLs and the time.
+/// Returns the ID of a member that is added at runtime, from its peer URLs and the current time.
 #[must_use]
 pub fn added_member(peer_urls: &[String], unix_seconds: u64) -> NodeId {
     NodeId(truncate_to_u64(hash_urls(peer_urls).chain_update(unix_seconds.to_string())))
 }
 
-/// A cluster's id, from those of its founders.
+/// Returns a cluster's ID, from the IDs of its bootstrap members.
 #[must_use]
 pub fn cluster(bootstrap_members: impl IntoIterator<Item = NodeId>) -> ClusterId {
     let mut bootstrap_members: Vec<NodeId> = bootstrap_members.into_iter().collect();
@@ -73,7 +73,7 @@ mod tests {
     fn the_case_of_the_scheme_does_not_change_the_id() {
         let id = |url: &str| bootstrap_member(&Urls::parse(&[url]).expect("valid"), "token");
         assert_eq!(id("HTTP://a:1"), id("http://a:1"));
-        // Go keeps the case of a host.
+        // Go preserves the case of the host.
         assert_ne!(id("http://A:1"), id("http://a:1"));
     }
 }

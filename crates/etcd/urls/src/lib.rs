@@ -1,9 +1,11 @@
-//! Reads and writes URLs of members and endpoints of clients in the same way as etcd.
+//! Parses and formats member URLs and client endpoints exactly as etcd does.
 //!
-//! The texts come from flags, requests and answers. [`Urls`] are the URLs at which a member
-//! listens, or which it advertises to others. A [`EndpointTarget`] is the server that an endpoint names.
-//! Errors about URLs of members have etcd's texts. This crate resolves no names and opens no
-//! connections. [`ids`] computes the ids of members and clusters from their URLs.
+//! The input comes from flags, requests and responses. [`Urls`] holds the URLs that a member
+//! listens on or advertises. An [`EndpointTarget`] is the server that a client endpoint refers to.
+//! [`ids`] computes member and cluster IDs from peer URLs.
+//!
+//! Error messages for member URLs match etcd's. This crate resolves no names and opens no
+//! connections.
 //!
 //! # Where to start
 //!

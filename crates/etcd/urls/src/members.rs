@@ -1,4 +1,4 @@
-//! URLs of members: those at which they listen, and those that they advertise.
+//! Member URLs: those that a member listens on, and those that it advertises.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,14 +9,14 @@ use go::quote;
 
 use crate::components::UrlComponents;
 
-/// A URL of a member. As in etcd, it has a scheme and an address, and no path.
+/// A member URL. As in etcd, it has a scheme and an address, but no path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Url {
-    /// In normal form; see [`as_str`](Self::as_str).
+    /// The normalized URL; see [`as_str`](Self::as_str).
     text: String,
     scheme: Scheme,
-    /// A host name or an address without brackets and escapes, perhaps with a zone. For `unix` and
-    /// `unixs`, a path.
+    /// A host name or IP address, unescaped and without brackets, possibly with an IPv6 zone. For
+    /// `unix` and `unixs`, the socket path.
     host: String,
     port: Option<u16>,
 }
@@ -37,20 +37,23 @@ pub enum Scheme {
 }
 
 impl Scheme {
-    /// The scheme of a URL. Does not check the rest, because members store URLs as they were given.
+    /// Returns the scheme of a URL. Does not validate the rest, because members store URLs exactly
+    /// as clients supplied them.
     #[must_use]
     pub fn of(url: &str) -> Option<Self> {
         let (scheme, _) = url.split_once("://")?;
         Self::from_name(&scheme.to_ascii_lowercase())
     }
 
-    /// Whether connections to such URLs are always encrypted, even without configured certificates.
+    /// Returns whether connections with this scheme are always encrypted, even without configured
+    /// certificates.
     #[must_use]
     pub fn always_encrypts(self) -> bool {
         matches!(self, Self::Quic)
     }
 
-    /// Whether a member can serve clients at such a URL. They use HTTP over TCP or a Unix socket.
+    /// Returns whether a member can serve clients with this scheme. Clients use HTTP over TCP or a
+    /// Unix socket.
     #[must_use]
     pub fn is_for_clients(self) -> bool {
         !matches!(self, Self::Quic)
@@ -80,11 +83,11 @@ impl fmt::Display for Scheme {
     }
 }
 
-/// The URLs of one member. There is at least one, and they are sorted, as in etcd.
+/// The URLs of one member: a non-empty list, sorted as in etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Urls(Vec<Url>);
 
-/// Why a text is not a list of URLs of members. The messages are etcd's.
+/// Why a member URL, or a list of them, is invalid. The messages match etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadUrl {
     /// The list is empty.
@@ -99,12 +102,12 @@ pub enum BadUrl {
     /// The scheme of a URL is unknown or missing.
     #[error("URL scheme must be http, https, unix, or unixs: {0}")]
     Scheme(String),
-    /// A text is not a URL.
+    /// The input cannot be parsed as a URL.
     #[error("parse {}: {why}", quote(.url.as_bytes()))]
     Syntax {
-        /// The text.
+        /// The input.
         url: String,
-        /// The reason, as Go's library gives it.
+        /// The reason, in the wording of Go's `net/url` package.
         why: String,
     },
 }
@@ -117,7 +120,7 @@ impl FromStr for Url {
         let UrlComponents { scheme, host, path, text } = UrlComponents::parse(input)?;
         let scheme = Scheme::from_name(&scheme).ok_or_else(|| BadUrl::Scheme(input.to_owned()))?;
         if matches!(scheme, Scheme::Unix | Scheme::Unixs) {
-            // `unix://a/b` means the path `a/b`, whose first name is where other URLs have the
+            // `unix://a/b` means the relative path `a/b`, so its first segment was parsed as the
             // host.
             return Ok(Self { text, scheme, host: format!("{host}{path}"), port: None });
         }
@@ -129,7 +132,7 @@ impl FromStr for Url {
         }
         let port = match port {
             "" => None,
-            // Go accepts any number and fails when it connects or listens.
+            // Go accepts any number here, and fails only when it connects or listens.
             digits => Some(digits.parse().map_err(|_| BadUrl::Syntax {
                 url: input.to_owned(),
                 why: format!("invalid port \":{digits}\" after host"),
@@ -140,31 +143,31 @@ impl FromStr for Url {
 }
 
 impl Url {
-    /// The URL in normal form: as Go writes it after reading it, with the scheme in lower case.
+    /// Returns the normalized URL: as Go formats it after parsing, with the scheme in lower case.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The scheme.
+    /// Returns the scheme.
     #[must_use]
     pub fn scheme(&self) -> Scheme {
         self.scheme
     }
 
-    /// The host name or address, which may be empty, or the path of a Unix socket.
+    /// Returns the host name or IP address, which may be empty, or the path of a Unix socket.
     #[must_use]
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// The port. If the URL has none, this is 0, with which the system chooses one.
+    /// Returns the port, or 0 if the URL has none, which lets the operating system choose one.
     #[must_use]
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(0)
     }
 
-    /// The address: `host:port`, or the path of a Unix socket.
+    /// Returns `host:port`, or the path of a Unix socket.
     #[must_use]
     pub fn address(&self) -> String {
         let Self { host, port, .. } = self;
@@ -195,8 +198,8 @@ impl Url {
         matches!(self.scheme, Scheme::Https | Scheme::Unixs)
     }
 
-    /// Whether a member can listen at this URL. The host must then be `localhost` or an IP address,
-    /// not a name that must be resolved.
+    /// Whether a member can listen on this URL. The host must be `localhost` or an IP address, not
+    /// a name that needs to be resolved. Unix sockets always qualify.
     #[must_use]
     pub fn is_bindable(&self) -> bool {
         self.is_unix() || self.host == "localhost" || self.host.parse::<IpAddr>().is_ok()
@@ -210,11 +213,11 @@ impl fmt::Display for Url {
 }
 
 impl Urls {
-    /// Reads each text as one URL.
+    /// Parses each string as one URL.
     ///
     /// # Errors
     ///
-    /// When a text is not a URL, or when there are no texts.
+    /// Fails if a string is not a valid URL, or if there are none.
     pub fn parse<T: AsRef<str>>(texts: &[T]) -> Result<Self, BadUrl> {
         if texts.is_empty() {
             return Err(BadUrl::Empty);
@@ -225,31 +228,31 @@ impl Urls {
         Ok(Self(urls))
     }
 
-    /// Reads a list of URLs separated by commas. Drops duplicates.
+    /// Parses a comma-separated list of URLs, and removes duplicates.
     ///
     /// # Errors
     ///
-    /// When an item is not a URL.
+    /// Fails if an item is not a valid URL.
     pub fn parse_list(text: &str) -> Result<Self, BadUrl> {
         let mut urls = Self::parse(&text.split(',').collect::<Vec<_>>())?;
         urls.0.dedup();
         Ok(urls)
     }
 
-    /// The URLs in order.
+    /// Returns the URLs in sorted order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Url> {
         self.0.iter()
     }
 
-    /// The URLs in [normal form](Url::as_str).
+    /// Returns the URLs in [normalized form](Url::as_str).
     #[must_use]
     pub fn to_strings(&self) -> Vec<String> {
         self.0.iter().map(Url::to_string).collect()
     }
 }
 
-/// Splits a host without its brackets from its port, which may be empty. Returns `None` if there is
-/// no colon before a port.
+/// Splits `host:port`, and strips the brackets of an IPv6 host. The port may be empty. Returns
+/// `None` if the colon is missing.
 fn split_port(host: &str) -> Option<(&str, &str)> {
     let (host, port) = match host.strip_prefix('[') {
         Some(rest) => rest.rsplit_once(']')?,
@@ -265,12 +268,11 @@ impl fmt::Display for Urls {
     }
 }
 
-/// Reads the names of members and their URLs from the value of `--initial-cluster`:
-/// `name=url,name=url`.
+/// Parses the value of `--initial-cluster`, `name=url,name=url`, into member names and their URLs.
 ///
 /// # Errors
 ///
-/// When a URL is missing or invalid.
+/// Fails if a URL is missing or invalid.
 pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, Urls>, BadUrl> {
     let mut texts: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for item in text.split(',').filter(|item| !item.is_empty()) {

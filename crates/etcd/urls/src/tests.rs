@@ -36,7 +36,7 @@ fn the_address_is_host_and_port_or_the_socket_path() {
         ("unix://localhost:17", "localhost:17"),
         ("unix:///run/etcd.sock", "/run/etcd.sock"),
         ("unix:/run/etcd.sock", "/run/etcd.sock"),
-        // A query, a fragment and a user's name do not change the address.
+        // A query, a fragment and user info do not change the address.
         ("http://user:word@a:1?x#y", "a:1"),
     ] {
         let urls = Urls::parse(&[text]).expect("it is a URL");
@@ -44,8 +44,8 @@ fn the_address_is_host_and_port_or_the_socket_path() {
     }
 }
 
-/// URLs, each with the result of `types.NewURLs` in etcd 3.7: the normal form and the address, or
-/// the error.
+/// Test URLs, each with the result of `types.NewURLs` in etcd 3.7: either the normalized URL and
+/// its address, or the error.
 const GO_RESULTS: &str = include_str!("go.txt");
 
 #[test]
@@ -90,7 +90,8 @@ fn initial_cluster_groups_urls_by_member_name() {
     }
 }
 
-/// Each endpoint has a URI without TLS settings, a URI with them, and a socket.
+/// Each row gives an endpoint, its URI without TLS settings, its URI with them, and its socket
+/// path.
 #[test]
 fn endpoint_parsing_matches_etcds_clients() {
     let table = [

@@ -1,4 +1,4 @@
-//! Runs futures on one thread, in an order that a seed decides.
+//! A deterministic single-threaded executor. A seed decides the order in which tasks are polled.
 
 use std::future::poll_fn;
 use std::mem;
@@ -10,12 +10,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-/// Limit of polls in one run. The longest run of a test needs about a tenth.
+/// The maximum number of polls in one run. The longest test run needs about a tenth of this.
 const POLLS_MAX: usize = 1_000_000;
 
 type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Accepts futures that the driver runs later.
+/// Queues futures for the executor to run later.
 #[derive(Clone, Default)]
 pub(crate) struct Spawner(Arc<Mutex<Vec<BoxedTask>>>);
 
@@ -29,7 +29,7 @@ impl Spawner {
 struct WakeFlag(AtomicBool);
 
 impl WakeFlag {
-    /// A new future must be polled once before something can wake it.
+    /// Starts out set, because a new future must be polled once before anything can wake it.
     fn new() -> Arc<Self> {
         Arc::new(Self(AtomicBool::new(true)))
     }
@@ -65,7 +65,7 @@ impl SeededExecutor {
         self.spawner.spawn(work);
     }
 
-    /// Runs all tasks until each has completed or waits for something. Returns how many wait.
+    /// Runs all tasks until each has completed or is blocked. Returns the number of blocked tasks.
     pub(crate) fn run(&mut self) -> usize {
         for _ in 0..POLLS_MAX {
             if !self.step() {
@@ -75,8 +75,8 @@ impl SeededExecutor {
         panic!("the tasks do not come to rest");
     }
 
-    /// Runs this future together with the tasks. Drops it and returns `None` if it waits for
-    /// something that no task does.
+    /// Runs `future` along with the tasks. Drops it and returns `None` if it is blocked and no task
+    /// can make progress.
     pub(crate) fn block_on<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
         let mut future = pin!(future);
         let woken = WakeFlag::new();
@@ -94,7 +94,7 @@ impl SeededExecutor {
         panic!("the tasks do not come to rest");
     }
 
-    /// Polls one of the tasks that were woken. Returns whether there was one.
+    /// Polls one randomly chosen woken task. Returns whether there was one.
     fn step(&mut self) -> bool {
         let spawned = mem::take(&mut *self.spawner.0.lock());
         self.tasks.extend(spawned.into_iter().map(|work| Task { work, woken: WakeFlag::new() }));
@@ -111,7 +111,7 @@ impl SeededExecutor {
     }
 }
 
-/// Polls a future at most this many times, and drops it then.
+/// Polls a future at most `polls` times, and drops it if it has not completed by then.
 pub(crate) async fn cancel_after<T>(polls: usize, future: impl Future<Output = T>) -> Option<T> {
     let mut future = pin!(future);
     let mut polls_left = polls;

@@ -1,4 +1,4 @@
-//! Elections: candidates take turns, and observers learn who leads.
+//! Tests of elections: candidates lead one after another, and observers see each leader change.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ fn win(
     won.expect("there is no other candidate").expect("the store does not fail").0
 }
 
-/// The leader's value.
+/// Returns the leader's value.
 fn leader_value(
     driver: &mut SeededExecutor,
     store: &MemoryKeyspace,
@@ -44,7 +44,7 @@ fn a_leader_proclaims_and_resigns() {
     driver.spawn(async move {
         let won = campaign(&next, NAME, 2, "two".into()).await;
         let (leadership, header) = won.expect("the store does not fail");
-        // As in etcd, the header is that of the response that created the key.
+        // As in etcd, the header comes from the response that created the key.
         assert_eq!(header.revision, leadership.revision);
     });
     assert_eq!(driver.run(), 1);
@@ -93,7 +93,7 @@ async fn proclaim_randomly(store: &MemoryKeyspace, leadership: &Ownership) {
     }
 }
 
-/// Campaigns a few times. Sometimes this gives up, or its lease ends.
+/// Campaigns a few times. Randomly cancels the campaign, or loses the lease without resigning.
 async fn compete(store: MemoryKeyspace, candidate: i64) {
     for round in 0..5 {
         let lease = 10 * candidate + round;
@@ -109,7 +109,7 @@ async fn compete(store: MemoryKeyspace, candidate: i64) {
     }
 }
 
-/// Observes the election for ever. The first calls are sometimes dropped.
+/// Observes the election forever. The first 50 calls are randomly canceled.
 async fn observe_forever(store: MemoryKeyspace, seen: Arc<Mutex<Vec<KeyValue>>>) {
     let mut observer = observe(&store, NAME);
     for call in 0.. {

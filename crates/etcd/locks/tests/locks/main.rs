@@ -1,5 +1,5 @@
-//! Locks and elections in a keyspace in memory. A seed decides the order in which sessions run and
-//! how long each request takes.
+//! Tests of locks and elections on an in-memory keyspace. A seed decides the order in which
+//! sessions run, and how long each request takes.
 
 mod driver;
 mod election;
@@ -12,7 +12,7 @@ use store::MemoryKeyspace;
 /// The name of the lock or the election.
 const NAME: &[u8] = b"a";
 
-/// Seeds with which each random test runs.
+/// The number of seeds that each randomized test runs with.
 const SEEDS: u64 = 300;
 
 fn start(seed: u64) -> (SeededExecutor, MemoryKeyspace) {

@@ -1,4 +1,4 @@
-//! Locks: exclusion, order, and keys that are deleted when their callers go.
+//! Tests of locks: mutual exclusion, fairness, and the deletion of keys when calls are canceled.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::driver::{SeededExecutor, cancel_after};
 use crate::store::{MemoryKeyspace, StoreError};
 use crate::{NAME, SEEDS, start};
 
-/// Takes the lock, which must be free.
+/// Acquires the lock, which must be free.
 fn acquire(driver: &mut SeededExecutor, store: &MemoryKeyspace, lease: i64) -> Ownership {
     let locked = driver.block_on(lock(store, NAME, lease)).expect("the lock is free");
     locked.expect("the store does not fail").0
@@ -18,7 +18,7 @@ fn acquire(driver: &mut SeededExecutor, store: &MemoryKeyspace, lease: i64) -> O
 /// The result of a call that runs as a task.
 type LockResult = Arc<Mutex<Option<Result<Ownership, Error<StoreError>>>>>;
 
-/// Waits for the lock in a task.
+/// Spawns a task that waits for the lock.
 fn spawn_waiter(driver: &SeededExecutor, store: &MemoryKeyspace, lease: i64) -> LockResult {
     let outcome = LockResult::default();
     let (store, result) = (store.clone(), Arc::clone(&outcome));
@@ -37,15 +37,16 @@ fn is_held(outcome: &LockResult) -> bool {
     matches!(*outcome.lock(), Some(Ok(_)))
 }
 
-/// Which session holds the lock, as the sessions themselves see it.
+/// Records which session believes that it holds the lock.
 #[derive(Default)]
 struct LockHolders {
     holder: Option<i64>,
-    /// The revision of the last holder's key.
+    /// The create revision of the last holder's key.
     last_revision: i64,
 }
 
-/// Takes the lock a few times. Sometimes this gives up, and tries again at once.
+/// Acquires and releases the lock a few times. Randomly cancels an attempt, and retries
+/// immediately.
 async fn compete(store: MemoryKeyspace, lease: i64, holders: Arc<Mutex<LockHolders>>) {
     for _ in 0..6 {
         let locking = lock(&store, NAME, lease);
@@ -90,7 +91,7 @@ fn sessions_hold_the_lock_one_after_the_other() {
 fn a_key_created_by_another_client_holds_the_lock() {
     let (mut driver, store) = start(1);
     store.put("a/5849a201be6c3b6b", 7);
-    // These keys are not below the name of the lock.
+    // These keys are outside the lock's prefix `a/`.
     store.put("a", 8);
     store.put("a0", 8);
     let waiting = spawn_waiter(&driver, &store, 1);
@@ -115,7 +116,8 @@ fn a_deletion_wakes_one_session() {
     assert_eq!(waiting.iter().filter(|outcome| is_held(outcome)).count(), 1);
 }
 
-/// Whenever a caller drops the future, its key disappears, and the next session gets the lock.
+/// At any point where a caller drops the future, its key is deleted and the next session gets the
+/// lock.
 #[test]
 fn a_dropped_call_leaves_no_key() {
     for polls in 0..40 {
@@ -139,7 +141,7 @@ fn the_holder_can_acquire_its_lock_again() {
         let (mut driver, store) = start(4);
         let held = acquire(&mut driver, &store, 1);
         assert_eq!(acquire(&mut driver, &store, 1), held);
-        // A dropped call does not take the lock from the caller that holds it.
+        // Canceling a second call does not release the lock that the first caller holds.
         driver.block_on(cancel_after(polls, lock(&store, NAME, 1)));
         assert_eq!(driver.run(), 0);
         assert_eq!(store.keys().len(), 1, "{polls}");
@@ -200,8 +202,8 @@ fn unlocking_a_lost_lock_does_not_delete_the_next_holders_key() {
     assert_eq!(store.keys().len(), 1);
 }
 
-/// Servers and clients need futures that can move between threads. This compiles for every keyspace
-/// only if the algorithms hold nothing that cannot.
+/// Servers and clients need `Send` futures. This compiles for every keyspace only if the algorithms
+/// hold no `!Send` value across an await.
 #[test]
 fn all_futures_are_send() {
     fn assert_send(_: &impl Send) {}

@@ -1,4 +1,5 @@
-//! etcd's keys in memory. Requests and responses take a while, during which other tasks run.
+//! An in-memory `Keyspace`. Requests and responses have random delays, during which other tasks
+//! run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -24,7 +25,7 @@ use proto::mvccpb::{Event, KeyValue};
 
 use crate::driver::Spawner;
 
-/// The longest delay of a request or a response, in polls.
+/// The maximum delay of a request or response, in polls.
 const DELAY_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -49,10 +50,10 @@ struct StoreState {
     keys: BTreeMap<Bytes, KeyValue>,
     history: Vec<Event>,
     ended_leases: BTreeSet<i64>,
-    /// How often all watches have been broken.
+    /// The number of calls to `break_watches`. A watch fails if this changes after its creation.
     outages: usize,
     wakers: Vec<Waker>,
-    /// How many ranges have been read outside of transactions.
+    /// The number of range reads outside transactions.
     reads: usize,
 }
 
@@ -71,12 +72,12 @@ impl MemoryKeyspace {
         self.state.lock()
     }
 
-    /// A random number below the limit.
+    /// Returns a random number below `limit`.
     pub(crate) fn random_below(&self, limit: usize) -> usize {
         self.state().random.usize(..limit)
     }
 
-    /// Lets other tasks run for a while.
+    /// Yields to other tasks a random number of times.
     pub(crate) async fn random_delay(&self) {
         let mut polls_left = self.random_below(DELAY_MAX + 1);
         poll_fn(|context| {
@@ -106,7 +107,7 @@ impl MemoryKeyspace {
         });
     }
 
-    /// Deletes the keys of a lease, and refuses further ones.
+    /// Deletes the lease's keys, and rejects later puts that use the lease.
     pub(crate) fn end_lease(&self, lease: i64) {
         let mut state = self.state();
         state.ended_leases.insert(lease);
@@ -115,8 +116,7 @@ impl MemoryKeyspace {
         state.commit(|state| keys.iter().for_each(|key| state.delete(key)));
     }
 
-    /// Discards the whole history again and again. Watches that need it fail, as if their
-    /// connections had broken.
+    /// Repeatedly compacts the whole history. Watches that still need it fail with `Compacted`.
     pub(crate) async fn compact_often(self) {
         for _ in 0..40 {
             self.random_delay().await;
@@ -136,7 +136,8 @@ impl MemoryKeyspace {
 }
 
 impl StoreState {
-    /// Makes changes at a new revision, and wakes all watches.
+    /// Applies `change` at a new revision, and wakes all watches. The revision advances only if
+    /// there is an event.
     fn commit<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         let events = self.history.len();
         self.revision += 1;
@@ -245,7 +246,7 @@ pub(crate) struct MemoryWatcher {
     store: MemoryKeyspace,
     request: WatchCreateRequest,
     outages: usize,
-    /// Whether the response that confirms the creation was returned.
+    /// Whether the empty response that confirms the watch's creation has been returned.
     is_confirmed: bool,
 }
 

@@ -1,7 +1,7 @@
-//! The files with the CAs and their keys.
+//! The files in a machine directory that hold the CA certificates and their keys.
 //!
-//! `ca.json` has the cluster's own CAs, and the files that TLS reads are derived from it. An
-//! operator can append other CAs to those, so a change keeps the unknown certificates.
+//! `ca.json` holds the cluster's own CAs, and the bundles that TLS reads are derived from it. An
+//! operator can append other CAs to those bundles, so updates preserve unknown certificates.
 
 use tls::ParsedCertificate;
 
@@ -14,24 +14,24 @@ use crate::files::read;
 use crate::keyring::Keyring;
 
 impl MachineDir {
-    /// Whether the machine has the keys of the CAs.
+    /// Returns whether the machine has the CA keys.
     #[must_use]
     pub fn can_sign(&self) -> bool {
         CA_KEY_FILES.iter().all(|name| self.file(name).exists())
     }
 
-    /// Deletes the keys of the CAs.
+    /// Deletes the CA keys.
     pub fn delete_keys(&self) -> Result<(), Error> {
         CA_KEY_FILES.iter().try_for_each(|name| self.set(name, None))
     }
 
-    /// The CAs with their keys, if the machine [can sign](Self::can_sign).
+    /// Reads the CAs with their keys. Fails unless the machine [can sign](Self::can_sign).
     pub fn keyring(&self) -> Result<Keyring, Error> {
         let [clients, peers] = CA_KEY_FILES.map(|name| read(&self.file(name)));
         Ok(Keyring { state: self.ca_state()?, keys: [clients?, peers?] })
     }
 
-    /// The cluster's CAs, without those that an operator has appended to the files.
+    /// Reads the cluster's CAs, without those that an operator has appended to the bundles.
     pub fn ca_state(&self) -> Result<CaState, Error> {
         let stored = serde_json::from_str::<CaState>(&self.read_or_empty(CA_STATE)?).ok();
         if let Some(state) = stored.clone().filter(|it| it.version > 0 || has_issuers(it)) {
@@ -44,7 +44,8 @@ impl MachineDir {
         Ok(CaState { current: [initial(0)?, initial(1)?], ..CaState::default() })
     }
 
-    /// Adopts a [later](CaState::is_successor_of) state of the CAs. Returns whether this is one.
+    /// Stores `state` if it is [newer](CaState::is_successor_of) than the stored one. Returns
+    /// whether it was.
     pub fn advance_ca_state(&self, state: &CaState) -> Result<bool, Error> {
         let _lock = self.lock()?;
         let is_later = state.is_successor_of(&self.ca_state()?);
@@ -54,7 +55,8 @@ impl MachineDir {
         Ok(is_later)
     }
 
-    /// Writes the files again that follow from the state of the CAs. Returns those that differed.
+    /// Rewrites the files that are derived from the CA state. Returns the names of those that
+    /// changed.
     pub fn regenerate(&self) -> Result<Vec<&'static str>, Error> {
         let (_lock, names) = (self.lock()?, [CA_FILES[0], CA_FILES[1], CA_STATE, CHAIN]);
         let before = names.map(|name| (name, self.read_best_effort(name)));
@@ -69,11 +71,13 @@ impl MachineDir {
         self.merge_keys(&keyring.keys)
     }
 
-    /// The state is written last, so an interrupted change is repeated.
+    /// Writes the CA state and the files derived from it. `ca.json` comes last, so that an
+    /// interrupted update is retried.
     pub(super) fn write_state(&self, state: &CaState) -> Result<(), Error> {
         let previous = self.ca_state().ok();
         for (index, name) in CA_FILES.into_iter().enumerate() {
-            // The root above an intermediate CA is not trusted: its other CAs could certify `root`.
+            // Trust only the CA itself. If it is an intermediate, other CAs under the same root
+            // could otherwise issue a certificate for the `root` user.
             let trusted = |state: &CaState| {
                 String::from_iter(state.trusted().map(|pair| bundle::first(&pair[index])))
             };
@@ -81,7 +85,7 @@ impl MachineDir {
                 previous.as_ref().map(trusted).unwrap_or_default() + &state.retired_bundle();
             let current = self.read_or_empty(name)?;
             if !current.is_empty() && bundle::parse(&current).is_empty() {
-                // It may have the only copy of an appended CA.
+                // Keep the damaged file, which may have the only copy of an appended CA.
                 self.set(&format!("{name}.damaged"), Some(&current))?;
             }
             self.set(name, Some(&bundle::update(&current, &trusted(state), &to_remove)))?;
@@ -100,7 +104,8 @@ impl MachineDir {
         self.set_json(CA_STATE, Some(state))
     }
 
-    /// Keeps the present keys, because a rotation may just be starting with one of them.
+    /// Adds keys to the key files. Existing keys are kept, because a rotation may just be starting
+    /// with one of them.
     pub(super) fn merge_keys(&self, added: &[String; 2]) -> Result<(), Error> {
         for (name, added) in CA_KEY_FILES.into_iter().zip(added) {
             let (added, mut existing) =
@@ -111,8 +116,9 @@ impl MachineDir {
         Ok(())
     }
 
-    /// The client CA or the peer CA before the first rotation. Its file counts more than the
-    /// `stored` copy, because an operator can put an extended certificate there.
+    /// Finds the client CA (index 0) or the peer CA (index 1) of a cluster that has never rotated.
+    /// The bundle takes precedence over the `stored` copy, because an operator can put a
+    /// certificate with extended validity there.
     fn initial_ca(
         &self,
         index: usize,

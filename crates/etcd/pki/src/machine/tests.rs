@@ -22,6 +22,7 @@ fn new_keyring() -> Keyring {
     SigningCas::generate(None).unwrap().into()
 }
 
+/// Creates the machine directory of a voter, with new CAs, their keys and fresh certificates.
 fn voter() -> (TempDir, MachineDir) {
     let dir = TempDir::new().unwrap();
     let machine = MachineDir(dir.path().into());

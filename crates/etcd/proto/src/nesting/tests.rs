@@ -1,4 +1,5 @@
-//! Transactions have the same encoding as `prost`'s, and their nesting is limited.
+//! Tests that `TxnRequest` encodes like a `prost`-generated message, and that its nesting is
+//! limited.
 
 extern crate std;
 
@@ -28,7 +29,7 @@ fn embedded(tag: u32, message: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A transaction that contains this many levels of transactions.
+/// Encodes a transaction with `levels` nested transactions.
 fn nested(levels: usize) -> Vec<u8> {
     (0..levels).fold(Vec::new(), |txn, _| embedded(SUCCESS, &embedded(REQUEST_TXN, &txn)))
 }
@@ -83,8 +84,8 @@ fn truncated_messages_are_rejected() {
     assert!(TxnRequest::decode(&[0x10, 1][..]).is_err(), "a number is not an operation");
 }
 
-/// Does everything that this crate can do with a transaction, on a stack smaller than the default
-/// of threads.
+/// Decodes, encodes, clones and formats deeply nested transactions on a smaller stack than a
+/// thread's default.
 #[test]
 fn requests_and_log_entries_have_the_same_nesting_limit() {
     let small = std::thread::Builder::new().stack_size(1 << 20);

@@ -1,4 +1,4 @@
-//! The answer to a range.
+//! A range response whose records are already encoded, so that it can be sent without copying them.
 
 use alloc::vec::Vec;
 
@@ -14,22 +14,22 @@ const KVS: u32 = 2;
 const MORE: u32 = 3;
 const COUNT: u32 = 4;
 
-/// Twin of [`etcdserverpb::RangeResponse`](crate::etcdserverpb::RangeResponse).
+/// The spliced form of [`etcdserverpb::RangeResponse`](crate::etcdserverpb::RangeResponse).
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct RangeResponse {
-    /// The member that answered, and its revision and term.
+    /// The responding member, with its revision and term.
     pub header: Option<ResponseHeader>,
     /// Encoded `mvccpb.KeyValue`s.
     pub kvs: Records,
-    /// Whether the range has further keys beyond the request's limit.
+    /// Whether the range has more keys beyond the request's limit.
     pub more: bool,
     /// How many keys the range has, regardless of the limit.
     pub count: i64,
 }
 
 impl RangeResponse {
-    /// Encodes the answer in several pieces. The first one begins with the contents of `buffer`.
-    /// The records are not copied: their pieces are returned unchanged.
+    /// Encodes the response as a list of chunks, the first of which starts with the contents of
+    /// `buffer`. The chunks that hold the records are moved into the list, not copied.
     #[must_use]
     pub fn into_pieces(self, mut buffer: BytesMut) -> Vec<Bytes> {
         self.encode_leading_fields(&mut buffer);

@@ -1,4 +1,4 @@
-//! The records of an answer, stored in the form in which they are sent.
+//! The records of a range response, buffered in protobuf wire format as a list of chunks.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::hash::{Hash, Hasher};
@@ -7,43 +7,43 @@ use core::{fmt, iter};
 use bytes::{Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint};
 
-/// The tag before the length of each record. It stands for field 2 with a message or `bytes`.
+/// The tag byte before each record: field 2, length-delimited.
 const TAG: u8 = 0x12;
 
-/// The longest prefix of a record: a tag and a length.
+/// The maximum length of a record's prefix, which is the tag and a varint length.
 const PREFIX_BYTES_MAX: usize = 11;
 
-/// The smallest capacity of a piece, except for the first. The first piece has the size of its
-/// record, because most ranges return one key.
+/// The minimum capacity of a chunk, except for the first. The first chunk is sized to its record,
+/// because most ranges return one key.
 const CHUNK_BYTES_MIN: usize = 4 << 10;
 
-/// The largest capacity of a piece, except for a larger record. Such a piece fills several HTTP/2
-/// frames. It is small in comparison to a long answer, whose pieces are freed one after the other
-/// while it is sent.
+/// The maximum capacity of a chunk, unless a single record is larger. This fills several HTTP/2
+/// frames, yet is small enough for a large response to be freed chunk by chunk as it is sent.
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// From this length on, [`Records::push_shared`] does not copy a record, but makes it a piece.
+/// The record size from which [`Records::push_shared`] uses the record as a chunk instead of
+/// copying it.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
-/// Encoded `KeyValue`s in the encoding of the field `kvs` of a range's answer. The answer is
-/// encoded while the records are read, and sent without another copy.
+/// A list of `KeyValue`s, encoded as the `kvs` field of a range response. The field is encoded as
+/// the records are read, and sent without another copy.
 ///
-/// The contents are in a box, so that this type is small. Answers to nested transactions contain it
-/// on the stack, once for each level.
+/// The contents are boxed to keep this type small, because responses to nested transactions hold
+/// one on the stack for each level.
 #[derive(Clone, Default)]
 pub struct Records(Option<Box<RecordChunks>>);
 
-/// The encoded records.
+/// The contents of a non-empty [`Records`].
 ///
 /// # Invariants
 ///
-/// - `pieces` and then `open` are the field's encoding. No piece is empty.
-/// - Each record is in one piece. Its prefix is also in one piece: the same one, or the end of the
-///   previous one.
+/// - `chunks`, followed by `tail`, is the field's encoding. No chunk is empty.
+/// - A record is never split across chunks, and neither is its prefix. The prefix is in the
+///   record's chunk, or at the end of the previous one.
 #[derive(Clone, Default)]
 struct RecordChunks {
     chunks: Vec<Bytes>,
-    /// The last piece, to which records are appended within its capacity.
+    /// The last chunk. Records are appended to it until its capacity is used up.
     tail: BytesMut,
     len: usize,
     encoded_len: usize,
@@ -52,13 +52,13 @@ struct RecordChunks {
 }
 
 impl Records {
-    /// How many records there are.
+    /// Returns the number of records.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |encoded| encoded.len)
     }
 
-    /// Whether there are no records.
+    /// Returns whether there are no records.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -90,7 +90,7 @@ impl Records {
         encoded.chunks.push(record);
     }
 
-    /// Adds other records, without a copy.
+    /// Appends all of `others`, without copying them.
     pub fn append(&mut self, others: Self) {
         let Some(others) = others.0 else { return };
         let encoded = self.0.get_or_insert_default();
@@ -101,7 +101,7 @@ impl Records {
         encoded.encoded_len += others.encoded_len;
     }
 
-    /// The records, in order.
+    /// Returns an iterator over the records, in order.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let mut chunks = self.chunks();
         let mut rest: &[u8] = &[];
@@ -112,7 +112,7 @@ impl Records {
             rest = &rest[1..];
             let length = decode_varint(&mut rest).expect("a prefix is whole");
             let length = usize::try_from(length).expect("it was the length of a slice");
-            // A large record is a piece of its own, after the piece that ends with its prefix.
+            // A large record is its own chunk, which follows the chunk that ends with its prefix.
             if rest.is_empty() && length > 0 {
                 rest = chunks.next().expect("a record is whole");
             }
@@ -122,7 +122,7 @@ impl Records {
         })
     }
 
-    /// The last record.
+    /// Returns the last record.
     #[must_use]
     pub fn last(&self) -> Option<&[u8]> {
         let last_len = self.0.as_ref()?.last_len;
@@ -130,19 +130,19 @@ impl Records {
         Some(&chunk[chunk.len() - last_len..])
     }
 
-    /// The bytes that a record of this length adds to the encoding.
+    /// Returns how many bytes a record of length `record_bytes` adds to the encoding.
     #[must_use]
     pub fn encoded_len_of(record_bytes: usize) -> usize {
         1 + prost::length_delimiter_len(record_bytes) + record_bytes
     }
 
-    /// The length of the encoding, in bytes.
+    /// Returns the length of the encoding, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
         self.0.as_ref().map_or(0, |encoded| encoded.encoded_len)
     }
 
-    /// The encoding, piece by piece.
+    /// Returns the chunks of the encoding.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
         self.0.iter().flat_map(|encoded| {
             let tail = Some(&encoded.tail[..]).filter(|tail| !tail.is_empty());
@@ -150,7 +150,7 @@ impl Records {
         })
     }
 
-    /// The encoding, piece by piece.
+    /// Consumes the records, and returns the chunks of their encoding.
     pub(crate) fn into_chunks(self) -> Vec<Bytes> {
         let mut encoded = self.0.unwrap_or_default();
         encoded.seal_tail();
@@ -165,13 +165,14 @@ impl RecordChunks {
         self.last_len = record_len;
     }
 
-    /// Begins another piece if `bytes` more bytes do not fit into the open one.
+    /// Starts a new chunk if `bytes` more bytes do not fit in the tail.
     fn reserve(&mut self, bytes: usize) {
         if self.tail.capacity() - self.tail.len() >= bytes {
             return;
         }
         self.seal_tail();
-        // The new piece is as large as all earlier ones together, within the limits.
+        // Grow geometrically: the new chunk is as large as all earlier ones together, within
+        // limits.
         let capacity = match self.encoded_len {
             0 => 0,
             total => total.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX),
@@ -186,7 +187,7 @@ impl RecordChunks {
     }
 }
 
-/// The tag and the length before a record.
+/// Encodes the tag and length of `record` in `into`, and returns the used portion.
 fn encode_prefix<'a>(record: &[u8], into: &'a mut [u8; PREFIX_BYTES_MAX]) -> &'a [u8] {
     into[0] = TAG;
     let mut remaining = &mut into[1..];
@@ -203,7 +204,7 @@ impl<R: AsRef<[u8]>> FromIterator<R> for Records {
     }
 }
 
-/// Compares the records and not the pieces in which they are stored.
+/// Compares the records, regardless of how they are split into chunks.
 impl PartialEq for Records {
     fn eq(&self, other: &Self) -> bool {
         self.encoded_len() == other.encoded_len() && self.iter().eq(other.iter())

@@ -1,4 +1,5 @@
-//! Each spliced message has the same encoding as its twin, and each can be decoded as the other.
+//! Tests that each spliced message has the same encoding as its ordinary counterpart, and that each
+//! can be decoded as the other.
 
 use alloc::vec;
 use core::fmt::Debug;
@@ -15,8 +16,8 @@ fn header() -> Option<ResponseHeader> {
     Some(ResponseHeader { cluster_id: 1, member_id: u64::MAX, revision: 300, raft_term: 4 })
 }
 
-/// Three records: one with every field set, one with a negative number, and the empty one. The
-/// encoding of the empty one is empty, and must still be in the answer.
+/// Returns three records: one with every field set, one with a negative number, and the default.
+/// The default encodes to zero bytes, but must still appear in the response.
 fn kvs() -> Vec<KeyValue> {
     let full = KeyValue {
         key: Bytes::from_static(b"k"),
@@ -73,7 +74,7 @@ fn delete_range() -> (etcdserverpb::DeleteRangeResponse, DeleteRangeResponse) {
     )
 }
 
-/// A transaction with an answer of each kind, the last one being `nested`.
+/// Returns a transaction response with one response of each kind, the last being `nested`.
 fn txn(
     nested: (etcdserverpb::TxnResponse, TxnResponse),
 ) -> (etcdserverpb::TxnResponse, TxnResponse) {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 const TABLE: &str = include_str!("../rpc.json");
 
-/// Everything that must not differ. Each fact is a line of text.
+/// The properties that must match, each as one line of text.
 type Facts = BTreeSet<String>;
 
 #[test]
@@ -33,7 +33,7 @@ fn the_protos_match_the_descriptors_of_etcd() {
     assert!(fields > 360, "the table has lost most of its {fields} fields");
 }
 
-/// The comparison notices every kind of change in the table.
+/// Checks that the comparison detects every kind of change to the table.
 #[test]
 fn every_kind_of_descriptor_change_is_detected() {
     let proto = facts_of_proto();
@@ -76,8 +76,8 @@ fn facts_of_table(table: &Value) -> Facts {
     facts("file", &table["files"])
 }
 
-/// The facts of a property at `path`. The order of lists does not matter. A property that is null
-/// or an empty list has no facts, like one that is missing.
+/// Flattens the property at `path` into facts. List order is ignored. A null or an empty list has
+/// no facts, like a missing property.
 fn facts(path: &str, value: &Value) -> Facts {
     match value {
         Value::Null => Facts::new(),
@@ -94,7 +94,7 @@ fn facts(path: &str, value: &Value) -> Facts {
     }
 }
 
-/// The facts of `proto/`, in the same form as those of the table.
+/// Returns the facts of `proto/`, in the same form as those of the table.
 fn facts_of_proto() -> Facts {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
     let mut compiler = protox::Compiler::new([root]).expect("the folder is there");
@@ -105,7 +105,7 @@ fn facts_of_proto() -> Facts {
     facts("file", &files.map(|file| read_file(&pool, &file)).collect())
 }
 
-/// Every `.proto` file under `directory`, so that the comparison covers all of them.
+/// Returns every `.proto` file under `directory`, so that the comparison covers all of them.
 fn find_protos(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in directory.read_dir().expect("the folder is readable") {
@@ -202,7 +202,7 @@ fn read_enum(pool: &DescriptorPool, enumeration: &EnumDescriptor) -> Value {
     json!({ "name": enumeration.name(), "since": since, "values": Value::from_iter(values) })
 }
 
-/// The release that an option of `versionpb` contains, if the option is set.
+/// Returns the etcd release in an element's `versionpb` option, if that option is set.
 fn since_version(pool: &DescriptorPool, kind: &str, options: DynamicMessage) -> Option<String> {
     let option = pool
         .get_extension_by_name(&format!("versionpb.etcd_version_{kind}"))

@@ -1,3 +1,3 @@
-//! Tests of the encoding: the descriptors are the same as etcd's.
+//! Wire compatibility tests, which check that the protobuf descriptors match etcd's.
 
 mod descriptors;

@@ -5,7 +5,8 @@ use simple_dns::rdata::SRV;
 
 use super::*;
 
-/// A name server without TCP. `fill` gets the reply and the size that the query offers.
+/// Starts a UDP-only name server. `fill` completes each reply, and gets the payload size that the
+/// query advertises.
 fn spawn_dns_server(fill: fn(&mut Packet<'_>, Option<u16>)) -> SocketAddr {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port is free");
     let address = socket.local_addr().expect("it is bound");

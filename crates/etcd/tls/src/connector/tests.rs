@@ -13,8 +13,8 @@ use super::{Connector, DialTarget, KEEPALIVE_IDLE};
 use crate::authority::{Authority, Subject};
 use crate::{Acceptor, ConnectError, ConnectErrorKind, Settings};
 
-/// An address that does not answer. Its listener's queue is full, so the kernel drops packets for
-/// new connections.
+/// An address at which connection attempts hang. The listener's backlog is full, so the kernel
+/// drops new SYN packets.
 struct BlackHole {
     _listener: TcpListener,
     _queued: TcpStream,
@@ -37,13 +37,13 @@ impl BlackHole {
     }
 }
 
-/// A member at an IPv4 address, and a silent IPv6 address with the same port.
+/// Returns an IPv4 listener, an IPv6 black hole on the same port, and both addresses, IPv6 first.
 async fn listener_and_black_hole() -> (TcpListener, BlackHole, Vec<SocketAddr>) {
     loop {
         let member = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a port is free");
         let address = member.local_addr().expect("it is bound");
         let unresponsive = SocketAddr::from((Ipv6Addr::LOCALHOST, address.port()));
-        // Another program may use the same port of IPv6.
+        // Retry if another process is using this port on IPv6.
         if let Some(black_hole) = BlackHole::bind(unresponsive).await {
             return (member, black_hole, vec![unresponsive, address]);
         }
@@ -68,7 +68,7 @@ impl TlsFixture {
     }
 }
 
-/// Connects to the URI and receives what the member sends.
+/// Connects to the URI, and reads everything that the server sends.
 async fn read_greeting(mut connector: Connector, uri: &str) -> String {
     let connecting = connector.call(Uri::try_from(uri).expect("this is a URI"));
     let stream = within("an address that answers", connecting).await;
@@ -83,7 +83,7 @@ async fn send_greeting(mut stream: impl super::Stream) {
     stream.shutdown().await.expect("the client reads");
 }
 
-/// Checks that the connector reaches the member at `host`, without and with TLS.
+/// Asserts that the connector reaches the server at `host`, both without and with TLS.
 async fn assert_connects<S: super::Stream>(
     fixture: &TlsFixture,
     connector: Connector,

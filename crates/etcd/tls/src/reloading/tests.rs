@@ -16,7 +16,8 @@ struct Fixture {
     load_count: Arc<AtomicUsize>,
 }
 
-/// A value that is the text of a file. The text `broken` is not usable.
+/// Creates a `Reloading` whose value is the text of one file. Loading fails if the text is
+/// `broken`.
 fn fixture() -> Fixture {
     let directory = TempDir::new().expect("a folder can be created");
     let file = directory.path().join("file");

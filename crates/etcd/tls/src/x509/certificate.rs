@@ -1,4 +1,4 @@
-//! Parses certificates.
+//! Parses X.509 certificates from DER, with the same checks as Go's `crypto/x509`.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,8 +16,8 @@ use super::policies::PolicyExtensions;
 use super::reader::{BOOLEAN, DerReader, INTEGER, OCTET_STRING, SEQUENCE, constructed, context};
 use super::signature::PublicKey;
 
-/// The first bytes of the identifiers of extensions (2.5.29). The following constants are the last
-/// bytes.
+/// The OID prefix of the standard extensions (2.5.29). The following constants are the last byte of
+/// each extension's OID.
 const EXTENSION_OID_PREFIX: [u8; 2] = [0x55, 0x1d];
 const SUBJECT_KEY_IDENTIFIER: u8 = 14;
 const KEY_USAGE: u8 = 15;
@@ -31,20 +31,20 @@ const AUTHORITY_KEY_IDENTIFIER: u8 = 35;
 const POLICY_CONSTRAINTS: u8 = 36;
 const EXTENDED_KEY_USAGE: u8 = 37;
 const INHIBIT_ANY_POLICY: u8 = 54;
-/// 1.3.6.1.5.5.7.1.1: addresses with information about the authority.
+/// The OID of the Authority Information Access extension: 1.3.6.1.5.5.7.1.1.
 const AUTHORITY_INFO_ACCESS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 1, 1];
 
-/// The bit in the first byte of the key usage that allows the key to sign certificates.
+/// The `keyCertSign` bit in the first byte of the key usage extension.
 const KEY_CERT_SIGN: u8 = 0x80 >> 5;
 
 /// A certificate that is well-formed by the rules of Go's `ParseCertificate`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Certificate {
-    /// The whole certificate.
+    /// The DER encoding of the whole certificate.
     pub(crate) der: Vec<u8>,
-    /// The bytes that the authority has signed.
+    /// The `TBSCertificate`: the bytes that the issuer signed.
     pub(super) tbs: Vec<u8>,
-    /// The algorithm of the signature, with its parameters.
+    /// The signature algorithm's OID and parameters.
     pub(super) signature_algorithm: Vec<u8>,
     pub(super) signature: Vec<u8>,
     pub(super) key: PublicKey,
@@ -53,22 +53,21 @@ pub(crate) struct Certificate {
     pub(crate) not_before: UnixTime,
     pub(super) not_after: UnixTime,
     pub(super) extensions: Extensions,
-    /// From 1 to 3.
+    /// The X.509 version, from 1 to 3.
     pub(super) version: u64,
     serial: Vec<u8>,
 }
 
-/// The contents of the extensions. A certificate of version 1 has none.
+/// The parsed extensions. Only X.509 v3 certificates have any.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Extensions {
-    /// Whether the subject is an authority, if there are basic constraints.
+    /// The CA flag of the basic constraints, or `None` if that extension is absent.
     pub(super) is_ca: Option<bool>,
-    /// How many other authorities a chain may have between this one and the certificate of a host
-    /// or user.
+    /// The maximum number of intermediate CAs between this CA and the leaf certificate.
     pub(super) path_length_max: Option<u64>,
-    /// Whether the key may sign certificates, if there is a key usage.
+    /// Whether the key usage allows signing certificates, or `None` without a key usage.
     pub(super) can_sign_certificates: Option<bool>,
-    /// The identifiers of the purposes of the key. Without any, all purposes are allowed.
+    /// The OIDs of the allowed extended key usages. If there are none, every usage is allowed.
     pub(super) extended_key_usages: Vec<Vec<u8>>,
     pub(super) sans: Option<SubjectAltNames>,
     pub(super) constraints: Option<NameConstraints>,
@@ -78,7 +77,7 @@ pub(super) struct Extensions {
 }
 
 impl Certificate {
-    /// Parses a certificate in DER. Errors are in Go's words if Go has the same error.
+    /// Parses a DER-encoded certificate. Error messages match Go's where Go has the same error.
     pub(crate) fn parse(der: &[u8]) -> Result<Self, CertificateSyntaxError> {
         let mut input = DerReader::new(der);
         let mut outer = input.read_nested(SEQUENCE).ok_or(Malformed("certificate"))?;
@@ -129,42 +128,43 @@ impl Certificate {
         })
     }
 
-    /// The subject's common name, which may be empty.
+    /// Returns the subject's common name, which may be empty.
     pub(crate) fn common_name(&self) -> &str {
         &self.subject.common_name
     }
 
-    /// The last time at which the certificate is valid.
+    /// Returns the last time at which the certificate is valid.
     pub(crate) fn not_after(&self) -> UnixTime {
         self.not_after
     }
 
-    /// The hosts that the certificate is valid for.
+    /// Returns the DNS SANs.
     pub(crate) fn hosts(&self) -> &[String] {
         self.extensions.sans.as_ref().map_or(&[], |names| &names.hosts)
     }
 
-    /// The addresses that the certificate is valid for.
+    /// Returns the IP SANs.
     pub(crate) fn addresses(&self) -> &[IpAddr] {
         self.extensions.sans.as_ref().map_or(&[], |names| &names.addresses)
     }
 
-    /// The serial number without leading zeros.
+    /// Returns the serial number without leading zeros.
     pub(crate) fn serial(&self) -> &[u8] {
         &self.serial
     }
 
-    /// The subject's name in DER.
+    /// Returns the DER-encoded subject name.
     pub(crate) fn subject_der(&self) -> &[u8] {
         &self.subject.der
     }
 
-    /// The public key with its algorithm, in DER.
+    /// Returns the DER-encoded `SubjectPublicKeyInfo`.
     pub(crate) fn spki_der(&self) -> &[u8] {
         &self.key.der
     }
 
-    /// The subject in text form, such as `CN=client,O=example`. If it is empty, the serial number.
+    /// Returns the subject as text, such as `CN=client,O=example`, or the serial number if the
+    /// subject is empty.
     pub(crate) fn display_name(&self) -> String {
         let name = RdnSequence::from_der(&self.subject.der).map(|name| name.to_string());
         name.ok().filter(|name| !name.is_empty()).unwrap_or_else(|| {
@@ -174,7 +174,7 @@ impl Certificate {
     }
 }
 
-/// A number without leading zeros, so that equal numbers have equal bytes.
+/// Strips the leading zero bytes from a big-endian number, so that equal numbers have equal bytes.
 pub(crate) fn strip_leading_zeros(number: &[u8]) -> &[u8] {
     let zeros = number.iter().take_while(|byte| **byte == 0).count();
     &number[zeros..]
@@ -200,7 +200,7 @@ fn read_time(fields: &mut DerReader<'_>) -> Result<UnixTime, CertificateSyntaxEr
     Ok(UnixTime::since_unix_epoch(time.to_unix_duration()))
 }
 
-/// Reads the extensions from the last fields.
+/// Parses the extensions from the remaining fields of the `TBSCertificate`.
 fn extensions(mut fields: DerReader<'_>) -> Result<Extensions, CertificateSyntaxError> {
     let mut parsed = Extensions::default();
     if !fields.peek_tag(constructed(3)) {
@@ -229,7 +229,7 @@ fn extensions(mut fields: DerReader<'_>) -> Result<Extensions, CertificateSyntax
 }
 
 impl Extensions {
-    /// Reads one extension. Returns whether all of it is supported.
+    /// Parses one extension into `self`. Returns whether the extension is fully supported.
     fn parse_extension(
         &mut self,
         id: &[u8],
@@ -250,7 +250,7 @@ impl Extensions {
         match *number {
             KEY_USAGE => {
                 let bits = DerReader::new(value).read_bit_string().ok_or(Invalid("key usage"))?.0;
-                // As in Go's `CheckSignatureFrom`, a key usage without any bit is ignored.
+                // As in Go's `CheckSignatureFrom`, a key usage with no bits set is ignored.
                 let has_any_bit = bits.iter().any(|byte| *byte != 0);
                 let signs = bits.first().is_some_and(|byte| byte & KEY_CERT_SIGN != 0);
                 self.can_sign_certificates = has_any_bit.then_some(signs);
@@ -258,8 +258,8 @@ impl Extensions {
             BASIC_CONSTRAINTS => self.read_basic_constraints(sequence("basic constraints")?)?,
             SUBJECT_ALTERNATIVE_NAMES => {
                 let names = SubjectAltNames::read(value)?;
-                // As in Go, the extension counts as unsupported if it has only names of other
-                // kinds.
+                // As in Go, the extension counts as unsupported if all its names are of unsupported
+                // types.
                 let is_supported = !names.is_empty();
                 self.sans = Some(names);
                 return Ok(is_supported);
@@ -313,7 +313,8 @@ impl Extensions {
     }
 }
 
-/// Checks a list of sequences. Their contents have no effect, but Go rejects malformed ones.
+/// Runs `check` on each item in a SEQUENCE of SEQUENCEs. The values are never used, but Go rejects
+/// malformed ones.
 fn check_each(value: &[u8], check: fn(DerReader<'_>) -> Option<()>) -> Option<()> {
     let mut list = DerReader::new(value).read_nested(SEQUENCE)?;
     while !list.is_empty() {
@@ -322,13 +323,13 @@ fn check_each(value: &[u8], check: fn(DerReader<'_>) -> Option<()>) -> Option<()
     Some(())
 }
 
-/// Checks an address with information about the authority.
+/// Checks the syntax of one entry in the Authority Information Access extension.
 fn check_access_description(mut fields: DerReader<'_>) -> Option<()> {
     fields.read_oid()?;
     fields.skip_optional(URI)
 }
 
-/// Checks a distribution point of revocation lists.
+/// Checks the syntax of one CRL distribution point.
 fn check_distribution_point(mut fields: DerReader<'_>) -> Option<()> {
     if fields.peek_tag(constructed(0)) {
         let mut names = fields.read_nested(constructed(0))?.read_nested(constructed(0))?;

@@ -1,4 +1,4 @@
-//! Builds and checks chains: from a certificate over intermediate ones to a trusted authority.
+//! Builds and validates certificate chains, from a leaf through intermediate CAs to a trusted root.
 
 use std::ops::RangeInclusive;
 
@@ -9,26 +9,27 @@ use x509_cert::der::DateTime;
 use super::error::{ChainViolation, SignatureError};
 use super::{Certificate, constraints, policies, signature};
 
-/// The most signatures that are verified for one certificate, as in Go (`maxChainSignatureChecks`).
-/// Otherwise a client could keep a processor busy with many certificates that sign each other.
+/// The maximum number of signature checks for one certificate, as in Go
+/// (`maxChainSignatureChecks`). Without a limit, a client could burn CPU time by sending many
+/// certificates that sign each other.
 const SIGNATURE_CHECKS_MAX: usize = 100;
 
-/// The sizes of RSA keys that Go accepts (`checkKeySize` of both `crypto/rsa` and `crypto/tls`).
+/// The RSA key sizes that Go accepts (`checkKeySize` in both `crypto/rsa` and `crypto/tls`).
 const RSA_BITS: RangeInclusive<usize> = 1024..=8192;
 
-/// The identifiers of key purposes (RFC 5280, 4.2.1.12).
+/// The OIDs of extended key usages (RFC 5280, 4.2.1.12).
 const ANY_EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x25, 0];
 const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 
-/// What a certificate is used for.
+/// The role for which a certificate is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CertificateRole<'a> {
-    /// It authenticates a client.
+    /// A client.
     Client,
-    /// It authenticates the server with this name or address.
+    /// A server with this DNS name or IP address.
     Server(&'a str),
-    /// It authenticates a server, with any name.
+    /// A server, without hostname verification.
     AnyServer,
 }
 
@@ -37,16 +38,16 @@ pub(crate) enum CertificateRole<'a> {
 #[error("{why}")]
 pub(crate) struct InvalidCertificate {
     pub(crate) kind: InvalidCertificateKind,
-    /// The reason, in Go's words.
+    /// The reason, worded as in Go.
     pub(crate) why: String,
 }
 
-/// The kinds of problems for which TLS has different alerts.
+/// The kinds of verification failure for which TLS has distinct alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InvalidCertificateKind {
-    /// The certificate or an authority has expired or is not yet valid.
+    /// The certificate or one of its CAs has expired or is not yet valid.
     Expired,
-    /// No trusted authority has signed the certificate.
+    /// No trusted CA has signed the certificate.
     UnknownCa,
     /// Any other problem.
     Other,
@@ -58,13 +59,14 @@ impl InvalidCertificate {
     }
 }
 
-/// The trusted certificates. Most are authorities, but any certificate can be trusted.
+/// The trusted certificates. They are usually CAs, but a leaf certificate can also be trusted
+/// directly.
 #[derive(Clone, Debug)]
 pub(crate) struct TrustStore {
     trusted: Vec<Certificate>,
 }
 
-/// The place of an authority in a chain. Each place has its own rules.
+/// Whether a CA is the trusted root of a chain or an intermediate. Different rules apply to each.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ChainPosition {
     Trusted,
@@ -82,7 +84,8 @@ impl TrustStore {
         self.trusted.iter()
     }
 
-    /// Verifies a certificate, as Go's `Verify` does. `intermediates` may be intermediate certificates.
+    /// Verifies a leaf certificate, as Go's `Verify` does. `intermediates` are the untrusted
+    /// certificates that may be used to build a chain.
     pub(crate) fn verify(
         &self,
         certificate: &Certificate,
@@ -94,8 +97,8 @@ impl TrustStore {
         certificate.check_key()?;
         let is_too_large =
             |cert: &Certificate| cert.key.rsa_bits().is_some_and(|bits| bits > *RSA_BITS.end());
-        // Go's handshakes refuse such a key in any certificate, even if no chain needs it, because
-        // verifying signatures with large keys is slow.
+        // Go's handshake rejects an oversized RSA key in any certificate, even one that no chain
+        // needs, because verifying signatures with large keys is slow.
         if intermediates.iter().any(is_too_large) {
             let why = format!("tls: a certificate has an RSA key of over {} bits", RSA_BITS.end());
             return Err(InvalidCertificate::other(why));
@@ -110,7 +113,7 @@ impl TrustStore {
                 SERVER_AUTH
             }
         };
-        // As in Go, a certificate that is itself trusted needs no authority.
+        // As in Go, a certificate that is itself in the trust store needs no issuer.
         let is_trusted = self.trusted.iter().any(|trusted| trusted.der == certificate.der);
         let chains = if is_trusted {
             vec![vec![certificate]]
@@ -133,7 +136,7 @@ impl TrustStore {
     }
 }
 
-/// Checks the rules for a chain as a whole.
+/// Checks the rules that apply to a whole chain: policies, extended key usage and name constraints.
 fn check_chain(chain: &[&Certificate], purpose: &[u8]) -> Result<(), ChainViolation> {
     if !policies::are_valid(chain) {
         return Err(ChainViolation::Policies);
@@ -149,27 +152,26 @@ fn check_chain(chain: &[&Certificate], purpose: &[u8]) -> Result<(), ChainViolat
     Ok(constraints::check(chain)?)
 }
 
-/// The search for chains.
+/// A depth-first search for chains from a leaf to a trusted certificate.
 struct ChainBuilder<'a> {
     trusted: &'a [Certificate],
     intermediates: &'a [Certificate],
     now: UnixTime,
     algorithms: WebPkiSupportedAlgorithms,
-    /// How many signatures were verified so far.
+    /// The number of signature checks so far.
     signature_checks: usize,
 }
 
 impl<'a> ChainBuilder<'a> {
-    /// Finds all chains that begin with this one and end with a trusted certificate, as Go's
-    /// `buildChains` does.
+    /// Returns every way to extend `chain` to a trusted certificate, as Go's `buildChains` does.
     fn build_chains(
         &mut self,
         chain: &[&'a Certificate],
     ) -> Result<Vec<Chain<'a>>, InvalidCertificate> {
         let last = chain[chain.len() - 1];
         let mut chains = Vec::new();
-        // `error` is the problem of the last candidate that has signed. `hint` is the problem of
-        // the first rejected candidate.
+        // `error` is the failure of the last candidate with a valid signature. `hint` explains why
+        // the first rejected candidate was rejected.
         let (mut error, mut hint) = (None, None);
         let candidates = self.trusted.iter().map(|candidate| (ChainPosition::Trusted, candidate));
         let intermediates =
@@ -229,7 +231,7 @@ impl Certificate {
         ca.subject.der == self.issuer.der && self.check_signature(ca, algorithms).is_ok()
     }
 
-    /// Checks that an authority has signed this certificate and is allowed to sign certificates, as
+    /// Checks that `issuer` has signed this certificate and is allowed to sign certificates, as
     /// Go's `CheckSignatureFrom` does.
     fn check_signature(
         &self,
@@ -237,7 +239,8 @@ impl Certificate {
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<(), SignatureError> {
         let extensions = &issuer.extensions;
-        // Certificates before version 3 have no extensions, so they cannot declare an authority.
+        // Certificates before X.509 v3 have no extensions, so they cannot carry the CA flag. They
+        // count as CAs.
         let is_ca = extensions.is_ca.unwrap_or(issuer.version < 3);
         if !is_ca || extensions.can_sign_certificates == Some(false) {
             return Err(SignatureError::IssuerIsNoCa);
@@ -245,8 +248,8 @@ impl Certificate {
         signature::check(self, &issuer.key, algorithms)
     }
 
-    /// Checks the rules for an authority, as Go's `isValid` does. The chain has `intermediates_below` other
-    /// authorities before this one.
+    /// Checks that this certificate is a valid CA at `position`, as Go's `isValid` does.
+    /// `intermediates_below` is the number of CAs between it and the leaf.
     fn check_ca(
         &self,
         position: ChainPosition,
@@ -267,7 +270,7 @@ impl Certificate {
         }
     }
 
-    /// Checks that handshakes support the kind and size of the key.
+    /// Checks that the key's type and size are supported in handshakes.
     fn check_key(&self) -> Result<(), InvalidCertificate> {
         match self.key.rsa_bits() {
             Some(bits) if !RSA_BITS.contains(&bits) => {
@@ -307,8 +310,8 @@ impl Certificate {
         Err(InvalidCertificate { kind: InvalidCertificateKind::Expired, why })
     }
 
-    /// Whether both certificates have the same subject, names and key. A chain must not contain
-    /// both, as in Go's `alreadyInChain`.
+    /// Returns whether both certificates have the same subject, SANs and key. A chain must not
+    /// contain both, as in Go's `alreadyInChain`.
     fn is_same_as(&self, other: &Self) -> bool {
         let names = |certificate: &Self| {
             certificate.extensions.sans.as_ref().map(|names| names.der.clone())
@@ -325,7 +328,7 @@ impl Certificate {
     }
 }
 
-/// A time as Go writes it.
+/// Formats a time as Go's error messages do.
 fn format_time(time: UnixTime) -> String {
     let since = std::time::Duration::from_secs(time.as_secs());
     DateTime::from_unix_duration(since)

@@ -1,4 +1,5 @@
-//! Name constraints: an authority may be limited to some hosts, addresses, mailboxes and URIs.
+//! X.509 name constraints, which limit the DNS names, IP addresses, email addresses and URIs that a
+//! CA may issue certificates for.
 
 use std::net::IpAddr;
 
@@ -10,24 +11,24 @@ use super::names::{
 };
 use super::reader::{DerReader, SEQUENCE, constructed};
 
-/// The names that an authority may certify, and those that it may not.
+/// The name constraints extension of a CA: the names that it may and may not certify.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NameConstraints {
     permitted: NameSubtrees,
     excluded: NameSubtrees,
 }
 
-/// Sets of names and of addresses.
+/// The permitted or the excluded names, by type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct NameSubtrees {
     hosts: Vec<String>,
     networks: Vec<IpNetwork>,
-    /// Domains, or whole mailboxes with `@`.
+    /// Domains, or complete email addresses.
     emails: Vec<String>,
     uri_hosts: Vec<String>,
 }
 
-/// A network of addresses: those that are equal in the bits of a mask.
+/// An IP network, as an address and a subnet mask.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct IpNetwork {
     address: Vec<u8>,
@@ -35,7 +36,7 @@ struct IpNetwork {
 }
 
 impl NameConstraints {
-    /// Reads the extension's value. Also returns whether all kinds of names in it are supported.
+    /// Parses the extension's value. Also returns whether all name types in it are supported.
     pub(super) fn read(value: &[u8]) -> Result<(Self, bool), CertificateSyntaxError> {
         const BAD: CertificateSyntaxError = Invalid("NameConstraints extension");
         let mut outer = DerReader::new(value);
@@ -62,7 +63,7 @@ impl NameConstraints {
         Ok((parsed, is_supported))
     }
 
-    /// Checks the names of a certificate below an authority with these constraints.
+    /// Checks the SANs of a certificate that was issued under a CA with these constraints.
     fn check(&self, names: &SubjectAltNames) -> Result<(), NameViolation> {
         let Self { permitted, excluded } = self;
         for address in &names.addresses {
@@ -104,11 +105,11 @@ impl NameConstraints {
     }
 }
 
-/// Whether a host is in a domain.
+/// A function that takes a host and a domain, and returns whether the host is in the domain.
 type DomainMatcher = fn(&str, &str) -> bool;
 
-/// Checks a name against the constraints of its kind. If there are permitted names, it must be
-/// among them. It must not be among the excluded names.
+/// Checks a name against the constraints for its type. The name must match a permitted constraint,
+/// if there are any, and must not match an excluded one.
 fn check_name<T>(
     kind: &'static str,
     name: &str,
@@ -127,7 +128,7 @@ fn check_name<T>(
 }
 
 impl NameSubtrees {
-    /// Reads a list of names. Returns whether all kinds of names in it are supported.
+    /// Parses a list of subtrees into `self`. Returns whether all name types in it are supported.
     fn read(&mut self, mut list: DerReader<'_>) -> Result<bool, CertificateSyntaxError> {
         let mut is_supported = true;
         while !list.is_empty() {
@@ -168,7 +169,7 @@ impl IpNetwork {
             return Err(CertificateSyntaxError::IpConstraintLength(bytes.len()));
         }
         let (address, mask) = bytes.split_at(bytes.len() / 2);
-        // A mask has ones and then only zeros.
+        // A valid mask is a run of ones followed by a run of zeros.
         let ones: u32 = mask.iter().map(|byte| byte.leading_ones()).sum();
         if ones != mask.iter().map(|byte| byte.count_ones()).sum()
             || !is_zero_after_partial_byte(mask)
@@ -186,7 +187,7 @@ impl IpNetwork {
                 .all(|((byte, network_byte), mask)| byte & mask == network_byte & mask)
     }
 
-    /// Like `contains`, but an IPv4 address in the form of IPv6 needs a network of that form.
+    /// Like `contains`, but an IPv4-mapped IPv6 address matches only an IPv4-mapped network.
     fn permits(&self, bytes: &[u8]) -> bool {
         const IPV4_MAPPED_PREFIX: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff];
         self.contains(bytes)
@@ -202,7 +203,8 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// Sorts networks, and removes those within their predecessor, as Go's `sortAndPrune` does.
+/// Sorts the networks, and removes each one that is contained in its predecessor, as Go's
+/// `sortAndPrune` does.
 fn sort_and_prune(networks: &mut Vec<IpNetwork>) {
     networks.sort_by(|one, other| (one.address.len(), one).cmp(&(other.address.len(), other)));
     networks.dedup_by(|next, previous| {
@@ -211,21 +213,20 @@ fn sort_and_prune(networks: &mut Vec<IpNetwork>) {
     });
 }
 
-/// Whether sorted networks permit an address. Like Go, this tries only the nearest one. That makes
-/// a difference if the address of a network has bits outside of its mask.
+/// Returns whether the sorted `networks` permit an address. Like Go, this tries only the nearest
+/// network. That changes the result if a network's address has bits set outside its mask.
 fn is_permitted(networks: &[IpNetwork], bytes: &[u8]) -> bool {
     let mut family = networks.iter().filter(|network| network.address.len() == bytes.len());
     let nearest = family.clone().rfind(|network| *network.address <= *bytes);
     nearest.or_else(|| family.next()).is_some_and(|network| network.permits(bytes))
 }
 
-/// Whether all bytes after the first incomplete byte of a mask are zero.
+/// Returns whether every byte of `mask` that follows a byte other than `0xff` is zero.
 fn is_zero_after_partial_byte(mask: &[u8]) -> bool {
     mask.windows(2).all(|pair| pair[0] == 0xff || pair[1] == 0)
 }
 
-/// Checks the names of each certificate in a chain against the constraints of all authorities above
-/// it.
+/// Checks the SANs of each certificate in a chain against the constraints of every CA above it.
 pub(super) fn check(chain: &[&Certificate]) -> Result<(), NameViolation> {
     for (position, certificate) in chain.iter().enumerate() {
         let Some(names) = &certificate.extensions.sans else { continue };
@@ -238,8 +239,8 @@ pub(super) fn check(chain: &[&Certificate]) -> Result<(), NameViolation> {
     Ok(())
 }
 
-/// Whether a host is equal to a domain or below it. If the domain begins with a dot, only hosts
-/// below it count.
+/// Returns whether `host` is `domain` or a subdomain of it. If `domain` starts with a dot, only
+/// subdomains match.
 fn is_in_domain(host: &str, domain: &str) -> bool {
     let Some(start) = host.len().checked_sub(domain.len()) else { return false };
     let (prefix, suffix) = host.as_bytes().split_at(start);
@@ -250,7 +251,8 @@ fn is_in_domain(host: &str, domain: &str) -> bool {
             || prefix.ends_with(b"."))
 }
 
-/// Whether a host, or a host that matches it if it begins with `*`, is in a domain.
+/// Like [`is_in_domain`], but a wildcard host also matches if it could expand to a name in
+/// `domain`.
 fn may_be_in_domain(host: &str, domain: &str) -> bool {
     let parents = (after_first_label(host), after_first_label(domain));
     let has_same_parent =
@@ -258,12 +260,12 @@ fn may_be_in_domain(host: &str, domain: &str) -> bool {
     is_in_domain(host, domain) || (host.starts_with('*') && has_same_parent)
 }
 
-/// The rest of a name after its first label, with the dot.
+/// Returns the rest of a name after its first label, including the dot.
 fn after_first_label(name: &str) -> Option<&str> {
     name.find('.').map(|dot| &name[dot..])
 }
 
-/// The host of a URI, which must be a name.
+/// Returns the host of a URI without the port. Fails unless the host is a DNS name.
 fn uri_dns_name(uri: &str) -> Result<String, NameViolation> {
     let host = uri_host(uri).unwrap_or_default();
     let host = match host.rsplit_once(':') {
@@ -282,7 +284,8 @@ fn uri_dns_name(uri: &str) -> Result<String, NameViolation> {
     Ok(host.to_owned())
 }
 
-/// The local part of a mailbox without quotes and escapes, and its domain (RFC 2821, 4.1.2).
+/// Splits an email address into its unquoted and unescaped local part, and its domain (RFC 2821,
+/// 4.1.2).
 fn split_mailbox(mailbox: &str) -> Option<(String, &str)> {
     let is_quoted = mailbox.starts_with('"');
     let (mut rest, mut local) = (mailbox[usize::from(is_quoted)..].chars(), String::new());

@@ -1,17 +1,17 @@
-//! Checks whether a certificate is valid for a host. Only the subject alternative names count, and
-//! not the common name.
+//! Hostname verification. Only the subject alternative names (SANs) count; the common name is
+//! ignored.
 
 use std::net::IpAddr;
 
 use super::Certificate;
 use super::chain::InvalidCertificate;
 
-/// An error lists the certificate's names only if there are fewer than this.
+/// An error message lists the certificate's SANs only if there are fewer than this.
 const LISTED_NAMES_MAX: usize = 100;
 
 impl Certificate {
-    /// Checks that the certificate is valid for a host, which is a name or an address, as Go's
-    /// `VerifyHostname` does.
+    /// Checks that the certificate is valid for `host`, which is a DNS name or an IP address, as
+    /// Go's `VerifyHostname` does.
     pub(crate) fn check_host(&self, host: &str) -> Result<(), InvalidCertificate> {
         let unbracketed =
             host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -60,8 +60,8 @@ impl Certificate {
     }
 }
 
-/// Whether a name in a certificate matches a host. The name may begin with `*`. A text that is not
-/// a valid host name must be equal.
+/// Returns whether the DNS SAN `pattern`, which may be a wildcard, matches `host`. If either is not
+/// a valid host name, they must be equal, ignoring case.
 fn matches_pattern(pattern: &str, host: &str) -> bool {
     let host_labels = host.strip_suffix('.').unwrap_or(host);
     if !is_valid_hostname(host_labels) || !(is_valid_hostname(pattern) || is_wildcard(pattern)) {
@@ -76,7 +76,7 @@ fn matches_pattern(pattern: &str, host: &str) -> bool {
     }
 }
 
-/// Whether `*` is the first label of a pattern, and only the first.
+/// Returns whether `pattern` is `*.` followed by a valid host name.
 fn is_wildcard(pattern: &str) -> bool {
     pattern.strip_prefix("*.").is_some_and(is_valid_hostname)
 }

@@ -1,4 +1,4 @@
-//! Checks public keys, as Go's `parsePublicKey` does.
+//! Validates the public keys in certificates, as Go's `parsePublicKey` does.
 //!
 //! A malformed key makes its certificate malformed, even if no chain uses the key.
 
@@ -9,22 +9,22 @@ use aws_lc_sys as aws_lc;
 use super::error::CertificateSyntaxError::{self, Invalid};
 use super::reader::{DerReader, NULL, SEQUENCE};
 
-/// The identifiers of the kinds of keys that Go parses in certificates.
+/// The OIDs of the key algorithms that Go parses in certificates.
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 const DSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x38, 4, 1];
 const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
 const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 
-/// The identifiers of curves.
+/// The OIDs of the elliptic curves.
 const P224: &[u8] = &[0x2b, 0x81, 4, 0, 33];
 const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 const P384: &[u8] = &[0x2b, 0x81, 4, 0, 34];
 const P521: &[u8] = &[0x2b, 0x81, 4, 0, 35];
 
-/// The first byte of a point with both coordinates.
+/// The first byte of an elliptic curve point in uncompressed form.
 const UNCOMPRESSED: u8 = 4;
 
-/// Checks a key with this algorithm. Keys of unknown kinds pass.
+/// Checks that `key` is well-formed for the algorithm `oid`. Keys with an unknown algorithm pass.
 pub(super) fn check(
     oid: &[u8],
     parameters: &[u8],
@@ -40,12 +40,14 @@ pub(super) fn check(
     }
 }
 
-/// Whether Go verifies signatures with the exponent of this RSA key. AWS-LC allows two more bits.
+/// Returns whether this RSA key's exponent is small enough for Go to verify signatures with it.
+/// AWS-LC allows two more bits.
 pub(super) fn has_usable_exponent(key: &[u8]) -> bool {
     rsa_exponent(key).is_some_and(|exponent| exponent.len() <= size_of::<i32>())
 }
 
-/// The exponent of a well-formed RSA key, in two's complement.
+/// Returns the exponent of an RSA public key in two's complement, or `None` if the key is
+/// malformed.
 fn rsa_exponent(key: &[u8]) -> Option<&[u8]> {
     let mut fields = DerReader::new(key).read_nested(SEQUENCE)?;
     read_positive_integer(&mut fields)?;
@@ -72,8 +74,9 @@ fn check_ec_point(parameters: &[u8], key: &[u8]) -> Result<(), CertificateSyntax
         Some(_) => return Err(CertificateSyntaxError::UnsupportedCurve),
         None => return Err(Invalid("ECDSA parameters")),
     };
-    // SAFETY: the group is static, and the slice is as long as it says. The point is used only if
-    // it is not null, and is freed once. The library accepts null as the context, and for freeing.
+    // SAFETY: the group is static, and `data` points to `length` readable bytes. The point is used
+    // only if it is not null, and is freed once. AWS-LC accepts a null context, and freeing a null
+    // point.
     let is_on_curve = unsafe {
         let point = aws_lc::EC_POINT_new(group());
         let (data, length) = (key.as_ptr(), key.len());

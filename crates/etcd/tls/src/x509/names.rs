@@ -1,20 +1,20 @@
-//! Names in certificates: those of subjects and issuers, and the hosts, addresses, mailboxes and
-//! URIs that a certificate is valid for.
+//! Parses the names in a certificate: the distinguished names of the subject and the issuer, and
+//! the subject alternative names (SANs).
 
 use std::net::IpAddr;
 
 use super::error::CertificateSyntaxError::{self, Invalid};
 use super::reader::{DerReader, SEQUENCE, SET, context};
 
-/// The tags of alternative names, and of their constraints.
+/// The `GeneralName` tags, which SANs and name constraints both use.
 pub(super) const RFC822_NAME: u8 = context(1);
 pub(super) const DNS_NAME: u8 = context(2);
 pub(super) const URI: u8 = context(6);
 pub(super) const IP_ADDRESS: u8 = context(7);
 
-/// The attribute of the common name: 2.5.4.3.
+/// The OID of the common name attribute: 2.5.4.3.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-/// The attribute of the organization: 2.5.4.10.
+/// The OID of the organization attribute: 2.5.4.10.
 const ORGANIZATION: &[u8] = &[0x55, 4, 10];
 
 const UTF8_STRING: u8 = 0x0c;
@@ -24,7 +24,8 @@ const T61_STRING: u8 = 0x14;
 const IA5_STRING: u8 = 0x16;
 const BMP_STRING: u8 = 0x1e;
 
-/// The name of a subject or an issuer, as far as it is compared or displayed.
+/// The distinguished name of a subject or an issuer. Only the attributes that are compared or
+/// displayed are extracted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct X509Name {
     /// The whole name in DER. Two names are equal if their DER is equal.
@@ -59,7 +60,7 @@ impl X509Name {
     }
 }
 
-/// Decodes a string of a name, as Go's `parseASN1String` does.
+/// Decodes an attribute value of any ASN.1 string type, as Go's `parseASN1String` does.
 fn decode_string(tag: u8, bytes: &[u8]) -> Result<String, &'static str> {
     let decode_if_all = |is_allowed: fn(&u8) -> bool, error| {
         let text = bytes.iter().all(is_allowed).then(|| String::from_utf8_lossy(bytes));
@@ -92,16 +93,16 @@ fn decode_string(tag: u8, bytes: &[u8]) -> Result<String, &'static str> {
     }
 }
 
-/// Whether a PrintableString may contain this byte. The standard excludes `*` and `&`, but existing
-/// certificates use them.
+/// Returns whether a PrintableString may contain this byte. The standard excludes `*` and `&`, but
+/// existing certificates use them.
 fn is_printable(byte: &u8) -> bool {
     byte.is_ascii_alphanumeric() || b"'()+,-./ :=?*&".contains(byte)
 }
 
-/// The subject alternative names: everything that a certificate is valid for.
+/// The subject alternative names (SANs) of a certificate, by type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SubjectAltNames {
-    /// The extension's value.
+    /// The DER-encoded value of the extension.
     pub(super) der: Vec<u8>,
     pub(super) hosts: Vec<String>,
     pub(super) addresses: Vec<IpAddr>,
@@ -143,7 +144,7 @@ impl SubjectAltNames {
         Ok(sans)
     }
 
-    /// Whether there is no name of a supported kind.
+    /// Returns whether there is no name of a supported type.
     pub(super) fn is_empty(&self) -> bool {
         self.hosts.is_empty()
             && self.addresses.is_empty()
@@ -157,24 +158,27 @@ pub(super) fn parse_ip_address(bytes: &[u8]) -> Option<IpAddr> {
     ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
-/// The host of a URI with its port, which may be empty. Returns `None` if the text is not a URI.
+/// Returns the host and port of a URI, which may be an empty string. Returns `None` if `uri` is not
+/// a URI.
 pub(super) fn uri_host(uri: &str) -> Option<String> {
-    // `urls` demands UTF-8, and Go does not. So each escape beyond ASCII becomes that of a control
-    // character. In a certificate, both are invalid in the host and valid elsewhere.
+    // The `urls` crate requires percent-escapes to decode to UTF-8, and Go does not. So replace
+    // each non-ASCII escape with the escape of a control character. In a certificate, both are
+    // invalid in the host and valid elsewhere.
     let uri = "89abcdefABCDEF"
         .chars()
         .fold(uri.to_owned(), |uri, digit| uri.replace(&format!("%{digit}"), "%1"));
     urls::host_of(&uri).ok()
 }
 
-/// The place where a domain occurs. Only in a constraint may it begin with a dot.
+/// Whether a domain appears in a name or in a name constraint. Only a constraint may start with a
+/// dot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DomainContext {
     InName,
     InConstraint,
 }
 
-/// Whether a text may be a domain, by the lax rules of Go's `domainNameValid`.
+/// Returns whether `text` is a valid domain, by the lax rules of Go's `domainNameValid`.
 pub(super) fn is_domain(text: &str, context: DomainContext) -> bool {
     let labels = match text.strip_prefix('.') {
         Some(labels) if context == DomainContext::InConstraint => labels,

@@ -1,8 +1,8 @@
-//! Certificate policies. An authority may require that all certificates of a chain have a policy in
-//! common (RFC 5280, section 6.1, as updated by RFC 9618).
+//! Validates X.509 certificate policies. A CA may require that all certificates in a chain have a
+//! policy in common (RFC 5280, section 6.1, as updated by RFC 9618).
 //!
-//! Go builds a graph of policies. etcd accepts every policy, so it is enough to know which policies
-//! the next certificate may have.
+//! Go builds a full policy graph. etcd accepts any policy, so it is enough to track the set of
+//! policies that the next certificate may have.
 
 use std::collections::BTreeSet;
 
@@ -10,20 +10,20 @@ use super::Certificate;
 use super::error::CertificateSyntaxError::{self, Invalid};
 use super::reader::{DerReader, OBJECT_IDENTIFIER, SEQUENCE, context, parse_small_integer};
 
-/// 2.5.29.32.0, which stands for every policy.
+/// The OID of `anyPolicy` (2.5.29.32.0), which matches every policy.
 const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
 
-/// The extensions of a certificate that concern policies.
+/// The policy-related extensions of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PolicyExtensions {
     ids: BTreeSet<Vec<u8>>,
-    /// Pairs of equivalent policies: one of the issuer and one of the subject.
+    /// Pairs of equivalent policies: the issuer's policy, and the subject's.
     mappings: Vec<(Vec<u8>, Vec<u8>)>,
-    /// After how many further certificates a common policy is required.
+    /// The number of further certificates after which a common policy is required.
     require_explicit_policy: Option<u64>,
-    /// After how many further certificates mappings are ignored.
+    /// The number of further certificates after which policy mappings are ignored.
     inhibit_policy_mapping: Option<u64>,
-    /// After how many further certificates [`ANY_POLICY`] is ignored.
+    /// The number of further certificates after which [`ANY_POLICY`] is ignored.
     inhibit_any_policy: Option<u64>,
 }
 
@@ -77,20 +77,21 @@ impl PolicyExtensions {
     }
 }
 
-/// The policies that the next certificate may have.
+/// The policies that the next certificate in the chain may have.
 struct ExpectedPolicies {
     ids: BTreeSet<Vec<u8>>,
-    /// Whether the next certificate may have every policy.
+    /// Whether every policy is acceptable.
     allows_any: bool,
 }
 
-/// Whether the policies of a chain are valid. The chain ends with the trusted authority.
+/// Returns whether a chain's policies are valid. `chain` runs from the leaf to the trusted root,
+/// and is processed in reverse.
 pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
     let non_root = &chain[..chain.len() - 1];
     let unlimited = non_root.len() as u64 + 1;
     let [mut require_explicit_policy, mut inhibit_policy_mapping, mut inhibit_any_policy] =
         [unlimited; 3];
-    // `None` from the first certificate without policies on.
+    // Becomes `None` at the first certificate without policies, and stays `None`.
     let mut expected = Some(ExpectedPolicies { ids: BTreeSet::new(), allows_any: true });
     for (position, certificate) in non_root.iter().enumerate().rev() {
         let Certificate { issuer, subject, extensions, .. } = *certificate;
@@ -113,14 +114,14 @@ pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
             (&mut inhibit_policy_mapping, policies.inhibit_policy_mapping),
             (&mut inhibit_any_policy, policies.inhibit_any_policy),
         ] {
-            // RFC 5280 does not count self-issued certificates, with which an authority replaces
-            // its own key.
+            // RFC 5280 does not count self-issued certificates, which a CA uses to roll over its
+            // own key.
             *counter = counter.saturating_sub(u64::from(!is_self_issued));
             *counter = declared.map_or(*counter, |declared| declared.min(*counter));
         }
     }
     let leaf = non_root.first().and_then(|leaf| leaf.extensions.policies.require_explicit_policy);
-    // The last certificate counts too, and it may itself require a policy (RFC 5280, 6.1.5).
+    // The leaf also counts towards the limit, and may itself require a policy (RFC 5280, 6.1.5).
     let is_required = require_explicit_policy <= 1 || leaf == Some(0);
     let has_common_policy =
         expected.is_some_and(|expected| expected.allows_any || !expected.ids.is_empty());
@@ -128,7 +129,7 @@ pub(super) fn are_valid(chain: &[&Certificate]) -> bool {
 }
 
 impl ExpectedPolicies {
-    /// Keeps only the policies that the certificate has too.
+    /// Keeps only the policies that the certificate also has.
     fn intersect(&mut self, policies: &PolicyExtensions, honors_any_policy: bool) {
         let honors_any_policy = honors_any_policy && policies.ids.contains(ANY_POLICY);
         let mut ids = policies.ids.clone();
@@ -141,13 +142,13 @@ impl ExpectedPolicies {
         self.allows_any &= honors_any_policy;
     }
 
-    /// Replaces policies of the issuer by the equivalent ones of the subject. Returns `false` if
-    /// the mappings are invalid.
+    /// Replaces the issuer's policies with the subject's equivalents. Returns `false` if the
+    /// mappings are invalid.
     fn apply_mappings(&mut self, policies: &PolicyExtensions, is_mapping_allowed: bool) -> bool {
         let mappings = &policies.mappings;
         let is_any =
             |(issuer, subject): &(Vec<u8>, Vec<u8>)| issuer == ANY_POLICY || subject == ANY_POLICY;
-        // RFC 5280, 6.1.4 (a), forbids mappings of the policy that stands for all others.
+        // RFC 5280, 6.1.4 (a), forbids mappings from or to `anyPolicy`.
         if is_mapping_allowed && mappings.iter().any(is_any) {
             return false;
         }

@@ -1,4 +1,4 @@
-//! Reads DER one element at a time.
+//! A minimal DER parser that reads one tag-length-value element at a time.
 
 use x509_cert::der::{AnyRef, Decode, Reader as _, SliceReader, Tagged};
 
@@ -12,29 +12,29 @@ pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
 pub(crate) const SEQUENCE: u8 = 0x30;
 pub(super) const SET: u8 = 0x31;
 
-/// The whole element NULL.
+/// The complete encoding of an ASN.1 NULL.
 pub(super) const NULL: &[u8] = &[0x05, 0];
 
-/// The tag `[n]` of a primitive element.
+/// Returns the context-specific tag `[number]` for a primitive element.
 pub(super) const fn context(number: u8) -> u8 {
     0x80 | number
 }
 
-/// The tag `[n]` of an element that contains others.
+/// Returns the context-specific tag `[number]` for a constructed element.
 pub(super) const fn constructed(number: u8) -> u8 {
     0xa0 | number
 }
 
-/// An element of DER.
+/// One DER element.
 #[derive(Clone, Copy)]
 pub(super) struct DerElement<'a> {
     pub(super) tag: u8,
     pub(super) content: &'a [u8],
-    /// The element with its tag and length.
+    /// The complete encoding, including the tag and the length.
     pub(super) encoded: &'a [u8],
 }
 
-/// Reads consecutive elements.
+/// A cursor over consecutive DER elements.
 #[derive(Clone, Copy)]
 pub(crate) struct DerReader<'a>(&'a [u8]);
 
@@ -47,11 +47,12 @@ impl<'a> DerReader<'a> {
         self.0.is_empty()
     }
 
+    /// Returns whether the next element has this tag, without consuming it.
     pub(crate) fn peek_tag(self, tag: u8) -> bool {
         self.0.first() == Some(&tag)
     }
 
-    /// The next element, or `None` if it is missing or malformed.
+    /// Reads the next element. Returns `None` if it is missing or malformed.
     pub(super) fn read_any(&mut self) -> Option<DerElement<'a>> {
         let encoded = SliceReader::new(self.0).ok()?.tlv_bytes().ok()?;
         let element = AnyRef::from_der(encoded).ok()?;
@@ -59,22 +60,22 @@ impl<'a> DerReader<'a> {
         Some(DerElement { tag: element.tag().octet(), content: element.value(), encoded })
     }
 
-    /// The next element, if it has this tag.
+    /// Reads the next element, if it has this tag.
     pub(super) fn read_element(&mut self, tag: u8) -> Option<DerElement<'a>> {
         if self.peek_tag(tag) { self.read_any() } else { None }
     }
 
-    /// The content of the next element, if it has this tag.
+    /// Reads the content of the next element, if it has this tag.
     pub(super) fn read_content(&mut self, tag: u8) -> Option<&'a [u8]> {
         self.read_element(tag).map(|element| element.content)
     }
 
-    /// The elements in the next element, if it has this tag.
+    /// Returns a reader over the children of the next element, if it has this tag.
     pub(crate) fn read_nested(&mut self, tag: u8) -> Option<Self> {
         self.read_content(tag).map(Self)
     }
 
-    /// Whether each element, at any depth, ends within the one around it.
+    /// Returns whether every element, at any depth, fits inside its enclosing element.
     pub(crate) fn has_valid_lengths(self) -> bool {
         const CONSTRUCTED_BIT: u8 = 0x20;
         let mut stack = vec![self];
@@ -88,25 +89,25 @@ impl<'a> DerReader<'a> {
         true
     }
 
-    /// Skips the next element if it has this tag. Returns `None` if it is then malformed.
+    /// Skips the next element if it has this tag. Returns `None` if that element is malformed.
     pub(super) fn skip_optional(&mut self, tag: u8) -> Option<()> {
         if self.peek_tag(tag) { self.read_any().map(drop) } else { Some(()) }
     }
 
-    /// The content of the next element as an object identifier. As in Go, its numbers must have at
-    /// most 31 bits.
+    /// Reads an object identifier (OID). As in Go, each arc must fit in 31 bits.
     pub(super) fn read_oid(&mut self) -> Option<&'a [u8]> {
         let fits = |arc: &[u8]| arc.len() < 5 || (arc.len() == 5 && arc[0] < 0x88);
         self.read_large_oid().filter(|oid| oid_arcs(oid).all(fits))
     }
 
-    /// The content of the next element as an object identifier with numbers of any size.
+    /// Reads an OID whose arcs may have any size.
     pub(super) fn read_large_oid(&mut self) -> Option<&'a [u8]> {
         let oid = self.read_content(OBJECT_IDENTIFIER)?;
         (*oid.last()? < 0x80 && oid_arcs(oid).all(|arc| arc[0] != 0x80)).then_some(oid)
     }
 
-    /// The next elements as an algorithm: its identifier, and its parameters if it has any.
+    /// Reads the fields of an `AlgorithmIdentifier`: the OID, and the parameters, which may be
+    /// empty.
     pub(super) fn read_algorithm(
         &mut self,
     ) -> Result<(&'a [u8], &'a [u8]), CertificateSyntaxError> {
@@ -117,15 +118,15 @@ impl<'a> DerReader<'a> {
         Ok((oid, self.read_any().ok_or(Malformed("parameters"))?.encoded))
     }
 
-    /// The next element as a bit string, with its unused bits moved from the end to the beginning.
-    /// Go reads keys and signatures in this way.
+    /// Reads a BIT STRING, and shifts it right so that the unused bits come first. Go reads keys
+    /// and signatures in this way.
     pub(super) fn read_aligned_bits(&mut self) -> Option<Vec<u8>> {
         let (bytes, unused) = self.read_bit_string()?;
         let pairs = [0].iter().chain(bytes).zip(bytes);
         Some(pairs.map(|(high, low)| (u16::from_be_bytes([*high, *low]) >> unused) as u8).collect())
     }
 
-    /// The next element as a Boolean.
+    /// Reads a BOOLEAN.
     pub(super) fn read_boolean(&mut self) -> Option<bool> {
         match self.read_content(BOOLEAN)? {
             [0x00] => Some(false),
@@ -134,28 +135,27 @@ impl<'a> DerReader<'a> {
         }
     }
 
-    /// The bytes of the next element as an integer in two's complement. The encoding must have at
-    /// least one byte and no redundant ones.
+    /// Reads an INTEGER as two's complement bytes. The encoding must be non-empty and minimal.
     pub(super) fn read_integer(&mut self) -> Option<&'a [u8]> {
         self.read_content(INTEGER).filter(|bytes| is_minimal(bytes))
     }
 
-    /// The next element as an integer, unless it is negative or has more than 56 bits.
+    /// Reads an INTEGER. Returns `None` if it is negative or has more than 56 bits.
     pub(super) fn read_small_integer(&mut self) -> Option<u64> {
         parse_small_integer(self.read_integer()?)
     }
 
-    /// The next element as a bit string: the bytes, and the number of unused bits in the last one.
+    /// Reads a BIT STRING. Returns the bytes, and the number of unused bits in the last byte.
     pub(super) fn read_bit_string(&mut self) -> Option<(&'a [u8], u8)> {
         let (unused, bytes) = self.read_content(BIT_STRING)?.split_first()?;
-        // `min` prevents an overflow of the shift. The next expression rejects numbers above 7.
+        // `min` keeps the shift from overflowing. The next expression rejects counts above 7.
         let padding = bytes.last().map_or(0, |last| last & ((1_u16 << unused.min(&7)) - 1) as u8);
         (*unused <= 7 && padding == 0 && (*unused == 0 || !bytes.is_empty()))
             .then_some((bytes, *unused))
     }
 }
 
-/// The value of an INTEGER from its content, or `None` if it is negative or has more than 56 bits.
+/// Decodes the content of an INTEGER. Returns `None` if it is negative or has more than 56 bits.
 pub(super) fn parse_small_integer(bytes: &[u8]) -> Option<u64> {
     if !is_minimal(bytes) || bytes[0] >= 0x80 {
         return None;
@@ -164,7 +164,8 @@ pub(super) fn parse_small_integer(bytes: &[u8]) -> Option<u64> {
     (bytes.len() < 8).then(|| bytes.iter().fold(0, |number, byte| (number << 8) | u64::from(*byte)))
 }
 
-/// The numbers of an object identifier. Each byte has seven bits, and a flag if another follows.
+/// Splits an OID into its encoded arcs. Each byte holds seven bits, and its high bit is set if
+/// another byte follows.
 fn oid_arcs(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
     oid.split_inclusive(|byte| *byte < 0x80)
 }

@@ -1,9 +1,9 @@
-//! RSA keys that etcd accepts and `aws-lc-rs` does not: those with 1024 to 2047 bits, and those of
-//! authorities with more than 8192 bits.
+//! Support for RSA key sizes that etcd accepts and `aws-lc-rs` does not: keys of 1024 to 2047 bits,
+//! and CA keys of more than 8192 bits.
 //!
-//! AWS-LC, the C library below `aws-lc-rs`, accepts these sizes, so this module calls it directly.
-//! Each call parses the key from DER again. Such keys are rare, and the unsafe code is simpler if
-//! no key of the library is shared or stored. The lower limit is Go's.
+//! AWS-LC, the C library under `aws-lc-rs`, accepts these sizes, so this module calls it directly.
+//! Each call parses the key from DER again: such keys are rare, and the unsafe code is simpler if
+//! no C object is shared or stored. The lower limit is the same as in Go.
 #![expect(unsafe_code, reason = "the library is written in C")]
 
 use std::ops::RangeInclusive;
@@ -19,26 +19,26 @@ use x509_cert::der::{AnyRef, Encode, Tag};
 
 use super::reader::{DerReader, OCTET_STRING, SEQUENCE};
 
-/// The smallest size, in bits.
+/// The smallest supported key size, in bits.
 const BITS_MIN: usize = 1024;
-/// The sizes that `aws-lc-rs` supports.
+/// The key sizes that `aws-lc-rs` supports.
 const AWS_LC_RS_BITS: RangeInclusive<usize> = 2048..=8192;
-/// The length of the longest hash, in bytes.
+/// The length of the longest digest, in bytes.
 const DIGEST_BYTES_MAX: usize = 64;
-/// The value with which the library makes the salt of PSS as long as the hash.
+/// The special PSS salt length that tells AWS-LC to use the digest length.
 const PSS_SALT_LENGTH_DIGEST: i32 = -1;
 
-/// Whether this module verifies signatures with keys of this size.
+/// Returns whether signatures by keys of this size must be verified by this module.
 pub(super) fn is_unusual_size(bits: usize) -> bool {
     bits >= BITS_MIN && !AWS_LC_RS_BITS.contains(&bits)
 }
 
-/// Whether this module signs with keys of this size.
+/// Returns whether private keys of this size must be loaded by this module.
 fn is_small_size(bits: usize) -> bool {
     (BITS_MIN..*AWS_LC_RS_BITS.start()).contains(&bits)
 }
 
-/// A signature scheme of RSA.
+/// An RSA signature scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RsaScheme {
     padding: Padding,
@@ -58,8 +58,8 @@ enum HashAlgorithm {
     Sha512,
 }
 
-/// The schemes with their names in TLS, the preferred one first. PSS with SHA-512 is missing,
-/// because it does not fit into 1024 bits.
+/// The signing schemes with their TLS identifiers, in order of preference. PSS with SHA-512 is
+/// omitted, because it does not fit into 1024 bits.
 const SCHEMES: [(SignatureScheme, RsaScheme); 5] = {
     use HashAlgorithm::{Sha256, Sha384, Sha512};
     use Padding::{Pkcs1, Pss};
@@ -73,7 +73,7 @@ const SCHEMES: [(SignatureScheme, RsaScheme); 5] = {
 };
 
 impl RsaScheme {
-    /// The scheme of a signature algorithm, or `None` if the algorithm is not RSA.
+    /// Returns the scheme for a signature algorithm, or `None` if the algorithm is not RSA.
     pub(super) fn from_algorithm(algorithm: &AlgorithmIdentifier) -> Option<Self> {
         let (padding, hash) = match *algorithm {
             alg_id::RSA_PKCS1_SHA256 => (Padding::Pkcs1, HashAlgorithm::Sha256),
@@ -112,7 +112,7 @@ impl HashAlgorithm {
         }
     }
 
-    /// The library's identifier for this hash in PKCS #1.
+    /// Returns AWS-LC's numeric ID for this hash, which the PKCS #1 functions take.
     fn nid(self) -> i32 {
         match self {
             Self::Sha256 => aws_lc::NID_sha256,
@@ -121,9 +121,9 @@ impl HashAlgorithm {
         }
     }
 
-    /// The library's object for this hash in PSS.
+    /// Returns AWS-LC's descriptor for this hash, which the PSS functions take.
     fn evp_md(self) -> *const aws_lc::EVP_MD {
-        // SAFETY: the functions have no conditions, and return pointers to static data.
+        // SAFETY: the functions have no preconditions, and return pointers to static data.
         unsafe {
             match self {
                 Self::Sha256 => aws_lc::EVP_sha256(),
@@ -134,25 +134,27 @@ impl HashAlgorithm {
     }
 }
 
-/// A key of the library. Dropping this value frees it.
+/// An owned AWS-LC `RSA` object, which is freed on drop.
 struct RsaKey(NonNull<aws_lc::RSA>);
 
 impl RsaKey {
     /// Parses an `RSAPublicKey` (PKCS #1).
     fn parse_public(der: &[u8]) -> Option<Self> {
-        // SAFETY: the slice is as long as it says. The result is null, or belongs to the caller.
+        // SAFETY: the pointer and the length come from one slice. The result is null, or owned by
+        // the caller.
         let key = unsafe { aws_lc::RSA_public_key_from_bytes(der.as_ptr(), der.len()) };
         NonNull::new(key).map(Self)
     }
 
-    /// Parses an `RSAPrivateKey` (PKCS #1). The library checks that its numbers are consistent.
+    /// Parses an `RSAPrivateKey` (PKCS #1). AWS-LC checks that the key's components are consistent.
     fn parse_private(der: &[u8]) -> Option<Self> {
-        // SAFETY: the slice is as long as it says. The result is null, or belongs to the caller.
+        // SAFETY: the pointer and the length come from one slice. The result is null, or owned by
+        // the caller.
         let key = unsafe { aws_lc::RSA_private_key_from_bytes(der.as_ptr(), der.len()) };
         NonNull::new(key).map(Self)
     }
 
-    /// The size of the modulus in bits. Signatures have the same size.
+    /// Returns the size of the modulus in bits. Signatures have the same size.
     fn bits(&self) -> usize {
         // SAFETY: the key is valid for as long as `self` is.
         unsafe { aws_lc::RSA_bits(self.0.as_ptr()) as usize }
@@ -206,7 +208,8 @@ fn sign(key: &[u8], scheme: RsaScheme, message: &[u8]) -> Option<Vec<u8>> {
     let mut signature = vec![0; key.bits().div_ceil(8)];
     let (out, capacity) = (signature.as_mut_ptr(), signature.len());
     // SAFETY: the key is valid until the end of this function, and `digest` has `length` bytes.
-    // `out` has `capacity` bytes, as many as the modulus, which is what both functions write.
+    // `out` has `capacity` bytes, which is the size of the modulus, and exactly what both functions
+    // write.
     let signed = unsafe {
         match scheme.padding {
             Padding::Pkcs1 => {
@@ -227,7 +230,8 @@ fn sign(key: &[u8], scheme: RsaScheme, message: &[u8]) -> Option<Vec<u8>> {
     (signed == 1).then_some(signature)
 }
 
-/// Loads private keys: small RSA keys itself, and all others with the default provider.
+/// A `rustls` key provider that loads small RSA keys itself, and delegates all other keys to the
+/// default provider.
 #[derive(Debug)]
 pub(crate) struct SmallRsaKeyProvider;
 
@@ -240,7 +244,7 @@ impl KeyProvider for SmallRsaKeyProvider {
     }
 }
 
-/// A private RSA key of a size that `aws-lc-rs` does not support.
+/// A private RSA key that is too small for `aws-lc-rs`.
 #[derive(Clone)]
 struct SmallRsaKey {
     der: Arc<[u8]>,
@@ -248,7 +252,7 @@ struct SmallRsaKey {
 }
 
 impl SmallRsaKey {
-    /// Reads a key. Returns `None` if it is not an RSA key of such a size.
+    /// Parses a private key. Returns `None` unless it is an RSA key of 1024 to 2047 bits.
     fn parse(der: &PrivateKeyDer<'_>) -> Option<Self> {
         let der = match der {
             PrivateKeyDer::Pkcs1(key) => key.secret_pkcs1_der(),

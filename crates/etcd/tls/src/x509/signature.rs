@@ -1,5 +1,5 @@
-//! Verifies signatures of certificates and of handshakes, with the algorithms of the crypto
-//! provider.
+//! Verifies certificate signatures and handshake signatures, using the crypto provider's
+//! algorithms.
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
@@ -11,14 +11,14 @@ use super::error::SignatureError;
 use super::reader::{DerElement, DerReader, NULL, OBJECT_IDENTIFIER, SEQUENCE, constructed};
 use super::{keys, rsa};
 
-/// Prefixes of identifiers of algorithms, with tag and length.
+/// The OID prefixes of the ECDSA and RSA signature algorithms, including the DER tag and length.
 const ECDSA_OID_PREFIX: &[u8] = &[0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3];
 const RSA_OID_PREFIX: &[u8] = &[0x06, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1];
-/// 1.2.840.10045.4.1.
+/// The OID of `ecdsa-with-SHA1`: 1.2.840.10045.4.1.
 const ECDSA_SHA1: &[u8] = &[0x06, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 1];
-/// 1.3.14.3.2.29, another name of `sha1WithRSAEncryption`.
+/// An alternative OID for `sha1WithRSAEncryption`: 1.3.14.3.2.29.
 const ISO_RSA_SHA1: &[u8] = &[0x06, 5, 0x2b, 0x0e, 3, 2, 0x1d];
-/// The last byte of algorithms that begin with [`RSA_OID_PREFIX`].
+/// The last byte of the OIDs that start with [`RSA_OID_PREFIX`].
 const RSA_MD5: u8 = 4;
 const RSA_SHA1: u8 = 5;
 const RSA_PSS: u8 = 10;
@@ -33,14 +33,14 @@ const TLS12_ONLY_SCHEMES: [SignatureScheme; 3] = [
 /// A certificate's public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PublicKey {
-    /// The whole key, with its algorithm.
+    /// The DER-encoded `SubjectPublicKeyInfo`.
     pub(super) der: Vec<u8>,
-    /// The algorithm, with its parameters.
+    /// The key algorithm's OID and parameters.
     algorithm: Vec<u8>,
     bytes: Vec<u8>,
 }
 
-/// A version of TLS.
+/// The TLS version of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TlsVersion {
     Tls12,
@@ -58,14 +58,14 @@ impl PublicKey {
         Ok(Self { der: der.encoded.to_vec(), algorithm: algorithm.to_vec(), bytes })
     }
 
-    /// Whether the key is of a kind that can sign certificates and handshakes.
+    /// Returns whether the key type is supported for certificate and handshake signatures.
     pub(super) fn can_sign(&self) -> bool {
         let curves = [&alg_id::ECDSA_P256, &alg_id::ECDSA_P384, &alg_id::ECDSA_P521];
         let is_supported_curve = curves.iter().any(|curve| self.algorithm == curve.as_ref());
         self.is_rsa() || is_supported_curve || self.algorithm == alg_id::ED25519.as_ref()
     }
 
-    /// The size of an RSA key in bits, or `None` for other keys.
+    /// Returns the size of an RSA key in bits, or `None` for other keys.
     pub(super) fn rsa_bits(&self) -> Option<usize> {
         let modulus = DerReader::new(&self.bytes)
             .read_nested(SEQUENCE)
@@ -79,14 +79,15 @@ impl PublicKey {
     }
 }
 
-/// The identifier at the beginning of an algorithm, without parameters.
+/// Returns the encoded OID of an `AlgorithmIdentifier`, without the parameters.
 fn algorithm_oid(algorithm: &[u8]) -> &[u8] {
     let oid = DerReader::new(algorithm).read_element(OBJECT_IDENTIFIER);
     oid.map_or(&[], |oid| oid.encoded)
 }
 
-/// The parameters of PSS (RFC 4055): the hash, the mask generation function, its hash, and the
-/// length of the salt. A hash may have the parameter NULL or none, which means the same.
+/// Parses RSA-PSS parameters (RFC 4055) into the hash, the mask generation function (MGF), the
+/// MGF's hash, and the salt length. A hash's own parameters may be NULL or absent, which are
+/// equivalent.
 fn pss_parameters(algorithm: &[u8]) -> Option<[&[u8]; 4]> {
     let check_hash_parameters = |mut fields: DerReader<'_>| -> Option<()> {
         let is_null = fields.read_any().is_none_or(|parameter| parameter.encoded == NULL);
@@ -107,7 +108,7 @@ fn pss_parameters(algorithm: &[u8]) -> Option<[&[u8]; 4]> {
     fields.is_empty().then_some([digest, mgf_oid, mgf_digest, salt])
 }
 
-/// Checks that a certificate was signed with an authority's key.
+/// Checks that `certificate` was signed with the issuer's key.
 pub(super) fn check(
     certificate: &Certificate,
     issuer_key: &PublicKey,
@@ -125,7 +126,8 @@ pub(super) fn check(
     if let Some(name) = insecure {
         return Err(SignatureError::InsecureAlgorithm(name));
     }
-    // Only for PSS are the parameters important: they select the hash. Go ignores all others.
+    // The parameters matter only for PSS, where they select the hash. Go ignores them for other
+    // algorithms.
     let ignores_parameters = oid.starts_with(ECDSA_OID_PREFIX)
         || oid.strip_prefix(RSA_OID_PREFIX).is_some_and(|number| number != [RSA_PSS]);
     let is_same_algorithm = |supported: &dyn SignatureVerificationAlgorithm| {
@@ -174,8 +176,8 @@ fn verify(
     algorithm.verify_signature(&key.bytes, message, signature).is_ok()
 }
 
-/// The supported signature schemes of handshakes, the preferred one first. They are the same as
-/// Go's, which does not have ML-DSA.
+/// Returns the supported handshake signature schemes, in order of preference. ML-DSA is removed to
+/// match Go.
 pub(crate) fn schemes(algorithms: WebPkiSupportedAlgorithms) -> Vec<SignatureScheme> {
     use SignatureScheme as Scheme;
     let mut schemes = algorithms.supported_schemes();
@@ -184,7 +186,8 @@ pub(crate) fn schemes(algorithms: WebPkiSupportedAlgorithms) -> Vec<SignatureSch
     schemes
 }
 
-/// Checks that the other side of a handshake has the private key of its certificate.
+/// Verifies a handshake signature, which proves that the remote side has its certificate's private
+/// key.
 pub(crate) fn verify_handshake(
     algorithms: WebPkiSupportedAlgorithms,
     certificate: &Certificate,
@@ -198,7 +201,7 @@ pub(crate) fn verify_handshake(
     let found = algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
     let found = found.filter(|_| is_allowed);
     let (_, candidates) = found.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
-    // With TLS 1.3 a scheme is for one curve only, which is that of the first candidate.
+    // In TLS 1.3, each ECDSA scheme is tied to one curve, which is that of the first candidate.
     let candidates = match version {
         TlsVersion::Tls12 => *candidates,
         TlsVersion::Tls13 => &candidates[..1],

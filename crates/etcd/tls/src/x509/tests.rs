@@ -1,4 +1,5 @@
-//! Compares the results for unusual certificates with Go's, and checks damaged certificates.
+//! Compares verification results with Go's for unusual certificates, and checks that corrupted
+//! certificates are rejected.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ const VERDICTS: &str = include_str!("tests/verdicts.txt");
 /// The time at which all certificates are verified: the beginning of 2030.
 const NOW: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(1_893_456_000));
 
-/// A verdict in the file, with its certificates.
+/// One test case from `verdicts.txt`: the certificates, and Go's verdict and error message.
 struct Case<'a> {
     title: &'a str,
     usage: CertificateRole<'a>,
@@ -65,7 +66,8 @@ fn decode(base64: &str) -> Vec<u8> {
     CertificateDer::from_pem_slice(pem.as_bytes()).expect("it is Base64").to_vec()
 }
 
-/// Verifies a certificate. Returns the verdict's name, as in the file, and the reason.
+/// Verifies a certificate. Returns the verdict, spelled as in `verdicts.txt`, and the error
+/// message.
 fn verify_case(case: &Case<'_>, certificate: &[u8]) -> (&'static str, String) {
     let read_all = |all: &[&[u8]]| -> Result<Vec<_>, String> {
         all.iter().map(|der| Certificate::parse(der).map_err(|error| error.to_string())).collect()
@@ -112,8 +114,8 @@ fn verification_results_match_go() {
     assert!(count > 100, "{count}");
 }
 
-/// Operators search their logs for etcd's texts. Only two reasons differ: those about excluded
-/// names and about policies.
+/// Operators search their logs for etcd's messages. Only the messages about excluded names and
+/// about policies differ from Go's.
 #[test]
 fn error_messages_match_go() {
     for_each_case(VERDICTS, |case| {
@@ -127,7 +129,7 @@ fn error_messages_match_go() {
 fn a_corrupted_certificate_is_never_valid() {
     let mut random = fastrand::Rng::with_seed(7);
     for_each_case(VERDICTS, |case| {
-        // A certificate that is itself trusted is compared with all of its bytes.
+        // Skip directly trusted certificates, which are compared byte for byte.
         if case.verdict != "valid" || case.trusted.contains(&case.certificate) {
             return;
         }

@@ -1,4 +1,4 @@
-//! A server and a client that perform a handshake.
+//! Test fixtures: a CA with its files, and an in-memory handshake between a server and a client.
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
@@ -9,10 +9,10 @@ use tls::authority::{Authority, Subject};
 use tls::{Acceptor, Connector, Pair, Rejected, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
-/// How many bytes the pipe holds before the reader takes them.
+/// The buffer size of the in-memory pipe.
 const PIPE_BYTES: usize = 64 << 10;
 
-/// An authority, and a directory for its certificates.
+/// A test CA, and a temporary directory for its certificates.
 pub(crate) struct TestPki {
     pub(crate) ca: Authority,
     directory: TempDir,
@@ -46,18 +46,18 @@ impl TestPki {
         self.ca.certify(subject).write(self.directory(), name)
     }
 
-    /// Settings with this certificate, which trust the authority.
+    /// Returns settings that present `own` and trust the CA.
     pub(crate) fn settings(&self, own: Option<Pair>) -> Settings {
         Settings { own, trusted: Some(self.path("ca.pem")), ..Settings::default() }
     }
 
-    /// Settings with a valid certificate for this machine, which trust the authority.
+    /// Returns settings that present a new, valid certificate for localhost and trust the CA.
     pub(crate) fn valid_settings(&self, name: &str) -> Settings {
         self.settings(Some(self.issue(name, Subject::here(name))))
     }
 }
 
-/// The results of the server and of the client.
+/// The server's result and the client's result.
 pub(crate) type HandshakeResults = (Result<(), Rejected>, Result<(), String>);
 
 /// Performs a handshake, then sends a byte to the server and back.
@@ -65,7 +65,7 @@ pub(crate) async fn run_handshake(server: &Acceptor, client: &Connector) -> Hand
     run_handshake_from(server, client, Ipv4Addr::LOCALHOST.into()).await
 }
 
-/// Does the same as [`run_handshake`], for a client with this address.
+/// Like [`run_handshake`], for a client that connects from this address.
 pub(crate) async fn run_handshake_from(
     server: &Acceptor,
     client: &Connector,

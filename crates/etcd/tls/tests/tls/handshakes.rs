@@ -1,4 +1,4 @@
-//! Which certificates are accepted, and why others are refused.
+//! Tests which certificates a handshake accepts, and the errors for those that it rejects.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -25,7 +25,7 @@ async fn handshake(server: &Settings, client: &Settings) -> HandshakeResults {
     run_handshake(&acceptor(server), &connector(client)).await
 }
 
-/// Why the server rejects a client with these settings.
+/// Runs a handshake that must fail, and returns the server's error message.
 async fn rejection_reason(server: &Settings, client: &Settings) -> String {
     let (server_result, client_result) = handshake(server, client).await;
     client_result.expect_err("the handshake fails");
@@ -67,15 +67,15 @@ async fn invalid_client_certificates_are_rejected_with_a_reason() {
     assert!(message.starts_with(expected), "{message}");
 }
 
-/// Uses self-signed certificates of X.509 version 1, as `openssl x509 -req -signkey` creates them,
-/// with their keys. They are valid for thousands of years.
+/// Uses self-signed X.509 v1 certificates, as created by `openssl x509 -req -signkey`. Each file
+/// also holds the key. They are valid for thousands of years.
 #[tokio::test]
 async fn self_signed_v1_client_certificates_are_accepted_as_in_etcd() {
     let pki = TestPki::new();
     for name in ["rsa-1024", "p521"] {
         let file = format!("{}/tests/tls/unusual/{name}.pem", env!("CARGO_MANIFEST_DIR"));
         let own = Pair { certificate: file.clone().into(), key: file.clone().into() };
-        // A file with authorities must not contain the key.
+        // A CA file must not contain the private key.
         let text = fs::read_to_string(&file).expect("the file exists");
         let (certificate, _) = text.split_once("-----BEGIN PRIVATE KEY").expect("both are in it");
         let trusted = pki.write(name, certificate);
@@ -84,7 +84,7 @@ async fn self_signed_v1_client_certificates_are_accepted_as_in_etcd() {
             let protocol = Protocol::of(version, version, &[]).expect("the version exists");
             let client = Settings { protocol, ..pki.settings(Some(own.clone())) };
             assert_eq!(handshake(&server, &client).await, ACCEPTED, "{name} {version}");
-            // A server that trusts another authority refuses the same certificate.
+            // A server that trusts a different CA rejects the same certificate.
             let (server_result, _) = handshake(&pki.valid_settings("server"), &client).await;
             let why = server_result.expect_err("its authority is unknown").why;
             assert!(why.contains("unknown authority"), "{name} {version}: {why}");
@@ -214,7 +214,7 @@ async fn changed_files_are_reloaded_and_invalid_ones_are_ignored() {
     fs::write(key, "no key").expect("the file is writable");
     assert!(is_accepted().await, "the former key is still in use");
 
-    // Replaces the authority. Both sides trust only the next one from here on.
+    // Rotate the CA. From here on, both sides trust only the new one.
     let next = Authority::new("the next authority");
     next.certify(Subject::here("server")).write(pki.directory(), "server");
     pki.write("ca.pem", next.certificate());
@@ -312,7 +312,7 @@ fn load_errors_include_the_file_path() {
     assert_eq!(acceptor(&no_certificate).config().map(drop), Err(Error::NoCertificate));
 }
 
-/// Uses files as OpenSSL and easy-rsa write them, of kinds that are not supported.
+/// Uses unsupported files of the kinds that OpenSSL and easy-rsa produce.
 #[test]
 fn unsupported_file_formats_have_helpful_errors() {
     let pki = TestPki::new();
@@ -336,13 +336,13 @@ fn unsupported_file_formats_have_helpful_errors() {
     let message =
         why(Settings { trusted: Some(combined), ..pki.valid_settings("server") }).to_string();
     assert!(message.contains("it is a PRIVATE KEY"), "{message}");
-    // `openssl ca -gencrl` writes such a list with its default configuration.
+    // A v1 CRL, which `openssl ca -gencrl` writes with its default configuration.
     let list = pki.write("list", [0x30, 4, 0x30, 2, 0x30, 0]);
     let message = why(Settings { revoked: Some(list), ..pki.valid_settings("server") }).to_string();
     assert!(message.contains("unsupported crl version"), "{message}");
 }
 
-/// The label before a key may name another encoding. Go tries all encodings.
+/// A key's PEM label may not match its encoding. Go tries all encodings.
 #[tokio::test]
 async fn keys_are_parsed_regardless_of_their_pem_label() {
     let pki = TestPki::new();

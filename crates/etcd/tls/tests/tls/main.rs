@@ -1,4 +1,4 @@
-//! Tests of handshakes over pipes in memory.
+//! Tests TLS handshakes over in-memory pipes.
 
 mod fixture;
 mod handshakes;

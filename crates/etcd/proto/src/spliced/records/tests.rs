@@ -5,14 +5,14 @@ use prost::Message;
 use super::*;
 use crate::spliced::RangeResponse;
 
-/// The same field as `prost` encodes it.
+/// A `prost`-generated message with the same field, as the reference encoding.
 #[derive(Message)]
 struct ProstKvs {
     #[prost(bytes = "bytes", repeated, tag = "2")]
     kvs: Vec<Bytes>,
 }
 
-/// Lengths around all limits: of prefixes, of pieces and of shared records.
+/// Record lengths around each boundary: varint sizes, chunk sizes and the sharing threshold.
 const LENGTHS: [usize; 16] = [
     0,
     1,
@@ -52,7 +52,7 @@ fn the_encoding_matches_prost() {
     for round in 0..300 {
         let (mut expected, mut records) = (Vec::new(), Records::default());
         for _ in 0..round % 40 {
-            // Most records are small, so that many share a piece.
+            // Most records are small, so that many share a chunk.
             let length = match random.usize(..8) {
                 0 => LENGTHS[random.usize(..LENGTHS.len())],
                 _ => LENGTHS[random.usize(..5)],
