@@ -1,4 +1,5 @@
-//! The trait that every journal implements, and its errors.
+//! The [`Journal`] trait and its errors. A journal is a cluster's log in an external database, such
+//! as PostgreSQL. Its writes are conditional on the [`Head`], the cluster's metadata record.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,128 +9,136 @@ use units::{ClusterId, Index, NodeId, Term};
 
 use crate::{Batch, Checkpoint, CheckpointId, Fence, Head, Page};
 
-/// The largest piece of a checkpoint, in bytes. One piece must not delay appends for long.
+/// The maximum size of a checkpoint piece (one chunk of a stored snapshot), in bytes. Writing a
+/// piece must not delay appends for long.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// One connection to the journal of one cluster. Calls block, and end within a timeout that the
-/// part has. After a fault, the next call connects again.
+/// A connection to one cluster's journal. Calls block, up to a timeout that the implementation
+/// chooses. After a fault, the next call reconnects.
 pub trait Journal: Send {
-    /// The head, or `None` if the cluster does not exist.
+    /// Returns the head, or `None` if the cluster does not exist.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Returns a fault if the database call fails.
     fn head(&mut self) -> Result<Option<Head>, Fault>;
 
-    /// Creates the cluster. With a checkpoint, whose pieces must be stored, `term` is that of its
-    /// position, and `last`, `commit` and `trimmed` are its index. All other numbers are 0.
+    /// Creates the cluster, optionally from a checkpoint whose pieces are already stored. The head
+    /// then takes `term` from the checkpoint's position, and `last`, `commit` and `trimmed` from
+    /// its index. All other numbers start at 0.
     ///
     /// # Errors
     ///
-    /// [`Error::Fenced`] if the cluster exists, or if a piece is missing.
+    /// Returns [`Error::Fenced`] if the cluster exists, or if a piece is missing.
     fn create(&mut self, cluster: ClusterId, from: Option<Checkpoint>) -> Result<Head, Error>;
 
-    /// Begins a term above `seen.term`: records its reign, and appends its first entry. The
-    /// condition is that `cluster`, `term`, `leader`, `beat` and `last` are still those of `seen`.
+    /// Makes `leader` the leader of a new term above `seen.term`: records its
+    /// [`Reign`](crate::Reign), and appends the term's first entry. This is a compare-and-swap: the
+    /// head's `cluster`, `term`, `leader`, `beat` and `last` must still equal those of `seen`.
     ///
     /// # Errors
     ///
-    /// [`Error::Fenced`] if the condition does not hold.
+    /// Returns [`Error::Fenced`] if the head has changed, or if `term` is not above its term.
     fn acquire(&mut self, seen: &Head, term: Term, leader: NodeId) -> Result<Head, Error>;
 
-    /// Appends a batch, and raises `commit` to the batch's. The condition is that the fence holds
-    /// and that the journal ends at `batch.after`.
+    /// Appends a batch, and raises the head's `commit` to `batch.commit`. The fence must still be
+    /// current, and the journal must end at `batch.after`.
     ///
     /// # Errors
     ///
-    /// [`Error::Fenced`] if the condition does not hold, also if this batch is already stored.
+    /// Returns [`Error::Fenced`] if either condition fails. That includes a retry of a batch that
+    /// is already stored.
     fn append(&mut self, fence: Fence, batch: &Batch) -> Result<Head, Error>;
 
-    /// Reads the head, the reigns from the term `since` on, and entries from `first` on. It stops
-    /// after the batch with which the entries reach `bytes_max`; with 0, it reads no entries.
-    /// Returns `None` if the cluster does not exist.
+    /// Reads the head, the reigns from term `since` on, and the entries from `first` on. The read
+    /// stops after the batch that brings the entries to `bytes_max` bytes; a limit of 0 reads no
+    /// entries. Returns `None` if the cluster does not exist.
     ///
     /// # Errors
     ///
-    /// A fault of the engine; [`FaultKind::Damaged`] if stored entries are changed or missing.
+    /// Returns a fault if the database call fails, of kind [`FaultKind::Damaged`] if stored entries
+    /// are corrupt or missing.
     fn read(&mut self, first: Index, since: Term, bytes_max: usize) -> Result<Option<Page>, Fault>;
 
-    /// Stores a piece of a checkpoint, also for a cluster that does not exist yet. The call may be
-    /// repeated with the same data.
+    /// Stores one piece of a checkpoint. The cluster need not exist yet. The call may be retried
+    /// with the same data.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Returns a fault if the database call fails.
     fn put_piece(&mut self, id: CheckpointId, number: u32, data: &[u8]) -> Result<(), Fault>;
 
-    /// Makes a checkpoint the newest one, and raises `commit` to its index. The condition is that
-    /// the fence holds, that all pieces are stored, and that its index is at most `last` and not
-    /// below that of the newest checkpoint. The call may be repeated.
+    /// Publishes a checkpoint as the newest one, and raises `commit` to its index. The fence must
+    /// still be current, and all pieces must be stored. The index must be at most `last`, and not
+    /// below that of the newest checkpoint. The call is idempotent.
     ///
     /// # Errors
     ///
-    /// [`Error::Fenced`] if the condition does not hold.
+    /// Returns [`Error::Fenced`] if any of these conditions fails.
     fn put_checkpoint(&mut self, fence: Fence, checkpoint: Checkpoint) -> Result<Head, Error>;
 
     /// Reads a piece of a checkpoint. Returns `None` if it was removed.
     ///
     /// # Errors
     ///
-    /// A fault of the engine; [`FaultKind::Damaged`] if the piece has changed.
+    /// Returns a fault if the database call fails, of kind [`FaultKind::Damaged`] if the piece is
+    /// corrupt.
     fn piece(&mut self, id: CheckpointId, number: u32) -> Result<Option<Bytes>, Fault>;
 
-    /// Removes the entries that the newest checkpoint contains, and the pieces of all other
-    /// checkpoints, if the fence holds. Reigns stay. The leader does not call this while it stores
+    /// Removes the entries that the newest checkpoint covers, and the pieces of all other
+    /// checkpoints. Reigns are never removed. The leader must not call this while it is storing
     /// pieces.
     ///
     /// # Errors
     ///
-    /// [`Error::Fenced`] if the fence does not hold.
+    /// Returns [`Error::Fenced`] if the fence is no longer current.
     fn trim(&mut self, fence: Fence) -> Result<Head, Error>;
 
-    /// For how many transactions another client of the engine has kept it from freeing old rows.
-    /// Writes get slower with this number.
+    /// Returns the age, in transactions, of the oldest snapshot that a database client holds open.
+    /// Such a snapshot keeps the database from freeing old row versions, so writes slow down as
+    /// this number grows.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Returns a fault if the database call fails.
     fn held_transactions(&mut self) -> Result<u64, Fault> {
         Ok(0)
     }
 
-    /// The names of some other clusters in the same engine.
+    /// Returns the names of some other clusters in the same database.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Returns a fault if the database call fails.
     fn other_clusters(&mut self) -> Result<Vec<String>, Fault> {
         Ok(Vec::new())
     }
 
-    /// Reports that no call is expected soon. A part closes its connection, because an engine has
-    /// few of them for many clusters.
+    /// Signals that no call is expected soon. Implementations close their connection, because many
+    /// clusters share a database's few connections.
     fn rest(&mut self) {}
 }
 
-/// Why a write is not done. Consensus must handle each case, so there will be no other.
+/// Why a write did not succeed. The consensus layer must handle each case, so no variants will be
+/// added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Its condition did not hold, and this call has changed nothing.
+    /// The write's condition failed, and this call changed nothing.
     #[error("the journal has changed meanwhile")]
     Fenced,
-    /// It may have taken effect, or may still do so.
+    /// The write may have taken effect, or may still do so.
     #[error(transparent)]
     Unknown(#[from] Fault),
 }
 
-/// A call that has failed.
+/// A failed database call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}: {detail}")]
 #[non_exhaustive]
 pub struct Fault {
-    /// What an operator must mend.
+    /// The kind of problem, which tells an operator what to fix.
     pub kind: FaultKind,
-    /// The engine's own words. They contain no password.
+    /// The database's error message. It never contains a password.
     pub detail: String,
 }
 
@@ -137,25 +146,25 @@ pub struct Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FaultKind {
-    /// Stored data is changed or missing.
+    /// Stored data is corrupt or missing.
     #[error("the journal is damaged")]
     Damaged,
-    /// The engine has no space.
+    /// The database is out of space.
     #[error("the journal's database is full")]
     Full,
-    /// The engine accepts no writes.
+    /// The database does not accept writes.
     #[error("the journal's database is read-only")]
     ReadOnly,
-    /// The engine refuses the user or the settings, or its tables belong to a later release.
+    /// The database rejects the user or the settings, or its tables belong to a later release.
     #[error("the journal's database refuses this member")]
     Refused,
-    /// The engine has not answered, or not in time.
+    /// The database did not respond, or not in time.
     #[error("the journal's database cannot be reached")]
     Unreachable,
 }
 
 impl Fault {
-    /// A fault of this kind.
+    /// Creates a fault of this kind.
     #[must_use]
     pub fn new(kind: FaultKind, detail: impl Into<String>) -> Self {
         Self { kind, detail: detail.into() }

@@ -1,11 +1,12 @@
-//! How a part stores the entries of one batch.
+//! The encoding in which journal implementations store a batch of entries in the database.
 //!
 //! ```text
 //!   for each entry: kind (1 byte), length (4 bytes), data        then: CRC-32C (4 bytes)
 //! ```
 //!
-//! Numbers are little-endian. The part stores the term and the first index beside the data. The
-//! checksum covers them, too, so that it detects a batch in the wrong place.
+//! Numbers are little-endian. The implementation stores the batch's term and first index separately
+//! from the encoded data. The checksum covers them too, so that it detects a batch that is stored
+//! at the wrong position.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -15,16 +16,16 @@ use units::{Entry, EntryKind, Index, Term};
 
 use crate::{Batch, Fault, FaultKind};
 
-/// The kind and the length before an entry's data.
+/// The size of the kind and length fields before an entry's data.
 const PREFIX_BYTES: usize = 5;
-/// The checksum after the entries.
+/// The size of the checksum after the entries.
 const CHECKSUM_BYTES: usize = 4;
 
 /// Encodes the entries of one batch.
 ///
 /// # Panics
 ///
-/// If the entries have a gap or several terms, or if one has 4 GiB of data.
+/// Panics if the entries have a gap or several terms, or if one has 4 GiB of data or more.
 #[must_use]
 pub fn encode_entries(entries: &[Entry]) -> Vec<u8> {
     for (earlier, later) in entries.iter().zip(entries.iter().skip(1)) {
@@ -47,7 +48,7 @@ pub fn encode_entries(entries: &[Entry]) -> Vec<u8> {
 ///
 /// # Errors
 ///
-/// [`FaultKind::Damaged`] if the data has changed, or if it belongs to another term or index.
+/// Returns [`FaultKind::Damaged`] if the data is corrupt, or belongs to another term or index.
 pub fn decode_entries(term: Term, first: Index, mut data: Bytes) -> Result<Vec<Entry>, Fault> {
     let damaged = |what: &str| {
         Fault::new(FaultKind::Damaged, format!("the batch at entry {first} of term {term} {what}"))
@@ -69,7 +70,8 @@ pub fn decode_entries(term: Term, first: Index, mut data: Bytes) -> Result<Vec<E
 }
 
 impl Batch {
-    /// The batch with which a reign begins: one normal and empty entry.
+    /// Returns the first batch of a term, which has a single empty entry, like the no-op entry of a
+    /// new Raft leader.
     #[must_use]
     pub fn opening(term: Term, after: Index) -> Self {
         let entry =
@@ -77,7 +79,7 @@ impl Batch {
         Self { after, commit: Index(0), entries: alloc::vec![entry] }
     }
 
-    /// The index at which the journal ends with this batch.
+    /// Returns the journal's last index after this batch is appended.
     #[must_use]
     pub fn last(&self) -> Index {
         self.entries.last().map_or(self.after, |entry| entry.index)
@@ -87,7 +89,7 @@ impl Batch {
     ///
     /// # Panics
     ///
-    /// If the entries do not follow `after` in this term, or if `commit` is above `after`.
+    /// Panics if the entries do not follow `after` in this term, or if `commit` is above `after`.
     #[must_use]
     pub fn encode(&self, term: Term) -> Option<Vec<u8>> {
         assert!(self.commit <= self.after, "commit {} is after {}", self.commit, self.after);
@@ -119,7 +121,7 @@ fn take_entry(term: Term, index: Index, data: &mut Bytes) -> Option<Entry> {
 
 #[cfg(test)]
 mod tests {
-    //! Round trips, the stored form, and random damage.
+    //! Tests of round trips, format stability and random corruption.
 
     use fastrand::Rng;
 

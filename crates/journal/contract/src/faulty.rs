@@ -1,4 +1,5 @@
-//! A model of a primary with a synchronous standby. Its owner chooses the faults, call by call.
+//! A journal for fault injection. It models a database primary with a synchronous standby, and the
+//! test chooses a fault for each call.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -10,22 +11,23 @@ use crate::{
     Batch, Checkpoint, CheckpointId, Error, Fault, FaultKind, Fence, Head, Journal, Memory, Page,
 };
 
-/// What happens to one call.
+/// The fault to inject into a journal call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Mishap {
-    /// The call takes effect, and is answered.
+    /// No fault: the call takes effect, and returns its result.
     #[default]
     None,
     /// The call fails, and never takes effect.
     RequestLost,
-    /// The call fails, but a write takes effect and is durable.
+    /// The response is lost: the call fails, but a write takes effect and is durable.
     AnswerLost,
-    /// The call fails. A write waits for [`Faulty::release`].
+    /// The request is delayed: the call fails, and a write is queued until [`Faulty::release`].
     HeldBack,
-    /// A write is tried twice. The answer is that of the first time. A read succeeds.
+    /// A write is executed twice, and returns the result of the first attempt. A read succeeds.
     Twice,
-    /// A write fails, but can be read. It becomes durable with a later write. A read succeeds.
+    /// A write fails, but is readable on the primary. It becomes durable with a later write. A read
+    /// succeeds.
     NotDurable,
     /// A write fails with [`FaultKind::Full`]. A read succeeds.
     Full,
@@ -33,13 +35,13 @@ pub enum Mishap {
     ReadOnly,
     /// The call fails, because there is no connection.
     Unreachable,
-    /// The call reaches the primary from before the last failover. That server answers reads from
-    /// its own data. A write can change that data, but is never done. Before the first failover,
-    /// the call succeeds.
+    /// The call reaches the old primary from before the last failover. That server responds to
+    /// reads from its own stale data. A write can change that data, but never succeeds. Before the
+    /// first failover, the call succeeds.
     Deposed,
 }
 
-/// A journal on a primary and its standby. It contains no randomness.
+/// An in-memory journal with a primary and a standby. It is deterministic.
 #[derive(Clone, Debug, Default)]
 pub struct Faulty {
     primary: Memory,
@@ -50,7 +52,7 @@ pub struct Faulty {
     deposed: Option<Memory>,
 }
 
-/// A connection to a [`Faulty`]. The same mishap happens to each of its calls.
+/// A connection to a [`Faulty`] journal that injects the same fault into each call.
 #[derive(Debug)]
 pub struct FaultyConnection<'a> {
     journal: &'a mut Faulty,
@@ -68,41 +70,42 @@ enum JournalWrite {
 }
 
 impl Faulty {
-    /// A connection for the next call.
+    /// Returns a connection that injects `mishap` into its calls.
     pub fn connect(&mut self, mishap: Mishap) -> FaultyConnection<'_> {
         FaultyConnection { journal: self, mishap }
     }
 
-    /// What a read of the primary finds.
+    /// Returns the primary's state, which is what reads see.
     #[must_use]
     pub fn visible(&self) -> &Memory {
         &self.primary
     }
 
-    /// What survives [`Faulty::fail_over`]. Clone it for [`Faulty::restore`].
+    /// Returns the standby's state, which survives [`Faulty::fail_over`]. Clone it for
+    /// [`Faulty::restore`].
     #[must_use]
     pub fn durable(&self) -> &Memory {
         &self.standby
     }
 
-    /// The number of writes that are held back.
+    /// Returns the number of writes that [`Mishap::HeldBack`] has delayed.
     #[must_use]
     pub fn held(&self) -> usize {
         self.held.len()
     }
 
-    /// Lets a held write reach the present primary; 0 is the oldest. Returns whether its condition
-    /// held. It can then be read, but is not yet durable.
+    /// Delivers the delayed write at position `number` (0 is the oldest) to the current primary.
+    /// Returns whether its condition held. If so, the write is readable, but not yet durable.
     ///
     /// # Panics
     ///
-    /// If `number` is not below [`Faulty::held`].
+    /// Panics if `number` is not below [`Faulty::held`].
     pub fn release(&mut self, number: usize) -> bool {
         let write = self.held.remove(number);
         self.apply(write).is_ok()
     }
 
-    /// Loses all writes that are held back.
+    /// Drops all delayed writes.
     pub fn discard_held(&mut self) {
         self.held.clear();
     }
@@ -111,21 +114,22 @@ impl Faulty {
     ///
     /// # Panics
     ///
-    /// If the standby rejects a write that the primary has accepted, which is a bug of this model.
+    /// Panics if the standby rejects a write that the primary accepted, which is a bug in this
+    /// model.
     pub fn replicate(&mut self) {
         for write in self.unreplicated.drain(..) {
             write.apply(&mut self.standby).expect("the standby follows the primary's history");
         }
     }
 
-    /// Promotes the standby. This takes back the writes that are not durable.
+    /// Promotes the standby, which rolls back the writes that are not durable.
     pub fn fail_over(&mut self) {
         self.unreplicated.clear();
         self.deposed = Some(mem::replace(&mut self.primary, self.standby.clone()));
     }
 
-    /// Goes back to an earlier state, as a restore or a failover to an asynchronous standby does.
-    /// This breaks the contract, because it takes back writes that were done.
+    /// Rolls back to an earlier state, as a restore or a failover to an asynchronous standby does.
+    /// This breaks the journal's guarantees, because it loses acknowledged writes.
     pub fn restore(&mut self, saved: Memory) {
         self.standby = saved;
         self.fail_over();
@@ -157,7 +161,8 @@ impl Mishap {
 }
 
 impl JournalWrite {
-    /// Returns the head after the write. A piece can be stored without one.
+    /// Applies the write, and returns the new head. Returns `None` if a checkpoint piece is stored
+    /// before the cluster exists.
     fn apply(&self, memory: &mut Memory) -> Result<Option<Head>, Error> {
         match self {
             Self::Create(cluster, from) => memory.create(*cluster, *from).map(Some),
@@ -200,7 +205,7 @@ impl FaultyConnection<'_> {
                 let _lost = journal.commit(write);
             }
             Mishap::HeldBack => journal.held.push(write),
-            // A fenced write does not wait for the standby, so that its answer arrives.
+            // A fenced write does not wait for the standby, so the caller gets its real result.
             Mishap::NotDurable => {
                 journal.apply(write)?;
             }

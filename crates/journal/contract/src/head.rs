@@ -1,91 +1,95 @@
-//! What a journal stores about a cluster.
+//! The records that a journal (a cluster's log in an external database) stores: metadata, leader
+//! terms, batches of entries, and checkpoints.
 
 use alloc::vec::Vec;
 
 use units::{ClusterId, Entry, Index, NodeId, Position, Term};
 
-/// The state of one cluster's journal. `trimmed <= commit <= last`.
+/// The metadata of one cluster's journal, on which writes are conditional. `trimmed <= commit <=
+/// last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The ID that was given at the creation. A cluster that is created again has another one.
+    /// The cluster ID. A cluster that is deleted and created again has a different one.
     pub cluster: ClusterId,
     /// The newest term. Before the first leader, the term of the first checkpoint, or 0.
     pub term: Term,
-    /// The member that has acquired this term.
+    /// The leader of `term`, if any.
     pub leader: Option<NodeId>,
-    /// Increases with each acquisition and each append, also one without entries.
+    /// A write counter that serves as the leader's heartbeat. It increases with each new term and
+    /// each append, even an append without entries.
     pub beat: u64,
-    /// The last entry. It has the term `term`.
+    /// The index of the last entry, whose term is `term`.
     pub last: Index,
     /// The highest index that a leader has reported as durable.
     pub commit: Index,
-    /// The entries up to this index are removed. The checkpoint contains them.
+    /// The entries up to this index have been removed. The checkpoint covers them.
     pub trimmed: Index,
-    /// The size of the stored entries, in bytes. It need not be exact.
+    /// The approximate size of the stored entries, in bytes.
     pub bytes: u64,
     /// The newest complete checkpoint.
     pub checkpoint: Option<Checkpoint>,
 }
 
-/// The right to write: it holds until another term is acquired.
+/// A fencing token: a leader's permission to write, which is valid until another term is acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
-    /// The cluster's ID.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// The term.
+    /// The leader's term.
     pub term: Term,
-    /// Its leader.
+    /// The leader's member ID.
     pub leader: NodeId,
 }
 
-/// A term that was acquired. It lasts until the next reign's first entry.
+/// The record of an acquired term: who led it, and where its entries start. They end where the next
+/// reign's entries start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reign {
     /// The term.
     pub term: Term,
-    /// Its leader.
+    /// The leader of the term.
     pub leader: NodeId,
-    /// Its first entry, which is normal and empty.
+    /// The index of the term's first entry, which is an empty no-op entry.
     pub first: Index,
 }
 
 /// Entries that a leader appends in one write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
-    /// The index at which the journal must end.
+    /// The index at which the journal must end before this batch.
     pub after: Index,
-    /// The index up to which the leader's writes were done; at most `after`.
+    /// The index up to which the leader's earlier writes have succeeded; at most `after`.
     pub commit: Index,
-    /// The entries after `after`, in the leader's term. A batch without entries shows that the
-    /// leader is alive, and confirms that it still leads.
+    /// The entries that follow `after`, in the leader's term. A batch without entries is a
+    /// heartbeat: it shows that the leader is alive, and confirms that it is still the leader.
     pub entries: Vec<Entry>,
 }
 
-/// What one read has found. All fields are from the same moment.
+/// The result of one read. All fields come from the same database snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// The head.
+    /// The journal's metadata.
     pub head: Head,
     /// The reigns from the requested term on, in order.
     pub reigns: Vec<Reign>,
-    /// The entries from the requested index on, without gaps. There are none if that index is
-    /// trimmed or after the last one.
+    /// The entries from the requested index on, without gaps. Empty if that index is trimmed or
+    /// after the last entry.
     pub entries: Vec<Entry>,
 }
 
-/// A copy of the state, stored in pieces.
+/// A snapshot of the state machine. It is stored in the journal in chunks, called pieces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// Identifies its pieces.
+    /// The ID under which the pieces are stored.
     pub id: CheckpointId,
-    /// The last entry that it contains.
+    /// The last entry that the checkpoint covers.
     pub position: Position,
-    /// The number of its pieces. The first has the number 0.
+    /// The number of pieces. They are numbered from 0.
     pub pieces: u32,
-    /// The size of all pieces, in bytes.
+    /// The total size of the pieces, in bytes.
     pub bytes: u64,
 }
 
-/// Identifies a checkpoint. Its writer draws it at random.
+/// Identifies a checkpoint. The writer chooses it at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CheckpointId(pub u64);

@@ -1,5 +1,5 @@
-//! The contract for a journal: an external engine that gives entries their order, stores them
-//! durably, and fences former leaders.
+//! The trait for a journal: a log in an external database, such as PostgreSQL, that replaces Raft
+//! replication. The database orders the entries, stores them durably, and fences former leaders.
 //!
 //! ```text
 //!   members ── proposals ──► leader ── one conditional append for each batch ──► Journal
@@ -7,25 +7,29 @@
 //!      └── committed entries ──┘             entries and checkpoints, to catch up ──┘
 //! ```
 //!
-//! A call is done, [fenced](Error::Fenced), or has an [unknown](Error::Unknown) outcome.
+//! Every write is conditional, and has one of three outcomes: it succeeds, it is
+//! [fenced](Error::Fenced) because its condition failed, or its outcome is
+//! [unknown](Error::Unknown).
 //!
 //! # Invariants
 //!
-//! - Each write is atomic. If it is done, it and all earlier writes are durable.
-//! - A write that can be read is not yet durable: a failover of the engine may take it back, unless
-//!   it or a later write was done. So only entries up to [`Head::commit`] may be applied.
+//! - Each write is atomic. If it succeeds, it and all earlier writes are durable.
+//! - A readable write is not necessarily durable: a database failover may roll it back, unless it
+//!   or a later write succeeded. So only entries up to [`Head::commit`] may be applied.
 //! - A write with an unknown outcome may take effect at any later time, if its condition holds.
-//! - The entries of a term come from one leader. So a [`Reign`] identifies all entries before it.
+//! - The entries of a term come from one leader. So a [`Reign`] (a term, its leader and its first
+//!   index) identifies all entries before it.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! What entries and checkpoints contain, which members exist, and when a leader counts as lost.
+//! This crate does not interpret entries or checkpoints, track members, or decide when a leader has
+//! failed.
 //!
 //! # Where to start
 //!
-//! [`Journal`], then [`Head`]. [`Memory`] is the simplest journal, and [`Faulty`] adds the faults
-//! of an engine. The feature `memory` adds `Shared`, for several threads. The feature `suite` adds
-//! the tests that every journal must pass. Both need `std`.
+//! Start with [`Journal`], then [`Head`]. [`Memory`] is the simplest journal, and [`Faulty`] adds
+//! database faults. The `memory` feature adds `Shared`, for use from several threads. The `suite`
+//! feature adds the tests that every journal must pass. Both need `std`.
 
 #![no_std]
 

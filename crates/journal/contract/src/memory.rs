@@ -1,4 +1,5 @@
-//! The simplest journal: a value in memory.
+//! The simplest journal implementation. It keeps one cluster's log in memory instead of in an
+//! external database.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,7 +17,7 @@ use crate::{
 pub struct Memory {
     head: Option<Head>,
     reigns: Vec<Reign>,
-    /// The batches by their last index.
+    /// The batches, keyed by their last index.
     batches: BTreeMap<Index, StoredBatch>,
     pieces: BTreeMap<(CheckpointId, u32), Bytes>,
 }
@@ -29,23 +30,23 @@ struct StoredBatch {
 }
 
 impl Memory {
-    /// The head, as [`Journal::head`] returns it.
+    /// Returns the head, like [`Journal::head`], but cannot fail.
     #[must_use]
     pub fn current_head(&self) -> Option<Head> {
         self.head
     }
 
-    /// All reigns, in order.
+    /// Returns the records of all acquired terms, in order.
     #[must_use]
     pub fn reigns(&self) -> &[Reign] {
         &self.reigns
     }
 
-    /// What [`Journal::read`] returns.
+    /// Reads a page, like [`Journal::read`], but cannot fail.
     ///
     /// # Panics
     ///
-    /// If the encoding of entries has a bug.
+    /// Panics if a stored batch cannot be decoded, which is a bug in the encoding.
     #[must_use]
     pub fn page(&self, first: Index, since: Term, bytes_max: usize) -> Option<Page> {
         let head = self.head?;

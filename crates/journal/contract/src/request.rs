@@ -1,14 +1,15 @@
-//! The calls that consensus needs, as values, so that a machine without I/O can ask for them.
+//! Calls to the journal (a cluster's log in an external database) as values, so that the sans-IO
+//! consensus state machine can request them and its host can execute them.
 
 use units::{Index, NodeId, Term};
 
 use crate::{Batch, Error, Fault, Fence, Head, Journal, Page};
 
-/// Identifies a request. Tickets ascend.
+/// Identifies a request. Each request has a higher ticket than the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestTicket(pub u64);
 
-/// A call of [`Journal`].
+/// A call to a [`Journal`] method.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// [`Journal::acquire`].
@@ -17,21 +18,21 @@ pub enum Request {
         seen: Head,
         /// The new term.
         term: Term,
-        /// Its leader.
+        /// The leader of the new term.
         leader: NodeId,
     },
     /// [`Journal::append`].
     Append {
-        /// The right to write.
+        /// The leader's fencing token.
         fence: Fence,
         /// The entries.
         batch: Batch,
     },
     /// [`Journal::read`].
     Read {
-        /// The first entry.
+        /// The index of the first entry to read.
         first: Index,
-        /// The term of the first reign.
+        /// The first term whose [`Reign`](crate::Reign) is returned.
         since: Term,
         /// The size after which no further batch is read.
         bytes_max: usize,
@@ -43,12 +44,12 @@ pub enum Request {
 pub enum JournalResponse {
     /// The result of a read.
     Read(Result<Option<Page>, Fault>),
-    /// The result of an acquisition or an append.
+    /// The result of [`Request::Acquire`] or [`Request::Append`].
     Written(Result<Head, Error>),
 }
 
 impl Request {
-    /// Makes the call.
+    /// Executes the call on `journal`.
     #[must_use]
     pub fn execute(&self, journal: &mut dyn Journal) -> JournalResponse {
         match self {

@@ -1,4 +1,5 @@
-//! A journal in memory that several threads use, for tests of members.
+//! A thread-safe in-memory journal with fault injection. Tests of whole members use it in place of
+//! the external database.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -25,34 +26,35 @@ struct FaultInjectionState {
 }
 
 impl Shared {
-    /// Sets what happens to all calls of all connections. [`Mishap::None`] ends the faults.
+    /// Injects a fault into all calls on all connections. [`Mishap::None`] turns that off.
     pub fn set_mishap(&self, mishap: Mishap) {
         self.0.lock().mishap = mishap;
     }
 
-    /// Sets what happens to one write: the next for which this was not yet done.
+    /// Queues a fault for a single write. Each write consumes one queued fault, in order.
     pub fn inject(&self, mishap: Mishap) {
         self.0.lock().queued_write_faults.push_back(mishap);
     }
 
-    /// The number of calls that all connections have made.
+    /// Returns the total number of calls on all connections.
     #[must_use]
     pub fn calls(&self) -> u64 {
         self.0.lock().calls
     }
 
-    /// A copy of what is durable.
+    /// Returns a copy of the durable state.
     #[must_use]
     pub fn save(&self) -> Memory {
         self.0.lock().journal.durable().clone()
     }
 
-    /// Goes back to a saved state, and so loses writes that were done.
+    /// Rolls back to a saved state, which loses acknowledged writes.
     pub fn restore(&self, saved: Memory) {
         self.0.lock().journal.restore(saved);
     }
 
-    /// Gives access to the model, for failovers and held writes. Calls wait meanwhile.
+    /// Runs `change` on the underlying model, for example to fail over or to release delayed
+    /// writes. Journal calls block meanwhile.
     pub fn with<T>(&self, change: impl FnOnce(&mut Faulty) -> T) -> T {
         change(&mut self.0.lock().journal)
     }

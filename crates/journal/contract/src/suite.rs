@@ -1,7 +1,9 @@
-//! The tests that every journal must pass. A part's own crate implements [`World`], and calls
-//! [`run`] in a test. All tests share the engine, because starting one can take long.
+//! The tests that every journal (a cluster's log in an external database) must pass. An
+//! implementation's crate implements [`World`], and calls [`run`] in a test. All tests share one
+//! database, because starting one can be slow.
 //!
-//! To the engine, a lost answer and a duplicate are the same: a call arrives again.
+//! To the database, a retry after a lost response looks like a duplicated request: the same call
+//! arrives again.
 
 mod checkpoints;
 mod entries;
@@ -17,12 +19,13 @@ use units::{ClusterId, Entry, EntryKind, Index, NodeId, Position, Term};
 
 use crate::{Batch, Checkpoint, CheckpointId, Error, Fence, Head, Journal, Page};
 
-/// An engine under test, at first without clusters.
+/// The database under test, which initially has no clusters.
 pub trait World {
-    /// A new connection to the journal of a cluster.
+    /// Opens a new connection to a cluster's journal.
     fn connect(&mut self, cluster: &str) -> Box<dyn Journal>;
 
-    /// Keeps writes from becoming durable until [`World::fail_over`], if the engine can do that.
+    /// Keeps writes from becoming durable until [`World::fail_over`], if the database supports
+    /// that.
     fn withhold_durability(&mut self);
 
     /// Crashes the primary, and waits until a new connection can write. This is called once.
@@ -33,7 +36,7 @@ pub trait World {
 ///
 /// # Panics
 ///
-/// If the journal breaks a promise of the contract.
+/// Panics if the journal violates a guarantee of the trait.
 pub fn run(world: &mut dyn World) {
     terms::a_cluster_is_created_once(world);
     terms::acquiring_a_term_requires_an_unchanged_head(world);
@@ -51,7 +54,7 @@ pub fn run(world: &mut dyn World) {
     failovers::acknowledged_writes_survive_a_failover(world);
 }
 
-// The IDs do not fit into signed numbers.
+// These IDs do not fit into an `i64`, which tests databases that have only signed integers.
 const CLUSTER: ClusterId = ClusterId(u64::MAX - 1);
 const LEADER: NodeId = NodeId(u64::MAX);
 const OTHER: NodeId = NodeId(1 << 63);
@@ -59,7 +62,7 @@ const FENCE: Fence = Fence { cluster: CLUSTER, term: Term(1), leader: LEADER };
 
 const FENCED: Result<Head, Error> = Err(Error::Fenced);
 
-/// A new cluster in which [`FENCE`] holds. It ends at index 1.
+/// Creates a cluster, and acquires the term of [`FENCE`]. The journal then ends at index 1.
 fn create_with_leader(world: &mut dyn World, name: &str) -> Box<dyn Journal> {
     let mut journal = world.connect(name);
     let created = journal.create(CLUSTER, None).expect("the name is new");
@@ -67,7 +70,7 @@ fn create_with_leader(world: &mut dyn World, name: &str) -> Box<dyn Journal> {
     journal
 }
 
-/// The entries from `first` to `last` in the term of [`FENCE`], each with 100 bytes.
+/// Returns the entries `first..=last` in the term of [`FENCE`], each with 100 bytes of data.
 fn commands(first: u64, last: u64) -> Vec<Entry> {
     let kinds = [EntryKind::Normal, EntryKind::ConfChange, EntryKind::ConfChangeV2];
     let entry = |index: u64| {
@@ -78,7 +81,7 @@ fn commands(first: u64, last: u64) -> Vec<Entry> {
     (first..=last).map(entry).collect()
 }
 
-/// The batch with these [`commands`]. It reports that all earlier ones are durable.
+/// Returns a batch of [`commands`] that reports all earlier entries as committed.
 fn batch(first: u64, last: u64) -> Batch {
     Batch { after: Index(first - 1), commit: Index(first - 1), entries: commands(first, last) }
 }
@@ -99,7 +102,7 @@ fn read(journal: &mut dyn Journal, first: u64, bytes_max: usize) -> Page {
     page.expect("the engine has no fault").expect("the cluster exists")
 }
 
-/// A checkpoint of two pieces, in the term of [`FENCE`].
+/// Returns a checkpoint with two pieces (chunks), in the term of [`FENCE`].
 fn checkpoint(id: u64, index: u64) -> Checkpoint {
     let position = Position { term: FENCE.term, index: Index(index) };
     Checkpoint { id: CheckpointId(u64::MAX - id), position, pieces: 2, bytes: 2 }
@@ -112,7 +115,7 @@ fn put_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) {
     }
 }
 
-/// Whether all that [`put_pieces`] stores can be read.
+/// Returns whether all pieces that [`put_pieces`] stores can be read back.
 fn has_pieces(journal: &mut dyn Journal, checkpoint: Checkpoint) -> bool {
     (0..checkpoint.pieces).all(|number| {
         let piece = journal.piece(checkpoint.id, number).expect("the engine has no fault");

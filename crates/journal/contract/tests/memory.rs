@@ -1,4 +1,5 @@
-//! The journals in memory pass the suite, and each mishap has its effect.
+//! Runs the journal test suite against the in-memory journal, and tests each injected fault
+//! ([`Mishap`]).
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ impl World for Clusters {
     }
 }
 
-/// A journal that ends at index 1.
+/// Creates a journal, and acquires the term of [`FENCE`]. The journal then ends at index 1.
 fn create_with_leader() -> Shared {
     let mut journal = Shared::default();
     let created = journal.create(FENCE.cluster, None).expect("the journal is empty");
@@ -43,7 +44,7 @@ fn append(journal: &mut Shared, mishap: Mishap, after: u64) -> Result<Head, Erro
     journal.append(FENCE, &Batch::opening(FENCE.term, Index(after)))
 }
 
-/// The last index that is visible, and the last that is durable.
+/// Returns the last visible index and the last durable index.
 fn last_indexes(journal: &Shared) -> [u64; 2] {
     let heads =
         journal.with(|model| [model.visible().current_head(), model.durable().current_head()]);

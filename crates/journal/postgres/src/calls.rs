@@ -1,5 +1,5 @@
-//! The calls of the contract. They run functions of the schema, except for the appends of the
-//! module `head_row`.
+//! Implements [`Journal`] on PostgreSQL. Each call runs a function of the schema, except for the
+//! appends that the `head_row` module optimizes.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,10 +19,11 @@ use crate::head_row::{APPEND_BY_CTID, HeadRowLocation};
 use crate::rows::{self, to_bigint};
 use crate::session::{Parameter, PostgresSession};
 
-/// The limit of one read, for any `bytes_max`. A page is one row, and must arrive in time.
+/// The size limit of one read, regardless of `bytes_max`. The result is a single row, which must
+/// arrive within the statement timeout.
 const PAGE_BYTES_MAX: usize = 32 << 20;
 
-// The parameters are the cluster's name, then numbers, and then data.
+// Each statement takes the cluster name, then its integer parameters, and then its binary data.
 const CREATE: &str = "SELECT * FROM etcdd_create($1, $2, $3, $4, $5, $6, $7)";
 const ACQUIRE: &str = "SELECT * FROM etcdd_acquire($1, $2, $3, $4, $5, $6, $7, $8, $9)";
 const APPEND: &str = "SELECT * FROM etcdd_append($1, $2, $3, $4, $5, $6, $7, $8)";
@@ -41,24 +42,25 @@ const LOCK_WAITERS: &str = "SELECT FROM pg_locks WHERE NOT granted \
 const OLDEST_SNAPSHOT_AGE: &str = "SELECT coalesce(max(age(backend_xmin)), 0)::bigint AS held \
     FROM pg_stat_activity WHERE datname = current_database()";
 
-/// A call that takes longer is reported. That is the default election timeout.
+/// A call that takes longer than this, the default election timeout, is logged.
 const SLOW_CALL: Duration = Duration::from_secs(1);
 
-/// The time between two such reports.
+/// The minimum interval between two warnings about slow calls.
 const SLOW_CALL_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// One connection to the journal of a cluster. Its calls block, so async code must not make them.
+/// A connection to one cluster's journal in PostgreSQL. Its calls block, so async code must not
+/// make them.
 pub struct PostgresJournal {
     servers: Arc<PostgresHosts>,
-    /// The session, and the number of its host.
+    /// The open session, and the index of its host in the URL.
     session: Option<(PostgresSession, usize)>,
     runtime: Option<Runtime>,
     head_row: HeadRowLocation,
-    /// When a slow call was last reported.
+    /// When a slow call was last logged.
     slow_call_logged_at: Option<Instant>,
 }
 
-/// The arguments of a function, after the cluster's name.
+/// The arguments of a SQL function that follow the cluster name.
 #[derive(Default)]
 struct QueryArguments<'a> {
     numbers: Vec<Option<i64>>,
@@ -76,7 +78,8 @@ impl PostgresJournal {
         }
     }
 
-    /// Runs a call in the session, and connects before that if there is none.
+    /// Runs a call on the session, connecting first if necessary. If the call fails, the session is
+    /// dropped, and the next connection tries another host first.
     fn run<T>(
         &mut self,
         call: impl AsyncFnOnce(&mut PostgresSession) -> Result<T, Fault>,
@@ -105,7 +108,7 @@ impl PostgresJournal {
         result
     }
 
-    /// Whether the database has the journal's tables. Only a write creates them.
+    /// Returns whether the database has the journal's tables. Only a write creates them.
     fn has_tables(&mut self) -> Result<bool, Fault> {
         if self.session.is_none() {
             let runtime = self.runtime.take().map_or_else(new_runtime, Ok)?;
@@ -139,20 +142,22 @@ impl PostgresJournal {
 
     fn write_row(&mut self, sql: &str, arguments: &QueryArguments<'_>) -> Result<Row, Error> {
         let row = self.query(sql, arguments)?.ok_or(Error::Fenced)?;
-        // A deposed primary completes no write, but would fence each checkpoint without a fault.
+        // Prefer this host for new connections, because it has proved to be the primary. A deposed
+        // primary completes no write, but would reject every checkpoint as fenced, without a fault
+        // that makes the client switch hosts.
         if let Some((_, host)) = &self.session {
             self.servers.prefer(*host);
         }
         Ok(row)
     }
 
-    /// Makes the space of deleted rows usable. Autovacuum would come only after further
-    /// checkpoints. It remains responsible if this fails, for example because the role does not own
-    /// the tables.
+    /// Makes the space of deleted rows reusable. Autovacuum would run only after several more
+    /// checkpoints. It remains the fallback if this fails, for example because the role does not
+    /// own the tables.
     fn vacuum(&mut self) {
         let vacuumed = self.run(async |session: &mut PostgresSession| {
-            // A VACUUM waits for its lock also after its client has gone. One that waits is enough,
-            // and more would use up the server's connections.
+            // A VACUUM keeps waiting for its lock after its client has disconnected. One waiting
+            // VACUUM is enough, and more would exhaust the server's connections.
             if !session.query(LOCK_WAITERS, &[]).await?.value.is_empty() {
                 return Ok(());
             }
@@ -192,7 +197,8 @@ impl Journal for PostgresJournal {
         let ctid = self.head_row.ctid();
         let row =
             match self.write_row(APPEND_BY_CTID, &arguments.with_ctid(ctid.unwrap_or_default())) {
-                // Another connection may have written the row, for a checkpoint or a trim.
+                // Another connection may have moved the row by updating it for a checkpoint or a trim.
+                // Retry without the cached `ctid`.
                 Err(Error::Fenced) if ctid.is_some() => {
                     self.write_row(APPEND_BY_CTID, &arguments.with_ctid([None; 2]))
                 }
@@ -229,7 +235,7 @@ impl Journal for PostgresJournal {
         }
         let arguments = QueryArguments::default().id(id.0).bigints(&[u64::from(number)])?;
         let row = self.query(PIECE, &arguments)?;
-        // A deposed primary lacks the newer checkpoints.
+        // The host may be a deposed primary, which lacks the newer checkpoints.
         if let (None, Some((_, host))) = (&row, &self.session) {
             self.servers.avoid(*host);
         }
@@ -239,9 +245,10 @@ impl Journal for PostgresJournal {
     fn trim(&mut self, fence: Fence) -> Result<Head, Error> {
         let arguments = QueryArguments::fence(fence)?;
         let head = self.write(TRIM, &arguments)?;
-        // This ends, because the leader stores no checkpoint meanwhile.
+        // This loop terminates, because the leader stores no checkpoint meanwhile.
         while self.query(SWEEP, &arguments)?.is_some() {}
-        // VACUUM keeps the rows that a running append can see. A write of the head waits for it.
+        // VACUUM keeps the rows that a running append can still see. Updating the head row again
+        // waits for that append to finish.
         self.query(TRIM, &arguments)?;
         self.vacuum();
         Ok(head)
@@ -268,7 +275,7 @@ impl Journal for PostgresJournal {
             session.close();
         }
         if let Some(runtime) = self.runtime.take() {
-            // Dropping it would wait for a lookup of a name that has timed out.
+            // Dropping the runtime would block on a DNS lookup that has timed out.
             runtime.shutdown_background();
         }
     }

@@ -1,4 +1,4 @@
-//! Finds the host that accepts writes, and logs in.
+//! Connects to PostgreSQL: finds the host in the URL that accepts writes, and logs in.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -16,17 +16,20 @@ use crate::socket::PostgresSocket;
 use crate::url::{PostgresHost, PostgresUrl};
 use crate::{fault, schema};
 
-/// A login and its probe have fewer round trips. Each of them may take the timeout.
+/// An upper bound on the round trips of a login and its probe. Each of them may take the full
+/// connect timeout.
 const ROUND_TRIPS_MAX: usize = 12;
 
-/// The hosts of a URL. All connections of a member share it.
+/// The hosts of a connection URL, and which one to try first. All connections of a member share
+/// this state.
 pub(crate) struct PostgresHosts {
     pub(crate) settings: PostgresSettings,
-    /// The settings of releases up to 0.1.2, if variables make them lead to other tables.
+    /// The settings as releases up to 0.1.2 interpret them, ignoring some environment variables.
+    /// `None` if they lead to the same tables as `settings`.
     legacy: Option<PostgresSettings>,
-    /// Whether the cluster is in those tables.
+    /// Whether the cluster was found under the legacy settings.
     uses_legacy: OnceLock<bool>,
-    /// The number of the host that is tried first.
+    /// The index of the host that is tried first.
     preferred: AtomicUsize,
 }
 
@@ -36,15 +39,15 @@ impl PostgresHosts {
         Self { settings, legacy, uses_legacy: OnceLock::new(), preferred: AtomicUsize::new(0) }
     }
 
-    /// Returns a session with current tables, and the number of its host.
+    /// Connects, and creates or migrates the tables. Returns the session and the index of its host.
     pub(crate) async fn connect(&self) -> Result<(PostgresSession, usize), Fault> {
         let (mut session, version, host) = self.open_any(self.effective_settings().await?).await?;
         schema::migrate(&mut session, version).await?;
         Ok((session, host))
     }
 
-    /// Like [`connect`](Self::connect), but returns `None` instead of creating the tables. They
-    /// would make a restore of the database fail.
+    /// Like [`connect`](Self::connect), but returns `None` instead of creating the tables. Existing
+    /// tables would make a restore of the database fail.
     pub(crate) async fn connect_if_initialized(
         &self,
     ) -> Result<Option<(PostgresSession, usize)>, Fault> {
@@ -59,13 +62,15 @@ impl PostgresHosts {
         Ok(Some((session, host)))
     }
 
-    /// The URL that connections use, as far as that is known.
+    /// Returns the URL that connections use. Until the first connection, this is the non-legacy
+    /// one.
     pub(crate) fn url(&self) -> &PostgresUrl {
         let legacy = self.legacy.as_ref().filter(|_| self.uses_legacy.get() == Some(&true));
         &legacy.unwrap_or(&self.settings).url
     }
 
-    /// The former settings if they lead to the cluster, and otherwise the present ones.
+    /// Returns the legacy settings if the cluster exists in their tables, and otherwise the current
+    /// settings.
     async fn effective_settings(&self) -> Result<&PostgresSettings, Fault> {
         let Some(legacy) = &self.legacy else { return Ok(&self.settings) };
         if self.uses_legacy.get().is_none() {
@@ -87,7 +92,8 @@ impl PostgresHosts {
         Ok(if self.uses_legacy.get() == Some(&true) { legacy } else { &self.settings })
     }
 
-    /// A session with the first host that accepts writes, its tables' version, and its number.
+    /// Connects to the first host that accepts writes. Returns the session, the schema version and
+    /// the host's index.
     async fn open_any(
         &self,
         settings: &PostgresSettings,
@@ -107,20 +113,20 @@ impl PostgresHosts {
         Err(combine_faults(&faults))
     }
 
-    /// Lets the next connection try this host first.
+    /// Makes the next connection try this host first.
     pub(crate) fn prefer(&self, host_index: usize) {
         self.preferred.store(host_index, Ordering::Relaxed);
     }
 
-    /// Lets the next connection try this host last. A deposed primary can accept logins, and then
-    /// wait for its standby in each commit.
+    /// Makes the next connection try this host last. A deposed primary can accept logins, and then
+    /// block in each commit while it waits for its standby.
     pub(crate) fn avoid(&self, host_index: usize) {
         self.prefer((host_index + 1) % self.settings.url.hosts.len());
     }
 }
 
-/// Logs in, and returns the version of the tables. The timeout begins again with each answer, so
-/// that a slow server can be used, and a silent one is left soon.
+/// Logs in, and returns the session and the schema version. The timeout restarts as long as data
+/// arrives, so that a slow server is usable, and a silent one is abandoned quickly.
 async fn open(
     settings: &PostgresSettings,
     host: &PostgresHost,
@@ -140,8 +146,9 @@ async fn open(
     Err(fault::timed_out(settings.connect_timeout))
 }
 
-/// As libpq does, this tries the next mode of TLS if the handshake fails, or if the server has no
-/// rule for such a connection. A Unix socket has no TLS.
+/// Logs in with each allowed TLS mode in order. Like libpq, it falls back to the next mode if the
+/// handshake fails, or if the server has no `pg_hba.conf` rule for such a connection. Unix sockets
+/// never use TLS.
 async fn log_in(
     settings: &PostgresSettings,
     host: &PostgresHost,
@@ -181,7 +188,8 @@ async fn log_in(
     Err(Fault::new(kind, details.join(", and then: ")))
 }
 
-/// One fault for all hosts. Its kind is that of the host that is most likely the primary.
+/// Combines the faults of all hosts into one. It takes its kind from the host that is most likely
+/// the primary.
 fn combine_faults(faults: &[(&PostgresHost, Fault)]) -> Fault {
     let priority = |fault: &&Fault| match fault.kind {
         FaultKind::ReadOnly if fault.detail == schema::STANDBY => 0_u8,

@@ -1,4 +1,4 @@
-//! Where the journal of a cluster is.
+//! The location of a cluster's journal (its log in PostgreSQL), from which connections are opened.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,18 +9,20 @@ use crate::connect::PostgresHosts;
 use crate::settings::{PostgresSettings, PostgresSettingsError};
 use crate::url::PostgresUrl;
 
-/// A database, and the name of a cluster in it. `Display` shows the URL without the password.
+/// A PostgreSQL database, and the name of a cluster in it. `Display` prints the URL without the
+/// password.
 #[derive(Clone)]
 pub struct Database(Arc<PostgresHosts>);
 
 impl Database {
-    /// Checks the settings and their files, but does not connect. libpq's variables, such as
-    /// `PGPASSWORD`, and its files supply what the URL and the password file do not.
+    /// Validates the settings and the files that they name, but does not connect. libpq's
+    /// environment variables, such as `PGPASSWORD`, and its default files supply anything that the
+    /// URL and the password file do not.
     ///
     /// # Errors
     ///
-    /// If the URL or the name is invalid, if a file cannot be used, or if both the URL and the file
-    /// give a password.
+    /// Returns an error if the URL or the cluster name is invalid, if a file cannot be used, or if
+    /// both the URL and the file give a password.
     pub fn new(
         url: &str,
         cluster: &str,
@@ -30,12 +32,14 @@ impl Database {
         let legacy =
             |name: &str| current_env(name).filter(|_| !PostgresUrl::affects_location(name));
         let settings = PostgresSettings::new(url, cluster, password_file, &current_env)?;
-        // Settings that are invalid without the variables have never led to a cluster.
+        // Releases up to 0.1.2 ignore some environment variables, so a cluster that they created
+        // may be in other tables. If the settings are invalid without those variables, no such
+        // cluster can exist.
         let legacy = PostgresSettings::new(url, cluster, password_file, &legacy).ok();
         Ok(Self(Arc::new(PostgresHosts::new(settings, legacy))))
     }
 
-    /// A journal that connects in its first call.
+    /// Returns a journal that connects on its first call.
     #[must_use]
     pub fn open(&self) -> PostgresJournal {
         PostgresJournal::new(Arc::clone(&self.0))

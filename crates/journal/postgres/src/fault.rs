@@ -1,4 +1,4 @@
-//! Which kind of fault an error of the server or of the connection is.
+//! Maps PostgreSQL server errors and connection errors to journal faults.
 
 use std::error::Error as _;
 use std::io;
@@ -14,7 +14,7 @@ pub(crate) fn classify(error: &tokio_postgres::Error) -> Fault {
     }
     let is_disconnected = match error.source().and_then(|source| source.downcast_ref::<io::Error>())
     {
-        // Errors of TLS have the kind `InvalidData`.
+        // TLS errors have the kind `InvalidData`.
         Some(error) => error.kind() != io::ErrorKind::InvalidData,
         None => error.is_closed(),
     };
@@ -29,14 +29,17 @@ pub(crate) fn timed_out(timeout: Duration) -> Fault {
     Fault::new(FaultKind::Unreachable, format!("no answer within {timeout:?}"))
 }
 
-/// The codes are in the appendix "PostgreSQL Error Codes" of its manual.
+/// Maps a SQLSTATE code to a fault kind. The codes are listed in the "PostgreSQL Error Codes"
+/// appendix of the PostgreSQL manual.
 fn kind_of_sqlstate(code: &str, message: &str) -> FaultKind {
     match (code.get(..2).unwrap_or_default(), code) {
         (_, "53100") => FaultKind::Full,
         (_, "25006") => FaultKind::ReadOnly,
-        // A key is violated only if rows exist that the head does not know.
+        // A constraint violation means that rows exist that the cluster's head row does not account
+        // for. The other two codes report corrupt data or indexes.
         ("23", _) | (_, "XX001" | "XX002") => FaultKind::Damaged,
-        // Features, values, users, databases, schemas, rights, and errors that our functions raise.
+        // Unsupported features, invalid values, unknown users, databases or schemas, missing
+        // privileges, and errors that our functions raise.
         ("0A" | "22" | "28" | "3D" | "3F" | "42" | "P0", _) => FaultKind::Refused,
         // PgBouncer has this one code for all its errors.
         (_, "08P01") if message.contains("authentication failed") => FaultKind::Refused,
@@ -46,7 +49,7 @@ fn kind_of_sqlstate(code: &str, message: &str) -> FaultKind {
 
 #[cfg(test)]
 mod tests {
-    //! The kinds of the errors that operators meet.
+    //! Tests the classification of the errors that operators commonly see.
 
     use super::*;
 

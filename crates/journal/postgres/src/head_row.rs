@@ -1,20 +1,23 @@
-//! Appends without a search among the old versions of the head's row.
+//! Keeps appends fast while PostgreSQL retains old versions of the head row, the per-cluster
+//! metadata row that every append updates.
 //!
-//! While another client keeps a snapshot open, as `pg_dump` does, the server keeps each version of
-//! the row, and the index leads to all of them. The row then moves to a new page every few dozen
-//! writes. So the leader remembers where it has written the row, and names that place.
+//! While another client holds a snapshot open, as `pg_dump` does, the server keeps every version of
+//! the row, and an index lookup visits all of them. The row then moves to a new page every few
+//! dozen writes. So the leader remembers the row's physical location (its `ctid`), and addresses
+//! the row directly.
 //!
-//! The primary key stays, although its check reads all versions whenever the row changes its page.
-//! Dropping it would need a lock that `pg_dump` blocks, and a schema that earlier releases refuse.
+//! The primary key stays, although its uniqueness check reads all versions whenever the row moves
+//! to another page. Dropping it would need a lock that `pg_dump` blocks, and a schema version that
+//! earlier releases reject.
 
 use journal::Fault;
 use tokio_postgres::Row;
 
 use crate::rows::column;
 
-/// Does what `etcdd_append` does, to the row at the page `$8` and the slot `$9`. If these are null,
-/// it searches the row. It is no function of the schema, because earlier releases refuse tables of
-/// a later version.
+/// The equivalent of `etcdd_append` for the row at page `$8` and slot `$9`. If those are null, it
+/// looks the row up by name. It is not a function in the schema, because earlier releases reject a
+/// later schema version.
 pub(crate) const APPEND_BY_CTID: &str = "WITH head AS (
         UPDATE etcdd_heads
         SET beat = beat + 1, last_index = $7, commit_index = greatest(commit_index, $6),
@@ -29,20 +32,20 @@ pub(crate) const APPEND_BY_CTID: &str = "WITH head AS (
     )
     SELECT *, place[0]::bigint AS page, place[1]::bigint AS slot FROM head";
 
-/// No page has room for this many versions of the row. So if the row stays in its page for this
-/// many appends, the server is removing old versions. The function is then the faster way, because
-/// the server keeps its plan.
+/// No page can hold this many versions of the row. So if the row stays in its page for this many
+/// appends, the server is pruning old versions. `etcdd_append` is then faster, because the server
+/// caches its plan.
 const STABLE_PAGE_APPENDS: u64 = 256;
 
-/// While the row stays in its page, one in this many appends checks that.
+/// While the row stays in its page, one in this many appends checks whether it has moved.
 const RECHECK_INTERVAL: u64 = 64;
 
-/// Where this connection has last seen the row.
+/// The page and slot (`ctid`) at which this connection last saw the head row.
 #[derive(Default)]
 pub(crate) struct HeadRowLocation {
     page: Option<i64>,
     slot: Option<i64>,
-    /// The appends since the row has come to that page.
+    /// The number of appends since the row moved to that page.
     appends: u64,
 }
 
@@ -53,13 +56,13 @@ impl HeadRowLocation {
         self.appends <= STABLE_PAGE_APPENDS || self.appends.is_multiple_of(RECHECK_INTERVAL)
     }
 
-    /// The page and the slot, if the last append has shown them.
+    /// Returns the page and the slot, if the previous append reported them.
     pub(crate) fn ctid(&self) -> Option<[Option<i64>; 2]> {
         (self.page.is_some() && self.appends <= STABLE_PAGE_APPENDS)
             .then_some([self.page, self.slot])
     }
 
-    /// Notes the result of [`APPEND_BY_CTID`].
+    /// Records the location that [`APPEND_BY_CTID`] returned.
     pub(crate) fn update(&mut self, row: &Row) -> Result<(), Fault> {
         let page = column(row, "page")?;
         if page != self.page {

@@ -1,4 +1,5 @@
-//! A journal in PostgreSQL.
+//! Stores the journal in PostgreSQL. The journal is a cluster's log in an external database, and
+//! replaces Raft replication.
 //!
 //! ```text
 //!   URL, name ──► Database ── open ──► Postgres ── one statement ──► a function in the schema
@@ -6,29 +7,33 @@
 //!                        etcdd_heads   etcdd_reigns   etcdd_batches   etcdd_pieces
 //! ```
 //!
-//! Many clusters share the tables. The first write creates them.
+//! Many clusters share the tables, which the first write creates. They hold each cluster's metadata
+//! row (its head), the leader of each term (reigns), batches of entries, and checkpoint chunks
+//! (pieces).
 //!
-//! The calls are functions of PL/pgSQL, because the server keeps their plans also behind a pooler.
-//! A trim deletes in steps, without the head's lock.
+//! The calls are PL/pgSQL functions, because the server caches their query plans even behind a
+//! connection pooler. A trim deletes rows in steps, without locking the head row.
 //!
 //! # Invariants
 //!
-//! - Each statement is a whole transaction, and takes one round trip. So a member that freezes
-//!   holds no lock.
-//! - A session has no state, so that a pooler can give each transaction to another one.
-//! - A write is done only if its commit has waited for the disk and the synchronous standbys, and
+//! - Each statement is a whole transaction, and takes one round trip. So a frozen member holds no
+//!   lock.
+//! - A session has no state, so that a pooler can run each transaction on a different server
+//!   connection.
+//! - A write succeeds only if its commit has waited for the disk and the synchronous standbys, and
 //!   the server has sent no warning during the commit.
-//! - Only a server that accepts writes is read. A connection is closed if a statement fails.
-//! - Names are parameters. No error and no log line contains the password.
+//! - Reads go only to a server that accepts writes. A connection is closed if a statement fails.
+//! - Cluster names are passed as query parameters. No error or log line contains the password.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Whether the server has synchronous standbys, and how one of them is promoted.
+//! This crate does not know whether the server has synchronous standbys, or how one of them is
+//! promoted.
 //!
 //! # Where to start
 //!
-//! [`Database`], then `src/schema/1.sql`, which contains the conditions of all calls. `head_row.rs`
-//! repeats those of an append, so change both together.
+//! Start with [`Database`], then `src/schema/1.sql`, which contains the conditions of all calls.
+//! `head_row.rs` duplicates the conditions of an append, so change both together.
 
 mod calls;
 mod connect;

@@ -1,4 +1,4 @@
-//! Where the password comes from.
+//! Reads the PostgreSQL password from a fixed value, a password file or a `.pgpass` file.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,14 +8,15 @@ use crate::url::PostgresHost;
 
 pub(crate) enum PasswordSource {
     Fixed(Option<Vec<u8>>),
-    /// A file with only the password.
+    /// A file that contains only the password.
     File(PathBuf),
-    /// A file like `.pgpass`, and the database and the user to look for.
+    /// A file in the `.pgpass` format, and the database and user to look up in it.
     Pgpass(PathBuf, [String; 2]),
 }
 
 impl PasswordSource {
-    /// The present password for a host. A file is read each time, so that it can be replaced.
+    /// Returns the current password for a host. Files are read on each call, so that the password
+    /// can be rotated.
     pub(crate) fn read(&self, host: &PostgresHost) -> Result<Option<Vec<u8>>, UnreadablePassword> {
         match self {
             Self::Fixed(password) => Ok(password.clone()),
@@ -28,7 +29,7 @@ impl PasswordSource {
                 Ok(Some(password))
             }
             Self::Pgpass(path, [database, user]) => {
-                // libpq also does without a file that is missing, or that others can read.
+                // Like libpq, ignore a file that is missing, or that other users can access.
                 let Ok(metadata) = fs::metadata(path) else { return Ok(None) };
                 if metadata.permissions().mode() & 0o077 != 0 {
                     tracing::warn!(?path, "ignored a password file without mode 0600");
@@ -53,7 +54,7 @@ pub(crate) struct UnreadablePassword {
     error: std::io::Error,
 }
 
-/// The password in the first line `host:port:database:user:password` that matches.
+/// Returns the password from the first matching `host:port:database:user:password` line.
 fn find_in_pgpass(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let fields = split_fields(line);
@@ -63,7 +64,7 @@ fn find_in_pgpass(text: &str, wanted: [&str; 4]) -> Option<Vec<u8>> {
     })
 }
 
-/// A backslash takes the meaning from the character after it.
+/// Splits a line at its colons. A backslash escapes the next character.
 fn split_fields(line: &str) -> Vec<String> {
     let (mut fields, mut field, mut characters) = (Vec::new(), String::new(), line.chars());
     while let Some(character) = characters.next() {

@@ -1,4 +1,4 @@
-//! Converts between the values of the contract and those of the database.
+//! Converts between the `journal` crate's types and PostgreSQL rows.
 
 use bytes::Bytes;
 use journal::{Checkpoint, CheckpointId, Fault, FaultKind, Head, Page, Reign, decode_entries};
@@ -6,7 +6,8 @@ use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 use units::{ClusterId, Entry, Index, NodeId, Position, Term};
 
-/// Converts a number that the database orders or adds. IDs are only compared, and keep their bits.
+/// Converts a number that the database sorts or adds, and so must fit into a signed `bigint`. IDs
+/// are only tested for equality, so they are cast bit for bit instead.
 pub(crate) fn to_bigint(number: u64) -> Result<i64, Fault> {
     i64::try_from(number).map_err(|_| {
         Fault::new(FaultKind::Refused, format!("{number} is too large for the type bigint"))
@@ -17,6 +18,7 @@ pub(crate) fn column<'a, T: FromSql<'a>>(row: &'a Row, name: &str) -> Result<T, 
     row.try_get(name).map_err(|error| damaged(format!("{name}: {}", tls::innermost(&error))))
 }
 
+/// Decodes a row of `etcdd_heads`, which holds a cluster's metadata.
 pub(crate) fn head(row: &Row) -> Result<Head, Fault> {
     let checkpoint = match column::<Option<i64>>(row, "checkpoint_id")? {
         Some(id) => Some(Checkpoint {
@@ -44,7 +46,7 @@ pub(crate) fn head(row: &Row) -> Result<Head, Fault> {
     })
 }
 
-/// The result of `etcdd_read` for these arguments.
+/// Decodes the row that `etcdd_read` returned for `first` and `bytes_max`.
 pub(crate) fn page(row: &Row, first: Index, bytes_max: usize) -> Result<Page, Fault> {
     let head = head(row)?;
     let starts = numbers(row, "reign_terms")?.zip(numbers(row, "reign_firsts")?);
@@ -58,6 +60,7 @@ pub(crate) fn page(row: &Row, first: Index, bytes_max: usize) -> Result<Page, Fa
     Ok(Page { head, reigns: reigns.collect(), entries })
 }
 
+/// Decodes one chunk of a checkpoint, and verifies its checksum.
 pub(crate) fn piece(row: &Row) -> Result<Bytes, Fault> {
     let data: Vec<u8> = column(row, "data")?;
     if number::<u32>(row, "checksum")? != crc32c::crc32c(&data) {
@@ -67,6 +70,7 @@ pub(crate) fn piece(row: &Row) -> Result<Bytes, Fault> {
     Ok(data.into())
 }
 
+/// Decodes the batches of a read, and verifies that no entry is missing or out of order.
 fn entries(row: &Row, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, Fault> {
     let starts = numbers(row, "batch_terms")?.zip(numbers(row, "batch_firsts")?);
     let mut entries = Vec::new();

@@ -1,4 +1,4 @@
-//! Checks a server after connecting, and creates or migrates the tables.
+//! Checks a PostgreSQL server after connecting, and creates or migrates the journal's tables.
 
 use std::cmp::Ordering;
 
@@ -9,11 +9,12 @@ use tokio_postgres::types::Type;
 use crate::rows::column;
 use crate::session::PostgresSession;
 
-/// The detail of the fault for a server that follows another one.
+/// The fault detail for a server that is a standby.
 pub(crate) const STANDBY: &str = "the server is a standby";
 
-/// Each step leads to the next version. Running members check the version only when they connect.
-/// So a step must drop or rename the functions that earlier releases must not call.
+/// The scripts that each upgrade the schema by one version. Running members check the version only
+/// when they connect, so a migration must drop or rename the functions that earlier releases must
+/// not call.
 const MIGRATIONS: [&str; 1] = [include_str!("schema/1.sql")];
 
 const PROBE: &str = "SELECT pg_is_in_recovery() AS is_standby, \
@@ -23,13 +24,15 @@ const PROBE: &str = "SELECT pg_is_in_recovery() AS is_standby, \
 
 const VERSION: &str = "SELECT max(version)::bigint AS version FROM etcdd_schema";
 
-/// Lets one member migrate at a time. The number is "etcdd" in ASCII. Waits for locks have the same
-/// limit as in `etcdd_begin_write`, for the same reason.
+/// Takes an advisory lock, so that only one member migrates at a time. The lock's key is "etcdd" in
+/// ASCII. As in `etcdd_begin_write`, a lock timeout keeps abandoned attempts from exhausting the
+/// server's connections.
 const MIGRATION_PRELUDE: &str = "SELECT set_config('lock_timeout', '4s', true);
     SELECT pg_advisory_xact_lock(435744367716);
     CREATE TABLE IF NOT EXISTS etcdd_schema (version integer PRIMARY KEY);";
 
-/// Checks that the server is a primary that accepts writes. Returns the version of its tables.
+/// Checks that the server is a primary that accepts writes. Returns its schema version, or 0 if it
+/// has no tables.
 pub(crate) async fn probe(session: &mut PostgresSession) -> Result<usize, Fault> {
     let row = query_one(session, PROBE).await?;
     if column::<bool>(&row, "is_standby")? {
@@ -54,13 +57,14 @@ pub(crate) async fn probe(session: &mut PostgresSession) -> Result<usize, Fault>
     version.ok_or_else(|| Fault::new(FaultKind::Damaged, "etcdd_schema contains no version"))
 }
 
-/// Whether the tables, which must exist, have a cluster with this name.
+/// Returns whether a cluster with this name exists. The tables must exist.
 pub(crate) async fn has_cluster(session: &mut PostgresSession, name: &str) -> Result<bool, Fault> {
     let query = "SELECT FROM etcdd_heads WHERE name = $1";
     Ok(!session.query(query, &[(&name, Type::TEXT)]).await?.value.is_empty())
 }
 
-/// Brings the tables from this version to the present one. If they have it, no statement runs.
+/// Migrates the tables from `version` to the current schema version. Runs no statement if they are
+/// up to date.
 pub(crate) async fn migrate(
     session: &mut PostgresSession,
     mut version: usize,
@@ -68,7 +72,7 @@ pub(crate) async fn migrate(
     let known = MIGRATIONS.len();
     if version < known {
         session.execute_script(&migration_script()).await?.without_warning()?;
-        // A member of a later release may have been faster.
+        // A member that runs a later release may have migrated the tables first.
         version = probe(session).await?;
     }
     let why = match version.cmp(&known) {
@@ -80,7 +84,8 @@ pub(crate) async fn migrate(
     Err(Fault::new(FaultKind::Refused, why))
 }
 
-/// The statements of one transaction. Each step runs unless another member has run it.
+/// Returns the migration script, which runs as one transaction. It skips each step that another
+/// member has already run.
 fn migration_script() -> String {
     let steps = MIGRATIONS.iter().zip(1_u32..).map(|(step, version)| {
         format!(
@@ -95,7 +100,8 @@ fn migration_script() -> String {
     [MIGRATION_PRELUDE.to_owned()].into_iter().chain(steps).collect::<Vec<_>>().join("\n")
 }
 
-/// Runs a query that has one row. A session can begin with warnings that do not concern it.
+/// Runs a query that returns one row. Warnings are ignored, because a new session can start with
+/// unrelated ones.
 async fn query_one(session: &mut PostgresSession, query: &str) -> Result<Row, Fault> {
     let row = session.query(query, &[]).await?.value.pop();
     row.ok_or_else(|| Fault::new(FaultKind::Refused, format!("no row for: {query}")))

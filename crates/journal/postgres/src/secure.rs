@@ -1,4 +1,4 @@
-//! Our TLS for `tokio-postgres`, with channel binding.
+//! Adapts etcdd's TLS connector to `tokio-postgres`, with channel binding.
 
 use std::io;
 use std::net::IpAddr;
@@ -21,7 +21,7 @@ pub(crate) struct PostgresTlsConnector<'a> {
     pub(crate) verifies_hostname: bool,
 }
 
-/// A connection with TLS.
+/// A TLS connection to the server.
 pub(crate) struct PostgresTlsStream(Secured<PostgresSocket>);
 
 impl<'a> TlsConnect<PostgresSocket> for PostgresTlsConnector<'a> {
@@ -84,7 +84,8 @@ impl AsyncWrite for PostgresTlsStream {
     }
 }
 
-/// As in libpq, the common name counts if no alternative name has the kind of the host.
+/// Returns whether a certificate's names match the host. As in libpq, the common name is used only
+/// if there is no SAN of the host's type (DNS name or IP address).
 fn is_valid_for(names: &Names, host: &str) -> bool {
     let matches = |pattern: &String| match pattern.strip_prefix("*.") {
         Some(parent) => {
@@ -100,8 +101,8 @@ fn is_valid_for(names: &Names, host: &str) -> bool {
         || !has_san_of_same_type && matches(&names.common_name)
 }
 
-/// The hash of a certificate by the function of its signature (RFC 5929, section 4.1). Returns
-/// `None` for other signatures than those of RSA and ECDSA with SHA-2.
+/// Hashes a certificate for channel binding, with the hash function of its signature algorithm (RFC
+/// 5929, section 4.1). Returns `None` unless the signature is RSA or ECDSA with SHA-2.
 fn server_end_point_hash(der: &[u8]) -> Option<Vec<u8>> {
     tls::has_valid_lengths(der).then_some(())?;
     let signature = Certificate::from_der(der).ok()?.signature_algorithm.oid.to_string();

@@ -1,4 +1,5 @@
-//! One open connection. It makes progress only during a call, on the caller's thread.
+//! An open PostgreSQL connection. It has no background task: it makes progress only during a call,
+//! on the caller's thread.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,20 +16,21 @@ use crate::fault;
 use crate::secure::PostgresTlsStream;
 use crate::socket::PostgresSocket;
 
-/// How long a statement may take. That is ample for a batch of some MiB, and a member finds a new
-/// primary soon after the old one has vanished. It exceeds `lock_timeout` in the schema.
+/// The time limit for a statement. It is ample for a batch of several MiB, and lets a member find
+/// the new primary soon after the old one disappears. It exceeds `lock_timeout` in the schema.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A value with its type. With the types, a statement needs no round trip to prepare it.
+/// A query parameter with its type. Explicit types save the round trip that would prepare the
+/// statement.
 pub(crate) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
-/// A connection after its login. It must not be used after a fault.
+/// A logged-in connection. It must not be used after a fault.
 pub(crate) struct PostgresSession {
     client: Client,
     connection: Connection<PostgresSocket, PostgresTlsStream>,
 }
 
-/// The result of a statement that has succeeded.
+/// The result of a successful statement.
 pub(crate) struct StatementResult<T> {
     pub(crate) value: T,
     /// The last warning since the previous statement that may concern the commit.
@@ -57,7 +59,7 @@ impl PostgresSession {
         drive(&mut self.connection, self.client.batch_execute(sql)).await
     }
 
-    /// Tells the server that the session ends, if that is possible without waiting.
+    /// Sends the termination message to the server, if that is possible without blocking.
     pub(crate) fn close(self) {
         let Self { client, mut connection } = self;
         drop(client);
@@ -67,9 +69,11 @@ impl PostgresSession {
 }
 
 impl<T> StatementResult<T> {
+    /// Returns the value, or a fault if the server sent a warning.
+    ///
     /// If the wait for a synchronous standby is cancelled, the server reports success with a
-    /// warning. That warning has no code of its own, and its text is translated. So every warning
-    /// that may concern the commit makes the outcome unknown.
+    /// warning. That warning has no SQLSTATE of its own, and its text is localized. So every
+    /// warning that may concern the commit makes the outcome unknown.
     pub(crate) fn without_warning(self) -> Result<T, Fault> {
         match self.warning {
             Some(warning) => {
@@ -80,8 +84,8 @@ impl<T> StatementResult<T> {
     }
 }
 
-/// Polls a call and its connection together. The connection returns a warning before it passes on
-/// later messages, so a call cannot end before its warnings are known.
+/// Polls a call and its connection together. The connection yields a warning before it passes on
+/// later messages, so a call cannot complete before its warnings are known.
 async fn drive<T>(
     connection: &mut Connection<PostgresSocket, PostgresTlsStream>,
     call: impl Future<Output = Result<T, tokio_postgres::Error>>,
@@ -91,7 +95,7 @@ async fn drive<T>(
     let both = poll_fn(|context| {
         let disconnected = poll_connection(connection, context, &mut warning);
         match (call.as_mut().poll(context), disconnected) {
-            // The server's last words say more than the closed connection.
+            // Prefer the server's error, which is more informative than "connection closed".
             (Poll::Ready(Err(error)), _) => Poll::Ready(Err(fault::classify(&error))),
             (_, Poll::Ready(fault)) => Poll::Ready(Err(fault)),
             (Poll::Ready(Ok(value)), Poll::Pending) => Poll::Ready(Ok(value)),
@@ -103,13 +107,14 @@ async fn drive<T>(
     Ok(StatementResult { value, warning })
 }
 
-/// A warning with a context was raised inside a function, and so before the commit. Each write gets
-/// one while the transaction IDs are close to their wraparound.
+/// Returns whether a notice is a warning that the commit may have raised. A warning with a context
+/// was raised inside a function, and so before the commit. Every write gets such a warning when
+/// transaction ID wraparound is near.
 fn may_concern_commit(notice: &DbError) -> bool {
     matches!(notice.parsed_severity(), Some(Severity::Warning) | None) && notice.where_().is_none()
 }
 
-/// Is ready when the connection is lost.
+/// Drives the connection, and records warnings. Returns `Ready` when the connection is lost.
 fn poll_connection(
     connection: &mut Connection<PostgresSocket, PostgresTlsStream>,
     context: &mut Context<'_>,

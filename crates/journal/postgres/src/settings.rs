@@ -1,4 +1,4 @@
-//! What the parameters of a URL mean.
+//! Turns the parameters of a PostgreSQL URL into login and TLS settings, following libpq's rules.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -10,42 +10,44 @@ use tokio_postgres::config::{ChannelBinding, SslMode};
 use crate::password::PasswordSource;
 use crate::url::{EnvLookup, PostgresUrl};
 
-/// How long one host may be silent during a login, unless the URL has `connect_timeout`. That
-/// leaves time to repeat a lost packet. A host that has vanished delays the next one by this time.
+/// How long a host may be silent during login, unless the URL sets `connect_timeout`. This leaves
+/// time to retransmit a lost packet. An unreachable host delays the attempt on the next host by
+/// this long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The longest name of a cluster, in bytes. Each row and each entry of an index contains the name.
+/// The maximum length of a cluster name, in bytes. Every row and index entry contains the name.
 const CLUSTER_NAME_BYTES_MAX: usize = 255;
 
-/// Why the settings of a journal are invalid. The text contains no password.
+/// Why the journal's connection settings are invalid. The message never contains the password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PostgresSettingsError {
-    /// The name of the cluster cannot be stored.
+    /// The cluster name is empty, too long, or contains a NUL byte.
     #[error("the name of the journal's cluster must have 1 to 255 bytes, and no zero byte")]
     Cluster,
-    /// The file with the password cannot be used.
+    /// The password file cannot be read.
     #[error("{0}")]
     Password(String),
-    /// A file with certificates or a key cannot be used.
+    /// A certificate or key file cannot be used.
     #[error("the journal's TLS files cannot be used: {0}")]
     Tls(String),
-    /// The URL is malformed, or a parameter has a wrong value.
+    /// The URL is malformed, or a parameter has an invalid value.
     #[error("the journal's URL is invalid: {0}")]
     Url(String),
 }
 
-/// All that is needed to connect.
+/// Everything that is needed to connect.
 pub(crate) struct PostgresSettings {
     pub(crate) url: PostgresUrl,
     pub(crate) cluster: String,
-    /// The user, the database and the like. It lacks the password and the mode of TLS.
+    /// The user, database and similar parameters. The password and the TLS mode are set for each
+    /// attempt.
     pub(crate) login: Config,
     pub(crate) password: PasswordSource,
-    /// The modes of TLS to try with one host, in order.
+    /// The TLS modes to try on each host, in order.
     pub(crate) ssl_modes: &'static [SslMode],
     pub(crate) connector: Connector,
-    /// Whether the server's certificate must be valid for its host.
+    /// Whether the server's certificate must match its host name.
     pub(crate) verifies_hostname: bool,
     pub(crate) connect_timeout: Duration,
 }
@@ -139,7 +141,8 @@ fn login(url: &PostgresUrl, environment: EnvLookup<'_>) -> Result<Config, Postgr
     Ok(login)
 }
 
-/// The modes to try, the connector, and whether the host is checked. This follows libpq.
+/// Interprets the TLS parameters as libpq does. Returns the modes to try, the connector, and
+/// whether to verify the host name.
 fn tls_settings(
     url: &PostgresUrl,
     home: Option<&Path>,
@@ -163,7 +166,8 @@ fn tls_settings(
         }
     };
     let verifies_hostname = mode == "verify-full";
-    // A public authority certifies any server for its own name.
+    // Any server can get a certificate for its own name from a public CA, so verifying only the
+    // chain proves nothing.
     if is_system && !verifies_hostname {
         return Err(invalid("sslrootcert=system needs sslmode=verify-full"));
     }
@@ -188,7 +192,8 @@ fn tls_settings(
     if mode != "disable" {
         connector.config().map_err(|error| PostgresSettingsError::Tls(error.to_string()))?;
     }
-    // `secure` checks the host, because libpq has other rules for that than Go.
+    // The `secure` module verifies the host name itself, because libpq's rules differ from Go's,
+    // which the connector follows.
     Ok((modes, connector.with_any_host(), verifies_hostname))
 }
 
@@ -203,7 +208,7 @@ fn protocol(url: &PostgresUrl) -> Result<Protocol, PostgresSettingsError> {
 
 #[cfg(test)]
 mod tests {
-    //! The sources of the password, and settings that are rejected.
+    //! Tests of password precedence and of invalid settings.
 
     use std::fs;
 

@@ -1,4 +1,5 @@
-//! A connection over TCP or a Unix socket, which counts its answers.
+//! A TCP or Unix socket connection to PostgreSQL. It counts its reads, so that the login timeout
+//! can distinguish a slow server from a silent one.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +19,7 @@ pub(crate) struct PostgresSocket {
 }
 
 impl PostgresSocket {
-    /// Connects without TLS. Each read that ends adds one to `reads`.
+    /// Connects without TLS. Each completed read increments `reads`.
     pub(crate) async fn connect(
         connector: &Connector,
         host: &PostgresHost,

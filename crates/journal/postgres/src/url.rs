@@ -1,4 +1,5 @@
-//! The syntax of libpq's URLs: `postgres://user:password@host:port,host:port/database?name=value`.
+//! Parses libpq connection URLs:
+//! `postgres://user:password@host:port,host:port/database?name=value`.
 //!
 //! No error quotes a malformed URL, because any part of it can belong to the password.
 
@@ -9,7 +10,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// The parameters of libpq that have an effect, each with the variable that supplies its default.
+/// The supported libpq parameters, each with the environment variable that supplies its default.
 const PARAMETERS: [(&str, &str); 21] = [
     ("application_name", "PGAPPNAME"),
     ("channel_binding", "PGCHANNELBINDING"),
@@ -34,8 +35,8 @@ const PARAMETERS: [(&str, &str); 21] = [
     ("user", "PGUSER"),
 ];
 
-/// The parameters that are accepted without an effect. The timeout of statements notices a lost
-/// connection sooner than the kernel would.
+/// The parameters that are accepted but ignored. The TCP keepalive options are unnecessary, because
+/// the statement timeout detects a lost connection sooner than the kernel would.
 const IGNORED_PARAMETERS: [&str; 13] = [
     "client_encoding",
     "gssdelegation",
@@ -52,30 +53,30 @@ const IGNORED_PARAMETERS: [&str; 13] = [
     "tcp_user_timeout",
 ];
 
-/// The parameters that decide in which tables a cluster is. Releases up to 0.1.2 ignore their
-/// variables.
+/// The parameters that determine which tables hold the cluster. Releases up to 0.1.2 ignore their
+/// environment variables.
 const LOCATION_PARAMETERS: [&str; 4] = ["dbname", "hostaddr", "options", "port"];
 
 /// Where Debian's libpq looks for a socket if no host is named.
 const DEFAULT_SOCKET_DIR: &str = "/var/run/postgresql";
 
-/// Returns the value of a variable of the environment.
+/// Looks up an environment variable.
 pub(crate) type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The characters that are encoded in the values of a printed URL.
+/// The characters that are percent-encoded in the parameter values of a printed URL.
 const ESCAPED_IN_VALUES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'&').add(b'?').add(b'@');
-/// The same for the user and the database.
+/// The characters that are percent-encoded in the user and database names.
 const ESCAPED_IN_NAMES: &AsciiSet = &ESCAPED_IN_VALUES.add(b'/').add(b':');
 
 /// A decoded URL. It has no `Debug`, and `Display` leaves out the password.
 pub(crate) struct PostgresUrl {
-    /// There is at least one.
+    /// The hosts to try. Never empty.
     pub(crate) hosts: Vec<PostgresHost>,
-    /// The parameters, and among them `user`, `password` and `dbname`. No value is empty.
+    /// The parameters, including `user`, `password` and `dbname`. No value is empty.
     values: BTreeMap<&'static str, String>,
 }
 
-/// A server's name, its address or the folder of its socket, and its port.
+/// A server's host name, IP address or socket directory, and its port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PostgresHost {
     pub(crate) name: String,
@@ -84,7 +85,7 @@ pub(crate) struct PostgresHost {
     pub(crate) address: Option<String>,
 }
 
-/// The URL without its password, for logs. Nothing of a malformed URL is shown.
+/// Returns the URL without its password, for logging. A malformed URL is replaced by a placeholder.
 #[must_use]
 pub fn redact(url: &str) -> String {
     PostgresUrl::parse(url, &|_| None)
@@ -111,12 +112,13 @@ pub(crate) enum PostgresUrlError {
 }
 
 impl PostgresUrl {
-    /// Reads a URL. The environment supplies the parameters that it lacks.
+    /// Parses a URL. Missing parameters are taken from the environment.
     pub(crate) fn parse(text: &str, environment: EnvLookup<'_>) -> Result<Self, PostgresUrlError> {
         let rest = text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://"));
         let rest = rest.ok_or(PostgresUrlError::Scheme)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
-        // A parser that accepts these would take a part of the password for a host or a database.
+        // Accepting these characters could make part of the password be parsed as a host or
+        // database name.
         if login.contains(['/', '?']) {
             return Err(PostgresUrlError::UnescapedPassword);
         }
@@ -153,20 +155,21 @@ impl PostgresUrl {
         Ok(url)
     }
 
-    /// Whether this variable can change the tables that a URL leads to.
+    /// Returns whether this environment variable can change which tables a URL refers to.
     pub(crate) fn affects_location(env_var: &str) -> bool {
         PARAMETERS
             .iter()
             .any(|(name, known)| *known == env_var && LOCATION_PARAMETERS.contains(name))
     }
 
-    /// Whether both URLs certainly lead to the same tables.
+    /// Returns whether both URLs are known to refer to the same tables.
     pub(crate) fn has_same_location(&self, other: &Self) -> bool {
         self.hosts == other.hosts
             && LOCATION_PARAMETERS.iter().all(|name| self.value(name) == other.value(name))
     }
 
-    /// One port applies to all hosts.
+    /// Removes the `host` and `port` parameters, and builds the host list from them. A single port
+    /// applies to all hosts.
     fn take_hosts(&mut self) -> Result<Vec<PostgresHost>, PostgresUrlError> {
         let addresses = self.value("hostaddr").map(str::to_owned);
         let names = self.values.remove("host").or_else(|| addresses.clone()).unwrap_or_default();
@@ -208,14 +211,14 @@ impl PostgresHost {
         Ok(Self { name: name.to_owned(), port, address })
     }
 
-    /// The path of the server's Unix socket, if it is reached by one.
+    /// Returns the path of the server's Unix socket, or `None` if the server is reached over TCP.
     pub(crate) fn socket_path(&self) -> Option<String> {
         let is_local = self.name.starts_with('/') && self.address.is_none();
         is_local.then(|| format!("{}/.s.PGSQL.{}", self.name, self.port))
     }
 }
 
-/// The host and the port in `host:port` or `[address]:port`. Both may be empty.
+/// Splits `host:port` or `[address]:port` into host and port. Either may be empty.
 fn split_port(text: &str) -> Result<(&str, &str), PostgresUrlError> {
     let Some(rest) = text.strip_prefix('[') else {
         return Ok(text.split_once(':').unwrap_or((text, "")));
@@ -260,7 +263,7 @@ impl fmt::Display for PostgresHost {
 
 #[cfg(test)]
 mod tests {
-    //! URLs that are accepted, and passwords that must not appear.
+    //! Tests of URL parsing, and that passwords never leak.
 
     use super::*;
 

@@ -1,4 +1,5 @@
-//! Checkpoints, their pieces, and trims.
+//! Journal tests of checkpoints (snapshots that are stored in chunks, called pieces) and of
+//! trimming.
 
 use alloc::vec;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Appends and reads.
+//! Journal tests of appends and reads.
 
 use alloc::vec;
 use std::thread;
@@ -51,7 +51,8 @@ pub(super) fn reads_stay_within_their_bounds(world: &mut dyn World) {
     for first in [2, 5, 8] {
         append(journal, first, first + 2);
     }
-    // The first index, the limit, and the last index. A batch has somewhat more than 300 bytes.
+    // Each case has the first index, the byte limit, and the expected last index (0 for no
+    // entries). A batch is a little over 300 bytes.
     let cases = [(2, 0, 0), (2, 1, 4), (2, 450, 7), (4, 1, 4), (6, 9_999, 10), (11, 9_999, 0)];
     for (first, bytes_max, last) in cases {
         let entries = read(journal, first, bytes_max).entries;

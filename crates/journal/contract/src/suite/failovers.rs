@@ -1,4 +1,4 @@
-//! What a failover of the engine keeps.
+//! Tests which journal writes survive a database failover.
 
 use units::Term;
 
@@ -8,7 +8,8 @@ use super::{
 };
 use crate::Error;
 
-/// A call can fail on the old connection, and another one on that of a pooler.
+/// After a failover, one call can fail on the old connection, and another on a connection pooler's
+/// old connection.
 const ATTEMPTS: usize = 3;
 
 pub(super) fn acknowledged_writes_survive_a_failover(world: &mut dyn World) {

@@ -1,4 +1,4 @@
-//! Creation, acquisitions and fences.
+//! Journal tests of creating a cluster, acquiring a term (becoming its leader), and fencing.
 
 use alloc::vec::Vec;
 use std::sync::Barrier;

@@ -1,4 +1,5 @@
-//! Servers that are read-only, silent, without their standby, or damaged.
+//! Tests the journal on PostgreSQL servers that are read-only, unresponsive, missing their standby,
+//! or corrupt.
 
 use std::net::TcpListener;
 use std::thread;
@@ -19,7 +20,7 @@ fn a_read_only_database_is_reported_until_it_accepts_writes() {
     let mut reader = open(&url, "a");
     reader.head().unwrap();
     server.set("default_transaction_read_only", "on");
-    // An open session gets the setting by a signal.
+    // An open session picks up the new setting asynchronously, through a signal.
     let fault = eventually(WAIT_MAX, "a fault", || reader.head().err().ok_or("none"));
     assert_eq!(fault.kind, FaultKind::ReadOnly, "{fault}");
     journal.rest();

@@ -1,4 +1,4 @@
-//! Passwords and TLS.
+//! Tests logging in to PostgreSQL with passwords and TLS.
 
 use std::fs;
 
@@ -9,7 +9,8 @@ use tls::authority::{Authority, Subject};
 
 use crate::open;
 
-/// Whether the server accepts a login with these parameters. Any fault must be a refusal.
+/// Returns whether the server accepts a login with these URL parameters. Any fault must be of kind
+/// `Refused`.
 fn accepts(server: &Postgres, query: &str) -> bool {
     let query = query.replace("DIR", &server.data_dir().to_string_lossy());
     let fault = open(&format!("{}?{query}", server.url()), "a").head().err();

@@ -1,4 +1,4 @@
-//! The journal on real servers of PostgreSQL.
+//! Tests the journal against real PostgreSQL servers.
 
 mod faults;
 mod logins;
@@ -15,7 +15,7 @@ fn open(url: &str, cluster: &str) -> PostgresJournal {
     Database::new(url, cluster, None).expect("the settings are valid").open()
 }
 
-/// A new cluster in which [`FENCE`] holds. It ends at index 1.
+/// Creates a cluster, and acquires the term of [`FENCE`]. The journal then ends at index 1.
 fn create_with_leader(url: &str, cluster: &str) -> PostgresJournal {
     let mut journal = open(url, cluster);
     let created = journal.create(FENCE.cluster, None).expect("the name is new");

@@ -1,4 +1,5 @@
-//! The contract's suite: on one server, on one with a standby, and through a pooler.
+//! Runs the journal test suite on a single PostgreSQL server, on one with a standby, and through a
+//! connection pooler.
 
 use harness::postgres::{PgBouncer, Postgres, Replication, url_for};
 use harness::{WAIT_MAX, eventually};
@@ -7,7 +8,7 @@ use journal::suite::{self, World};
 
 use crate::open;
 
-/// Without a standby, a failover is a crash and a restart.
+/// The servers under test. Without a standby, a failover is a crash and a restart.
 struct Servers {
     url: String,
     primary: Postgres,

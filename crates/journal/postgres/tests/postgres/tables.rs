@@ -1,4 +1,5 @@
-//! The creation of the tables, their rights, and the space that they take.
+//! Tests the journal's PostgreSQL tables: their creation, the required privileges, and their disk
+//! usage.
 
 use std::sync::Barrier;
 use std::thread;
@@ -135,7 +136,8 @@ fn appends_do_not_scan_old_row_versions_while_a_snapshot_is_open() {
         (create_with_leader(&server.url(), "a"), open(&server.url(), "a"));
     for after in 1..=APPENDS {
         if after == 300 {
-            // Like an open snapshot, this keeps all later versions of rows.
+            // Like an open snapshot, a prepared transaction makes the server retain all later row
+            // versions.
             server.sql("begin; select txid_current(); prepare transaction 'dump'");
         }
         if after % 1_000 == 0 {
