@@ -1,7 +1,9 @@
-//! The traits of a state machine, and of the context that most machines use.
+//! The [`StateMachine`] trait, and [`BasicContext`], through which most state machines respond to
+//! commands and propose new ones.
 //!
-//! A machine acts on a context instead of returning effects. etcd's machine must send events,
-//! publish and answer in a fixed order, and a list of effects would allocate for each group.
+//! A state machine calls methods on a context instead of returning effects. etcd's machine must
+//! send events, publish and respond in a fixed order, and a list of effects would cost an
+//! allocation for each group of entries.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,50 +13,54 @@ use bytes::Bytes;
 use node::{Marker, Verdict};
 use units::{Entry, Index, NodeId, Position, Term, Time};
 
-/// The records of one state, table by table and in the order of keys. Entries that are applied
-/// later do not change them.
+/// The records of one state, ordered by table and then by key. Entries that are applied later do
+/// not change them.
 pub type Snapshot = Box<dyn Records + Send>;
 
 /// The index of each configuration change, in order, and whether it takes effect.
 pub type Verdicts = Vec<(Index, Verdict)>;
 
-/// A deterministic machine that applies committed entries. It has one owner.
+/// A deterministic state machine that applies committed entries. Only one thread uses it at a time.
 ///
-/// Every error stops the member. A command that is invalid must therefore be answered with a
-/// refusal, because every member would stop at it again after each restart.
+/// Every error stops the member. So an invalid command must produce an error response rather than
+/// an `Err`, or every member would stop at that command again after each restart.
 pub trait StateMachine {
-    /// The machine's clock, and the receiver of its effects. For most machines, this is
-    /// `dyn` [`BasicContext`].
+    /// The machine's clock, and the receiver of its effects. For most machines, this is `dyn`
+    /// [`BasicContext`].
     type Context: ?Sized;
-    /// Why the member must stop.
+    /// A fatal error, which stops the member.
     type Error;
-    /// The changes that are applied, but not published yet.
+    /// The changes of a group of entries that is applied, but not yet published to readers.
     type Group;
-    /// Work for this member's machine alone, which does not go through the log.
+    /// A local request to this member's machine, which does not go through the log.
     type Request;
 
     /// All tables that a snapshot can contain.
     const TABLES: &'static [Table];
 
-    /// The index of the last applied entry. The state with which a machine opens must be durable.
+    /// Returns the index of the last applied entry. The state with which a machine opens must be
+    /// durable.
     fn applied(&self) -> Index;
 
-    /// The position of the last applied entry, and the configuration after it.
+    /// Returns the position of the last applied entry, and the configuration after it.
     fn marker(&self) -> Marker;
 
-    /// An applied position up to which peers must not be sent entries. A peer that lacks one of
-    /// them receives a snapshot. This must be quick, because it is called after each batch.
+    /// Returns an applied position at or before which entries must not be sent to peers. A peer
+    /// that lacks such an entry receives a snapshot instead. This must be fast, because it is
+    /// called after each batch.
     fn floor(&self) -> Option<Position> {
         None
     }
 
-    /// Applies the first entries as one group: at least one, and as many as the machine chooses.
-    /// They follow the applied index without a gap. Adds a verdict for each configuration change in
-    /// the group. The next call is [`publish`](Self::publish).
+    /// Applies a prefix of `entries` as one group. The machine chooses its length, which is at
+    /// least one. The entries follow the applied index without a gap.
+    ///
+    /// Adds a verdict for each configuration change in the group. The next call is
+    /// [`publish`](Self::publish).
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn apply(
         &mut self,
         context: &Self::Context,
@@ -62,12 +68,12 @@ pub trait StateMachine {
         verdicts: &mut Verdicts,
     ) -> Result<Self::Group, Self::Error>;
 
-    /// Like [`apply`](Self::apply). During an entry that takes long, the machine may call
-    /// `take_urgent`, and must then handle the [urgent](Self::is_urgent) requests that it returns.
+    /// Like [`apply`](Self::apply), but during a slow entry the machine may call `take_urgent`. It
+    /// must then handle the [urgent](Self::is_urgent) requests that this returns.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn apply_with_urgent(
         &mut self,
         context: &Self::Context,
@@ -78,72 +84,76 @@ pub trait StateMachine {
         self.apply(context, entries, verdicts)
     }
 
-    /// Makes the group's state visible to reads, and then answers its commands.
+    /// Makes the group's state visible to reads, and then responds to its commands.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn publish(&mut self, context: &Self::Context, group: Self::Group) -> Result<(), Self::Error>;
 
-    /// The state at the [marker](Self::marker). This must be quick, because entries wait meanwhile.
-    /// Another thread reads the records.
+    /// Returns the state at the [marker](Self::marker). This must be fast, because no entries are
+    /// applied meanwhile. Another thread reads the records.
     fn snapshot(&self) -> Snapshot;
 
-    /// The [snapshot](Self::snapshot) for this peer.
+    /// Returns the [snapshot](Self::snapshot) to send to a specific peer.
     fn snapshot_for(&self, _context: &Self::Context, _to: NodeId) -> Snapshot {
         self.snapshot()
     }
 
-    /// Replaces the state with the records of a snapshot, atomically and durably. The next call is
-    /// [`publish`](Self::publish), if the machine then has the marker that the leader has sent.
+    /// Replaces the state with the records of a snapshot, atomically and durably. If the machine's
+    /// marker then matches the one that the leader sent, the next call is
+    /// [`publish`](Self::publish).
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn install(
         &mut self,
         context: &Self::Context,
         records: &mut dyn Records,
     ) -> Result<Self::Group, Self::Error>;
 
-    /// Handles a request. It must not change the replicated state.
+    /// Handles a local request. It must not change the replicated state.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn handle(
         &mut self,
         context: &Self::Context,
         request: Self::Request,
     ) -> Result<(), Self::Error>;
 
-    /// Whether this request is handled before earlier requests that are not urgent, and before
-    /// waiting entries that [can be overtaken](Self::can_be_overtaken).
+    /// Returns whether this request is handled ahead of earlier non-urgent requests, and of queued
+    /// entries that [can be overtaken](Self::can_be_overtaken).
     #[must_use]
     fn is_urgent(_request: &Self::Request) -> bool {
         false
     }
 
-    /// Whether every [urgent](Self::is_urgent) request has the same answer before and after this
-    /// entry. This must be quick, because it is called for all waiting entries before each group.
+    /// Returns whether every [urgent](Self::is_urgent) request has the same response before and
+    /// after this entry. This must be fast, because it is called for all queued entries before each
+    /// group.
     #[must_use]
     fn can_be_overtaken(_entry: &Entry) -> bool {
         false
     }
 
-    /// Whether this urgent request has the same response before and after an entry that not all of
-    /// them [can overtake](Self::can_be_overtaken). It is called only during long entries.
+    /// Returns whether this particular urgent request has the same response before and after an
+    /// entry for which [`can_be_overtaken`](Self::can_be_overtaken) is false. It is called only
+    /// while a slow entry is being applied.
     #[must_use]
     fn can_overtake(_request: &Self::Request, _entry: &Entry) -> bool {
         false
     }
 
-    /// Tells the machine the term that this member leads, once it has applied all entries of
-    /// earlier terms. `None` means that the member does not lead, and can be repeated.
+    /// Notifies the machine of a leadership change. `Some(term)` means that this member is the
+    /// leader in that term, and has applied all entries of earlier terms. `None` means that it is
+    /// not the leader, and may be passed repeatedly.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn set_leading(
         &mut self,
         _context: &Self::Context,
@@ -152,26 +162,28 @@ pub trait StateMachine {
         Ok(())
     }
 
-    /// Follows each batch of entries and requests, for work that is cheaper once for all of them.
+    /// Runs after each batch of entries and requests, for work that is cheaper to do once per
+    /// batch.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn end_batch(&mut self, _context: &Self::Context) -> Result<(), Self::Error> {
         Ok(())
     }
 
-    /// The latest time at which to call [`handle_timeout`](Self::handle_timeout).
+    /// Returns the latest time at which [`handle_timeout`](Self::handle_timeout) must be called.
     fn deadline(&self) -> Option<Time> {
         None
     }
 
-    /// Handles the timers that are due, and does a short step of background work. It is also called
-    /// before the deadline. A timer can change the replicated state only by proposing a command.
+    /// Handles the timers that are due, and does a short slice of background work. It may also be
+    /// called before the deadline. A timer can change the replicated state only by proposing a
+    /// command.
     ///
     /// # Errors
     ///
-    /// When the member must stop.
+    /// Returns an error if the member must stop.
     fn handle_timeout(&mut self, _context: &Self::Context) -> Result<(), Self::Error> {
         Ok(())
     }
@@ -180,16 +192,17 @@ pub trait StateMachine {
 /// The context of a machine whose entries contain a [`Command`](crate::kit::Command). No method
 /// blocks.
 pub trait BasicContext {
-    /// The time by this member's clock. It is for timers, and must not decide what an entry does.
+    /// Returns the time on this member's clock. It is meant for timers, and must not influence how
+    /// an entry is applied.
     fn now(&self) -> Time;
 
-    /// Sends the outcome of a command to its caller, if that waits at this member.
+    /// Sends a command's outcome to the caller, if the caller is waiting on this member.
     fn answer(&self, request: u64, outcome: Bytes);
 
-    /// Proposes a command if this member still leads the term. The command can be lost. It is
-    /// always lost if it exceeds the member's limit for commands.
+    /// Proposes a command if this member is still the leader in `term`. The proposal may be
+    /// dropped, and always is if it exceeds the member's command size limit.
     fn propose(&self, term: Term, command: &[u8]);
 
-    /// Reports that the state up to this index survives a crash. The log keeps all later entries.
+    /// Reports that the state up to this index survives a crash. The log retains all later entries.
     fn report_durable(&self, index: Index);
 }

@@ -1,5 +1,5 @@
-//! What machines with a [`BasicContext`](crate::BasicContext) share: the format of commands, the
-//! applied position with its voters, and snapshots of small states.
+//! Building blocks for state machines that use a [`BasicContext`](crate::BasicContext): the command
+//! encoding, the applied position with its voters, and snapshots of small states.
 
 use alloc::boxed::Box;
 use alloc::vec::{self, Vec};
@@ -13,18 +13,18 @@ use units::{
 
 use crate::contract::{Snapshot, Verdicts};
 
-/// A command in a log entry: the id of its request in eight bytes, and then its data.
+/// A command in a log entry: an eight-byte request ID, followed by the data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Command {
-    /// The id for [`BasicContext::answer`](crate::BasicContext::answer).
+    /// The request ID to pass to [`BasicContext::answer`](crate::BasicContext::answer).
     pub request: u64,
     /// The bytes that were proposed.
     pub data: Bytes,
 }
 
 impl Command {
-    /// The data of the entry for a command.
+    /// Encodes a command as the data of a log entry.
     #[must_use]
     pub fn encode(request: u64, data: &[u8]) -> Bytes {
         [&request.to_be_bytes()[..], data].concat().into()
@@ -36,8 +36,8 @@ impl Command {
     }
 }
 
-/// The position up to which a machine has applied entries, and the voters there. The machine stores
-/// it with its data. The default is the position before the first entry.
+/// The position of a machine's last applied entry, and the voters at that position. The machine
+/// stores it with its data. The default is the position before the first entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedPosition {
     position: Position,
@@ -46,25 +46,26 @@ pub struct AppliedPosition {
 }
 
 impl AppliedPosition {
-    /// The index of the last applied entry.
+    /// Returns the index of the last applied entry.
     #[must_use]
     pub fn index(&self) -> Index {
         self.position.index
     }
 
-    /// The marker of this position.
+    /// Returns this position and its voters as a [`Marker`].
     #[must_use]
     pub fn marker(&self) -> Marker {
         let conf_state = ConfState { voters: self.voters.clone(), ..ConfState::default() };
         Marker { position: self.position, conf_state }
     }
 
-    /// Moves on to the next entry, and returns its command if it has one. A configuration change is
-    /// accepted if it adds one voter, like those of [`founding_entries`]. All others are rejected.
+    /// Advances to the next entry, and returns its command if it has one. A configuration change is
+    /// accepted if it adds exactly one voter, as the [`founding_entries`] do. All others are
+    /// rejected.
     ///
     /// # Panics
     ///
-    /// If the entry does not follow this position.
+    /// Panics if the entry does not directly follow this position.
     pub fn advance(&mut self, entry: &Entry, verdicts: &mut Verdicts) -> Option<Command> {
         assert_eq!(entry.index, self.position.index.next(), "entries must be without gaps");
         self.position = Position { term: entry.term, index: entry.index };
@@ -82,7 +83,7 @@ impl AppliedPosition {
         None
     }
 
-    /// The term, the index and the voters, in eight bytes each.
+    /// Encodes the term, the index and the voters, in eight bytes each.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let head = [self.position.term.0, self.position.index.0];
@@ -90,11 +91,11 @@ impl AppliedPosition {
         numbers.flat_map(u64::to_be_bytes).collect()
     }
 
-    /// Reads the result of [`encode`](Self::encode).
+    /// Decodes the output of [`encode`](Self::encode).
     ///
     /// # Errors
     ///
-    /// [`Fault::Corrupt`] for bytes of another length.
+    /// Returns [`Fault::Corrupt`] if the length is invalid.
     pub fn decode(bytes: &[u8]) -> Result<Self, Fault> {
         let ([term, index, voters @ ..], []) = bytes.as_chunks::<8>() else {
             let what = alloc::format!("it has {} bytes", bytes.len());
@@ -108,7 +109,8 @@ impl AppliedPosition {
     }
 }
 
-/// The first entries of a cluster with these voters. The order of the voters does not matter.
+/// Returns the log entries that bootstrap a cluster with these voters. The order of the voters does
+/// not matter.
 #[must_use]
 pub fn founding_entries(voters: &[NodeId]) -> Vec<Entry> {
     let mut voters = voters.to_vec();
@@ -122,7 +124,7 @@ pub fn founding_entries(voters: &[NodeId]) -> Vec<Entry> {
     entries.collect()
 }
 
-/// A snapshot of records that are in memory. They must be sorted by table and key.
+/// Creates a snapshot from in-memory records, which must be sorted by table and key.
 #[must_use]
 pub fn snapshot_of(records: Vec<(Table, Bytes, Bytes)>) -> Snapshot {
     Box::new(VecRecords(records.into_iter()))

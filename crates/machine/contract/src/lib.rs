@@ -1,21 +1,21 @@
-//! The contract for a replicated state machine.
+//! The [`StateMachine`] trait, which a replicated state machine implements, and its test suite.
 //!
 //! ```text
-//!   committed entries ──► apply ──► Group ──► publish ──► readers, answers
+//!   committed entries ──► apply ──► Group ──► publish ──► readers, responses
 //!   snapshot ──► records ──► a peer ──► install ──► Group ──► publish
 //! ```
 //!
-//! Every member applies the same entries in the same order. The raft log is the authoritative
-//! record, so a machine may lose its newest entries in a crash. They are then applied again.
+//! Every member applies the same entries in the same order. The Raft log is the source of truth, so
+//! a state machine may lose its newest entries in a crash. They are then applied again.
 //!
 //! # Invariants
 //!
-//! - The state follows from the entries alone. It does not depend on their groups, on the time, or
-//!   on the member.
-//! - The state is stored atomically with its [`Marker`].
-//! - A machine that installs a snapshot has the state of the machine that took it.
-//! - A reopened machine has every entry that was reported as durable, and every installed snapshot.
-//! - A command is answered only after its result can be read.
+//! - The state depends only on the entries: not on how they are grouped, on the time, or on the
+//!   member.
+//! - The state is stored atomically with its [`Marker`], the applied position and configuration.
+//! - A machine that installs a snapshot has the same state as the machine that took it.
+//! - A reopened machine has every entry that it reported as durable, and every installed snapshot.
+//! - A command's response is sent only after its result is visible to readers.
 //!
 //! # What it does not know
 //!
@@ -23,8 +23,8 @@
 //!
 //! # Where to start
 //!
-//! [`StateMachine`]. [`Register`] is the simplest implementation, and [`kit`] contains what such
-//! machines share. The feature `suite` adds the tests that every implementation must pass.
+//! [`StateMachine`]. [`Register`] is the simplest implementation, and [`kit`] has building blocks
+//! for similar machines. The `suite` feature adds the tests that every implementation must pass.
 
 #![no_std]
 

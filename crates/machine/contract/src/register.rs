@@ -1,4 +1,4 @@
-//! The simplest state machine: one value in an engine.
+//! The simplest state machine: a single value, stored in a storage engine.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -17,10 +17,11 @@ const TABLE: Table = Table { id: 1, name: "register" };
 const POSITION: &[u8] = b"position";
 const VALUE: &[u8] = b"value";
 
-/// The engine is synced after so many entries. The log keeps them until then.
+/// The engine is synced after this many entries. The log retains them until then.
 const UNSYNCED_MAX: usize = 8;
 
-/// One value. Each command replaces it, and is answered with the former value.
+/// A state machine with a single value. Each command replaces the value, and returns the previous
+/// one.
 pub struct Register {
     engine: Arc<dyn Backend>,
     position: AppliedPosition,
@@ -29,13 +30,13 @@ pub struct Register {
 }
 
 impl Register {
-    /// Opens the register in an engine. In an empty engine, its value is empty.
+    /// Opens the register in an engine. In a new engine, the value is empty.
     ///
     /// # Errors
     ///
-    /// A fault of the engine, or a malformed record.
+    /// Fails if the engine fails, or if a record is malformed.
     pub fn open(engine: Arc<dyn Backend>) -> Result<Self, Fault> {
-        // A former process may have written without a sync.
+        // The previous process may have written without a sync.
         engine.sync()?;
         let view = engine.view();
         let position = view.get(TABLE, POSITION)?.map(|bytes| AppliedPosition::decode(&bytes));
@@ -43,11 +44,11 @@ impl Register {
         Ok(Self { engine, position, value, unsynced: 0 })
     }
 
-    /// The value in a view of the register's engine.
+    /// Reads the value from a view of the register's engine.
     ///
     /// # Errors
     ///
-    /// A fault of the engine.
+    /// Fails if the engine cannot be read.
     pub fn read(view: &dyn View) -> Result<Bytes, Fault> {
         Ok(view.get(TABLE, VALUE)?.unwrap_or_default())
     }
@@ -63,7 +64,7 @@ impl Register {
 impl StateMachine for Register {
     type Context = dyn BasicContext;
     type Error = Fault;
-    /// The id of each request, with its answer.
+    /// The request ID and the response of each command.
     type Group = Vec<(u64, Bytes)>;
     type Request = Infallible;
 

@@ -1,4 +1,5 @@
-//! The tests that every state machine must pass. Call [`run`] from a test.
+//! The conformance tests that every [`StateMachine`] must pass. Implement [`Subject`], and call
+//! [`run`] from a test.
 
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
@@ -11,43 +12,43 @@ use units::{Entry, EntryKind, Index, NodeId, Term, Time};
 use crate::contract::{BasicContext, StateMachine, Verdicts};
 use crate::kit::{Command, founding_entries};
 
-/// A state machine under test, with the storage and the context of one member.
+/// The test fixture for a state machine: the storage and the context of one member.
 pub trait Subject {
-    /// The machine.
+    /// The state machine under test.
     type Machine: StateMachine<Error: Debug>;
-    /// What readers see, or a hash of it.
+    /// The state that readers see, or a hash of it.
     type State: Debug + PartialEq;
 
-    /// A member with empty storage.
+    /// Creates a member with empty storage.
     fn create() -> Self;
 
-    /// Entries from index 1 on, with every kind of command. Some tens are enough, because the tests
-    /// take time with the square of their number.
+    /// Returns a log that starts at index 1, and contains every kind of command. A few dozen
+    /// entries are enough; the test time is quadratic in their number.
     fn log() -> Vec<Entry>;
 
     /// Opens the machine on the member's storage.
     fn open(&mut self) -> Self::Machine;
 
-    /// The context for the machine.
+    /// Returns the machine's context.
     fn context(&self) -> &<Self::Machine as StateMachine>::Context;
 
-    /// The state that the machine has published.
+    /// Returns the state that the machine has published.
     fn state(&self) -> Self::State;
 
-    /// Removes and returns the answers since the last call, in order: the id of each request, and
-    /// its outcome in any encoding. By default, no answers are compared.
+    /// Removes and returns the responses since the last call, in order. Each is a request ID and an
+    /// outcome in any encoding. By default, responses are not compared.
     fn take_answers(&self) -> Vec<(u64, Bytes)> {
         Vec::new()
     }
 
-    /// The highest index that the member has reported as durable.
+    /// Returns the highest index that the member has reported as durable.
     fn durable(&self) -> Index;
 
-    /// The number of writes that a crash at this moment can lose, and that [`crash`](Self::crash)
-    /// can also keep.
+    /// Returns the number of unsynced writes: those that [`crash`](Self::crash) can either lose or
+    /// keep.
     fn unsynced(&self) -> usize;
 
-    /// Ends the machine like a power failure, which the first `survivors` unsynced writes survive.
+    /// Simulates a power failure, which only the first `survivors` unsynced writes survive.
     fn crash(&mut self, machine: Self::Machine, survivors: usize);
 }
 
@@ -55,7 +56,7 @@ pub trait Subject {
 ///
 /// # Panics
 ///
-/// If the machine breaks the contract.
+/// Panics if the machine violates the contract.
 pub fn run<S: Subject>() {
     let reference = ReferenceRun::<S>::record();
     reference.replay_gives_the_same_state();
@@ -64,8 +65,8 @@ pub fn run<S: Subject>() {
     reference.a_crash_and_replay_give_the_same_state();
 }
 
-/// A log for a machine with a [`BasicContext`]: three voters, a leader's empty entry, and the
-/// commands. The id of each request is the index of its entry.
+/// Builds a log for a machine with a [`BasicContext`]: three voters, a leader's empty entry, and
+/// the commands. Each request ID is the index of its entry.
 pub fn basic_log(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Entry> {
     let mut log = founding_entries(&[NodeId(1), NodeId(2), NodeId(3)]);
     for command in core::iter::once(None).chain(commands.into_iter().map(Some)) {
@@ -76,11 +77,11 @@ pub fn basic_log(commands: impl IntoIterator<Item = Vec<u8>>) -> Vec<Entry> {
     log
 }
 
-/// A [`BasicContext`] for tests. Its clock stands still, and its proposals are lost.
+/// A [`BasicContext`] for tests. Its clock is fixed, and it drops proposals.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct RecordingContext {
-    /// The id and the outcome of each answer, in order.
+    /// The request ID and the outcome of each response, in order.
     pub answers: RefCell<Vec<(u64, Bytes)>>,
     /// The highest index that was reported as durable.
     pub durable: Cell<Index>,
@@ -102,12 +103,12 @@ impl BasicContext for RecordingContext {
     }
 }
 
-/// What a member does that applies the log entry by entry.
+/// The expected results, recorded from a member that applies the log one entry at a time.
 struct ReferenceRun<S: Subject> {
     log: Vec<Entry>,
-    /// The state after each index, beginning with 0.
+    /// The state after each index, starting with 0.
     states: Vec<(Marker, S::State)>,
-    /// The answers to each entry.
+    /// The responses to each entry.
     responses: Vec<Vec<(u64, Bytes)>>,
     verdicts: Verdicts,
 }
@@ -153,13 +154,13 @@ impl<S: Subject> ReferenceRun<S> {
             sender.apply(&self.log[..end]);
             receiver.apply(&self.log[..end / 2]);
             let mut snapshot = sender.machine.snapshot();
-            // The records are read after the sender has moved on.
+            // The snapshot is read after the sender has applied more entries.
             sender.apply(&self.log[end..]);
             let context = receiver.subject.context();
             let group = receiver.machine.install(context, &mut *snapshot).expect("no faults");
             receiver.machine.publish(context, group).expect("no faults");
             assert_eq!(receiver.state(), self.states[end], "after a snapshot at {end}");
-            // Both a receiver that continues and one that restarts must be right.
+            // Test both a receiver that keeps running and one that restarts.
             if end.is_multiple_of(2) {
                 receiver = receiver.restart(0);
                 assert_eq!(receiver.state(), self.states[end], "a snapshot at {end} is durable");
@@ -185,8 +186,8 @@ impl<S: Subject> ReferenceRun<S> {
         }
     }
 
-    /// Applies the rest of the log in groups of this size. Compares the state at the beginning and
-    /// after each group, and the answers to each group.
+    /// Applies the rest of the log in groups of `size`. Checks the initial state, and the state and
+    /// responses after each group.
     fn verify_remaining(&self, member: &mut TestMember<S>, size: usize, cause: &str) {
         let mut end = entry_count(member.machine.applied());
         assert_eq!(member.state(), self.states[end], "at {end}, after {cause}");
@@ -246,7 +247,7 @@ impl<S: Subject> TestMember<S> {
     }
 }
 
-/// The number of entries up to the index.
+/// Returns the number of entries up to and including `index`.
 fn entry_count(index: Index) -> usize {
     usize::try_from(index.0).expect("the log is short")
 }

@@ -1,4 +1,5 @@
-//! Runs the suite on the register.
+//! Runs the state machine conformance suite on `Register`, and checks that the suite catches broken
+//! machines.
 
 use std::panic::catch_unwind;
 use std::sync::Arc;
@@ -9,8 +10,8 @@ use machine::suite::{self, RecordingContext, Subject};
 use machine::{BasicContext, Register};
 use units::{Entry, Index};
 
-/// With `LOSES_ALL`, a crash also loses what was synced. With `REORDERS`, the answers to a group
-/// are reversed.
+/// An in-memory fixture with optional bugs. With `LOSES_ALL`, a crash also loses synced data. With
+/// `REORDERS`, the responses of a group are reversed.
 #[derive(Default)]
 struct InMemory<const LOSES_ALL: bool, const REORDERS: bool> {
     disk: MemDisk,
