@@ -1,5 +1,8 @@
-//! A work queue that threads share: its owner's thread sleeps until there is something to do, and
-//! other threads may take the owner while it is idle.
+//! A thread-safe work queue with a dedicated worker thread.
+//!
+//! Each queue has an *owner*: the object that processes its work, such as the node or the log
+//! writer. The worker thread sleeps until there is work or the owner's deadline is due. While the
+//! owner is idle, another thread may borrow it to do work inline.
 
 use std::collections::vec_deque::{Drain, VecDeque};
 
@@ -9,25 +12,22 @@ use units::Time;
 
 use crate::clock::Clock;
 
-/// So many pieces of work wake a thread even if they were offered quietly. Gathering more would
-/// leave processors idle.
+/// The worker thread is woken once more than this many items are queued, even if their wakeup was
+/// deferred. Larger batches would leave CPUs idle.
 const DEFERRED_MAX: usize = 48;
 
-/// Work that may wait for the node when a client's request arrives. Beyond it, the request is
-/// refused. The limit for peers' frames is higher, so that clients cannot keep a member from
-/// voting.
+/// The length of the node's queue at which client requests are rejected. The limit for peer frames
+/// is higher, so that clients cannot keep a member from voting.
 pub const CLIENT_WORK_MAX: usize = 16_384;
 
-/// Work that may wait for the state machine when a question for it arrives. Beyond it, the question
-/// is refused.
+/// The length of the state machine's queue at which requests to it are rejected.
 pub const STATE_WORK_MAX: usize = 16_384;
 
-/// Work that may wait for the node when a frame arrives. Beyond it the frame is dropped, because
-/// raft tolerates lost messages. The limit is twice that of clients' requests, so that they cannot
-/// keep out the frames of peers.
+/// The length of the node's queue at which peer frames are dropped; Raft tolerates lost messages.
+/// It is twice the limit for client requests, so that those cannot crowd out peer frames.
 pub const FRAME_WORK_MAX: usize = 32_768;
 
-/// A [`WorkQueue`] behind a lock.
+/// A [`WorkQueue`] behind a mutex, with a condition variable for its worker thread.
 pub struct BlockingQueue<O: Owner> {
     state: Mutex<QueueState<O>>,
     work_arrived: Condvar,
@@ -36,20 +36,20 @@ pub struct BlockingQueue<O: Owner> {
 
 struct QueueState<O: Owner> {
     queue: WorkQueue<O>,
-    /// Until when the owner's thread sleeps, if it does. Only then is it woken, and only once,
-    /// because that is a system call.
+    /// `Some(deadline)` while the worker thread sleeps. Waking it is a system call, so it is woken
+    /// only then, and only once.
     asleep_until: Option<Option<Time>>,
 }
 
 impl<O: Owner> BlockingQueue<O> {
-    /// An empty queue with its owner.
+    /// Creates an empty queue for `owner`.
     pub fn new(owner: O, clock: Clock) -> Self {
         let state = QueueState { queue: WorkQueue::new(owner), asleep_until: None };
         Self { state: Mutex::new(state), work_arrived: Condvar::new(), clock }
     }
 
-    /// Adds work that is limited by something else, for example because it answers a question.
-    /// Never blocks. A closed queue drops it: its member has stopped.
+    /// Adds work without a length check, for work that is bounded elsewhere, such as a response to
+    /// a request. Never blocks. A closed queue drops the work, because its member has stopped.
     pub fn post(&self, work: O::Work) {
         let mut state = self.state.lock();
         if !state.queue.is_closed() {
@@ -58,7 +58,7 @@ impl<O: Owner> BlockingQueue<O> {
         }
     }
 
-    /// Adds work from outside unless so much waits already. Never blocks.
+    /// Adds external work, unless `queued_max` items are already queued. Never blocks.
     pub fn offer(&self, work: O::Work, queued_max: usize) -> Result<(), RejectedWork<O::Work>> {
         let mut state = self.state.lock();
         state.queue.offer(work, queued_max)?;
@@ -66,9 +66,9 @@ impl<O: Owner> BlockingQueue<O> {
         Ok(())
     }
 
-    /// Like [`offer`](Self::offer), but lets the owner's thread sleep until more work has gathered.
-    /// Returns whether this is the first such work. The caller must then call [`wake`](Self::wake)
-    /// soon.
+    /// Like [`offer`](Self::offer), but defers waking the worker thread, so that work can be
+    /// batched. Returns true for the first deferred item; the caller must then call
+    /// [`wake`](Self::wake) soon.
     pub fn offer_deferred(
         &self,
         work: O::Work,
@@ -83,7 +83,7 @@ impl<O: Owner> BlockingQueue<O> {
         Ok(is_first)
     }
 
-    /// Wakes the owner's thread if work waits.
+    /// Wakes the worker thread if there is queued work.
     pub fn wake(&self) {
         let state = self.state.lock();
         if state.queue.has_work() {
@@ -91,8 +91,9 @@ impl<O: Owner> BlockingQueue<O> {
         }
     }
 
-    /// For the owner's thread: waits until there is something to do, then returns the owner, with
-    /// the work that waited in `work`. Returns `None` when the queue is closed and its work done.
+    /// Blocks the worker thread until there is work or a deadline is due. Then moves the queued
+    /// items into `work`, and returns the owner. Returns `None` once the queue is closed and
+    /// drained.
     pub fn wait_for_work(&self, work: &mut VecDeque<O::Work>) -> Option<O> {
         let mut state = self.state.lock();
         loop {
@@ -111,17 +112,18 @@ impl<O: Owner> BlockingQueue<O> {
                 Some(until) => _ = self.work_arrived.wait_for(&mut state, until.since(now)),
                 None => self.work_arrived.wait(&mut state),
             }
-            // After a timeout this is still set. The next `notify` would then make a needless
-            // system call.
+            // After a timeout this is still set, and the next `notify` would make a needless system
+            // call.
             state.asleep_until = None;
         }
     }
 
-    /// Runs the owner's thread: does the work until the queue is closed.
+    /// Runs the worker thread's loop: passes each batch of work to `run`, until the queue is
+    /// closed.
     ///
     /// # Errors
     ///
-    /// The first error of `run`.
+    /// Returns the first error from `run`.
     pub fn serve<S>(
         &self,
         run: impl Fn(&mut O, Drain<'_, O::Work>) -> Result<(), S>,
@@ -135,26 +137,26 @@ impl<O: Owner> BlockingQueue<O> {
         Ok(())
     }
 
-    /// Accepts no more work. The work that waits is still done.
+    /// Stops accepting work. Work that is already queued is still done.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.queue.close();
         self.notify(state);
     }
 
-    /// Closes the queue and drops the work that waits, because this owner or another one is broken.
+    /// Closes the queue and drops the queued work, because this owner or another one has failed.
     pub fn abort(&self) {
         let mut state = self.state.lock();
         state.queue.abort();
         self.notify(state);
     }
 
-    /// Wakes the owner's thread, if it sleeps and has something to do.
+    /// Wakes the worker thread, if it is asleep and able to run.
     fn notify(&self, mut state: MutexGuard<'_, QueueState<O>>) {
-        // If another thread has the owner, `put_back` wakes the owner's thread later.
+        // If another thread has borrowed the owner, `put_back` wakes the worker thread later.
         let can_run = state.queue.owner().is_some() || state.queue.is_aborted();
         let is_asleep = can_run && state.asleep_until.take().is_some();
-        // The lock is free before the thread wakes, because the thread takes it at once.
+        // Unlock first, because the woken thread needs the lock immediately.
         drop(state);
         if is_asleep {
             self.work_arrived.notify_one();
@@ -188,14 +190,13 @@ impl<O: Owner> OwnerQueue<O> for BlockingQueue<O> {
         let mut state = self.state.lock();
         let deadline = owner.deadline();
         let broken = state.queue.put_back(owner);
-        // The owner's thread sleeps until the deadline that it knew. The thread that returns the
-        // owner may have set an earlier one.
+        // The worker thread sleeps until the deadline that it last saw. The thread that borrowed
+        // the owner may have set an earlier one.
         let is_sooner = match (deadline, state.asleep_until) {
             (Some(deadline), Some(until)) => until.is_none_or(|until| deadline < until),
             _ => false,
         };
-        // A closed queue wakes the thread as well, because the thread can end only when the owner
-        // is back.
+        // A closed queue also wakes the worker thread, which can exit only once the owner is back.
         if broken.is_none() && (is_sooner || state.queue.is_closed() || state.queue.has_work()) {
             self.notify(state);
         } else {

@@ -1,14 +1,17 @@
-//! Stores a state in a journal as the pieces of a checkpoint, and reads it again.
+//! Writes and reads checkpoints. When the log is in an external database (a *journal*), a
+//! checkpoint is a snapshot of the state that is stored there in numbered chunks. The [`Journal`]
+//! API calls these chunks pieces.
 //!
 //! ```text
-//! piece 0    magic "etcddcp"   version: u8   term: u64   index: u64   auto_leave: u8
+//! chunk 0    magic "etcddcp"   version: u8   term: u64   index: u64   auto_leave: u8
 //!            voters   learners   outgoing voters   next learners   checksum: u32
-//! list       count: u32   ids: u64 …
-//! the rest   a snapshot's content, cut into pieces
+//! each list  count: u32   ids: u64 …
+//! the rest   the snapshot's content, split into chunks
 //! ```
 //!
-//! Numbers are little-endian. The checksum is the CRC-32C of the bytes before it. The content has
-//! its own checksums, which [`Spool`](crate::Spool) and [`SnapshotDecoder`](crate::SnapshotDecoder) verify.
+//! Integers are little-endian. The checksum is the CRC-32C of the preceding bytes. The content has
+//! its own checksums, which [`Spool`](crate::Spool) and [`SnapshotDecoder`](crate::SnapshotDecoder)
+//! verify.
 
 use backend::Records;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -21,26 +24,27 @@ use crate::snapshot_format::SnapshotEncoder;
 
 const MAGIC: &[u8] = b"etcddcp";
 
-/// The version of the format. A release refuses versions that it does not know.
+/// The format version. A release rejects versions that it does not know.
 const VERSION: u8 = 1;
 
-/// Why the pieces of a checkpoint were not stored.
+/// The error of storing a checkpoint's chunks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckpointStoreError {
-    /// The records cannot be read.
+    /// The records cannot be read from the engine.
     #[error(transparent)]
     Engine(#[from] backend::Fault),
-    /// A call of the journal has failed.
+    /// A journal call failed.
     #[error(transparent)]
     Journal(#[from] Fault),
 }
 
-/// Stores the pieces of a checkpoint. The caller then passes the result to [`Journal::create`] or
+/// Stores the chunks of a checkpoint. The caller then passes the result to [`Journal::create`] or
 /// [`Journal::put_checkpoint`].
 ///
 /// # Errors
 ///
-/// A fault of the engine or of the journal. The next trim removes the pieces that were stored.
+/// Fails if the engine or the journal fails. The next trim removes any chunks that were already
+/// stored.
 pub fn store(
     journal: &mut dyn Journal,
     id: CheckpointId,
@@ -66,13 +70,13 @@ pub fn store(
     Ok(checkpoint)
 }
 
-/// Begins to read a checkpoint. Returns where it ends in the log, and its content.
+/// Opens a checkpoint. Returns its position in the log, and a reader for its content.
 ///
 /// # Errors
 ///
-/// A fault of the journal. Its kind is [`FaultKind::Damaged`] if the first piece is missing or has
-/// changed, and [`FaultKind::Refused`] if a later release has written it. Pieces are also missing
-/// after a newer checkpoint has replaced this one.
+/// Fails if the journal fails. The kind is [`FaultKind::Damaged`] if the first chunk is missing or
+/// corrupt, and [`FaultKind::Refused`] if a later release wrote it. Chunks are also missing once a
+/// newer checkpoint has replaced this one.
 pub fn read(
     journal: &mut dyn Journal,
     checkpoint: Checkpoint,
@@ -90,19 +94,18 @@ pub fn read(
     Ok((marker.ok_or_else(|| reader.damaged("its first piece has changed"))?, reader))
 }
 
-/// The content of a checkpoint. Each chunk is one call of the journal.
+/// Reads the content of a checkpoint, with one journal call per chunk.
 pub struct CheckpointReader<'a> {
     journal: &'a mut dyn Journal,
     checkpoint: Checkpoint,
-    /// The number of the next piece.
     next_chunk_index: u32,
-    /// The size of the pieces before it.
+    /// The total size of the chunks read so far.
     bytes: u64,
     fault: Option<Fault>,
 }
 
 impl CheckpointReader<'_> {
-    /// Why a piece could not be read, if that has happened.
+    /// Returns the fault that made a read fail, if there was one.
     #[must_use]
     pub fn fault(&self) -> Option<&Fault> {
         self.fault.as_ref()

@@ -1,4 +1,4 @@
-//! The member's clock, and waits that end early when the member stops.
+//! The member's monotonic clock, and a sleep that is interrupted when the member stops.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -12,25 +12,26 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// A clock that shows zero now.
+    /// Starts a clock at zero.
     pub fn start() -> Self {
         Self { origin: Instant::now() }
     }
 
-    /// The time since the start.
+    /// Returns the time since the clock was started.
     pub fn now(self) -> Time {
         Time(self.origin.elapsed())
     }
 }
 
-/// Milliseconds since 1970 by the wall clock. They only distinguish one start of the member from
-/// another, so the clock may be wrong as long as it advances.
+/// Returns the wall-clock time in milliseconds since the Unix epoch. It is only used to distinguish
+/// the member's restarts, so the clock may be wrong as long as it advances.
 pub fn unix_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wait between two rounds of a background thread. Closing it ends the thread's loop.
+/// An interruptible sleep between the rounds of a background thread. Closing it stops the thread's
+/// loop.
 #[derive(Debug, Default)]
 pub struct Sleeper {
     state: Mutex<SleeperState>,
@@ -40,19 +41,20 @@ pub struct Sleeper {
 #[derive(Debug, Default)]
 struct SleeperState {
     is_closed: bool,
-    /// Whether [`Sleeper::wake`] can end the current wait.
+    /// Whether [`Sleeper::wake`] can interrupt the current wait.
     has_condition: bool,
 }
 
 impl Sleeper {
-    /// Waits for this long. Returns `false` at once if this is closed, because the member stops.
+    /// Sleeps for `duration`. Returns `false` as soon as the sleeper is closed, which means that
+    /// the member is stopping.
     pub fn wait(&self, duration: Duration) -> bool {
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, |state| !state.is_closed, duration);
         !state.is_closed
     }
 
-    /// Like [`wait`](Self::wait), but ends early if `is_due` holds at the beginning or after a
+    /// Like [`wait`](Self::wait), but returns early if `is_due` is true at the start or after a
     /// [`wake`](Self::wake).
     pub fn wait_until(&self, duration: Duration, is_due: impl Fn() -> bool) -> bool {
         let mut state = self.state.lock();
@@ -69,7 +71,7 @@ impl Sleeper {
         }
     }
 
-    /// Ends the current wait, and all later ones.
+    /// Interrupts the current wait, and makes all later ones return immediately.
     pub fn close(&self) {
         self.state.lock().is_closed = true;
         self.changed.notify_all();

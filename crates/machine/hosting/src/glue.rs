@@ -1,4 +1,5 @@
-//! Steps that every environment of a pipeline takes in the same way.
+//! Small functions that both `host` and `replica` need to run the pipeline: log reads, lane
+//! conversion and panic handling.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,11 +8,12 @@ use raftlog::{LogReader, ReadError};
 use transport::Lane;
 use units::{Entry, Index};
 
-/// Reads entries. Those that were trimmed or truncated meanwhile are left out.
+/// Reads entries from the Raft log. Returns no entries if the range has been trimmed or truncated
+/// in the meantime.
 ///
 /// # Errors
 ///
-/// A fault of the log.
+/// Fails if the log cannot be read.
 pub fn read_entries(
     reader: &dyn LogReader,
     first: Index,
@@ -25,7 +27,7 @@ pub fn read_entries(
     }
 }
 
-/// The transport's lane for a lane of the node.
+/// Converts the node's lane, an ordered channel to a peer, into the transport's equivalent.
 pub fn transport_lane(lane: node::Lane) -> Lane {
     match lane {
         node::Lane::Heartbeat => Lane::Heartbeat,
@@ -34,12 +36,12 @@ pub fn transport_lane(lane: node::Lane) -> Lane {
     }
 }
 
-/// Does some of a member's work. `on_panic` turns the message of a panic into a reason to stop, so the
-/// state that the panic leaves behind is not used again.
+/// Runs `work`, and converts a panic's message into an error with `on_panic`. The error must stop
+/// the member, so that state left inconsistent by the panic is never used again.
 ///
 /// # Errors
 ///
-/// When the work fails or panics.
+/// Fails if `work` fails or panics.
 pub fn catch_panic<T, S>(
     work: impl FnOnce() -> Result<T, S>,
     on_panic: impl FnOnce(String) -> S,
@@ -48,7 +50,7 @@ pub fn catch_panic<T, S>(
         .unwrap_or_else(|panic| Err(on_panic(panic_message(&*panic))))
 }
 
-/// The message of a panic.
+/// Extracts the message from a panic payload.
 pub fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(ToString::to_string);
     let text = text.or_else(|| panic.downcast_ref::<String>().cloned());

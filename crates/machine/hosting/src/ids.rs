@@ -1,18 +1,19 @@
-//! Ids of requests, in etcd's format, and random numbers.
+//! Generates request IDs in etcd's format, and random numbers.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use units::NodeId;
 
-/// The bits of an id below the member's: 40 bits of milliseconds and 8 bits of a counter, which
-/// count up as one number.
+/// The number of ID bits below the member prefix: 40 bits of milliseconds and an 8-bit counter,
+/// which are incremented as one number.
 const COUNTER_BITS: u32 = 48;
 
-/// Draws ids that are unique in the cluster, also across restarts of the member. An id consists of
-/// two bytes of the member's id, five bytes of the time at the start in milliseconds, and one byte
-/// of a counter. A restarted member could repeat an id only if it had drawn more than 256 ids per
-/// millisecond during its whole last run.
+/// Generates request IDs that are unique in the cluster, even across restarts.
+///
+/// An ID consists of two bytes of the member ID, five bytes of the start time in milliseconds, and
+/// a one-byte counter. A restarted member could reuse an ID only if its previous run averaged more
+/// than 256 IDs per millisecond.
 #[derive(Debug)]
 pub struct RequestIdGenerator {
     prefix: u64,
@@ -20,26 +21,25 @@ pub struct RequestIdGenerator {
 }
 
 impl RequestIdGenerator {
-    /// The ids of a member that starts at this time.
+    /// Creates the generator for a member that starts at `unix_ms`.
     pub fn new(member: NodeId, unix_ms: u64) -> Self {
         Self { prefix: member.0 << COUNTER_BITS, counter: AtomicU64::new(unix_ms << 8) }
     }
 
-    /// Ids that count up from a random number instead of the time. A member can then restart within
-    /// a millisecond, or after its clock was set back.
+    /// Creates a generator that counts up from a random number instead of the time. The member can
+    /// then restart within a millisecond, or after its clock was set back.
     pub fn random(member: NodeId) -> Self {
         // The highest bit stays clear, so that the counter does not overflow.
         let counter = entropy() >> (u64::BITS - COUNTER_BITS + 1);
         Self { counter: AtomicU64::new(counter), ..Self::new(member, 0) }
     }
 
-    /// The next id. It is never 0, which stands for no id.
+    /// Returns the next ID. It is never 0, which means "no ID".
     pub fn next_id(&self) -> u64 {
         loop {
             let counter = self.counter.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
             let id = self.prefix | counter & ((1 << COUNTER_BITS) - 1);
-            // An id can be 0 only if the low bits of the member's id are 0 and the counter
-            // overflows.
+            // An ID can be 0 only if the low bits of the member ID are 0 and the counter overflows.
             if id != 0 {
                 return id;
             }
@@ -47,7 +47,7 @@ impl RequestIdGenerator {
     }
 }
 
-/// An unpredictable number, from the random keys of the standard library's hash maps.
+/// Returns a random number, derived from the standard library's random hash map keys.
 pub fn entropy() -> u64 {
     RandomState::new().build_hasher().finish()
 }

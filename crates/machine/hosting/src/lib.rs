@@ -1,22 +1,24 @@
-//! What runs a pipeline on a real machine, for any state machine.
+//! Runtime support for running the `pipeline` crate with real threads, clocks and files, for any
+//! state machine.
 //!
-//! `host` builds etcd's member from these pieces, and `replica` a member with another state
-//! machine. Other programs use one of these two crates.
+//! `host` builds an etcd member from these building blocks, and `replica` builds a member with a
+//! custom state machine. Applications use one of those two crates rather than this one.
 //!
 //! # Invariants
 //!
-//! - Work is done in the order in which it was queued, and no request is answered twice.
-//! - A received snapshot is complete, checked and durable before the node learns of it.
+//! - Work is done in the order in which it was queued, and no request completes twice.
+//! - A received snapshot is complete, verified and durable before the node is notified of it.
 //!
 //! # What it does not know
 //!
-//! What commands and records mean, and which parts exist.
+//! What commands and records mean, and which components are in use.
 //!
 //! # Where to start
 //!
-//! [`BlockingQueue::serve`] is the loop of a thread. [`Waiters`] has the callers that wait for it.
-//! A snapshot leaves as an [`SnapshotEncoder`], and arrives in a [`Spool`]. A journal keeps one as a
-//! [`checkpoint`].
+//! [`BlockingQueue::serve`] is the main loop of a worker thread. [`Waiters`] holds the requests
+//! that are waiting for responses. A [`SnapshotEncoder`] encodes an outgoing snapshot, and a
+//! [`Spool`] stores an incoming one on disk. When the log is in PostgreSQL (a journal), a snapshot
+//! is stored there as a [`checkpoint`].
 
 mod blocking;
 pub mod checkpoint;

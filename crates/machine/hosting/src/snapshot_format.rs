@@ -1,15 +1,15 @@
-//! The format of a snapshot's content, between members and in the file of a received snapshot.
+//! The encoding of a snapshot's content, both on the wire and in the file of a received snapshot.
 //!
 //! ```text
-//! content   magic "etcddsn1", then blocks, then the end
+//! content   magic "etcddsn1", then blocks, then the trailer
 //! block     length: u32   checksum: u32   records …                (length bytes of records)
-//! end       0: u32        checksum: u32   records in all: u64
-//! record    table: u8   bytes of key: u32   bytes of value: u32   key   value
+//! trailer   0: u32        checksum: u32   total records: u64
+//! record    table: u8   key length: u32   value length: u32   key   value
 //! ```
 //!
-//! Numbers are little-endian. A checksum is the CRC-32C of the block's records, or of the count at
-//! the end. It continues the checksum before it. So a block that is missing, repeated or misplaced
-//! is detected, and so is content that stops early.
+//! Integers are little-endian. A checksum is the CRC-32C of the block's records, or of the
+//! trailer's count, chained from the previous checksum. So a missing, duplicated or reordered block
+//! is detected, and so is truncated content.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -20,24 +20,24 @@ use transport::{Source, UnreadableSnapshot};
 
 const MAGIC: [u8; 8] = *b"etcddsn1";
 
-/// A block ends with the record that brings it to this size. Checksums and messages of this size
-/// cost little for each record.
+/// A block ends with the record that brings it to this size. At this size, the overhead of
+/// checksums and messages per record is small.
 const BLOCK_BYTES: usize = 256 << 10;
 
 /// Larger blocks are rejected. The limit is far above the size of a record that a request can
 /// write.
 const BLOCK_BYTES_MAX: u32 = 1 << 30;
 
-/// The size of the numbers before a record's key.
+/// The size of the table ID and the two lengths before a record's key.
 const RECORD_HEADER_BYTES: usize = 9;
 
-/// Encodes records as content, chunk by chunk.
+/// Encodes records as snapshot content, one chunk at a time.
 pub struct SnapshotEncoder {
     records: Box<dyn Records + Send>,
     encoder: BlockEncoder,
 }
 
-/// The position in content that is being encoded.
+/// The encoder's running state, without the source of the records.
 #[derive(Default)]
 pub(crate) struct BlockEncoder {
     checksum: u32,
@@ -54,19 +54,19 @@ enum EncoderState {
 }
 
 impl SnapshotEncoder {
-    /// The content of these records.
+    /// Creates an encoder for these records.
     pub fn new(records: Box<dyn Records + Send>) -> Self {
         Self { records, encoder: BlockEncoder::default() }
     }
 
-    /// The next bytes of the content; `None` after its end.
+    /// Returns the next chunk of the content, or `None` after the trailer.
     pub(crate) fn next_chunk(&mut self) -> Result<Option<Bytes>, Fault> {
         self.encoder.next_chunk(&mut *self.records)
     }
 }
 
 impl BlockEncoder {
-    /// The next bytes of the content of these records; `None` after its end.
+    /// Encodes the next chunk from `records`, or returns `None` after the trailer.
     pub(crate) fn next_chunk(&mut self, records: &mut dyn Records) -> Result<Option<Bytes>, Fault> {
         let mut chunk = BytesMut::with_capacity(MAGIC.len() + 8 + BLOCK_BYTES);
         match self.state {
@@ -110,7 +110,7 @@ impl Source for SnapshotEncoder {
     }
 }
 
-/// Reads content block by block, and checks it.
+/// Reads snapshot content block by block, and verifies it.
 pub(crate) struct SnapshotBlocks<R> {
     reader: R,
     checksum: u32,
@@ -119,16 +119,16 @@ pub(crate) struct SnapshotBlocks<R> {
 }
 
 impl<R: Read> SnapshotBlocks<R> {
-    /// Reads content from its beginning.
+    /// Creates a reader. `reader` must be at the start of the content.
     pub(crate) fn new(reader: R) -> Self {
         Self { reader, checksum: 0, count: 0, has_read_magic: false }
     }
 
-    /// The records of the next block; `None` after the end, if the content is complete.
+    /// Returns the encoded records of the next block, or `None` after a valid trailer.
     ///
     /// # Errors
     ///
-    /// When the content cannot be read, or is damaged.
+    /// Fails if the content cannot be read, or is damaged.
     pub(crate) fn next(&mut self) -> io::Result<Option<Bytes>> {
         if !self.has_read_magic {
             let mut magic = [0; MAGIC.len()];
@@ -152,8 +152,8 @@ impl<R: Read> SnapshotBlocks<R> {
             return Err(damaged("a checksum does not match"));
         }
         if !is_end {
-            // `count` also checks the lengths of all records. The spool reads a snapshot to its end
-            // before the node learns of it, so a damaged one never reaches the engine.
+            // `count` also validates all record lengths. A received snapshot is read to its end
+            // before the node is notified, so a damaged one never reaches the engine.
             self.count += count(&body)?;
             return Ok(Some(body.into()));
         }
@@ -164,13 +164,13 @@ impl<R: Read> SnapshotBlocks<R> {
         }
     }
 
-    /// The reader of the content.
+    /// Returns the underlying reader.
     pub(crate) fn into_inner(self) -> R {
         self.reader
     }
 
-    /// Reads a block's body. Beyond the usual size, memory grows with the bytes that arrive, so a
-    /// damaged length costs nothing.
+    /// Reads a block's body. Beyond the usual block size, the buffer grows only as bytes arrive, so
+    /// a corrupt length cannot cause a huge allocation.
     fn read_body(&mut self, length: u64) -> io::Result<Vec<u8>> {
         let mut body =
             Vec::with_capacity(usize::try_from(length).unwrap_or(0).min(2 * BLOCK_BYTES));
@@ -183,7 +183,7 @@ impl<R: Read> SnapshotBlocks<R> {
     }
 }
 
-/// How many records a block holds.
+/// Counts the records in a block.
 fn count(mut block: &[u8]) -> io::Result<u64> {
     let mut count = 0;
     while !block.is_empty() {
@@ -207,10 +207,10 @@ fn damaged(what: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-/// Decodes the records of content for an engine.
+/// Decodes snapshot content into records, for installing them in an engine.
 pub struct SnapshotDecoder<R> {
     blocks: SnapshotBlocks<R>,
-    /// The records of the current block that were not returned yet.
+    /// The records of the current block that have not been returned yet.
     records: VecDeque<(Table, Bytes, Bytes)>,
     /// All known tables.
     tables: &'static [Table],
@@ -219,7 +219,7 @@ pub struct SnapshotDecoder<R> {
 }
 
 impl<R: Read> SnapshotDecoder<R> {
-    /// Reads records from the beginning of content.
+    /// Creates a decoder. `reader` must be at the start of the content.
     pub fn new(name: String, reader: R, tables: &'static [Table]) -> Self {
         Self { blocks: SnapshotBlocks::new(reader), records: VecDeque::new(), tables, name }
     }

@@ -1,4 +1,5 @@
-//! Stores received snapshots until the node installs or discards them.
+//! The spool: a directory that stages a snapshot received from a peer, until the node installs or
+//! discards it.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -17,20 +18,21 @@ use units::Index;
 
 use crate::snapshot_format::{BlockEncoder, SnapshotBlocks, SnapshotDecoder};
 
-/// The extension of a received snapshot's file. If there is one at a start, the member ended before
-/// it installed the snapshot. The file is then removed.
+/// The extension of a received snapshot's file. If such a file exists at startup, the member
+/// stopped before installing it, and the file is removed.
 const RECEIVED_EXTENSION: &str = "spool";
 
-/// The extension of the file while the snapshot is installed. The file's name is the snapshot's
-/// index. If there is one at a start, the engine may hold the snapshot while the log does not know
-/// of it.
+/// The extension of the file while the snapshot is being installed. The file's stem is the
+/// snapshot's index. If such a file exists at startup, the engine may contain the snapshot although
+/// the log does not record it.
 const INSTALLING_EXTENSION: &str = "installing";
 
-/// The directory for the files of a [`SpoolConversion`]. If there is one at a start, the member
-/// ended during the conversion. The directory is then removed.
+/// The directory for the files of a [`SpoolConversion`]. If it exists at startup, the member
+/// stopped during the conversion, and the directory is removed.
 const CONVERSION_DIR: &str = "converting";
 
-/// A file is synced after so many bytes, or its last sync could outlast the sender's timeout.
+/// A file is synced after every this many bytes, so that its final fsync cannot outlast the
+/// sender's timeout.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 
 /// A directory with at most one received snapshot, which may be incomplete.
@@ -39,7 +41,7 @@ pub struct Spool {
     directory: PathBuf,
     bytes_max: u64,
     state: Mutex<SpoolState>,
-    /// How long it took to make received snapshots durable.
+    /// Records the fsync duration of received snapshots.
     sync_histogram: Option<Histogram>,
 }
 
@@ -47,33 +49,33 @@ pub struct Spool {
 struct SpoolState {
     last_ticket: u64,
     /// The snapshot in the directory. No other one is accepted until it is installed or discarded,
-    /// so that its file is not removed while it is read.
+    /// so that its file is not removed while it is being read.
     current: Option<SpoolTicket>,
-    /// The snapshot's index, while it is installed.
+    /// The snapshot's index, while it is being installed.
     installing: Option<Index>,
-    /// Is dropped when the snapshot is installed or discarded.
+    /// Dropped when the snapshot is installed or discarded, which completes [`Spool::released`].
     on_release: Option<oneshot::Sender<()>>,
 }
 
-/// A snapshot that arrives in another format, and is stored as records. The spool accepts no other
-/// snapshot meanwhile. Dropping this removes all files that were written for the snapshot.
+/// A snapshot that arrives in another format, and is converted to records. The spool accepts no
+/// other snapshot meanwhile. Dropping an unfinished conversion removes all of its files.
 #[derive(Debug)]
 pub struct SpoolConversion<'a> {
     spool: &'a Spool,
     ticket: SpoolTicket,
-    /// The size of the original. Its space is free again before the engine needs any.
+    /// The size of the original file. That space is freed before the engine needs any.
     original_bytes: u64,
     is_finished: bool,
 }
 
 impl Spool {
-    /// Opens the spool in this directory, and creates the directory if it is missing. Removes all
-    /// received snapshots. If the installation of a snapshot was interrupted, its file stays, and
-    /// this returns its index.
+    /// Opens the spool in this directory, which is created if it is missing, and removes leftover
+    /// received snapshots. If an installation was interrupted, its file is kept, and its index is
+    /// returned.
     ///
     /// # Errors
     ///
-    /// When the directory cannot be created or emptied.
+    /// Fails if the directory cannot be created or cleaned up.
     pub fn open(directory: PathBuf, bytes_max: u64) -> io::Result<(Self, Option<Index>)> {
         fs::create_dir_all(&directory)?;
         remove_directory(&directory.join(CONVERSION_DIR))?;
@@ -85,7 +87,7 @@ impl Spool {
             match (extension, stem.and_then(|stem| stem.parse().ok())) {
                 (Some(RECEIVED_EXTENSION), _) => fs::remove_file(path)?,
                 (Some(INSTALLING_EXTENSION), Some(index)) => installing = Some(Index(index)),
-                // The spool has not written this file.
+                // Not one of the spool's files.
                 _ => {}
             }
         }
@@ -93,25 +95,26 @@ impl Spool {
         Ok((Self { directory, bytes_max, state, sync_histogram: None }, installing))
     }
 
-    /// Records in the histogram how long it takes to make received snapshots durable.
+    /// Records the fsync duration of each received snapshot in this histogram.
     #[must_use]
     pub fn with_sync_histogram(self, sync_histogram: Histogram) -> Self {
         Self { sync_histogram: Some(sync_histogram), ..self }
     }
 
-    /// The histogram of [`with_sync_histogram`](Self::with_sync_histogram).
+    /// Returns the histogram set by [`with_sync_histogram`](Self::with_sync_histogram).
     pub fn sync_histogram(&self) -> Option<&Histogram> {
         self.sync_histogram.as_ref()
     }
 
-    /// Receives a snapshot, checks it and stores it, so that the node only learns of snapshots that
-    /// can be installed. `free_bytes` returns how many bytes can be written before space is low.
+    /// Receives, verifies and stores a snapshot, so that the node is only notified of snapshots
+    /// that can be installed. `free_bytes` returns how many bytes can be written before disk space
+    /// is low.
     ///
     /// # Errors
     ///
-    /// When another snapshot is stored, when this one is damaged, incomplete or too large, when it
-    /// cannot be written, or when the disk has no room for it and for its copy in the engine. Its
-    /// file is removed then.
+    /// Fails if the spool is occupied, if the snapshot is damaged, incomplete or too large, if it
+    /// cannot be written, or if the disk cannot fit both the file and its copy in the engine. The
+    /// partial file is removed.
     pub fn receive(
         &self,
         source: &mut dyn Source,
@@ -127,12 +130,12 @@ impl Spool {
         }
     }
 
-    /// Takes the place of a snapshot whose content the caller stores elsewhere. Its file is empty,
-    /// and only records the installation.
+    /// Reserves the spool for a snapshot whose content the caller stores elsewhere. Its file is
+    /// empty, and only serves to record the installation.
     ///
     /// # Errors
     ///
-    /// When another snapshot is stored, or when the file cannot be created.
+    /// Fails if the spool is occupied, or if the file cannot be created.
     pub fn reserve(&self) -> io::Result<SpoolTicket> {
         let ticket = self.acquire()?;
         let created = File::create_new(self.received_path(ticket)).map(BufWriter::new);
@@ -140,11 +143,11 @@ impl Spool {
         Ok(ticket)
     }
 
-    /// Begins to receive a snapshot in another format.
+    /// Starts receiving a snapshot in another format.
     ///
     /// # Errors
     ///
-    /// When another snapshot is stored, or when the directory of the conversion cannot be created.
+    /// Fails if the spool is occupied, or if the conversion directory cannot be created.
     pub fn begin_conversion(&self) -> io::Result<SpoolConversion<'_>> {
         let ticket = self.acquire()?;
         let conversion =
@@ -154,24 +157,24 @@ impl Spool {
         Ok(conversion)
     }
 
-    /// Returns a future that ends when this snapshot is installed or discarded. Only one such
-    /// future may exist for a snapshot.
+    /// Returns a future that completes when this snapshot is installed or discarded. Only one such
+    /// future may exist per snapshot.
     pub fn released(&self, ticket: SpoolTicket) -> impl Future<Output = ()> + use<> {
         let (sender, released) = oneshot::channel::<()>();
         let mut state = self.state.lock();
         if state.current == Some(ticket) {
             state.on_release = Some(sender);
         }
-        // Nothing is sent: the channel closes.
+        // Nothing is ever sent: dropping the sender completes the future.
         async move { _ = released.await }
     }
 
-    /// Begins to install a received snapshot, and returns its records. That the installation has
-    /// begun is durable when this returns.
+    /// Starts installing a received snapshot, and returns its records. The start of the
+    /// installation is durably recorded before this returns.
     ///
     /// # Errors
     ///
-    /// When the file cannot be renamed or opened.
+    /// Fails if the file cannot be renamed or opened.
     pub fn install(
         &self,
         ticket: SpoolTicket,
@@ -181,18 +184,20 @@ impl Spool {
         let path = self.installing_path(index);
         fs::rename(self.received_path(ticket), &path)?;
         self.sync_directory()?;
-        // `open` may have created the directory. If a crash loses its name, the file is lost, too.
+        // `open` may have created the directory. If a crash lost its entry, the file would be lost
+        // too.
         self.directory.parent().map_or(Ok(()), home::fsync_dir)?;
         self.state.lock().installing = Some(index);
         let file = File::open(&path)?;
         Ok(SnapshotDecoder::new(path.display().to_string(), BufReader::new(file), tables))
     }
 
-    /// Removes the snapshot that was installed. It must be durable in the engine and the log.
+    /// Removes the file of the installed snapshot. The snapshot must already be durable in the
+    /// engine and the log.
     ///
     /// # Errors
     ///
-    /// When the file cannot be removed.
+    /// Fails if the file cannot be removed.
     pub fn finish_install(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if let Some(index) = state.installing.take() {
@@ -202,8 +207,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Removes a received snapshot that is not needed. A file that cannot be removed now is removed
-    /// at the next start.
+    /// Removes a received snapshot that is not needed. If the file cannot be removed now, it is
+    /// removed at the next startup.
     pub fn discard(&self, ticket: SpoolTicket) {
         drop(fs::remove_file(self.received_path(ticket)));
         let mut state = self.state.lock();
@@ -212,8 +217,8 @@ impl Spool {
         }
     }
 
-    /// Keeps other snapshots out. The lock is not held meanwhile, because a snapshot may take
-    /// minutes to arrive.
+    /// Claims the spool for a new snapshot, or fails if it is occupied. The mutex is not held
+    /// during the transfer, which may take minutes.
     fn acquire(&self) -> io::Result<SpoolTicket> {
         let mut state = self.state.lock();
         if state.current.is_some() {
@@ -253,7 +258,8 @@ impl Spool {
         self.sync_directory()
     }
 
-    /// Makes the names of files durable. `fsync_dir` would skip a directory that it cannot open.
+    /// Syncs the directory. It is opened first, because `fsync_dir` would skip a directory that it
+    /// cannot open.
     fn sync_directory(&self) -> io::Result<()> {
         File::open(&self.directory)?;
         home::fsync_dir(&self.directory)
@@ -269,19 +275,19 @@ impl Spool {
 }
 
 impl SpoolConversion<'_> {
-    /// A directory for the original and for other files that the conversion needs.
+    /// Returns the directory for the original file and for the conversion's temporary files.
     #[must_use]
     pub fn directory(&self) -> PathBuf {
         self.spool.directory.join(CONVERSION_DIR)
     }
 
-    /// Stores the snapshot as it arrives, and returns the path of its file. `free_bytes` returns how
-    /// many bytes can be written before space is low.
+    /// Stores the snapshot in its original format, and returns the file's path. `free_bytes`
+    /// returns how many bytes can be written before disk space is low.
     ///
     /// # Errors
     ///
-    /// When the snapshot is incomplete or too large, when it cannot be written, or when the disk
-    /// has no room for it and for its records.
+    /// Fails if the snapshot is incomplete or too large, if it cannot be written, or if the disk
+    /// cannot fit both the file and the converted records.
     pub fn store_original(
         &mut self,
         source: &mut dyn Source,
@@ -297,12 +303,12 @@ impl SpoolConversion<'_> {
         Ok(path)
     }
 
-    /// Durably stores the records that the original was converted to.
+    /// Durably stores the converted records.
     ///
     /// # Errors
     ///
-    /// When the records cannot be read or written, when they are too large, or when the disk has no
-    /// room for them and for their copy in the engine.
+    /// Fails if the records cannot be read or written, if they are too large, or if the disk cannot
+    /// fit both the file and its copy in the engine.
     pub fn store_records(
         &self,
         records: &mut dyn Records,
@@ -321,12 +327,12 @@ impl SpoolConversion<'_> {
         self.spool.persist(file.file)
     }
 
-    /// Removes the [directory](Self::directory), and returns the snapshot, which is then like a
-    /// [received](Spool::receive) one.
+    /// Removes the [directory](Self::directory), and returns the snapshot's ticket. The snapshot
+    /// then behaves like a [received](Spool::receive) one.
     ///
     /// # Errors
     ///
-    /// When no records were stored, or when the directory cannot be removed.
+    /// Fails if no records were stored, or if the directory cannot be removed.
     pub fn finish(mut self) -> io::Result<SpoolTicket> {
         fs::metadata(self.spool.received_path(self.ticket))?;
         remove_directory(&self.directory())?;
@@ -338,7 +344,7 @@ impl SpoolConversion<'_> {
 impl Drop for SpoolConversion<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            // If this fails, the next conversion or the next start removes the directory.
+            // If this fails, the next conversion or the next startup removes the directory.
             drop(remove_directory(&self.directory()));
             self.spool.discard(self.ticket);
         }
@@ -352,14 +358,14 @@ fn remove_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Reads a source's chunks as a stream of bytes.
+/// Adapts a [`Source`] of chunks to [`Read`].
 pub struct ChunkReader<'a> {
     source: &'a mut dyn Source,
     chunk: Bytes,
 }
 
 impl<'a> ChunkReader<'a> {
-    /// Reads from the source's next chunk on.
+    /// Creates a reader that starts at the source's next chunk.
     pub fn new(source: &'a mut dyn Source) -> Self {
         Self { source, chunk: Bytes::new() }
     }
@@ -379,7 +385,7 @@ impl Read for ChunkReader<'_> {
     }
 }
 
-/// Copies everything that is read to a file.
+/// A reader that copies everything that it reads to a file.
 struct TeeReader<'a> {
     source: ChunkReader<'a>,
     copy: LimitedFile<'a>,
@@ -393,7 +399,7 @@ impl Read for TeeReader<'_> {
     }
 }
 
-/// A new file that may only grow up to a limit, and while the disk has room.
+/// A new file whose size is limited by a maximum and by the free disk space.
 struct LimitedFile<'a> {
     file: BufWriter<File>,
     written: u64,
@@ -416,8 +422,8 @@ impl<'a> LimitedFile<'a> {
         if self.written > self.bytes_max {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        // The disk fills up while the file is written. The room that is left must be enough to
-        // store the same records once more.
+        // Free space shrinks as the file grows. The remainder must fit the same records again,
+        // because the engine stores its own copy.
         if self.written > (self.free_bytes)() {
             return Err(io::ErrorKind::StorageFull.into());
         }

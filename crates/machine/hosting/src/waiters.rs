@@ -1,4 +1,5 @@
-//! Requests that wait for their answers.
+//! The table of in-flight requests, through which worker threads deliver responses to the async
+//! tasks that await them.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -10,20 +11,21 @@ use pipeline::RejectedWork;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::oneshot;
 
-/// How many locks the requests are spread over, so that threads seldom wait for the same one.
+/// The number of shards, each with its own lock, so that threads seldom contend.
 const SHARDS: usize = 16;
 
-/// Requests that may wait in one member. A machine answers this many in a short time, and their
-/// memory is limited. Further requests are refused.
+/// The maximum number of in-flight requests on one member. A server completes this many quickly,
+/// and their memory use is bounded. Further requests are rejected.
 const REQUESTS_MAX: usize = 100_000;
 
-/// While more requests wait, they are answered in groups. With fewer, a group seldom has two
-/// answers for one thread.
+/// With more in-flight requests than this, responses are delivered in batches. With fewer, a batch
+/// would seldom have two responses for the same thread.
 const BATCH_THRESHOLD: usize = 8;
 
-/// The tickets of requests that wait, each with the channel for its answer.
+/// The in-flight requests, each identified by a ticket, with the channel for its response.
 ///
-/// Invariant: only the caller that takes a ticket out answers it, so no request is answered twice.
+/// Invariant: only the caller that removes a ticket completes its request, so no request completes
+/// twice.
 #[derive(Debug)]
 pub struct Waiters<T> {
     shards: [Mutex<Shard<T>>; SHARDS],
@@ -36,12 +38,12 @@ type Shard<T> = Option<HashMap<Ticket, Waiter<T>, BuildHasherDefault<TicketHashe
 #[derive(Debug)]
 struct Waiter<T> {
     sender: oneshot::Sender<T>,
-    /// The runtime in which the request waits, if it may be answered in a group.
+    /// The runtime of the waiting task, if the response may be batched.
     runtime: Option<Runtime>,
 }
 
-/// Answers for requests of one runtime. They are sent when this is dropped, so a runtime that drops
-/// its tasks loses none.
+/// Responses for the tasks of one runtime. They are sent when the batch is dropped, so none is lost
+/// if the runtime drops the batch's task without running it.
 struct ResponseBatch<T>(Vec<(oneshot::Sender<T>, T)>);
 
 impl<T> Drop for ResponseBatch<T> {
@@ -53,16 +55,17 @@ impl<T> Drop for ResponseBatch<T> {
 }
 
 impl<T> Waiters<T> {
-    /// A collection without requests.
+    /// Creates an empty table.
     pub fn new() -> Self {
         let shards = [(); SHARDS].map(|()| Mutex::new(Some(HashMap::default())));
         Self { shards, count: AtomicUsize::new(0) }
     }
 
-    /// Adds a request, and returns the channel for its answer. Each ticket may be used once.
+    /// Adds a request, and returns the receiver for its response. Each ticket may be used only
+    /// once.
     pub fn register(&self, ticket: Ticket) -> Result<oneshot::Receiver<T>, RejectedWork<()>> {
-        // No lock covers this check, so simultaneous requests can exceed the limit by a few. That
-        // is harmless.
+        // This check is not under a lock, so concurrent requests can slightly exceed the limit.
+        // That is harmless.
         let waiting = self.len();
         if waiting >= REQUESTS_MAX {
             return Err(RejectedWork::Full(()));
@@ -77,22 +80,22 @@ impl<T> Waiters<T> {
         Ok(receiver)
     }
 
-    /// How many requests wait.
+    /// Returns the number of waiting requests.
     pub fn len(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Whether no request waits.
+    /// Returns whether no request is waiting.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Whether the request with this ticket waits.
+    /// Returns whether the request with this ticket is waiting.
     pub fn contains(&self, ticket: Ticket) -> bool {
         self.shard(ticket).as_ref().is_some_and(|shard| shard.contains_key(&ticket))
     }
 
-    /// The tickets of all requests that wait.
+    /// Returns the tickets of all waiting requests.
     pub fn tickets(&self) -> Vec<Ticket> {
         let mut tickets = Vec::new();
         for shard in &self.shards {
@@ -101,23 +104,23 @@ impl<T> Waiters<T> {
         tickets
     }
 
-    /// Takes a ticket out, if its request still waits.
+    /// Removes a request, and returns the sender for its response if it was still waiting.
     pub fn take(&self, ticket: Ticket) -> Option<oneshot::Sender<T>> {
         self.remove(ticket).map(|waiter| waiter.sender)
     }
 
-    /// Answers the request with this ticket, if it still waits.
+    /// Completes the request with this ticket, if it is still waiting.
     pub fn complete(&self, ticket: Ticket, response: T) {
         if let Some(waiter) = self.take(ticket) {
             drop(waiter.send(response));
         }
     }
 
-    /// Answers these requests, if they still wait.
+    /// Completes those of these requests that are still waiting.
     ///
-    /// Tokio makes a system call for each task that another thread wakes. So under load each
-    /// runtime gets one task, and that task wakes the requests. Their connections then also find
-    /// all answers ready, and send them with one write.
+    /// Tokio makes a system call for each task that is woken from another thread. So under load,
+    /// this spawns one task per runtime, which wakes that runtime's requests. Their connections
+    /// then also find all responses ready, and send them in one write.
     pub fn complete_all(&self, responses: impl IntoIterator<Item = (Ticket, T)>)
     where
         T: Send + 'static,
@@ -136,14 +139,15 @@ impl<T> Waiters<T> {
             }
         }
         for (runtime, batch) in batches {
-            // A single answer is sent here, at the end of the iteration.
+            // A batch of one needs no task: it is dropped, and thus sent, at the end of the
+            // iteration.
             if batch.0.len() > 1 {
                 runtime.spawn(async move { drop(batch) });
             }
         }
     }
 
-    /// Answers all requests that wait, and refuses all later ones, because the member has stopped.
+    /// Completes all waiting requests and rejects all later ones, because the member has stopped.
     pub fn close(&self, response: impl Fn() -> T) {
         for shard in &self.shards {
             let waiters = shard.lock().take().unwrap_or_default();
@@ -168,8 +172,8 @@ impl<T> Default for Waiters<T> {
     }
 }
 
-/// Hashes tickets. Multiplication spreads them well enough, because they count up. Clients cannot
-/// choose tickets that collide, because only this member draws them.
+/// A multiplicative hasher for tickets, which is good enough because they are sequential. Clients
+/// cannot choose colliding tickets, because only this member generates them.
 #[derive(Debug, Default)]
 struct TicketHasher(u64);
 

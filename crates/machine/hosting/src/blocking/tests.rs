@@ -4,7 +4,7 @@ use std::thread;
 
 use super::*;
 
-/// An owner that records its work.
+/// A queue owner that records the work that it has done.
 #[derive(Debug, Default)]
 struct Recorder {
     done: Vec<u32>,
@@ -70,8 +70,8 @@ fn a_due_deadline_returns_the_owner_without_work() {
     assert!(work.is_empty());
 }
 
-/// Starts a thread that does the work of the queue until that is closed, and reports how much it
-/// has done.
+/// Spawns a worker thread that serves the queue until it is closed. After each batch, the thread
+/// reports the total number of items done.
 fn serve(queue: &Arc<BlockingQueue<Recorder>>) -> (thread::JoinHandle<()>, mpsc::Receiver<usize>) {
     let (progress_tx, progress) = mpsc::channel();
     let queue = Arc::clone(queue);
@@ -87,7 +87,7 @@ fn serve(queue: &Arc<BlockingQueue<Recorder>>) -> (thread::JoinHandle<()>, mpsc:
     (thread, progress)
 }
 
-/// The owner, once all is done.
+/// Waits until all work is done, and takes the owner.
 fn wait_idle(queue: &BlockingQueue<Recorder>) -> Recorder {
     loop {
         if let Some(owner) = queue.take_idle() {
@@ -125,8 +125,8 @@ fn an_aborted_queue_hands_out_no_more_work() {
     assert!(queue.wait_for_work(&mut work).is_none());
 }
 
-/// Several threads add work, and do it inline if the owner is idle. No work is lost, done twice or
-/// overtaken.
+/// Several threads add work, and do it inline if the owner is idle. No work is lost, duplicated or
+/// reordered.
 #[test]
 fn work_that_runs_inline_keeps_its_order() {
     let queue = Arc::new(queue());
@@ -154,8 +154,8 @@ fn work_that_runs_inline_keeps_its_order() {
     drop(progress);
 }
 
-/// Work is done inline, or by a thread that reports back. The reports arrive in the order in which
-/// the work was added.
+/// Work is done either inline, or by a worker thread that reports to a second queue. The results
+/// must be observed in the order in which the work was added.
 #[test]
 fn inline_work_does_not_overtake_the_workers_reports() {
     let (queue, reports) = (Arc::new(queue()), Arc::new(queue()));

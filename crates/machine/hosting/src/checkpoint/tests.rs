@@ -25,7 +25,7 @@ fn marker() -> Marker {
     Marker { position: Position { term: Term(2), index: Index(90) }, conf_state }
 }
 
-/// Records that are larger than a piece.
+/// Returns records that are each larger than a chunk.
 fn records() -> Vec<Record> {
     let record = |number: u8| -> Record {
         (TABLES[0], vec![number].into(), vec![number; PIECE_BYTES_MAX + 9].into())
@@ -40,7 +40,8 @@ fn stored(records: Vec<Record>) -> (Memory, Checkpoint) {
     (journal, checkpoint)
 }
 
-/// A journal with the same pieces, after a change of their list.
+/// Stores a checkpoint, applies `change` to its list of chunks, and returns a journal with the
+/// result.
 fn tampered(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (Memory, Checkpoint) {
     let (mut journal, checkpoint) = stored(records());
     let chunk = |number| journal.piece(ID, number).unwrap().unwrap().to_vec();

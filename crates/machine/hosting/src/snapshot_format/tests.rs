@@ -30,7 +30,7 @@ fn read(content: &[u8]) -> Result<Vec<Record>, Fault> {
     Ok(records)
 }
 
-/// Records of many sizes, in several blocks.
+/// Returns records of many sizes, which span several blocks.
 fn records() -> Vec<Record> {
     let record = |number: u32| {
         let key = Bytes::from(number.to_be_bytes().repeat(number as usize % 5));

@@ -23,7 +23,7 @@ fn snapshot(keys: &[&'static str]) -> SnapshotEncoder {
     SnapshotEncoder::new(Box::new(KeyRecords(keys.into_iter())))
 }
 
-/// Chunks of one byte, of which the last ones are missing.
+/// A snapshot source that yields one byte per chunk.
 struct ByteSource(vec::IntoIter<u8>);
 
 fn truncated(mut snapshot: SnapshotEncoder, missing: usize) -> ByteSource {
@@ -41,7 +41,7 @@ impl Source for ByteSource {
     }
 }
 
-/// A disk with room for everything.
+/// Reports unlimited free disk space.
 fn unlimited() -> u64 {
     u64::MAX
 }
@@ -50,7 +50,7 @@ fn temp_dir() -> TempDir {
     TempDir::new().expect("there is room for a folder")
 }
 
-/// An empty spool, and the folder that contains it.
+/// Returns an empty spool, and the temporary directory that contains it.
 fn spool() -> (TempDir, Spool) {
     let temp_dir = temp_dir();
     let (spool, _) = open(&temp_dir);
