@@ -1,4 +1,4 @@
-//! The settings of a member.
+//! The configuration of a member that runs a custom state machine.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,32 +11,32 @@ use units::NodeId;
 
 use crate::error::StopReason;
 
-/// Settings of a member.
+/// The configuration of a [`Replica`](crate::Replica).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// All members, including this one. The ids must be the same on every member and at every
+    /// All members, including this one. The IDs must be the same on every member and at every
     /// start. The URLs can change.
     pub members: Vec<Peer>,
     /// The directory for received snapshots. It must survive a restart.
     pub spool: PathBuf,
-    /// The time between two heartbeats of a leader; 100 ms by default.
+    /// The leader's heartbeat interval; 100 ms by default.
     pub heartbeat: Duration,
-    /// How long a follower waits for its leader; 1 s by default.
+    /// How long a follower waits for its leader before it starts an election; 1 s by default.
     pub election_timeout: Duration,
     /// How long a request may take; 7 s by default.
     pub request_timeout: Duration,
-    /// The largest command, also from the state machine; 1 MiB by default. The transport must carry
-    /// frames of 2 MiB more.
+    /// The size limit of a command, including those that the state machine proposes; 1 MiB by
+    /// default. The transport must accept frames that are 2 MiB larger.
     pub command_bytes_max: usize,
     /// The largest snapshot that is accepted from a peer; 16 GiB by default.
     pub snapshot_bytes_max: u64,
-    /// How much of the log is kept for members that are behind; 5000 entries by default.
+    /// How much of the log is retained for lagging members; 5000 entries by default.
     pub trim: TrimPolicy,
 }
 
 impl Config {
-    /// The default settings for a member of this cluster.
+    /// Returns the default configuration for a member of this cluster.
     #[must_use]
     pub fn new(members: Vec<Peer>, spool: PathBuf) -> Self {
         Self {
@@ -56,10 +56,10 @@ impl Config {
         }
     }
 
-    /// Checks the settings for the member with this id, and returns the sorted ids of all members.
+    /// Validates the configuration for the member `id`, and returns the sorted IDs of all members.
     pub(crate) fn validated_voters(&self, id: NodeId) -> Result<Vec<NodeId>, StopReason> {
         let voters: BTreeSet<NodeId> = self.members.iter().map(|member| member.id).collect();
-        // These bits keep the ids of the members' requests apart.
+        // The low 16 bits of a member ID are the prefix of its request IDs, so they must be unique.
         let prefixes: BTreeSet<u64> = voters.iter().map(|voter| voter.0 & 0xffff).collect();
         let problem = if prefixes.len() != self.members.len() || voters.contains(&NodeId(0)) {
             "the ids of the members must differ in their lowest 16 bits, and must not be 0".into()
@@ -87,8 +87,8 @@ impl Config {
     }
 }
 
-/// Messages and groups take a few milliseconds, and a leader holds at most some tens of megabytes
-/// for each peer.
+/// With these limits, a message or an apply batch takes a few milliseconds to process, and a leader
+/// buffers at most a few tens of megabytes per peer.
 const LIMITS: Limits = Limits {
     message_bytes_max: 1 << 20,
     inflight_messages_max: 512,

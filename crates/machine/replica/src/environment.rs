@@ -1,4 +1,5 @@
-//! Carries out the effects of the pipeline and of the state machine.
+//! The state that a replica's threads share. It performs the effects that the pipeline and the
+//! state machine request, such as sending messages and completing requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,11 +36,11 @@ impl<M> BasicMachine for M where
 {
 }
 
-/// Owns the log's reader, so that a slow read delays no other thread.
+/// Owns the log reader, which runs on its own thread so that a slow read delays nothing else.
 pub(crate) struct LogReadWorker(pub(crate) Arc<dyn LogReader>);
 
 impl Owner for LogReadWorker {
-    /// The first index, the last one, and the most bytes. The node limits the number of reads.
+    /// The first index, the last index, and the size limit. The node limits the number of reads.
     type Work = (Index, Index, usize);
 
     fn deadline(&self) -> Option<Time> {
@@ -47,7 +48,7 @@ impl Owner for LogReadWorker {
     }
 }
 
-/// What the threads of a member share.
+/// The state shared by all threads of a member.
 pub(crate) struct ReplicaShared<M: BasicMachine> {
     pub(crate) clock: Clock,
     pub(crate) ids: RequestIdGenerator,
@@ -56,7 +57,7 @@ pub(crate) struct ReplicaShared<M: BasicMachine> {
     pub(crate) log_writer: BlockingQueue<LogWriter>,
     pub(crate) log_reader: BlockingQueue<LogReadWorker>,
     pub(crate) applier: BlockingQueue<Applier<M>>,
-    /// Proposals and reads. The answer to a read is empty.
+    /// The in-flight proposals and reads. The response to a read is empty.
     pub(crate) waiters: Waiters<Result<Bytes, RequestError>>,
     pub(crate) spool: Spool,
     /// `None` before the member has started, and once it has stopped.
@@ -67,12 +68,12 @@ pub(crate) struct ReplicaShared<M: BasicMachine> {
 }
 
 impl<M: BasicMachine> ReplicaShared<M> {
-    /// Queues an event for the node, however much work waits already.
+    /// Queues an event for the node, regardless of the queue's length.
     pub(crate) fn post(&self, event: Event) {
         self.orderer.post(OrderWork::Event(event));
     }
 
-    /// Stops the member. Work that waits is dropped, and requests are answered with an error.
+    /// Stops the member. Queued work is dropped, and waiting requests fail.
     pub(crate) fn stop(&self, reason: StopReason) {
         self.stop_reason.send_modify(|current| _ = current.get_or_insert(reason));
         self.orderer.abort();
@@ -80,7 +81,7 @@ impl<M: BasicMachine> ReplicaShared<M> {
         self.log_reader.abort();
         self.applier.abort();
         self.waiters.close(|| Err(RequestError::Stopped));
-        // The transport is dropped without the lock.
+        // Drop the transport outside the lock.
         let transport = self.transport.lock().take();
         drop(transport);
     }
@@ -119,7 +120,8 @@ impl<M: BasicMachine> Environment for ReplicaShared<M> {
         self.clock.now()
     }
 
-    /// A state machine may sync its files while it applies entries. That must not delay heartbeats.
+    /// Disables running work inline on other threads. A state machine may sync its files while it
+    /// applies entries, which must not delay heartbeats.
     fn inline(&self) -> Inline {
         Inline::NOTHING
     }
@@ -166,8 +168,8 @@ impl<M: BasicMachine> Environment for ReplicaShared<M> {
                     .map_err(StopReason::io("removing an installed snapshot"))?;
                 self.snapshots_installed.fetch_add(1, Ordering::Relaxed);
             }
-            // This member asks for no status, measures no timers and logs nothing. The pipeline
-            // tells the state machine when it leads.
+            // A replica requests no status, and has no metrics or logging. The pipeline itself
+            // notifies the state machine of leadership.
             Effect::Respond { response: NodeResponse::Status(_), .. }
             | Effect::HandingOver { .. }
             | Effect::LeaderReady { .. }
@@ -193,7 +195,7 @@ impl<M: BasicMachine> BasicContext for ReplicaShared<M> {
     }
 
     fn propose(&self, term: Term, command: &[u8]) {
-        // No frame could carry its entry, so no later entry would be committed.
+        // No frame could carry such an entry, which would block all later entries from committing.
         if command.len() > self.command_bytes_max {
             return;
         }
@@ -201,7 +203,7 @@ impl<M: BasicMachine> BasicContext for ReplicaShared<M> {
         let (command, urgency) = (Command::encode(ticket.0, command), ProposalPriority::Normal);
         let event =
             Event::Propose { ticket, command, priority: urgency, required_term: Some(term) };
-        // If too much work waits, the command is lost. The contract allows that.
+        // If the queue is full, the command is dropped, which `BasicContext::propose` allows.
         drop(self.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX));
     }
 

@@ -1,19 +1,19 @@
-//! Why a request has failed, and why a member has stopped.
+//! A replica's error types: the errors of requests, and the reasons why a member stops.
 
 use pipeline::RejectedWork;
 use units::{Index, NodeId};
 
-/// Why a request has failed, or why its outcome is unknown.
+/// The reason why a request failed, or why its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The request had no effect, and can be repeated.
+    /// The request had no effect, and can be retried.
     #[error(transparent)]
     Refused(node::NodeRejection),
     /// This member has stopped. A command may still be applied.
     #[error("the member has stopped")]
     Stopped,
-    /// No answer has arrived in time, or none can arrive. A command may have been applied, or may
+    /// No response arrived in time, or none can arrive. A command may have been applied, or may
     /// still be applied.
     #[error("the request has timed out")]
     TimedOut,
@@ -23,8 +23,8 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// The error for a refusal of the node. [`Refused`](Self::Refused) promises that the request
-    /// had no effect, so it cannot stand for an unknown outcome.
+    /// Converts the node's rejection. [`Refused`](Self::Refused) promises that the request had no
+    /// effect, so an unknown outcome becomes a timeout instead.
     pub(crate) fn from_rejection(rejection: node::NodeRejection) -> Self {
         match rejection {
             node::NodeRejection::OutcomeUnknown => Self::TimedOut,
@@ -42,28 +42,28 @@ impl<W> From<RejectedWork<W>> for RequestError {
     }
 }
 
-/// Why a member cannot start, or has stopped.
+/// The reason why a member cannot start, or has stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// An invariant is broken. The text is the message of the panic.
+    /// An invariant was violated. The string is the panic message.
     #[error("a bug: {0}")]
     Bug(String),
-    /// The settings are invalid, or do not fit the member's data.
+    /// The configuration is invalid, or does not match the member's data.
     #[error("invalid configuration: {0}")]
     Config(String),
-    /// The operating system has reported an error.
+    /// The operating system reported an error.
     #[error("{doing}: {error}")]
     Io {
-        /// The operation that has failed.
+        /// The operation that failed.
         doing: &'static str,
         /// The operating system's error.
         error: String,
     },
-    /// The log has failed, or its data cannot be trusted.
+    /// The Raft log failed, or its data cannot be trusted.
     #[error("the raft log failed: {0}")]
     Log(#[from] raftlog::Fault),
-    /// The log and the state machine are intact, but do not fit together.
+    /// The log and the state machine are each intact, but inconsistent with each other.
     #[error("the state machine has applied index {applied}, but the log has {first} to {last}")]
     LogAndMachineMismatch {
         /// The state machine's applied index.
@@ -73,7 +73,7 @@ pub enum StopReason {
         /// The log's last index.
         last: Index,
     },
-    /// The state machine has failed, or its data cannot be trusted.
+    /// The state machine failed, or its data cannot be trusted.
     #[error("the state machine failed: {0}")]
     Machine(#[from] backend::Fault),
     /// The other members have lost entries that this one has committed.
@@ -81,21 +81,23 @@ pub enum StopReason {
     ForeignHistory {
         /// The leader.
         leader: NodeId,
-        /// An index in its log.
+        /// An index in the leader's log that contradicts this member's committed entries.
         index: Index,
     },
-    /// The member is the only voter that it knows, but its cluster has another leader.
+    /// The member has run as the only voter, but its cluster has another leader, so its data is a
+    /// stale copy.
     #[error("this member has run as the only voter, but {leader} leads: its data is an old copy")]
     RivalLeader {
-        /// The other leader, or a learner that has its entries.
+        /// The other leader, or a learner that has that leader's entries.
         leader: NodeId,
     },
-    /// The log is an old copy, or was emptied.
+    /// The log lacks an entry that this member has acknowledged, so it is a stale copy or was
+    /// wiped.
     #[error("the log lacks index {index}, but this member has acknowledged it to {leader}")]
     Outdated {
-        /// The leader that has received the acknowledgement.
+        /// The leader that received the acknowledgement.
         leader: NodeId,
-        /// The index.
+        /// The acknowledged index.
         index: Index,
     },
     /// The member was removed from the cluster.

@@ -1,4 +1,5 @@
-//! Receives frames and snapshots from the transport, and passes them to the node.
+//! Receives Raft messages (frames) and snapshots from the transport, and passes them to the
+//! replica's node.
 
 use std::sync::Weak;
 
@@ -12,11 +13,13 @@ use units::NodeId;
 use crate::environment::{BasicMachine, ReplicaShared};
 use crate::error::StopReason;
 
-/// The reference is weak, because the member owns the transport, and the transport owns this.
+/// The transport's sink. The reference is weak, because the member owns the transport, which owns
+/// the sink.
 pub(crate) struct ReplicaInbox<M: BasicMachine>(pub(crate) Weak<ReplicaShared<M>>);
 
 impl<M: BasicMachine> ReplicaInbox<M> {
-    /// If too much work waits, the event is dropped like a message that the network loses.
+    /// Queues an event for the node. If the queue is full, the event is dropped like a lost network
+    /// message.
     fn offer(&self, event: Event) {
         if let Some(member) = self.0.upgrade() {
             drop(member.orderer.offer(OrderWork::Event(event), FRAME_WORK_MAX));
@@ -29,8 +32,8 @@ impl<M: BasicMachine> Sink for ReplicaInbox<M> {
         self.offer(Event::Receive { from, frame });
     }
 
-    // These members make no calls to each other. The transport tells a caller that there is no
-    // answer.
+    // Replicas have no peer RPCs. Dropping the responder tells the caller that there is no
+    // response.
     fn call(&self, _: NodeId, _: Bytes, _: Box<dyn Responder>) {}
 
     fn called(&self, _: CallTicket, _: Result<Bytes, CallError>) {}
@@ -49,7 +52,8 @@ impl<M: BasicMachine> Sink for ReplicaInbox<M> {
     }
 
     fn snapshot_sent(&self, to: NodeId, arrived: bool) {
-        // This event must not be dropped, because the node sends the peer no other snapshot before.
+        // This event must not be dropped: the node sends the peer no other snapshot until it
+        // arrives.
         if let Some(member) = self.0.upgrade() {
             member.post(Event::SnapshotSent { to, arrived });
         }

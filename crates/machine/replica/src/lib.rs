@@ -1,29 +1,29 @@
-//! Runs any state machine on a member of a cluster, with a log, a consensus and a transport.
+//! Replicates a custom state machine: runs it on a cluster member, with a Raft log, a consensus
+//! implementation and a transport.
 //!
 //! ```text
 //!   propose, linearize ──────────┐            ┌─► order  owns Node ─────────► transport
 //!   frames, snapshots (peers) ───┴─► queues ──┼─► keep   writes the log
 //!                                             ├─► read   reads old entries
-//!                                             └─► apply  owns StateMachine ─► answers
+//!                                             └─► apply  owns StateMachine ─► responses
 //! ```
 //!
-//! The threads run the same `pipeline` as etcd's member. The state machine decides what a command
-//! means, and how its state is stored and read.
+//! The four threads (`order`, `keep`, `read` and `apply`) run the same `pipeline` as an etcd
+//! member. The state machine decides what a command means, and how its state is stored and read.
 //!
 //! # Invariants
 //!
-//! - A command is answered only after a majority has synced it and this member has published it.
-//! - A read after [`Replica::linearize`] sees every command that was answered before that call.
+//! - A command completes only after a majority has synced it and this member has published it.
+//! - A read after [`Replica::linearize`] sees every command that completed before that call.
 //! - The log is trimmed only up to the index that the state machine has reported as durable.
 //!
 //! # Known limits
 //!
-//! The members of a cluster are those with which it was founded. A disk that fails or is full stops
-//! the member.
+//! The membership is fixed at bootstrap. A failed or full disk stops the member.
 //!
 //! # What it does not know
 //!
-//! What commands mean, which parts exist, and how clients reach the member.
+//! What commands mean, which components are in use, and how clients reach the member.
 //!
 //! # Where to start
 //!

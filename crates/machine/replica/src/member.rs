@@ -1,4 +1,5 @@
-//! Starts a member, sends it requests, and stops it.
+//! [`Replica`], the handle that starts a member with a custom state machine, submits requests to
+//! it, and stops it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,13 +28,14 @@ use crate::environment::{BasicMachine, LogReadWorker, ReplicaShared};
 use crate::error::{RequestError, StopReason};
 use crate::inbox::ReplicaInbox;
 
-/// More than the founding entries of any cluster. There are at most 65,536, of 15 bytes each.
+/// An upper bound on the size of a cluster's bootstrap entries. There are at most 65,536, of 15
+/// bytes each.
 const BOOTSTRAP_BYTES_MAX: usize = 1 << 20;
 
-/// A running member. Its futures need a Tokio runtime with timers.
+/// A running member. Its futures need a Tokio runtime with timers enabled.
 ///
-/// Dropping it stops the member, and blocks until its threads have ended. The log and the state
-/// machine are then closed. Work that waits is dropped, as in a crash.
+/// Dropping it stops the member, and blocks until its threads have exited. The log and the state
+/// machine are then closed. Queued work is dropped, as in a crash.
 pub struct Replica<M: BasicMachine> {
     config: Config,
     shared: Arc<ReplicaShared<M>>,
@@ -41,20 +43,21 @@ pub struct Replica<M: BasicMachine> {
 }
 
 impl<M: BasicMachine> Replica<M> {
-    /// Starts the member whose id is in the log. With a new log, it founds the cluster together
-    /// with the other members. Otherwise it applies the entries that the state machine lacks.
+    /// Starts the member whose ID is stored in the log. With a new log, it bootstraps the cluster
+    /// together with the other members. Otherwise it applies the entries that the state machine
+    /// lacks.
     ///
-    /// `consensus` creates the consensus part, such as `Raft::new`. `connect` creates a transport
-    /// that delivers to the sink.
+    /// `consensus` creates the consensus implementation, such as `Raft::new`. `connect` creates a
+    /// transport that delivers to the given sink.
     ///
     /// # Errors
     ///
-    /// When the settings are invalid, when the log and the state machine do not fit together, or
-    /// when a disk fails.
+    /// Fails if the configuration is invalid, if the log and the state machine are inconsistent, or
+    /// if a disk fails.
     ///
     /// # Panics
     ///
-    /// If the consensus part needs a journal.
+    /// Panics if the consensus implementation needs a journal (an external log database).
     pub fn start<C: Consensus + 'static>(
         config: Config,
         machine: M,
@@ -64,7 +67,7 @@ impl<M: BasicMachine> Replica<M> {
     ) -> Result<Self, StopReason> {
         let (id, applied) = (log.identity.node, machine.marker());
         let (spool, start) = prepare_storage(&config, &mut log, &applied)?;
-        // An entry that is applied again must not answer a new request that has the same id.
+        // Request IDs start at random, so that a replayed entry cannot complete a new request.
         let (clock, ids) = (Clock::start(), RequestIdGenerator::random(id));
         let consensus = consensus(clock.now(), config.consensus(id, entropy()), start);
         assert!(!consensus.has_journal(), "a replica cannot run a consensus with a journal");
@@ -95,18 +98,18 @@ impl<M: BasicMachine> Replica<M> {
         let peers: Vec<_> = config.members.iter().filter(|peer| peer.id != id).cloned().collect();
         transport.set_peers(&peers);
         *shared.transport.lock() = Some(transport);
-        // The node hands out its first effects after an event. A single voter has no timer.
+        // The node emits its first effects only after an event, and a single voter has no timer.
         shared.post(Event::Intake(Intake::Open));
         let mut replica = Self { config, shared, threads: Vec::new() };
         replica.start_threads(id)?;
         Ok(replica)
     }
 
-    /// Proposes a command through any member, and returns the state machine's answer.
+    /// Proposes a command, and returns the state machine's response. This works on any member.
     ///
     /// # Errors
     ///
-    /// When the command is refused, or when its outcome is unknown.
+    /// Fails if the command is rejected, or if its outcome is unknown.
     pub async fn propose(&self, command: &[u8]) -> Result<Bytes, RequestError> {
         if command.len() > self.config.command_bytes_max {
             return Err(RequestError::TooLarge);
@@ -120,12 +123,12 @@ impl<M: BasicMachine> Replica<M> {
         .await
     }
 
-    /// Waits until this member's state machine has published every command that was answered
-    /// anywhere in the cluster before this call.
+    /// Waits until this member's state machine has published every command that completed anywhere
+    /// in the cluster before this call.
     ///
     /// # Errors
     ///
-    /// When a leader and a quorum do not confirm this in time.
+    /// Fails if a leader and a quorum do not confirm the read index in time.
     pub async fn linearize(&self) -> Result<(), RequestError> {
         let ticket = Ticket(self.shared.ids.next_id());
         self.submit(ticket, Event::Read { ticket }).await.map(drop)
@@ -135,18 +138,18 @@ impl<M: BasicMachine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// When too much work waits, or when the member has stopped.
+    /// Fails if the queue is full, or if the member has stopped.
     pub fn send(&self, request: M::Request) -> Result<(), RequestError> {
         Ok(self.shared.applier.offer(StateWork::Request(request), STATE_WORK_MAX)?)
     }
 
-    /// The current leader, as far as this member knows.
+    /// Returns the current leader, as far as this member knows.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         *self.shared.leader.lock()
     }
 
-    /// How many snapshots this member has installed since its start.
+    /// Returns how many snapshots this member has installed since it started.
     #[must_use]
     pub fn snapshots_installed(&self) -> u64 {
         self.shared.snapshots_installed.load(Ordering::Relaxed)
@@ -163,7 +166,8 @@ impl<M: BasicMachine> Replica<M> {
         let shared = &*self.shared;
         let receiver = shared.waiters.register(ticket)?;
         if let Err(rejected) = shared.orderer.offer(OrderWork::Event(event), CLIENT_WORK_MAX) {
-            // There is nothing to withdraw, and the queue may be full.
+            // The node never saw the request, so there is nothing to withdraw, and the queue may be
+            // full.
             shared.waiters.take(ticket);
             return Err(rejected.into());
         }
@@ -213,12 +217,12 @@ impl<M: BasicMachine> Replica<M> {
 impl<M: BasicMachine> Drop for Replica<M> {
     fn drop(&mut self) {
         self.shared.stop(StopReason::Requested);
-        // A thread has caught its panic, so there is no error to report.
+        // Each thread catches its own panics, so `join` has no error to report.
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
 
-/// Dropping it withdraws the request from the node, unless it was answered.
+/// Withdraws a request from the node when dropped, unless the request has completed.
 struct WithdrawGuard<'a, M: BasicMachine> {
     shared: &'a ReplicaShared<M>,
     ticket: Ticket,
@@ -232,7 +236,8 @@ impl<M: BasicMachine> Drop for WithdrawGuard<'_, M> {
     }
 }
 
-/// Makes the log match the state machine. Returns the state from which consensus starts.
+/// Opens the snapshot directory, bootstraps a new log, and reconciles the log with the state
+/// machine. Returns the spool, and the state from which consensus starts.
 fn prepare_storage(
     config: &Config,
     log: &mut Opened,
@@ -241,7 +246,7 @@ fn prepare_storage(
     let voters = config.validated_voters(log.identity.node)?;
     let (spool, installing) = Spool::open(config.spool.clone(), config.snapshot_bytes_max)
         .map_err(StopReason::io("opening the folder for snapshots"))?;
-    // Founding sets term 1, so this also completes a first start that a crash has interrupted.
+    // Bootstrapping sets term 1, so this also finishes a first start that a crash interrupted.
     if log.hard_state.term == Term(0) && applied.position.index.0 == 0 {
         pipeline::bootstrap(log, &founding_entries(&voters))?;
     }
@@ -249,23 +254,23 @@ fn prepare_storage(
         let (first, last) = (log.marker.position.index.next(), log.last.index);
         StopReason::LogAndMachineMismatch { applied: applied.position.index, first, last }
     })?;
-    // Members that are only added to the list would found a second cluster with the same id, and
-    // its leader would mix its entries into this log.
+    // Members that were merely added to the list would bootstrap a second cluster with the same ID,
+    // whose leader would mix its entries into this log.
     let bootstrap_members = bootstrap_members(&*log.log.reader(), applied)?;
     if bootstrap_members != voters {
         let ids = bootstrap_members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let problem = format!("the list of members must have the ids of the first start: {ids}");
         return Err(StopReason::Config(problem));
     }
-    // Until here, the file explains why the state machine is ahead of the log.
+    // Until now, the spool's file was needed to explain a state machine that is ahead of the log.
     spool.finish_install().map_err(StopReason::io("removing an installed snapshot"))?;
     Ok((spool, start))
 }
 
-/// The sorted ids of the members with which the cluster was founded.
+/// Returns the sorted IDs of the members with which the cluster was bootstrapped.
 fn bootstrap_members(log: &dyn LogReader, applied: &Marker) -> Result<Vec<NodeId>, StopReason> {
     let mut bootstrap_members = applied.conf_state.voters.clone();
-    // The state machine may lack founding entries. Only they have term 1.
+    // The state machine may not have applied all bootstrap entries. Only those have term 1.
     let (first, (_, last)) = (applied.position.index.next(), log.bounds());
     if applied.position.term <= Term(1) && first <= last {
         let entries = read_entries(log, first, last, BOOTSTRAP_BYTES_MAX)?;

@@ -1,4 +1,5 @@
-//! Runs a register on one member in memory. `integration/custom` has a cluster of three.
+//! Tests `Replica` with a `Register` on a single in-memory member. `integration/custom` tests a
+//! cluster of three.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ impl Disks {
     }
 }
 
-/// A register that proposes a short and a long command when it leads.
+/// A register that proposes a short and an oversized command when its member becomes the leader.
 struct Proposer {
     register: Register,
     has_proposed: Arc<AtomicBool>,
