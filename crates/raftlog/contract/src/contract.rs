@@ -1,4 +1,5 @@
-//! The traits of a raft log and of its reader, and the result of opening a log.
+//! The traits for writing and reading a Raft log, and the state that is recovered when a log is
+//! opened.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -10,63 +11,63 @@ use units::{ClusterId, ConfState, Entry, HardState, Index, NodeId, Position, Ter
 
 use crate::{Fault, ReadError};
 
-/// A durable raft log with one owner. Nothing is durable before `sync` returns.
+/// A durable Raft log with a single writer. Nothing is durable before `sync` returns.
 pub trait RaftLog: Send {
     /// Appends the entries and then, if given, the hard state.
     ///
-    /// The first entry's index is at most one above the last index in the log. It is above the
-    /// marker's index and above the commit index of the newest hard state. The log first truncates
-    /// the entries that it holds from that index on.
+    /// The first entry's index must be at most one above the last index in the log. It must be
+    /// above the marker's index, and above the commit index of the newest hard state. Existing
+    /// entries from that index on are truncated first.
     ///
-    /// The term of a hard state is not below the previous term, and its commit index is not above
-    /// the last entry, because a log does not vouch for entries that it does not hold. A commit
-    /// index below the newest one does not lower that one.
+    /// The hard state's term must not be below the previous term. Its commit index must not be
+    /// above the last entry, because a log cannot record missing entries as committed. The stored
+    /// commit index never decreases: a lower value is ignored.
     ///
     /// # Errors
     ///
-    /// A fault: the member stops.
+    /// Returns a fault if the storage fails. The member must then stop.
     fn append(&mut self, entries: &[Entry], hard_state: Option<HardState>) -> Result<(), Fault>;
 
     /// Makes all appended data durable with one write and one sync (group commit).
     ///
     /// # Errors
     ///
-    /// A fault: nothing may be acknowledged, and the member stops.
+    /// Returns a fault if the storage fails. The member must then stop, and acknowledge nothing.
     fn sync(&mut self) -> Result<(), Fault>;
 
-    /// Declares the entries up to the marker unnecessary for a start, because the engine holds
-    /// their effects durably. These entries must be committed and synced.
+    /// Declares that a restart no longer needs the entries up to the marker, because the storage
+    /// engine holds their effects durably. These entries must be committed and synced.
     ///
-    /// The log frees their space when that is cheap. Until then they stay readable, also after the
-    /// log is opened again. When this function returns, the trim and everything appended before it
-    /// are durable, and the commit index of the hard state is at least the marker's index. A marker
+    /// The log frees their space when that is cheap. Until then they stay readable, even after the
+    /// log is reopened. When this function returns, the trim and everything appended before it are
+    /// durable, and the commit index of the hard state is at least the marker's index. A marker
     /// that is not above the current one changes nothing.
     ///
     /// # Errors
     ///
-    /// A fault: the member stops.
+    /// Returns a fault if the storage fails. The member must then stop.
     fn trim(&mut self, marker: &Marker) -> Result<(), Fault>;
 
-    /// Discards every entry and continues the log after the marker. The state at the marker came as
-    /// a snapshot, and the engine holds it durably.
+    /// Discards every entry, and continues the log after the marker. Call this after a snapshot of
+    /// the state at the marker has been received, and the storage engine holds it durably.
     ///
-    /// The marker's index is not below the commit index of the newest hard state, and that commit
-    /// index is raised to it. The change is durable when this function returns; a crash before that
-    /// leaves the old log.
+    /// The marker's index must not be below the commit index of the newest hard state, which is
+    /// raised to the marker's index. The change is durable when this function returns; a crash
+    /// before that leaves the old log.
     ///
     /// # Errors
     ///
-    /// A fault: the member stops.
+    /// Returns a fault if the storage fails. The member must then stop.
     fn install(&mut self, marker: &Marker) -> Result<(), Fault>;
 
     /// Returns a reader that sees all appended entries, and whose reads never wait for a sync.
     fn reader(&self) -> Arc<dyn LogReader>;
 
-    /// Returns what the last write to the disk has cost, for metrics. Returns each write once, and
-    /// `None` if there was none since the previous call.
+    /// Returns the size and duration of the last disk write, for metrics. Each write is reported
+    /// once: returns `None` if there was no write since the previous call.
     ///
-    /// The default is for logs that do not measure their writes. Their member has no metrics about
-    /// them.
+    /// The default implementation is for logs that do not measure their writes. The member then
+    /// exports no metrics about them.
     fn last_write(&mut self) -> Option<WriteCost> {
         None
     }
@@ -75,24 +76,24 @@ pub trait RaftLog: Send {
 /// The size and the duration of one write to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WriteCost {
-    /// The bytes that were written.
+    /// The number of bytes written.
     pub bytes: u64,
-    /// How long it took to pass the bytes to the operating system. `None` if the log cannot tell
-    /// that from making them durable.
+    /// The time spent passing the bytes to the operating system, or `None` if the log cannot
+    /// measure it separately from the sync.
     pub writing: Option<Duration>,
-    /// How long it took to make them durable.
+    /// The time spent making the bytes durable.
     pub syncing: Duration,
 }
 
-/// Reads entries on any thread, concurrently with the owner.
+/// Reads entries on any thread, concurrently with the writer.
 pub trait LogReader: Send + Sync {
     /// Returns the entries from `first` to `last`, both included: as many as fit into `bytes_max`
     /// bytes of data, but at least one. If `last` is beyond the end, the read stops at the end.
     ///
     /// # Errors
     ///
-    /// [`ReadError::Trimmed`] if `first` was trimmed, [`ReadError::Missing`] if `first` is above
-    /// the last entry, or a fault.
+    /// Returns [`ReadError::Trimmed`] if `first` was trimmed, [`ReadError::Missing`] if `first` is
+    /// above the last entry, and [`ReadError::Fault`] if the storage fails.
     fn read(&self, first: Index, last: Index, bytes_max: usize) -> Result<Vec<Entry>, ReadError>;
 
     /// Returns the lowest readable index and the last index. In an empty log, the last index is the
@@ -104,18 +105,19 @@ pub trait LogReader: Send + Sync {
 /// every start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The member.
+    /// The member ID.
     pub node: NodeId,
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
 }
 
-/// A position in the log from which a member can start if its engine holds everything up to it.
+/// A snapshot position in the log. A member can restart from it if its storage engine has applied
+/// everything up to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Marker {
-    /// The last entry that a start does not need.
+    /// The last entry that a restart does not need.
     pub position: Position,
-    /// The cluster's members at that entry.
+    /// The cluster membership at that entry.
     pub conf_state: ConfState,
 }
 
@@ -136,18 +138,18 @@ pub struct Opened {
     pub runs: Vec<TermRun>,
     /// The position of the last entry, or the marker's position if no entry follows it.
     pub last: Position,
-    /// What was discarded to repair a torn end, as text for the program's log; `None` if the end
-    /// was intact.
+    /// A message for the server log that describes what was discarded to repair a torn write, or
+    /// `None` if the log was intact.
     pub repaired: Option<String>,
 }
 
-/// The entries from `first` up to the next run, or up to the end of the log, have this term. There
-/// are few terms and many entries, so a consensus machine can know the term of every entry without
-/// holding the entries.
+/// A run of consecutive entries with the same term, from `first` up to the next run or the end of
+/// the log. There are few terms and many entries, so runs let the consensus layer know the term of
+/// every entry without holding the entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TermRun {
-    /// The first entry.
+    /// The index of the run's first entry.
     pub first: Index,
-    /// Its term.
+    /// The term of all entries in the run.
     pub term: Term,
 }

@@ -1,4 +1,5 @@
-//! Errors: faults, after which the log cannot be used, and errors that concern only one read.
+//! The errors of a Raft log: faults, after which the log cannot be used, and errors that affect
+//! only one read.
 
 use alloc::string::String;
 
@@ -18,7 +19,7 @@ pub enum Fault {
         /// What is wrong with the record, and what the operator can do.
         what: String,
     },
-    /// The directory holds something else than a log of this kind and of this member.
+    /// The directory holds something other than this member's log in this format.
     #[error("{directory} does not hold a log of this kind: {what}")]
     Foreign {
         /// The directory.

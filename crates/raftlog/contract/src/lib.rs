@@ -1,35 +1,36 @@
-//! The contract for a durable raft log.
+//! The trait for a durable Raft log, with an in-memory implementation and a test suite.
 //!
 //! ```text
 //!   append (entries, hard state) ──► sync ──► durable
-//!   trim (marker) drops the head;  install (marker) drops everything;  reader reads beside it all
+//!   trim (marker) drops the head;  install (marker) drops everything;  readers run concurrently
 //! ```
 //!
-//! Entries are appended in the order of their indexes, and read back unchanged, also after a crash.
+//! Entries are appended in index order, and read back unchanged, even after a crash. A [`Marker`]
+//! is a snapshot position: the member can restart from it without the entries before it.
 //!
 //! # Invariants
 //!
-//! - Entries are contiguous. An append at an index that the log holds first truncates the log from
-//!   that index on.
+//! - Entries are contiguous. An append at an existing index first truncates the log from that index
+//!   on.
 //! - Everything that `sync` covered survives a crash. Unsynced entries are lost from the end only,
 //!   and a reader never sees part of an entry.
 //! - The newest hard state that `sync` covered survives. It is never visible before the entries
 //!   that were appended with it. An unsynced hard state may be lost even if entries appended after
 //!   it survive.
-//! - Everything that a log shows after it is opened is durable, so the member may acknowledge it
-//!   without another sync.
-//! - A log with damage before its end does not open: a [`Fault`] names the file and the offset. The
-//!   log never silently drops the damaged entries.
+//! - Everything in a newly opened log is durable, so the member may acknowledge it without another
+//!   sync.
+//! - A log that is corrupt before its end does not open: a [`Fault`] names the file and the offset.
+//!   The log never silently drops the corrupt entries.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! What entries mean, who orders them, and which implementations exist.
+//! This crate does not interpret or order entries, and does not know which implementations exist.
 //!
 //! # Where to start
 //!
-//! [`RaftLog`], and [`Opened`] for the result of opening a log. The feature `memory` adds `memory`,
-//! a log that is lost with the process. The feature `suite` adds the tests that every log must
-//! pass. Both need `std`.
+//! Start with [`RaftLog`], and [`Opened`] for the result of opening a log. The `memory` feature
+//! adds a log that is lost when the process exits. The `suite` feature adds the tests that every
+//! log must pass. Both need `std`.
 
 #![no_std]
 

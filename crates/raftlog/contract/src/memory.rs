@@ -1,9 +1,9 @@
-//! A log in memory, over a simulated disk that records what a crash would leave.
+//! An in-memory Raft log, on a simulated disk that tracks what a crash would leave behind.
 //!
-//! It serves tests, which choose what a crash loses, and single members that are measured or
-//! embedded without files. All data is lost when the process exits, including the member's votes. A
-//! member of a larger cluster must not use it, because after a restart it could vote twice in one
-//! term.
+//! It is meant for tests, which choose what a crash loses, and for single members that are
+//! benchmarked or embedded without files. All data is lost when the process exits, including the
+//! member's votes. A member of a larger cluster must not use it, because after a restart it could
+//! vote twice in one term.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -24,14 +24,15 @@ pub struct Disk(Arc<AssertUnwindSafe<Mutex<MemoryDiskState>>>);
 
 /// # Invariants
 ///
-/// - `visible` equals `durable` with all steps of `unsynced` applied.
+/// - `visible` equals `durable` with all changes in `unsynced` applied.
 #[derive(Debug, Default)]
 struct MemoryDiskState {
     identity: Option<Identity>,
     durable: LogImage,
     visible: LogImage,
     unsynced: Vec<LogChange>,
-    /// The number of the current opening. Logs and readers of earlier openings get faults.
+    /// Incremented by every open and crash. Logs and readers of an earlier generation return
+    /// faults.
     generation: u64,
     in_use: bool,
     /// The fault that every write and sync returns, if [`Disk::fail`] was called.
@@ -74,7 +75,7 @@ impl Disk {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the disk already holds a log.
+    /// Returns [`Fault::Foreign`] if the disk already holds a log.
     pub fn create(&self, identity: Identity) -> Result<Opened, Fault> {
         let mut state = self.state();
         if state.identity.is_some() {
@@ -89,7 +90,8 @@ impl Disk {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the disk holds no log, [`Fault::Locked`] if the log is already open.
+    /// Returns [`Fault::Foreign`] if the disk holds no log, and [`Fault::Locked`] if the log is
+    /// already open.
     pub fn open(&self) -> Result<Opened, Fault> {
         let mut state = self.state();
         let Some(identity) = state.identity else {
@@ -98,7 +100,8 @@ impl Disk {
         if state.in_use {
             return Err(Fault::Locked { path: "memory".to_string() });
         }
-        // A member relies on everything that an opened log shows, so nothing may stay unsynced.
+        // A member treats everything in a newly opened log as durable, so nothing may stay
+        // unsynced.
         state.persist_unsynced();
         state.in_use = true;
         state.generation += 1;
@@ -113,7 +116,7 @@ impl Disk {
         })
     }
 
-    /// The number of entries and hard states that a crash at this moment could lose.
+    /// Returns the number of entries and hard states that a crash at this moment could lose.
     #[must_use]
     pub fn unsynced(&self) -> usize {
         self.state().unsynced.len()

@@ -1,4 +1,5 @@
-//! The tests that every log must pass. A log's own crate runs them with a few lines:
+//! The tests that every Raft log implementation must pass. An implementation runs them with a few
+//! lines:
 //!
 //! ```text
 //! struct Subject(TempDir);
@@ -6,8 +7,8 @@
 //! raftlog::suite!(Subject(tempdir().unwrap()));
 //! ```
 //!
-//! The log under test should have small limits, so that the tests reach events that are rare in
-//! use.
+//! The log under test should use small size limits, so that the tests trigger events that are rare
+//! in production.
 
 mod crashes;
 mod entries;
@@ -36,27 +37,27 @@ pub use markers::{
 };
 pub use readers::{readers_run_beside_the_owner, reads_stay_within_their_bounds};
 
-/// One log under test, and the place where it is stored.
+/// A log implementation under test, together with its storage location.
 pub trait Subject {
-    /// Creates a log in an empty place.
+    /// Creates a log in the empty storage location.
     ///
     /// # Errors
     ///
-    /// The log's error.
+    /// Returns the implementation's error.
     fn create(&self, identity: Identity) -> Result<Opened, Fault>;
 
-    /// Opens the log that the previous owner left.
+    /// Reopens the existing log.
     ///
     /// # Errors
     ///
-    /// The log's error.
+    /// Returns the implementation's error.
     fn open(&self) -> Result<Opened, Fault>;
 
-    /// Ends the log as a crash does: unsynced data may be lost.
+    /// Drops the log as a crash would: unsynced data may be lost.
     fn crash(&self, log: Box<dyn RaftLog>);
 
-    /// Makes the log's disk lose its power after `calls` more file operations that change or sync
-    /// something. The log's operation then returns a fault, and so do all others until
+    /// Cuts the power to the log's disk after `calls` more file operations that change or sync
+    /// something. The running log operation then returns a fault, and so do all later ones until
     /// [`Subject::crash`]. Returns `false` if the disk cannot simulate this.
     fn lose_power_after(&self, _calls: u64) -> bool {
         false
@@ -118,7 +119,8 @@ fn store(log: &mut dyn RaftLog, entries: &[Entry], hard_state: Option<HardState>
     log.sync().expect("syncs");
 }
 
-/// Entries of one term with some bytes of data each. Their content depends on index and term alone.
+/// Returns the entries `first..=last` of one term. Their data depends only on the index and the
+/// term.
 fn entries(term: u64, first: u64, last: u64) -> Vec<Entry> {
     (first..=last).map(|index| entry(term, index)).collect()
 }

@@ -1,4 +1,4 @@
-//! The log in memory passes the suite.
+//! Runs the Raft log test suite against the in-memory log.
 
 use std::cell::Cell;
 
@@ -19,7 +19,7 @@ impl raftlog::suite::Subject for Subject {
         self.disk.open()
     }
 
-    /// Nothing unsynced survives the first crash, one step the second, and so on.
+    /// No unsynced change survives the first crash, one survives the second, and so on.
     fn crash(&self, log: Box<dyn RaftLog>) {
         self.disk.crash(self.crashes.replace(self.crashes.get() + 1));
         drop(log);

@@ -1,29 +1,29 @@
-//! The keys and values in the store. All numbers are big-endian.
+//! The encoding of a Raft log as keys and values. All integers are big-endian.
 //!
 //! | key | value |
 //! |---|---|
-//! | `count` | the number of the last group |
-//! | `hard-state` | term, vote (0 for none), commit index |
-//! | `identity` | node, cluster |
-//! | `marker` | generation, term, index, the lists of its `ConfState`, and `auto_leave` |
-//! | 0xff, generation, index | kind, term, data |
+//! | `"count"` | the number of groups (atomic writes) so far |
+//! | `"hard-state"` | term, vote (0 for none), commit index |
+//! | `"identity"` | node ID, cluster ID |
+//! | `"marker"` | generation, term, index, the ID lists of its `ConfState`, and `auto_leave` |
+//! | 0xff, generation, index | an entry's kind, term and data |
 
 use bytes::Bytes;
 use raftlog::{Identity, Marker};
 use units::{ClusterId, ConfState, Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 
-/// The key of the number of the last group. Every group changes it.
+/// The key of the group counter, which every group increments.
 pub const GROUP_COUNT_KEY: &[u8] = b"count";
 pub(crate) const HARD_STATE_KEY: &[u8] = b"hard-state";
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
 pub(crate) const MARKER_KEY: &[u8] = b"marker";
 
-/// The first byte of every entry's key. No other key begins with it.
+/// The first byte of every entry key. No other key starts with it.
 const ENTRY_PREFIX: u8 = 0xff;
 pub(crate) const KEY_BYTES: usize = 1 + 8 + 8;
 
-/// The generation of the log. An install starts the next one. Its entries have different keys, so
-/// an install only has to write the new number.
+/// A counter in every entry key, which each snapshot install increments. Writing the new generation
+/// therefore discards all old entries atomically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LogGeneration(pub(crate) u64);
 
@@ -33,7 +33,7 @@ impl LogGeneration {
     }
 }
 
-/// The key of an entry.
+/// Returns the key of an entry.
 pub(crate) fn entry_key(generation: LogGeneration, index: Index) -> [u8; KEY_BYTES] {
     let mut key = [ENTRY_PREFIX; KEY_BYTES];
     key[1..9].copy_from_slice(&generation.0.to_be_bytes());

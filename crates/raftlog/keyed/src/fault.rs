@@ -1,4 +1,4 @@
-//! Converts faults of the store into faults of a log.
+//! Converts the key-value store's faults into Raft log faults.
 
 use raftlog::Fault;
 

@@ -1,43 +1,48 @@
-//! A raft log in an ordered key-value store.
+//! A Raft log on top of an ordered key-value store, shared by the RocksDB and `sled` logs.
+//!
+//! Appended entries are buffered, and each sync writes them as one atomic batch, called a *group*
+//! (as in group commit). The *marker* is the snapshot position up to which the log has been
+//! trimmed. Entry keys include a *generation*, which each snapshot install increments to discard
+//! all entries at once.
 //!
 //! ```text
-//!   append ──► group in memory ──► sync ──► one batch: entries, hard state ──► store ──► disk
-//!   trim ──► the marker, in such a batch; then removal of the entries before it
-//!   install ──► the marker of the next generation; then removal of the previous generation
+//!   append ──► buffer in memory ──► sync ──► one group: entries, hard state ──► store ──► disk
+//!   trim ──► write the marker in a group, then delete the entries up to it
+//!   install ──► write the marker with the next generation, then delete the previous generation
 //! ```
 //!
 //! An implementation provides a [`KeyValueStore`]. [`KeyedLog`] turns it into a
-//! [`RaftLog`](raftlog::RaftLog) in a [`Home`](home::Home) of its own:
+//! [`RaftLog`](raftlog::RaftLog) in a locked directory (a [`Home`](home::Home)), which contains:
 //!
-//! | name | what |
+//! | path | purpose |
 //! |---|---|
-//! | `log` | names the owner of the directory, and marks the log as complete |
+//! | `log` | names the implementation that owns the directory, and marks the log as fully created |
 //! | `lock` | locked while the log or one of its readers is open |
 //! | `content-1/store` | the store's files |
 //! | `content-1/synced` | the number of synced groups |
 //!
 //! # Invariants
 //!
-//! - A group is written as one batch of the store. The batch contains the entries, the removal of
-//!   the entries that they replace, and the hard state. So a crash can only lose whole groups at
-//!   the end.
-//! - A marker is written in the same batch as the commit index that covers it.
+//! - A group is one atomic write to the store. It contains the new entries, the truncation of
+//!   conflicting ones, and the hard state. A crash can therefore only lose whole groups from the
+//!   end.
+//! - A marker is written in the same group as a commit index that covers it.
 //! - Entries are contiguous. Every read checks an entry's index and term.
-//! - If groups are missing that are known to be synced, the log is damaged and does not open. This
+//! - If groups that are known to be synced are missing, opening fails with a corruption error. This
 //!   check is necessary because many stores silently drop everything after unreadable data.
 //!
 //! # Known limits
 //!
-//! - A fault that is found while the log is opened names the store's directory and has no offset,
-//!   because stores do not provide one.
-//! - If a store keeps its synced data, the number of synced groups is written without a sync of its
-//!   own, so that a group costs only one sync. After a power failure, the number may be some
-//!   seconds old. If the disk has also damaged later groups, their loss goes unnoticed.
-//! - Opening a log reads all entries to learn their terms, as in `raftlog-wal`.
+//! - A fault that is found on open names only the store's directory, without an offset, because
+//!   stores do not provide one.
+//! - If the store never loses synced data, the group count is written without its own fsync, so
+//!   that a group costs only one. After a power failure, the count may be a few seconds old. If the
+//!   disk has also corrupted later groups, their loss goes undetected.
+//! - Opening a log reads all entries to collect their terms, as `raftlog-wal` does.
 //!
 //! # What it does not know
 //!
-//! What entries mean, when to sync, how far to trim, and which store is used.
+//! The meaning of entries, when to sync, how far to trim, and which store is used.
 //!
 //! # Where to start
 //!

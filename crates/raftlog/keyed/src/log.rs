@@ -1,4 +1,5 @@
-//! The log's owner: groups and markers.
+//! The writer side of a Raft log in a key-value store. It buffers appends, and writes each sync,
+//! trim or snapshot install as one atomic batch, called a group.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,22 +18,23 @@ use crate::reader::KeyedLogReader;
 use crate::state::KeyedLogState;
 use crate::store::{KeyValueStore, WriteGroup};
 
-/// The most data that waits for a sync. A larger group is written and synced immediately, so that
-/// memory stays bounded.
+/// The maximum size of buffered entries. A larger group is written and synced immediately, to bound
+/// memory use.
 const GROUP_BYTES_MAX: usize = 16 << 20;
 
-/// A raft log in a store, in a directory of its own.
+/// A Raft log in a key-value store. It needs a directory to itself.
 ///
 /// # Invariants
 ///
-/// - All data in the store is synced. Unwritten entries are in the group of the contents, and
-///   `changed` tells whether `hard_state` is unwritten.
-/// - The store has no entry of this generation at or after `end`.
+/// - All data in the store is synced. Unwritten entries are buffered in the shared state, and
+///   `is_hard_state_dirty` says whether `hard_state` is unwritten.
+/// - The store has no entry of the current generation at or after `stored_end`.
 /// - After a fault, nothing is written.
 pub struct KeyedLog<S: KeyValueStore> {
     shared: Arc<SharedLog<S>>,
+    /// A copy of `group_count` outside the store, which reveals lost groups at the next open.
     watermark: Watermark,
-    /// The number of the last written group.
+    /// The number of groups written so far.
     group_count: u64,
     marker: Marker,
     /// The newest appended hard state.
@@ -41,17 +43,17 @@ pub struct KeyedLog<S: KeyValueStore> {
     is_hard_state_dirty: bool,
     unwritten_bytes: usize,
     stored_end: Index,
-    /// What the last write has cost, until it is reported.
+    /// The size and duration of the last write, until the caller collects them.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
 }
 
-/// The state that the owner shares with its readers.
+/// The data that the writer shares with its readers.
 pub(crate) struct SharedLog<S> {
     pub(crate) store: S,
     /// The directory of the store.
     pub(crate) store_dir: PathBuf,
-    /// Locked only for operations in memory and for reads of one chunk, never during a sync.
+    /// Locked only for in-memory operations and for reading one chunk, never during a sync.
     state: Mutex<KeyedLogState>,
     /// Releases the directory's lock. Declared last, so that it is dropped after the store.
     _home: Home,
@@ -62,8 +64,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory contains something else, [`Fault::Corrupt`] or
-    /// [`Fault::Io`] if its marker cannot be read.
+    /// Returns [`Fault::Foreign`] if the directory contains something else, and [`Fault::Corrupt`]
+    /// or [`Fault::Io`] if its `log` file cannot be read.
     pub fn exists(directory: &Path) -> Result<bool, Fault> {
         Home::has_content(directory, S::KIND).map_err(to_log_fault)
     }
@@ -72,7 +74,7 @@ impl<S: KeyValueStore> KeyedLog<S> {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory contains anything, or a fault of the file system.
+    /// Returns [`Fault::Foreign`] if the directory is not empty, or another fault on an I/O error.
     pub fn create(
         directory: &Path,
         identity: Identity,
@@ -85,8 +87,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if there is no log, [`Fault::Locked`] while the log or a reader of it is
-    /// open, [`Fault::Corrupt`] if the log is damaged or synced groups are missing.
+    /// Returns [`Fault::Foreign`] if there is no log, [`Fault::Locked`] while the log or one of its
+    /// readers is open, and [`Fault::Corrupt`] if the log is corrupt or synced groups are missing.
     pub fn open(directory: &Path, options: &S::Options) -> Result<Opened, Fault> {
         open::open::<S>(directory, options).map(Self::from_loaded).map_err(to_log_fault)
     }
@@ -151,15 +153,15 @@ impl<S: KeyValueStore> KeyedLog<S> {
             (codec::entry_key(generation, entry.index).to_vec(), codec::encode_entry(entry))
         });
         let mut group = WriteGroup { puts: puts.collect(), deleted: None };
-        // Remove all written entries after the log's current end. The group has already replaced
-        // some of them.
+        // After a truncation, delete the stored entries beyond the log's new end. The puts
+        // overwrite the truncated entries before that.
         let next = state.last().index.next();
         if next < self.stored_end {
             group.deleted = Some(
                 codec::entry_key(generation, next)..codec::entry_key(generation, self.stored_end),
             );
         }
-        // Readers must not wait for the sync in `write`.
+        // Unlock, so that readers do not wait for the sync in `write_group`.
         drop(state);
         if let Some(marker) = marker {
             group.puts.push((codec::MARKER_KEY.to_vec(), codec::encode_marker(generation, marker)));
@@ -172,7 +174,7 @@ impl<S: KeyValueStore> KeyedLog<S> {
         Ok(())
     }
 
-    /// Writes the next group together with the hard state, and makes both durable.
+    /// Adds the hard state and the group counter to `group`, and writes it durably.
     fn write_group(&mut self, mut group: WriteGroup) -> Result<(), home::Fault> {
         if self.hard_state != HardState::default() {
             group
@@ -186,8 +188,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
         self.shared.store.write(group)?;
         // The store writes and syncs in one step.
         self.last_write = Some(WriteCost { bytes, writing: None, syncing: started.elapsed() });
-        // If the watermark were ahead of the store after a crash, the next start would report a
-        // lost group.
+        // Raise the watermark only after the write. If it were ahead of the store after a crash,
+        // the next start would report a lost group.
         if S::CAN_LOSE_SYNCED_DATA {
             self.watermark.raise(group_count)?;
         } else {
@@ -198,7 +200,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
         Ok(())
     }
 
-    /// Removes entries that no reader needs. The removal need not be durable.
+    /// Deletes the entries in `first..end`, which no reader needs. The deletion need not be
+    /// durable.
     fn remove_entries(
         &self,
         generation: LogGeneration,
@@ -216,8 +219,8 @@ impl<S: KeyValueStore> KeyedLog<S> {
 
 impl<S> SharedLog<S> {
     pub(crate) fn state(&self) -> MutexGuard<'_, KeyedLogState> {
-        // If the owner panicked while it held the lock, the member stops. Readers may continue
-        // until then.
+        // Poisoning is not a concern: if the writer panics, the member stops, and readers may
+        // continue until then.
         self.state.lock()
     }
 }
@@ -268,7 +271,8 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
             // a gap between the marker and the first entry.
             log.flush(Some(marker))?;
             log.marker = marker.clone();
-            // Readers must not look for entries that are being removed.
+            // Update the bounds first, so that readers do not look for entries that are being
+            // deleted.
             log.shared.state().trim(marker.position);
             log.remove_entries(generation, first, index.next())
         })
@@ -304,8 +308,8 @@ impl<S: KeyValueStore> RaftLog for KeyedLog<S> {
 }
 
 impl<S: KeyValueStore> Drop for KeyedLog<S> {
-    /// Writes the remaining data, mostly a commit index. An error is ignored because none of this
-    /// data was acknowledged.
+    /// Writes any buffered data, usually just a commit index. Errors are ignored, because none of
+    /// this data was acknowledged.
     fn drop(&mut self) {
         if thread::panicking() {
             // The panic may have interrupted a change and left the state inconsistent.

@@ -1,4 +1,4 @@
-//! Creating and opening a log.
+//! Creates a Raft log in a key-value store, or opens an existing one and checks its consistency.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use crate::store::{KeyValueStore, WriteGroup};
 
 const STORE_DIR: &str = "store";
 const WATERMARK_FILE: &str = "synced";
-/// The number of the group that created the log.
+/// The number of the group (atomic write) that creates the log.
 const FIRST_GROUP: u64 = 1;
 
 /// The state of a log that was just created or opened.
@@ -51,7 +51,7 @@ pub(crate) fn create<S: KeyValueStore>(
     store.write(WriteGroup { puts, deleted: None })?;
     sync_recursively(&store_dir)?;
     let watermark = Watermark::create(&dir.path().join(WATERMARK_FILE), FIRST_GROUP)?;
-    // This call makes the content valid, so everything in it must be durable before.
+    // This marks the log as complete, so everything in it must already be durable.
     home.advance()?;
     let state = KeyedLogState::empty(generation, Position::default());
     let (hard_state, group_count) = (HardState::default(), FIRST_GROUP);
@@ -68,12 +68,12 @@ pub(crate) fn create<S: KeyValueStore>(
     })
 }
 
-/// Opens a log and checks it.
+/// Opens a log, and checks it for lost or inconsistent data.
 pub(crate) fn open<S: KeyValueStore>(
     directory: &Path,
     options: &S::Options,
 ) -> Result<LoadedLog<S>, Fault> {
-    // `Home::open` would create a missing directory.
+    // Check first, because `Home::open` would create a missing directory.
     if !Home::has_content(directory, S::KIND)? {
         return Err(foreign(directory, "it contains no log"));
     }
@@ -89,7 +89,7 @@ pub(crate) fn open<S: KeyValueStore>(
     let LogMetadata { group_count, identity, marker, hard_state, .. } = metadata;
     check_consistency(&state, &marker, hard_state)
         .map_err(|what| Fault::corrupt(&store_dir, what))?;
-    // Remove entries of earlier generations that an interrupted install left.
+    // Delete any entries of earlier generations that an interrupted install left behind.
     let start = Index(0);
     store.remove(
         codec::entry_key(LogGeneration::default(), start)
@@ -112,7 +112,7 @@ fn foreign(directory: &Path, what: &str) -> Fault {
     Fault::Foreign { directory: directory.display().to_string(), what: what.to_string() }
 }
 
-/// The data of a log, except its entries.
+/// Everything that a log stores apart from its entries.
 struct LogMetadata {
     group_count: u64,
     identity: Identity,
@@ -144,7 +144,8 @@ impl LogMetadata {
     }
 }
 
-/// Reads the terms of the entries of the current generation. A later generation must not exist.
+/// Scans the entries of the current generation, and collects their terms. Fails on a gap, or on an
+/// entry of a later generation.
 fn load_terms(
     store: &impl KeyValueStore,
     store_dir: &Path,

@@ -1,4 +1,4 @@
-//! Reads entries concurrently with the owner.
+//! Reads entries from a Raft log in a key-value store, concurrently with the log's writer.
 
 use std::sync::Arc;
 
@@ -10,18 +10,18 @@ use crate::fault::to_log_fault;
 use crate::log::SharedLog;
 use crate::store::KeyValueStore;
 
-/// The most entries that are read under one lock, because the owner waits meanwhile.
+/// The maximum number of entries to read while holding the lock, which blocks the writer.
 const CHUNK_ENTRIES: usize = 64;
-/// The most bytes that are read under one lock, see [`CHUNK_ENTRIES`].
+/// The maximum number of bytes to read while holding the lock; see [`CHUNK_ENTRIES`].
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Reads entries in chunks and locks the contents for one chunk at a time, so that the owner can
-/// continue in between. If the owner replaces entries meanwhile, the read starts again.
+/// Reads entries in chunks, and releases the lock between them so that the writer can proceed. If
+/// the writer truncates the log or installs a snapshot meanwhile, the read restarts.
 pub(crate) struct KeyedLogReader<S> {
     shared: Arc<SharedLog<S>>,
 }
 
-/// The entries read so far, and the limit on their data.
+/// The entries that a read has collected so far, and its size limit.
 struct ReadProgress {
     first: Index,
     entries: Vec<Entry>,
@@ -34,8 +34,7 @@ impl<S: KeyValueStore> KeyedLogReader<S> {
         Self { shared }
     }
 
-    /// Reads the next chunk. Returns the contents' number of changes, and whether more entries
-    /// follow.
+    /// Reads the next chunk. Returns the log's current epoch, and whether more entries follow.
     fn read_chunk(
         &self,
         progress: &mut ReadProgress,

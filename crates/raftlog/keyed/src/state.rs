@@ -1,5 +1,5 @@
-//! The index of the log in memory, shared between the owner and its readers. It has the terms of
-//! all entries, and the entries that are not in the store yet.
+//! The in-memory state of a Raft log, which the writer shares with its readers: the log's bounds,
+//! the terms of all entries, and the entries that are not yet in the store.
 
 use std::collections::VecDeque;
 
@@ -8,11 +8,13 @@ use units::{Entry, Index, Position, Term};
 
 use crate::codec::LogGeneration;
 
+/// The log's bounds and terms, and its write buffer.
+///
 /// # Invariants
 ///
-/// - The store contains the entries from `first` up to but excluding `unwritten`, under
-///   `generation`. `group` contains the later ones. `runs` has the term of each entry.
-/// - The next entry of an empty log has the index `first`, directly after `before`.
+/// - The store contains the entries in `first..first_unwritten`, under `generation`.
+///   `unwritten_entries` contains the later ones. `term_runs` has the term of every entry.
+/// - If the log is empty, its next entry has the index `first`, directly after `previous`.
 #[derive(Debug)]
 pub(crate) struct KeyedLogState {
     pub(crate) generation: LogGeneration,
@@ -22,13 +24,13 @@ pub(crate) struct KeyedLogState {
     first_unwritten: Index,
     unwritten_entries: Vec<Entry>,
     term_runs: VecDeque<TermRun>,
-    /// Counts truncations and installs. A read that spans one of them must start again, because its
-    /// entries may not belong together.
+    /// Incremented by each truncation and install. A read that spans one must restart, because it
+    /// could mix old and new entries.
     epoch: u64,
 }
 
 impl KeyedLogState {
-    /// A log without entries, whose next entry follows `previous`.
+    /// Creates an empty log, whose next entry follows `previous`.
     pub(crate) fn empty(generation: LogGeneration, previous: Position) -> Self {
         let first = previous.index.next();
         Self {
@@ -79,8 +81,8 @@ impl KeyedLogState {
         Some(self.term_runs[after - 1].term)
     }
 
-    /// Adds the next entry of the store while the log is being opened. The first call determines
-    /// where the log begins.
+    /// Registers the next entry found in the store while the log is being opened. The first call
+    /// sets the log's first index.
     pub(crate) fn add_written(&mut self, position: Position) {
         if self.term_runs.is_empty() {
             self.first = position.index;
@@ -91,8 +93,7 @@ impl KeyedLogState {
         self.record_term(position);
     }
 
-    /// Appends entries that are not in the store yet. Truncates the entries from the first one's
-    /// index on.
+    /// Buffers new entries. Any existing entries from the first new index onwards are truncated.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         self.truncate(first.index);
@@ -103,13 +104,13 @@ impl KeyedLogState {
         }
     }
 
-    /// Records that the group is in the store.
+    /// Records that the buffered entries are in the store.
     pub(crate) fn mark_written(&mut self) {
         self.first_unwritten = Index(self.first_unwritten.0 + self.unwritten_entries.len() as u64);
         self.unwritten_entries.clear();
     }
 
-    /// Removes the entries up to this one, which must be in the store.
+    /// Removes the entries up to and including `last`, which must be in the store.
     pub(crate) fn trim(&mut self, last: Position) {
         assert!(last.index < self.first_unwritten, "only written entries are trimmed");
         assert!(last.index >= self.first, "a trim to {} is below entry {}", last.index, self.first);
@@ -126,13 +127,13 @@ impl KeyedLogState {
         }
     }
 
-    /// Continues the log after a snapshot.
+    /// Discards all entries, and restarts the log after the snapshot at `previous`.
     pub(crate) fn install(&mut self, generation: LogGeneration, previous: Position) {
         let epoch = self.epoch + 1;
         *self = Self { epoch, ..Self::empty(generation, previous) };
     }
 
-    /// Checks whether a read can begin at this index.
+    /// Fails unless the log contains the entry at index `first`.
     pub(crate) fn check_readable(&self, first: Index) -> Result<(), ReadError> {
         let last = self.last().index;
         if first < self.first {

@@ -1,4 +1,4 @@
-//! The store that a log needs.
+//! The interface that a key-value store must provide to hold a Raft log.
 
 use std::ops::Range;
 use std::path::Path;
@@ -7,64 +7,63 @@ use home::{Fault, HomeKind};
 
 use crate::codec::KEY_BYTES;
 
-/// The key of an entry. Keys ascend with the generation and the index.
+/// The key of an entry. Keys sort by generation, and then by index.
 pub type EntryKey = [u8; KEY_BYTES];
 
-/// Receives a key and its value.
+/// A scan callback, which receives each key and its value.
 pub type ScanCallback<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), Fault> + 'a;
 
-/// Changes that are written atomically.
+/// A batch of puts and deletes that is written atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteGroup {
     /// Keys and their new values.
     pub puts: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Keys to remove, from the first one up to but excluding the last one. The range contains no
-    /// key of `puts`.
+    /// A half-open range of keys to delete. It contains no key from `puts`.
     pub deleted: Option<Range<EntryKey>>,
 }
 
 /// An ordered key-value store in its own directory. One thread writes, and others read
-/// concurrently. After the store has been dropped, it can be opened again.
+/// concurrently. The store can be reopened after it has been dropped.
 ///
-/// A store reports damaged data as [`Fault::Corrupt`] and never returns it. But it may silently
-/// drop everything after unreadable data at its end.
+/// A store reports corrupt data as [`Fault::Corrupt`], and never returns it. However, recovery may
+/// silently drop everything after an unreadable record.
 pub trait KeyValueStore: Send + Sync + Sized + 'static {
     /// The store's options.
     type Options;
 
-    /// The owner of the directory, and the names in it.
+    /// Identifies the implementation on disk, and names the files in its directory.
     const KIND: HomeKind;
 
-    /// Whether a power failure can take groups from the store that were durable. The log then syncs
-    /// the number of groups after each one, so that it notices every such loss.
+    /// Whether a power failure can lose groups that the store had synced. If so, the log fsyncs its
+    /// own group count after each write, so that it detects every such loss.
     const CAN_LOSE_SYNCED_DATA: bool = false;
 
-    /// Creates an empty store. Neither its files nor their names have to be durable.
+    /// Creates an empty store. The caller syncs its files and directories.
     ///
     /// # Errors
     ///
-    /// A fault.
+    /// Returns a fault if the store cannot be created.
     fn create(directory: &Path, options: &Self::Options) -> Result<Self, Fault>;
 
-    /// Opens an existing store. All groups that it shows are durable.
+    /// Opens an existing store. All groups that it recovers must be durable when this returns.
     ///
     /// # Errors
     ///
-    /// A fault.
+    /// Returns a fault if the store is corrupt or cannot be opened.
     fn open(directory: &Path, options: &Self::Options) -> Result<Self, Fault>;
 
     /// Returns the value of a key.
     ///
     /// # Errors
     ///
-    /// A fault.
+    /// Returns a fault if the record is corrupt or cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Fault>;
 
-    /// Calls the visitor with all keys from `from` on, in order, and with their values.
+    /// Calls `visit` with each key and value from `from` onwards, in key order.
     ///
     /// # Errors
     ///
-    /// A fault of the store or of the visitor.
+    /// Returns the first fault from the store or from `visit`.
     fn scan(&self, from: &[u8], visit: &mut ScanCallback<'_>) -> Result<(), Fault>;
 
     /// Writes a group atomically. When this function returns, the group and all earlier ones are
@@ -72,14 +71,14 @@ pub trait KeyValueStore: Send + Sync + Sized + 'static {
     ///
     /// # Errors
     ///
-    /// A fault. It is then unknown what was written.
+    /// Returns a fault if the write or the sync fails. The group may or may not have been written.
     fn write(&self, group: WriteGroup) -> Result<(), Fault>;
 
-    /// Removes keys that no reader needs. After a crash, some of the last keys may still
-    /// exist, without a gap.
+    /// Deletes keys that no reader needs. A crash may undo the deletion, but only for a suffix of
+    /// the range, so that the log has no gap.
     ///
     /// # Errors
     ///
-    /// A fault.
+    /// Returns a fault if the deletion fails.
     fn remove(&self, keys: Range<EntryKey>) -> Result<(), Fault>;
 }

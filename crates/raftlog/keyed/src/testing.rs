@@ -1,12 +1,12 @@
-//! Tests for implementations: the contract's suite, and the additional guarantees of all logs in
-//! stores.
+//! Shared tests for implementations of [`KeyValueStore`]: the `RaftLog` conformance suite, and the
+//! additional guarantees of this crate.
 //!
 //! ```text
 //! keyedlog::suite!(Store, options());
 //! keyedlog::power_cuts!(Store, options());
 //! ```
 //!
-//! A failed test panics.
+//! The test functions panic on failure.
 
 mod power_cuts;
 
@@ -23,12 +23,12 @@ use crate::{KeyValueStore, KeyedLog};
 pub use power_cuts::LogHistory;
 
 const IDENTITY: Identity = Identity { node: NodeId(1), cluster: ClusterId(2) };
-/// The last entry of a [`PopulatedLog`] log.
+/// The last index in a [`PopulatedLog`].
 const LAST_INDEX: Index = Index(500);
-/// The number of damaged bytes in each file, spread evenly over it.
+/// The number of bit flips to try in each file, at evenly spaced offsets.
 const FLIPS_PER_FILE: usize = 24;
 
-/// Runs the contract's suite and the tests of all logs in stores.
+/// Generates the `RaftLog` conformance tests and this crate's own tests for a store.
 #[macro_export]
 macro_rules! suite {
     ($store:ty, $options:expr) => {
@@ -56,7 +56,8 @@ macro_rules! suite {
     };
 }
 
-/// A test that cuts the power at the syncs of a log. The calling crate must depend on `powercut`.
+/// Generates a test that simulates power failures at the log's syncs. The calling crate must depend
+/// on `powercut`.
 #[macro_export]
 macro_rules! power_cuts {
     ($store:ty, $options:expr) => {
@@ -79,7 +80,7 @@ macro_rules! power_cuts {
     };
 }
 
-/// Opens logs in a directory of its own, one after the other.
+/// The fixture for the conformance suite. It opens the log in a temporary directory.
 pub struct Subject<S: KeyValueStore> {
     _temp_dir: TempDir,
     directory: PathBuf,
@@ -87,7 +88,7 @@ pub struct Subject<S: KeyValueStore> {
 }
 
 impl<S: KeyValueStore> Subject<S> {
-    /// Uses a directory that does not exist yet.
+    /// Creates a fixture whose log directory does not exist yet.
     #[must_use]
     pub fn new(options: S::Options) -> Self {
         let temp_dir = tempfile::tempdir().expect("there is room for a directory");
@@ -105,7 +106,7 @@ impl<S: KeyValueStore> raftlog::suite::Subject for Subject<S> {
         KeyedLog::<S>::open(&self.directory, &self.options)
     }
 
-    /// Keeps the files as they are before the log is dropped, and discards later writes.
+    /// Simulates a crash by discarding everything that dropping the log writes.
     fn crash(&self, log: Box<dyn RaftLog>) {
         home::testing::crash(&self.directory, || drop(log));
     }
@@ -115,7 +116,7 @@ fn entry(index: Index) -> Entry {
     Entry { kind: EntryKind::Normal, term: Term(1), index, data: Bytes::from(vec![7; 100]) }
 }
 
-/// A directory with some entries of a log that was closed cleanly.
+/// A temporary directory with a cleanly closed log of 500 entries.
 pub struct PopulatedLog {
     _temp_dir: TempDir,
     /// The log's directory.
@@ -138,13 +139,13 @@ impl PopulatedLog {
         Self { _temp_dir: temp_dir, directory }
     }
 
-    /// The directory of the store.
+    /// Returns the directory of the store.
     #[must_use]
     pub fn store_dir(&self) -> PathBuf {
         self.directory.join("content-1/store")
     }
 
-    /// Returns the fault with which the log fails to open.
+    /// Returns the fault with which opening the log fails. Panics if it opens.
     pub fn open_fault<S: KeyValueStore>(&self, options: &S::Options) -> Fault {
         expect_open_fault::<S>(&self.directory, options)
     }
@@ -157,7 +158,7 @@ fn expect_open_fault<S: KeyValueStore>(directory: &Path, options: &S::Options) -
     }
 }
 
-/// A directory without a log is rejected and not changed.
+/// A directory without a log is rejected, and left unmodified.
 pub fn a_directory_without_a_log_is_foreign<S: KeyValueStore>(options: &S::Options) {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let directory = temp_dir.path().join("log");
@@ -192,7 +193,7 @@ pub fn a_reader_keeps_the_lock<S: KeyValueStore>(options: &S::Options) {
     KeyedLog::<S>::open(&log.directory, options).expect("it opens");
 }
 
-/// After damage to any byte of any file, the log either reports a fault or returns correct entries.
+/// After a bit flip in any file, the log either reports a fault or returns correct entries.
 pub fn damage_is_never_shown<S: KeyValueStore>(options: &S::Options) {
     let log = PopulatedLog::new::<S>(options);
     let intact = read_files(&log.directory);
@@ -231,7 +232,7 @@ fn is_fully_readable<S: KeyValueStore>(directory: &Path, options: &S::Options) -
     true
 }
 
-/// All files below a directory with their content.
+/// Returns the path and content of every file under `directory`, recursively.
 fn read_files(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).expect("the directory is the test's") {

@@ -1,27 +1,28 @@
-//! A durable raft log based on RocksDB. [`keyedlog`] implements the log, and this crate its store.
+//! A durable Raft log based on RocksDB. [`keyedlog`] implements the log's logic, and this crate
+//! provides its key-value store.
 //!
-//! RocksDB's journal contains the latest entries, and its other files contain the rest. A group is
-//! written as one batch, and the write waits for the disk.
+//! The latest entries are in RocksDB's write-ahead log (WAL), and the rest in its SST files. Each
+//! sync of the Raft log is one synchronous RocksDB write.
 //!
 //! # What it is good for
 //!
-//! Operators who already run RocksDB, and comparisons with `raftlog-wal`. That log writes every
-//! entry once, while this one writes it first to the journal and then to a file.
+//! Operators who already run RocksDB, and benchmarks against `raftlog-wal`. That log writes each
+//! entry once, while this one writes it first to the WAL and then to an SST file.
 //!
 //! # Invariants
 //!
-//! - Those of [`keyedlog`], because batches of RocksDB are atomic, and synced batches are durable.
-//! - Trimmed entries are deleted by one record for the whole range. Files that contain nothing else
-//!   are removed immediately.
+//! - Those of [`keyedlog`], because RocksDB's batches are atomic, and durable once synced.
+//! - A trim writes a single range tombstone. Files that contain only trimmed entries are deleted
+//!   immediately.
 //!
 //! # Known limits
 //!
 //! - RocksDB is written in C++; see [`store_rocksdb`].
-//! - After a write without room on the disk, the log accepts no more writes.
+//! - After a write fails on a full disk, the log rejects all further writes.
 //!
 //! # What it does not know
 //!
-//! How a log works.
+//! The logic of a Raft log.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! Implements a log's store with RocksDB.
+//! Implements `keyedlog::KeyValueStore`, the key-value store under a Raft log, with RocksDB.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -10,27 +10,25 @@ use rocksdb::{
 };
 use store_rocksdb::fault;
 
-/// The maximum number of memtables, including the one that receives new entries.
+/// The maximum number of memtables, including the active one.
 const MEMTABLES_MAX: i32 = 2;
 
-/// A durable raft log based on RocksDB, in a directory of its own.
+/// A durable Raft log based on RocksDB. It needs a directory to itself.
 pub type RocksdbLog = keyedlog::KeyedLog<RocksdbStore>;
 
-/// Limits for the log's memory, and whether it syncs.
+/// The log's memory limits, and whether it syncs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the cache for blocks of files, in bytes. Only reads for followers that lag
-    /// behind use it.
+    /// The size of the block cache, in bytes. Only reads for lagging followers use it.
     pub cache_bytes: usize,
-    /// The size of the entries that are gathered before they are written to a file, in bytes. Up to
-    /// two such memtables are in memory.
+    /// The size at which a memtable is flushed, in bytes. Up to two memtables are in memory.
     pub memtable_bytes: usize,
-    /// Whether writes are not synced. A crash of the machine can then destroy the log.
+    /// Whether to skip fsync. A crash of the machine can then destroy the log.
     pub skips_syncs: bool,
 }
 
 impl Options {
-    /// The options that members use. The cache is small because entries are read at most once.
+    /// The default options. The cache is small, because entries are read at most once.
     pub const DEFAULT: Self =
         Self { cache_bytes: 8 << 20, memtable_bytes: 16 << 20, skips_syncs: false };
 
@@ -105,18 +103,17 @@ impl keyedlog::KeyValueStore for RocksdbStore {
         }
         let mut writes = WriteBatch::default();
         writes.delete_range(keys.start, keys.end);
-        // The deletion must be durable before files are removed, because their removal is durable
-        // immediately. Otherwise, a power failure could restore entries before those of a removed
-        // file, and the log would have a gap.
+        // Deleting files is durable immediately, so the range tombstone must be durable first.
+        // Otherwise a power failure could bring back entries that precede a deleted file, and leave
+        // a gap in the log.
         self.commit(writes)?;
-        // This call also removes a file that ends with the last key of the range. So the range must
-        // not include the first key that is kept.
+        // This call treats the end key as inclusive, so stop just before the first key to keep.
         let removed = self.database.delete_file_in_range(keys.start, predecessor(keys.end));
         removed.map_err(|error| fault("removing files in", &self.path, &error))
     }
 }
 
-/// The key directly before another one, which must not be the lowest key.
+/// Returns the key directly before `key`, which must not be all zeros.
 fn predecessor(mut key: EntryKey) -> EntryKey {
     for byte in key.iter_mut().rev() {
         let borrows = *byte == 0;

@@ -1,4 +1,4 @@
-//! Implements a log's store with `sled`.
+//! Implements `keyedlog::KeyValueStore`, the key-value store under a Raft log, with `sled`.
 
 use std::ops::Range;
 use std::path::Path;
@@ -7,23 +7,23 @@ use home::{Fault, HomeKind, catch_damage};
 use keyedlog::{EntryKey, ScanCallback, WriteGroup};
 use store_sled::{SledDatabase, fault};
 
-/// The number of keys that are removed at once, because other operations wait for a batch.
+/// The maximum number of keys to delete per batch, because a batch blocks all other operations.
 const DELETE_BATCH_KEYS: usize = 1024;
 
-/// A durable raft log based on `sled`, in a directory of its own.
+/// A durable Raft log based on `sled`. It needs a directory to itself.
 pub type SledLog = keyedlog::KeyedLog<SledStore>;
 
-/// The options of a log.
+/// The options of the `sled` log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of the page cache in memory, in bytes.
+    /// The size of the page cache, in bytes.
     pub cache_bytes: u64,
-    /// The effect of a power failure.
+    /// The caller's acknowledgement that a power failure can destroy the log.
     pub power_failure: PowerFailure,
 }
 
-/// The effect of a power failure on synced data. There is only one value. It makes callers
-/// acknowledge this limit, which the crate's documentation describes.
+/// The effect of a power failure on synced data. It has a single variant, which forces callers to
+/// acknowledge the risk that the crate documentation describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PowerFailure {
     /// A power failure can make the whole log unreadable. The next start then fails, and the member
@@ -32,8 +32,8 @@ pub enum PowerFailure {
 }
 
 impl Options {
-    /// The cache size that members use. It suffices for new entries and for those that are sent to
-    /// followers that lag behind.
+    /// The default cache size. It suffices for new entries, and for those sent to lagging
+    /// followers.
     pub const CACHE_BYTES: u64 = 32 << 20;
 }
 
@@ -77,7 +77,7 @@ impl keyedlog::KeyValueStore for SledStore {
     }
 
     fn remove(&self, keys: Range<EntryKey>) -> Result<(), Fault> {
-        // The keys ascend, so a crash between two chunks leaves no gap.
+        // Keys are deleted in ascending order, so a crash between two batches leaves no gap.
         for keys in self.keys_in(keys)?.chunks(DELETE_BATCH_KEYS) {
             self.0.apply(keys.iter().map(delete_op).collect())?;
         }
@@ -90,6 +90,7 @@ impl SledStore {
         self.guarded_read(|| self.0.tree().range(range).keys().collect())
     }
 
+    /// Runs a read, and converts its error or panic into a fault.
     fn guarded_read<T>(&self, read: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
         let path = self.0.path();
         catch_damage(path, || read().map_err(|error| fault("reading", path, &error)))

@@ -1,4 +1,5 @@
-//! Reads and checks the segments of a log, and repairs the end of the last one.
+//! Reads and validates the WAL's segment files on startup, and repairs a torn write in the last
+//! one.
 
 use bytes::Bytes;
 use home::EngineProgress;
@@ -13,10 +14,10 @@ use crate::replay::{self, WalReplay};
 use crate::segment::{Segment, SegmentName};
 use crate::torn::{self, TailState};
 
-/// Segments that are locked and form a whole log. Nothing in them has been changed.
+/// Locked segments that form a complete, valid log. None of the files has been modified yet.
 pub(crate) struct CheckedLog {
     pub(crate) segments: Vec<Segment>,
-    /// The end of each segment's records.
+    /// For each segment, the offset at which its records end.
     pub(crate) record_ends: Vec<usize>,
     pub(crate) tail: LastSegmentTail,
     pub(crate) replay: WalReplay,
@@ -25,7 +26,7 @@ pub(crate) struct CheckedLog {
 }
 
 impl CheckedLog {
-    /// Locks and reads these segments, of which there is at least one.
+    /// Locks, reads and validates the named segments. `names` must not be empty.
     pub(crate) fn read(directory: &WalDirectory, names: &[SegmentName]) -> Result<Self, Fault> {
         let segments = open_and_lock(directory, names)?;
         let (replay, ends, tail) = read(&segments)?;
@@ -35,7 +36,8 @@ impl CheckedLog {
         Ok(Self { segments, record_ends: ends, tail, replay, contents, marker })
     }
 
-    /// Whether the log has the engine's last entry, and all that follow it.
+    /// Returns whether the storage engine can resume from this log: its last applied entry is
+    /// either at the snapshot marker, or follows the marker and has the same term in the log.
     pub(crate) fn covers_engine(&self, engine: &EngineProgress) -> bool {
         let applied = Position { term: Term(engine.term), index: Index(engine.applied) };
         self.marker.position == applied
@@ -43,7 +45,7 @@ impl CheckedLog {
                 && self.contents.term(applied.index) == Some(applied.term)
     }
 
-    /// Whether the log has no entry after its marker.
+    /// Returns whether the log has no entry after its snapshot marker.
     pub(crate) fn ends_at_marker(&self) -> bool {
         self.contents.last().index <= self.marker.position.index
     }
@@ -59,8 +61,8 @@ fn open_and_lock(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<
     Ok(segments)
 }
 
-/// Reads all segments. Returns the records, the end of each segment's records, and details of the
-/// last segment's end.
+/// Replays all segments. Returns the records, the offset at which each segment's records end, and
+/// the state of the last segment's tail.
 fn read(segments: &[Segment]) -> Result<(WalReplay, Vec<usize>, LastSegmentTail), Fault> {
     let (mut replay, mut ends) = (WalReplay::default(), Vec::new());
     let (last, others) = segments.split_last().expect("there is at least one segment");
@@ -90,22 +92,22 @@ fn read(segments: &[Segment]) -> Result<(WalReplay, Vec<usize>, LastSegmentTail)
     Ok((replay, ends, LastSegmentTail { image, end, synced_end: synced, is_torn }))
 }
 
-/// The end of the last segment.
+/// The contents of the last segment, and what replay found at the end of its records.
 pub(crate) struct LastSegmentTail {
     image: Bytes,
-    /// The end of the last complete record.
+    /// The offset after the last complete record.
     end: usize,
-    /// The end of the data that was certainly synced.
+    /// The offset up to which the data is known to have been synced.
     synced_end: usize,
     /// Whether a crash interrupted a write after `end`.
     pub(crate) is_torn: bool,
 }
 
 impl LastSegmentTail {
-    /// Makes all complete records durable, because the member relies on everything that an opened
-    /// log shows. The previous process may have exited before its sync. Or its sync failed: then
-    /// the page cache still shows data that the disk does not hold, and only another write brings
-    /// that data to the disk.
+    /// Rewrites and syncs the records that may not be durable yet, because the member treats
+    /// everything in an opened log as durable. The previous process may have exited before its
+    /// fsync. Or its fsync failed: the page cache then still returns data that is not on disk, and
+    /// only writing the data again gets it there.
     pub(crate) fn make_durable(&self, segment: &Segment) -> Result<(), Fault> {
         if !planted!(UnsettledStart) {
             segment.write(&self.image[self.synced_end..self.end], self.synced_end as u64)?;
@@ -113,14 +115,15 @@ impl LastSegmentTail {
         segment.sync()
     }
 
-    /// Truncates the segment after its last complete record and returns a description of the
-    /// repair. If there is disk space, a copy of the segment is kept beside it, as etcd does.
+    /// Truncates the segment after its last complete record, and returns a description of the
+    /// repair. If there is disk space, a copy of the segment is saved as `<name>.broken`, as in
+    /// etcd.
     pub(crate) fn repair(
         &self,
         directory: &WalDirectory,
         segment: &Segment,
     ) -> Result<String, Fault> {
-        // The zeros that were allocated ahead need no copy.
+        // The preallocated zeros at the end need not be copied.
         let written = self.image.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
         let broken = format!("{}.broken", segment.name);
         let copy = directory.create(&broken)?;

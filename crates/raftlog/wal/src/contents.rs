@@ -1,5 +1,5 @@
-//! The index of the log in memory, shared between the owner and its readers. It holds about twelve
-//! bytes for each entry on disk, and the entries themselves until they are written.
+//! The WAL's in-memory index, shared between the writer and its readers. It holds the file location
+//! of each entry on disk (about twelve bytes each), and the entries that are not yet written.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use units::{Entry, Index, Position, Term};
 
 use crate::segment::Segment;
 
-/// The position of an entry on disk. It is small because there is one for each entry.
+/// Where an entry is stored on disk. The fields are 32 bits wide because every entry has a location
+/// in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryLocation {
     /// The segment's sequence number.
@@ -21,15 +22,17 @@ pub(crate) struct EntryLocation {
     checksum: u32,
 }
 
+/// The open segments of a log, and the term and location of each entry.
+///
 /// # Invariants
 ///
-/// - Entry `first + n` is at `places[n]` if it is on disk, otherwise in `group`. `runs` has the
-///   term of each entry.
-/// - Places ascend by segment and offset, and `segments` contains all their segments.
+/// - Entry `first + n` is at `locations[n]` if it is on disk, otherwise in `pending`. `term_runs`
+///   has the term of each entry.
+/// - `locations` is sorted by segment and offset, and refers only to segments in `segments`.
 /// - The next entry of an empty log has the index `first`, directly after `before`.
 pub(crate) struct LogContents {
-    /// In the order of their sequence numbers, without a gap, each with the end of its written
-    /// data. New entries go to the last one.
+    /// The segments, by consecutive sequence number, each with the offset at which its written data
+    /// ends. New entries go to the last one.
     segments: VecDeque<(Arc<Segment>, u64)>,
     first: Index,
     /// The position directly before `first`.
@@ -40,16 +43,16 @@ pub(crate) struct LogContents {
     term_runs: VecDeque<TermRun>,
 }
 
-/// The contents behind a lock. It is held only for short operations in memory.
+/// A shared handle to the log's contents. Its lock is held only for short in-memory operations.
 #[derive(Clone)]
 pub(crate) struct SharedContents(Arc<Mutex<LogContents>>);
 
-/// Adjacent entries of one segment.
+/// Consecutive entries to read from one segment.
 pub(crate) struct ReadSpan {
     pub(crate) segment: Arc<Segment>,
-    /// The place of each entry, and the index and term that it must have.
+    /// The location of each entry, and the index and term that it must have.
     pub(crate) entries: Vec<(EntryLocation, Position)>,
-    /// The end of the last entry, or slightly more.
+    /// An offset at or slightly after the end of the last entry.
     pub(crate) end: u64,
 }
 
@@ -79,14 +82,14 @@ impl SharedContents {
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, LogContents> {
-        // If the owner panicked while it held the lock, the member stops. Readers may continue
+        // If the writer panicked while it held the lock, the member stops. Readers may continue
         // until then.
         self.0.lock()
     }
 }
 
 impl LogContents {
-    /// A log without entries, whose next entry follows `before`.
+    /// Creates a log without entries, whose next entry follows `before`.
     pub(crate) fn empty(before: Position) -> Self {
         Self {
             segments: VecDeque::new(),
@@ -127,13 +130,13 @@ impl LogContents {
         self.term_runs.iter().copied().collect()
     }
 
-    /// The index below which all entries of the first segment lie, as the name of the second
-    /// segment tells.
+    /// Returns the index in the second segment's name. All entries of the first segment are below
+    /// it.
     pub(crate) fn second_segment_start(&self) -> Option<Index> {
         self.segments.get(1).map(|(segment, _)| segment.name.first)
     }
 
-    /// The index after the last entry on disk.
+    /// Returns the index after the last entry on disk.
     pub(crate) fn first_unwritten(&self) -> Index {
         Index(self.first.0 + self.locations.len() as u64)
     }
@@ -142,7 +145,7 @@ impl LogContents {
         self.segments.into_iter().map(|(segment, _)| segment)
     }
 
-    /// The segment that is written to, and the end of its written data.
+    /// Returns the segment that is being written, and the offset at which its written data ends.
     pub(crate) fn last_segment(&self) -> (&Arc<Segment>, u64) {
         let (segment, end) = self.segments.back().expect("there is a segment to write to");
         (segment, *end)
@@ -185,8 +188,7 @@ impl LogContents {
         removed
     }
 
-    /// Adds an entry that is on disk, while a log is being opened. Truncates the entries from its
-    /// index on.
+    /// Adds an entry that replay found on disk, replacing any entries at or after its index.
     pub(crate) fn add_written(&mut self, position: Position, location: EntryLocation) {
         assert!(self.pending.is_empty(), "while a log is being opened, all entries are on disk");
         self.truncate(position.index);
@@ -194,8 +196,8 @@ impl LogContents {
         self.extend_runs(position);
     }
 
-    /// Appends entries that are not yet on disk. Truncates the entries from the first one's index
-    /// on.
+    /// Appends entries that are not yet on disk, replacing any entries at or after the first one's
+    /// index.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         self.truncate(first.index);
@@ -206,8 +208,8 @@ impl LogContents {
         }
     }
 
-    /// Records that the group is on disk at `locations`, and that the last segment is written up to
-    /// `end`.
+    /// Records that the pending entries are on disk at `locations`, and that the last segment is
+    /// written up to `end`.
     pub(crate) fn mark_written(&mut self, locations: &[EntryLocation], end: u64) {
         assert_eq!(locations.len(), self.pending.len(), "a group is written as a whole");
         assert!(end >= self.last_segment().1, "the end of the written data moved back to {end}");
@@ -225,8 +227,8 @@ impl LogContents {
         last: Index,
         bytes_max: usize,
     ) -> Result<(Vec<ReadSpan>, Vec<Entry>), ReadError> {
-        /// The most bytes on disk that belong to an entry besides its data: its frame, and the
-        /// record of a hard state.
+        /// The maximum number of bytes that an entry occupies on disk in addition to its data: its
+        /// frame, and a hard state record.
         const OVERHEAD_MAX: u64 = 256;
         /// The most entries planned at once, so that the lock is held only briefly.
         const ENTRIES_MAX: u64 = 1 << 15;
@@ -290,7 +292,8 @@ impl LogContents {
         (segment, *end)
     }
 
-    /// The number of entries in this log before `index`. `index` must be at least `self.first`.
+    /// Returns the number of entries in this log before `index`, which must be at least
+    /// `self.first`.
     fn slot_of(&self, index: Index) -> usize {
         usize::try_from(index.0 - self.first.0).expect("entries are counted in memory")
     }

@@ -1,4 +1,4 @@
-//! The directory that contains the segments.
+//! File operations in the directory that contains the WAL's segment files.
 
 use std::fmt::Display;
 use std::io;
@@ -10,8 +10,7 @@ use raftlog::Fault;
 use crate::files::{File, Files};
 use crate::segment::{Segment, SegmentName};
 
-/// A directory of segments. It turns every error of the file system into a fault that names the
-/// path.
+/// The WAL directory. Its methods convert every I/O error into a fault that names the path.
 #[derive(Clone)]
 pub(crate) struct WalDirectory {
     files: Arc<dyn Files>,
@@ -20,7 +19,7 @@ pub(crate) struct WalDirectory {
 
 impl WalDirectory {
     pub(crate) fn new(files: Arc<dyn Files>, path: &Path) -> Self {
-        // A final slash would put the sibling inside the directory.
+        // Drop any trailing slash, or `with_suffix` would name a child instead of a sibling.
         Self { files, path: path.components().collect() }
     }
 
@@ -32,7 +31,7 @@ impl WalDirectory {
         &self.path
     }
 
-    /// The sibling directory whose name has this suffix.
+    /// Returns the sibling directory whose name is this directory's name followed by `suffix`.
     pub(crate) fn with_suffix(&self, suffix: &str) -> Self {
         let mut path = self.path.clone().into_os_string();
         path.push(suffix);
@@ -43,7 +42,7 @@ impl WalDirectory {
         self.files.create_dir(&self.path).map_err(|error| io_fault("creating", &self.path, &error))
     }
 
-    /// The names in the directory, or `None` if it does not exist.
+    /// Returns the names in the directory, or `None` if it does not exist.
     pub(crate) fn file_names(&self) -> Result<Option<Vec<String>>, Fault> {
         match self.files.list(&self.path) {
             Ok(names) => Ok(Some(names)),
@@ -52,7 +51,7 @@ impl WalDirectory {
         }
     }
 
-    /// The names of the existing segments, in the order of their sequence numbers.
+    /// Returns the names of the existing segments, sorted by sequence number.
     pub(crate) fn segment_names(&self) -> Result<Vec<SegmentName>, Fault> {
         let names = self.file_names()?.unwrap_or_default();
         let mut segments: Vec<SegmentName> =
@@ -86,7 +85,7 @@ impl WalDirectory {
         self.files.sync_dir(&self.path).map_err(|error| io_fault("syncing", &self.path, &error))
     }
 
-    /// Makes the directory's own name durable.
+    /// Syncs the parent directory, which makes this directory's own name durable.
     pub(crate) fn sync_parent(&self) -> Result<(), Fault> {
         let parent = match self.path.parent() {
             Some(parent) if parent != Path::new("") => parent,
@@ -103,17 +102,18 @@ impl WalDirectory {
             .map_err(|error| io_fault("renaming", &self.path, &error))
     }
 
+    /// Returns the fault for a directory that does not hold the expected log.
     pub(crate) fn foreign_fault(&self, what: impl Display) -> Fault {
         Fault::Foreign { directory: self.path.display().to_string(), what: what.to_string() }
     }
 }
 
-/// Whether the only problem was missing disk space or an exhausted quota.
+/// Returns whether the error reports a full disk or an exhausted disk quota.
 pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// A fault for an operation that the file system failed.
+/// Converts an I/O error into a fault that names the operation and the path.
 pub(crate) fn io_fault(operation: &str, path: &Path, error: &io::Error) -> Fault {
     Fault::Io { doing: format!("{operation} {}", path.display()), error: error.to_string() }
 }

@@ -1,5 +1,5 @@
-//! The file system as the log uses it. The traits let the same code run on a real and on a
-//! simulated disk.
+//! The file system interface of the WAL. These traits let the same code run on a real disk and on a
+//! simulated one.
 
 #[cfg(feature = "sim-disk")]
 mod simulated;
@@ -12,35 +12,34 @@ use std::path::Path;
 pub use simulated::{DiskCallKind, HiddenFailures, SimulatedDisk};
 pub use system::{FsyncMode, OsFiles};
 
-/// The operations of a file system that a log needs.
+/// The file system operations that the WAL needs.
 pub trait Files: Send + Sync {
     /// Opens an existing file for reading and writing.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>>;
 
     /// Creates an empty file that only its owner can read. Truncates the file if it exists.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>>;
 
     /// Creates a directory that only its owner can enter. Succeeds if the directory exists.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Returns the names in a directory, in any order.
     ///
     /// # Errors
     ///
-    /// The file system's error; its kind is [`io::ErrorKind::NotFound`] if there is no such
-    /// directory.
+    /// Returns any I/O error, of kind [`io::ErrorKind::NotFound`] if the directory does not exist.
     fn list(&self, path: &Path) -> io::Result<Vec<String>>;
 
     /// Renames a file or a directory atomically within its directory. An existing file of the new
@@ -48,25 +47,26 @@ pub trait Files: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Puts an empty file under a temporary name that was just renamed, because `cp -r` fails if a
-    /// name that it has listed is gone. The log does not need the file, so errors are ignored.
+    /// Creates an empty file at a temporary path whose file was just renamed. Without it, a
+    /// concurrent `cp -r` that has already listed the path would fail. The log does not need the
+    /// file, so errors are ignored.
     fn create_placeholder(&self, _path: &Path) {}
 
     /// Removes a file. Open handles can still read it.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Makes all creations, renames and removals in a directory durable.
     ///
     /// # Errors
     ///
-    /// The file system's error. After an error it is unknown which of them are durable.
+    /// Returns any I/O error. It is then unknown which of the changes are durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Runs a task in the background, or immediately if this file system does not use threads. A
@@ -81,39 +81,40 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn lock(&self) -> io::Result<bool>;
 
-    /// Announces that the log is about to remove the file. Only such a file may be truncated when
-    /// the handle is dropped.
+    /// Announces that the log is about to remove the file. Only after this call may the
+    /// implementation truncate the file when the handle is dropped, to free its space gradually.
     fn prepare_removal(&self) {}
 
     /// Returns the file's length in bytes.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn length(&self) -> io::Result<u64>;
 
-    /// Fills the buffer. Reads less only at the end of the file.
+    /// Fills the buffer from `offset`, and returns the number of bytes read. The read is short only
+    /// at the end of the file.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
     /// Writes all bytes.
     ///
     /// # Errors
     ///
-    /// The file system's error. Some of the bytes may have been written.
+    /// Returns any I/O error. Some of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Truncates the file, or extends it with zeros.
     ///
     /// # Errors
     ///
-    /// The file system's error.
+    /// Returns any I/O error.
     fn set_length(&self, len: u64) -> io::Result<()>;
 
     /// Extends the file with zeros to this length if it is shorter, and reserves disk space for all
@@ -121,13 +122,13 @@ pub trait File: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The file system's error, for example that the disk is full.
+    /// Returns any I/O error, for example if the disk is full.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
     /// Makes the file's content and length durable.
     ///
     /// # Errors
     ///
-    /// The file system's error. After an error it is unknown which data is durable.
+    /// Returns any I/O error. It is then unknown which data is durable.
     fn sync(&self) -> io::Result<()>;
 }

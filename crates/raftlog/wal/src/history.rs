@@ -1,4 +1,5 @@
-//! Builds the state of a log from its records.
+//! Rebuilds the log's in-memory index from the entries and snapshot markers found during WAL
+//! replay.
 
 #[cfg(test)]
 mod tests;
@@ -22,11 +23,11 @@ pub(crate) enum InconsistentSegments {
     NoMarker,
 }
 
-/// Builds the log that the items describe. Returns it with the marker to start from: the newest one
-/// that is not above the commit index. An error says what is missing.
+/// Builds the log from the replayed records. Returns it with the snapshot marker to start from: the
+/// newest one at or below the commit index. On failure, returns a description of what is missing.
 ///
-/// Entries before the marker stay readable as far as they are contiguous with it. If there is a
-/// gap, the log begins after the gap. All entries after the marker must be present.
+/// Entries before the marker stay readable as long as they are contiguous with it. If there is a
+/// gap, the log starts after the gap. All entries after the marker must be present.
 pub(crate) fn rebuild_log(
     items: &[ReplayedRecord],
     hard_state: HardState,
@@ -54,8 +55,8 @@ pub(crate) fn rebuild_log(
             ReplayedRecord::Marker(marker) if is_committed(marker) => {
                 apply_marker(marker, &mut contents)
             }
-            // The marker belongs to a snapshot, and a crash prevented the write of its commit
-            // index.
+            // The marker is above the commit index: it belongs to a snapshot, and a crash lost the
+            // hard state that would have committed it.
             ReplayedRecord::Marker(_) => {}
         }
     }
@@ -91,8 +92,8 @@ fn apply_marker(marker: &Marker, contents: &mut LogContents) {
     }
 }
 
-/// The position before an index. The entry there is missing, so its term is unknown; zero stands
-/// for it, and no code reads it.
+/// Returns the position before `index`. The entry there is missing, so its term is unknown. Term 0
+/// is a placeholder that no code reads.
 fn position_before(index: Index) -> Position {
     Position { term: Term(0), index: index.previous() }
 }

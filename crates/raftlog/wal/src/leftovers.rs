@@ -1,15 +1,18 @@
-//! Finds the log in a directory that also has segments of another state.
+//! Finds the log in a WAL directory that also contains leftover segments from an older or newer
+//! copy of it.
 //!
-//! `cp -a` and `rsync` keep the files at their target that the source lacks. So a copy over an
-//! earlier or a later state has several chains of segments. Each segment of a chain begins with the
-//! checksum with which the previous one ends.
+//! `cp -a` and `rsync` keep files in the destination that the source lacks. So copying a data
+//! directory over an older or newer version of itself leaves several chains of segments. Within a
+//! chain, each segment starts with the checksum at which the previous one ends.
 //!
-//! The log is always a whole chain, so no segment that continues it is ever left out.
+//! The log is always a complete chain, so no segment that continues it is ever left out. The chain
+//! is chosen as follows:
 //!
-//! 1. A clean stop lists the log's files next to the engine. If the copy has such a list, the chain
-//!    with the last of those files is the log.
-//! 2. Otherwise the newest chain is the log, unless an older one continues the engine too. That may
-//!    be an old copy or a log that has lost records, so it is refused.
+//! 1. A clean shutdown stores a list of the log's files with the storage engine. If the copy has
+//!    such a list, the log is the chain that contains the last listed file.
+//! 2. Otherwise the log is the newest chain, unless the engine could also resume from an older
+//!    chain. That older chain may be an old copy, or the log may have lost records, so opening
+//!    fails.
 
 use home::EngineProgress;
 use raftlog::Fault;
@@ -20,14 +23,15 @@ use crate::record::{ParseStop, WalFrame};
 use crate::replay::WalReplay;
 use crate::segment::SegmentName;
 
-/// Segments that continue each other.
+/// Segments with consecutive sequence numbers and linked checksums.
 struct SegmentChain {
     names: Vec<SegmentName>,
-    /// The checksum at its end; `None` if its last segment is damaged or torn.
+    /// The checksum at the end of the chain, or `None` if its last segment is corrupt or torn.
     checksum: Option<u32>,
 }
 
-/// The log among these segments; `None` if leftovers do not explain why they are no single log.
+/// Returns the chain among `names` that is the log. Returns `None` if the chosen chain is not a
+/// valid log either, so leftover segments do not explain the problem.
 pub(crate) fn find_log(
     directory: &WalDirectory,
     names: &[SegmentName],
@@ -45,7 +49,8 @@ pub(crate) fn find_log(
     chains.sort_by_key(|chain| chain.names.last().copied());
     let Some((newest, older)) = chains.split_last() else { return Ok(None) };
     let log = read_chain(directory, &newest.names)?;
-    // A crash right after the installation of a snapshot leaves the former log behind.
+    // A crash right after a snapshot is installed leaves the previous log behind. That case is not
+    // ambiguous.
     let is_fresh_snapshot =
         |engine| log.as_ref().is_some_and(|it| it.ends_at_marker() && it.covers_engine(engine));
     let Some(engine) = engine.filter(|engine| !is_fresh_snapshot(engine)) else { return Ok(log) };
@@ -57,6 +62,7 @@ pub(crate) fn find_log(
     Ok(log)
 }
 
+/// Groups the segments into chains.
 fn chains(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<SegmentChain>, Fault> {
     let mut chains = Vec::<SegmentChain>::new();
     for &name in names {
@@ -84,7 +90,7 @@ fn chains(directory: &WalDirectory, names: &[SegmentName]) -> Result<Vec<Segment
     Ok(chains)
 }
 
-/// `None` if the segments are no whole log.
+/// Reads the segments as one log. Returns `None` if they are corrupt or incomplete.
 fn read_chain(
     directory: &WalDirectory,
     names: &[SegmentName],

@@ -1,4 +1,4 @@
-//! Opening a log: finds its segments, repairs its end, and removes other files.
+//! Opens a WAL: finds its segments, repairs a torn write at its end, and removes obsolete files.
 
 use std::sync::Arc;
 
@@ -24,7 +24,8 @@ pub(crate) fn open(
     }
     let log = select_log(&directory, &names, engine)?;
     let mut others = names;
-    // The caller refuses a log that does not fit, and then the other segments may still be needed.
+    // The caller rejects a log that the storage engine cannot resume from. The other segments may
+    // then still be needed, so they are left alone.
     let matches_engine = engine.is_none_or(|engine| log.covers_engine(engine));
     others
         .retain(|name| matches_engine && !log.segments.iter().any(|segment| segment.name == *name));
@@ -48,7 +49,8 @@ pub(crate) fn open(
     Ok(wal.into_opened((!repairs.is_empty()).then(|| repairs.join("; "))))
 }
 
-/// The log is in the segments after the last gap, unless a copy has left others there.
+/// Finds and reads the log. It normally consists of the segments after the last gap in the sequence
+/// numbers, but a copy over the directory may have left unrelated segments (see `leftovers.rs`).
 fn select_log(
     directory: &WalDirectory,
     names: &[SegmentName],
@@ -69,8 +71,8 @@ fn select_log(
     }
 }
 
-/// Renames segments of a later state, which may have the only copy of its writes. Returns a
-/// description of that.
+/// Renames leftover segments that are newer than the log, instead of removing them, because they
+/// may hold the only copy of some writes. Returns a message for the operator.
 fn set_aside(directory: &WalDirectory, newer: &[SegmentName]) -> Result<Option<String>, Fault> {
     for name in newer {
         directory.rename(&name.to_string(), format_args!("{name}.leftover"))?;
@@ -80,8 +82,8 @@ fn set_aside(directory: &WalDirectory, newer: &[SegmentName]) -> Result<Option<S
     Ok((!newer.is_empty()).then(|| format!("{names} {what}")))
 }
 
-/// The number of segments before the last gap in the sequence. An install or a trim made them
-/// obsolete, and a crash undid their removal.
+/// Returns the position in `names` of the first segment after the last gap in the sequence numbers.
+/// An install or a trim made the earlier segments obsolete, and a crash undid their removal.
 fn after_last_gap(names: &[SegmentName]) -> usize {
     let gap = |pair: &[SegmentName]| pair[0].sequence.checked_add(1) != Some(pair[1].sequence);
     names.windows(2).rposition(gap).map_or(0, |nth| nth + 1)
@@ -89,7 +91,8 @@ fn after_last_gap(names: &[SegmentName]) -> usize {
 
 fn remove_leftovers(directory: &WalDirectory, stale: &[SegmentName]) -> Result<(), Fault> {
     if !stale.is_empty() {
-        // The last process may have ended before the name of their successor was durable.
+        // The previous process may have exited before the directory entry of the segment that
+        // replaces the stale ones was durable.
         directory.sync()?;
     }
     for name in stale {

@@ -1,4 +1,4 @@
-//! Reads entries concurrently with the owner.
+//! Reads entries from the WAL, concurrently with the writer.
 
 use bytes::Bytes;
 use raftlog::{LogReader, ReadError};
@@ -7,7 +7,7 @@ use units::{Entry, Index, Position, planted};
 use crate::contents::{EntryLocation, ReadSpan, SharedContents};
 use crate::record::{self, RecordType, WalFrame};
 
-/// The least number of bytes read at once, so that small entries do not need a system call each.
+/// The minimum read size, so that small entries do not need a system call each.
 const READ_BYTES_MIN: usize = 64 << 10;
 
 /// Reads entries from segments and from memory. It holds the lock only while it plans a read, not
@@ -47,7 +47,7 @@ impl LogReader for WalReader {
     }
 }
 
-/// The entries read so far, and the limit on their data.
+/// The entries read so far, and the size limit on their data.
 struct EntryCollector {
     entries: Vec<Entry>,
     bytes: usize,
@@ -85,7 +85,7 @@ impl EntryCollector {
         Ok(true)
     }
 
-    /// Adds an entry if it fits into the limit; the first one always does. Returns whether it was
+    /// Adds an entry if it is the first or fits within the size limit. Returns whether it was
     /// added.
     fn try_push(&mut self, entry: Entry) -> bool {
         let bytes = self.bytes.saturating_add(entry.data.len());
@@ -98,7 +98,8 @@ impl EntryCollector {
     }
 }
 
-/// Decodes the entry at an offset. Returns `None` if it is not the entry that was written there.
+/// Decodes the entry at offset `at`. Returns `None` if its checksum, index or term is not the
+/// expected one.
 fn decode_entry(
     image: &Bytes,
     at: usize,

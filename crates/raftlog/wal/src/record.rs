@@ -1,4 +1,4 @@
-//! The file format: frames and the records in them.
+//! The WAL's file format, which is etcd's: encodes and decodes frames and the records in them.
 //!
 //! ```text
 //!   frame    length, 8 bytes little-endian │ record │ padding to a multiple of 8
@@ -24,22 +24,22 @@ pub(crate) const LENGTH_BYTES: usize = 8;
 /// The bits of the length field that hold the length.
 const LENGTH_MASK: u64 = (1 << 56) - 1;
 
-/// No cluster reaches a higher index, and computing the following ones cannot overflow.
+/// The highest accepted index. No cluster reaches it, and incrementing it cannot overflow.
 const INDEX_MAX: u64 = u64::MAX >> 1;
 
 /// The kinds of records. The numbers are etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum RecordType {
-    /// The member and the cluster that the log belongs to.
+    /// The IDs of the member and the cluster that the log belongs to.
     Metadata = 1,
     /// An entry.
     Entry = 2,
     /// A hard state.
     State = 3,
-    /// The checksum with which the segment continues.
+    /// The running checksum, carried over from the previous segment.
     Checksum = 4,
-    /// A marker; etcd calls it a snapshot.
+    /// A snapshot marker (etcd's `walpb.Snapshot`).
     Marker = 5,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct RecordEncoder {
 }
 
 impl RecordEncoder {
-    /// Continues after a record with this checksum.
+    /// Creates an encoder that continues after a record with this checksum.
     pub(crate) fn new(checksum: u32) -> Self {
         Self { checksum, bytes: Vec::new(), data: Vec::new() }
     }
@@ -67,7 +67,7 @@ impl RecordEncoder {
 
     /// Clears the buffers and keeps their memory, up to a limit.
     pub(crate) fn clear(&mut self) {
-        /// The most memory kept from one group to the next. Groups are rarely larger.
+        /// The maximum capacity that a buffer retains between writes. Writes are rarely larger.
         const CAPACITY_MAX: usize = 4 << 20;
         self.bytes.clear();
         self.bytes.shrink_to(CAPACITY_MAX);
@@ -75,7 +75,7 @@ impl RecordEncoder {
         self.data.shrink_to(CAPACITY_MAX);
     }
 
-    /// Writes the records that every segment begins with.
+    /// Writes the segment header: a checksum record and a metadata record.
     pub(crate) fn header(&mut self, identity: Identity) {
         self.data.clear();
         self.frame(RecordType::Checksum, &[]);
@@ -193,7 +193,7 @@ pub(crate) enum ParseStop {
 }
 
 impl WalFrame {
-    /// Parses the frame at an offset of a segment, or of an excerpt of one.
+    /// Parses the frame at `offset` in `image`, which holds a segment or a slice of one.
     pub(crate) fn parse(image: &Bytes, offset: usize) -> Result<Self, ParseStop> {
         let (record, end) = record_bounds(image, offset)?;
         if image[offset..record.start] != length_field(record.len()).to_le_bytes() {
@@ -216,7 +216,7 @@ impl WalFrame {
         Ok(Self { kind, checksum, data: message.data.unwrap_or_default(), end })
     }
 
-    /// Whether the record's own checksum is right, given the checksum of the record before it.
+    /// Returns whether the record's checksum is valid, given the checksum of the previous record.
     pub(crate) fn is_chained_to(&self, checksum: u32) -> bool {
         crc32c::crc32c_append(checksum, &self.data) == self.checksum
     }
@@ -248,7 +248,8 @@ pub(crate) fn record_bounds(
     Ok((begin..end, end + usize::try_from(padding).map_err(|_| ParseStop::Truncated)?))
 }
 
-/// The length field of a record. If the record is padded, its top byte has the size of the padding.
+/// Encodes the length field of a record. If the record is padded, the top byte holds the size of
+/// the padding.
 fn length_field(length: usize) -> u64 {
     let padding = padding(length) as u64;
     let top = if padding == 0 { 0 } else { 0x80 | padding };
@@ -259,7 +260,7 @@ fn padding(length: usize) -> usize {
     length.wrapping_neg() % 8
 }
 
-/// Decodes the member and the cluster that the log belongs to.
+/// Decodes the member and cluster IDs from a metadata record.
 pub(crate) fn identity(data: &Bytes) -> Option<Identity> {
     let message = etcdserverpb::Metadata::decode(data.clone()).ok()?;
     Some(Identity {
@@ -284,7 +285,7 @@ pub(crate) fn entry(data: &Bytes) -> Option<Entry> {
     })
 }
 
-/// The index and the term of an entry.
+/// Returns the index and the term of an entry.
 pub(crate) fn position(entry: &Entry) -> Position {
     Position { term: entry.term, index: entry.index }
 }
@@ -307,7 +308,7 @@ pub(crate) fn marker(data: &Bytes) -> Option<Marker> {
         nodes.dedup();
         nodes
     };
-    // etcd writes the members only since version 3.5.
+    // etcd writes the membership only since version 3.5.
     let conf_state = message.conf_state.unwrap_or_default();
     Some(Marker {
         position: Position { term: Term(message.term.unwrap_or(0)), index: index(message.index)? },
@@ -355,7 +356,7 @@ mod tests {
             };
             let data = &frame.data;
             match frame.kind {
-                // `head` writes it together with the metadata.
+                // `header` writes the checksum record together with the metadata.
                 RecordType::Checksum => {}
                 RecordType::Metadata => encoder.header(identity(data).expect("an identity")),
                 RecordType::Entry => encoder.entry(&entry(data).expect("an entry")),

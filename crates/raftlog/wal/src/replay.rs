@@ -1,4 +1,4 @@
-//! Reads the records of all segments in order while a log is being opened.
+//! Replays the WAL on startup: reads and validates the records of all segments in order.
 
 use std::mem;
 
@@ -13,33 +13,34 @@ use crate::segment::Segment;
 /// The records of the segments read so far.
 #[derive(Default)]
 pub(crate) struct WalReplay {
-    /// The identity in the first segment. All other segments must have the same one.
+    /// The member and cluster IDs in the first segment. All other segments must have the same ones.
     pub(crate) identity: Option<Identity>,
     /// The last hard state.
     pub(crate) hard_state: HardState,
-    /// Entries and markers in the order in which they were written.
+    /// Entries and snapshot markers, in the order in which they were written.
     pub(crate) records: Vec<ReplayedRecord>,
     /// The checksum of the last record.
     pub(crate) checksum: u32,
 }
 
-/// A record that the state of the log is built from.
+/// A record from which the log's in-memory index is rebuilt.
 #[derive(Clone)]
 pub(crate) enum ReplayedRecord {
-    /// An entry's position in the log, and its place on disk.
+    /// An entry's term and index, and its location on disk.
     Entry(Position, EntryLocation),
-    /// A position from which the log can start.
+    /// A snapshot marker: a position from which the log can start.
     Marker(Box<Marker>),
 }
 
-/// The end of the records of a segment.
+/// Where and why the replay of a segment stopped.
 pub(crate) struct SegmentEnd {
     /// The end of the last complete record, in bytes from the start of the segment.
     pub(crate) offset: usize,
     /// Why no record follows.
     pub(crate) stop: ParseStop,
-    /// An offset up to which the segment was certainly synced. It is not after the beginning of the
-    /// last group, because a group is written only after the previous one was synced.
+    /// An offset up to which the segment is known to have been synced. It is at or before the start
+    /// of the last group (the records of one write), because a group is written only after the
+    /// previous one was synced.
     pub(crate) synced_end: usize,
 }
 
@@ -94,15 +95,15 @@ impl WalReplay {
             }
             offset = frame.end;
         };
-        // A head is synced before its segment gets its final name, so a crash cannot leave an
-        // incomplete one.
+        // The header is synced before the segment gets its final name, so a crash cannot leave it
+        // incomplete.
         if identity.is_none() {
             return Err(segment.corruption_fault(offset, "the segment has no metadata"));
         }
         Ok(SegmentEnd { offset, stop, synced_end })
     }
 
-    /// The position of the last entry.
+    /// Returns the position of the last entry.
     pub(crate) fn last_position(&self) -> Position {
         let position = |item: &ReplayedRecord| match item {
             ReplayedRecord::Entry(position, _) => Some(*position),
@@ -111,8 +112,8 @@ impl WalReplay {
         self.records.iter().rev().find_map(position).unwrap_or_default()
     }
 
-    /// Applies a record whose checksum is right. The checksum does not cover the record's kind, so
-    /// a wrong kind is detected by data that is invalid for it.
+    /// Applies a record whose checksum is valid. The checksum does not cover the record type, so a
+    /// corrupt type is detected only because the data is invalid for that type.
     fn apply_record(
         &mut self,
         sequence: u64,
@@ -147,8 +148,8 @@ impl WalReplay {
                 let position = record::position(&entry);
                 let Entry { kind, index, data, .. } = entry;
                 // Only the first entry of a new leader replaces another entry, and that entry is
-                // normal and empty. A hard state of term 1 or 2 whose kind was changed to an entry
-                // would be decoded as an empty configuration change.
+                // normal and empty. This check catches a hard state of term 1 or 2 whose record
+                // type was corrupted to `Entry`: it would decode as an empty configuration change.
                 if index <= self.last_position().index
                     && kind != EntryKind::Normal
                     && data.is_empty()

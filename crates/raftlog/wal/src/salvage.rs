@@ -1,4 +1,4 @@
-//! Reads the entries of a log that cannot be opened.
+//! Salvages the readable entries of a WAL that is too damaged to open.
 
 use raftlog::Fault;
 use units::{Entry, Index};
@@ -6,8 +6,9 @@ use units::{Entry, Index};
 use crate::directory::WalDirectory;
 use crate::record::{self, ParseStop, RecordType, WalFrame};
 
-/// The consecutive entries from index `first` on, up to the first damaged record. They begin later
-/// if the log does. Segments that end before `first` are not read, so their damage does not matter.
+/// Returns the consecutive entries from index `first` up to the first corrupt record. If the log
+/// starts after `first`, so does the result. Segments that end before `first` are not read, so
+/// corruption in them does not matter.
 pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Vec<Entry>, Fault> {
     let names = directory.segment_names()?;
     let start = names.iter().rposition(|name| name.first <= first).unwrap_or(0);
@@ -37,10 +38,10 @@ pub(crate) fn valid_prefix(directory: &WalDirectory, first: Index) -> Result<Vec
     Ok(entries)
 }
 
-/// Adds a record's entry. Returns `false` if it cannot follow the others.
+/// Adds a record's entry. Returns `false` if it is invalid or cannot follow the entries so far.
 fn push_entry(entries: &mut Vec<Entry>, frame: &WalFrame, first: Index) -> bool {
     let Some(entry) = record::entry(&frame.data) else { return false };
-    // Only another leader replaces entries.
+    // An entry can only be replaced by an entry of a different term.
     let kept = entries.partition_point(|earlier| earlier.index < entry.index);
     let is_after_gap =
         entries.last().is_some_and(|last| last.index.0 < entry.index.0.saturating_sub(1));

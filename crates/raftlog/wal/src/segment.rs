@@ -1,4 +1,4 @@
-//! One file of the log.
+//! A WAL segment: one file of the log, and its name.
 
 use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
@@ -13,8 +13,8 @@ use crate::files::File;
 /// The number of bytes read at a time when a whole segment is read.
 const READ_CHUNK_BYTES: usize = 256 << 10;
 
-/// A segment's name. It consists of the sequence number and an index. All entries of earlier
-/// segments have lower indexes, except those that later segments replaced.
+/// A segment's file name, which consists of a sequence number and an entry index. All entries of
+/// earlier segments have lower indexes, except those that later segments replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentName {
     pub(crate) sequence: u64,
@@ -30,7 +30,7 @@ impl SegmentName {
         let (sequence, first) = name.strip_suffix(".wal")?.split_once('-')?;
         let number = |digits| u64::from_str_radix(digits, 16).ok();
         let parsed = Self { sequence: number(sequence)?, first: Index(number(first)?) };
-        // `from_str_radix` also accepts a sign, capitals and other lengths.
+        // `from_str_radix` also accepts a sign, uppercase digits and other lengths.
         (parsed.to_string() == name).then_some(parsed)
     }
 }
@@ -41,10 +41,10 @@ impl Display for SegmentName {
     }
 }
 
-/// An open segment. It turns every error of the file system into a fault that names the path.
+/// An open segment file. Its methods convert every I/O error into a fault that names the path.
 pub(crate) struct Segment {
     pub(crate) name: SegmentName,
-    /// The length to which the file was allocated, or 0 if the disk had too little space. Some file
+    /// The preallocated length of the file, or 0 if the disk had too little space. Some file
     /// systems only extend the file and reserve nothing. Writes beyond this length extend the file.
     pub(crate) allocated_bytes: u64,
     path: PathBuf,
@@ -56,7 +56,7 @@ impl Segment {
         Self { name, allocated_bytes: 0, path, file }
     }
 
-    /// The same file with the name that it is about to get.
+    /// Sets the name and the path that the file is about to be renamed to.
     pub(crate) fn with_name(self, name: SegmentName, directory: &Path) -> Self {
         Self { name, path: directory.join(name.to_string()), ..self }
     }
@@ -69,7 +69,8 @@ impl Segment {
         }
     }
 
-    /// Lets the file be freed gradually after its removal, when its last reader ends.
+    /// Allows the file's space to be freed gradually once it is removed and its last reader is
+    /// dropped.
     pub(crate) fn prepare_removal(&self) {
         self.file.prepare_removal();
     }
@@ -82,8 +83,8 @@ impl Segment {
     pub(crate) fn read_all(&self) -> Result<Bytes, Fault> {
         let length = usize::try_from(self.length()?)
             .map_err(|_| self.corruption_fault(0, "the file is too long"))?;
-        // Zeroed memory takes no physical space until it is written, and most of a segment that was
-        // allocated ahead consists of zeros. So only chunks with other bytes are copied.
+        // Zeroed memory takes no physical pages until it is written, and a preallocated segment is
+        // mostly zeros. So only chunks that contain nonzero bytes are copied.
         let mut image = vec![0; length];
         let zeros = vec![0; READ_CHUNK_BYTES.min(length)];
         let mut at = 0;
@@ -101,7 +102,7 @@ impl Segment {
         Ok(image.into())
     }
 
-    /// Returns less than `length` bytes only at the end of the file.
+    /// Reads `length` bytes at `offset`. The read is short only at the end of the file.
     pub(crate) fn read(&self, offset: u64, length: usize) -> Result<Bytes, Fault> {
         let mut bytes = vec![0; length];
         let read = self
@@ -132,12 +133,12 @@ impl Segment {
         self.file.set_length(len).map_err(|error| io_fault("truncating", &self.path, &error))
     }
 
-    /// Reserves disk space for the whole length, or for nothing if the disk has too little.
+    /// Preallocates `len` bytes, or nothing if the disk has too little space.
     pub(crate) fn allocate(&mut self, len: u64) -> Result<(), Fault> {
         let length = self.length()?;
         match self.file.allocate(len) {
             Ok(()) => self.allocated_bytes = len.max(length),
-            // Give back the space that was reserved, because other files need it more.
+            // Release any space that the failed call reserved, because other files need it more.
             Err(error) if is_out_of_space(&error) => self.set_length(length)?,
             Err(error) => return Err(io_fault("allocating", &self.path, &error)),
         }
@@ -148,7 +149,7 @@ impl Segment {
         self.file.sync().map_err(|error| io_fault("syncing", &self.path, &error))
     }
 
-    /// A fault for damage in this segment, with advice for the operator.
+    /// Returns a fault that reports corruption in this segment, with advice for the operator.
     pub(crate) fn corruption_fault(&self, offset: usize, what: impl Display) -> Fault {
         let (file, offset) = (self.path.display().to_string(), offset as u64);
         let what = format!("{what}; replace this member with a new one if it has peers");

@@ -1,12 +1,13 @@
-//! Distinguishes a write that a crash interrupted from damage.
+//! Distinguishes a torn write at the end of the WAL, which can be discarded, from corruption.
 //!
-//! After a crash, some sectors of the last group may have their old content. They contain zeros,
-//! because a segment is allocated before it is written, or they lie beyond the end of the file,
-//! because the file system lost the new length. Damage can affect any byte.
+//! The WAL is written in groups of records, with one write and one fsync per group. After a crash,
+//! some sectors of the last group may have their old content. Such sectors contain zeros, because
+//! segments are preallocated, or they lie beyond the end of the file, because the file system lost
+//! the new length. Corruption, in contrast, can affect any byte.
 //!
 //! The last group is torn if its first incomplete record has such a sector *and* no later record
-//! shows that the group was synced. Then the group was never acknowledged, and it may be discarded.
-//! Everything else is reported as damage.
+//! shows that the group was synced. The group was then never acknowledged, and may be discarded.
+//! Everything else is reported as corruption.
 
 use bytes::Bytes;
 use units::Position;
@@ -27,8 +28,8 @@ pub(crate) enum TailState {
     Damaged(&'static str),
 }
 
-/// Examines the data after the last complete record of the last segment, which ends at `offset`.
-/// `last` is the position of the last complete entry.
+/// Classifies the data after the last complete record of the last segment. That record ends at
+/// `offset`, and `last` is the position of the last complete entry.
 pub(crate) fn classify_tail(
     image: &Bytes,
     offset: usize,
@@ -48,9 +49,9 @@ pub(crate) fn classify_tail(
     }
 }
 
-/// Whether some sector of the record at `offset` was never written, at least as far as the record
-/// covers it. Sectors are counted from the beginning of the file. The length field does not belong
-/// to the record.
+/// Returns whether the record at `offset` is all zeros within some sector, which suggests that the
+/// sector was never written. Sectors are aligned to the start of the file. The length field does
+/// not count as part of the record.
 fn has_empty_sector(image: &Bytes, offset: usize) -> bool {
     let Ok((record, end)) = record_bounds(image, offset) else { return false };
     let mut begin = record.start;
@@ -69,13 +70,13 @@ fn is_zero(bytes: &[u8]) -> bool {
     bytes.chunks(SECTOR_BYTES).all(|chunk| *chunk == ZEROS[..chunk.len()])
 }
 
-/// Whether later records show that the record at `offset` was synced.
+/// Returns whether later records show that the record at `offset` was synced.
 ///
-/// A group ends with a hard state and is synced before the next group begins. So the record was
-/// synced if an entry follows a later hard state. It was also synced if the next entry of the same
-/// term follows: then the incomplete record is not an entry but the hard state at the end of a
-/// group. (etcd itself does not sync a hard state of which only the commit index changed, but it
-/// syncs everything else.)
+/// A group ends with a hard state, and is synced before the next group is written. So the record
+/// was synced if an entry follows a later hard state. It was also synced if the entry after `last`,
+/// with the same term, follows: the incomplete record is then not an entry, but the hard state at
+/// the end of a group. (etcd skips the sync for a hard state in which only the commit index
+/// changed, but it syncs everything else.)
 fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
     let next_entry = Position { index: last.index.next(), ..last };
     let mut is_after_hard_state = false;
@@ -103,8 +104,8 @@ fn was_synced(image: &Bytes, offset: usize, last: Position) -> bool {
     false
 }
 
-/// Returns two consecutive records if the second one's checksum continues the first one's. Other
-/// data practically never matches.
+/// Parses two consecutive records at `at`, if the second one's checksum continues the first one's.
+/// Arbitrary bytes practically never pass this check.
 fn parse_chained_pair(image: &Bytes, at: usize) -> Option<(WalFrame, WalFrame)> {
     let frame = WalFrame::parse(image, at).ok()?;
     let next = WalFrame::parse(image, frame.end).ok()?;

@@ -1,4 +1,7 @@
-//! The log's owner: groups, segments and markers.
+//! The WAL's writer: group commit, segment rotation, trimming and snapshot installation.
+//!
+//! A *group* is everything appended since the last sync; it takes one write and one fsync. A
+//! *marker* is etcd's snapshot record: a position from which the log can be replayed.
 
 use std::mem;
 use std::path::Path;
@@ -20,47 +23,49 @@ use crate::record::RecordEncoder;
 use crate::replay::WalReplay;
 use crate::segment::{Segment, SegmentName};
 
-/// The size that members allocate for a segment. A group that would nearly fill it goes to a new
-/// one, so only a very large group exceeds it. A segment that is longer when the log is opened,
-/// such as one of etcd with 64 MB, is filled to its length.
+/// The preallocated size of a segment. A group that would nearly fill a segment goes to a new one,
+/// so only a very large group exceeds this size. An existing segment that is longer, such as one of
+/// etcd's with 64 MB, is filled to its full length.
 ///
-/// Up to two and a half segments hold no entry that is needed, so they should be small. Each new
-/// one costs a sync of the directory, which takes far less time than writing this much.
+/// Up to two and a half segments hold no needed entries, so segments should be small. Each new
+/// segment costs a directory fsync, which takes far less time than writing this much data.
 pub const SEGMENT_BYTES: u64 = 8_000_000;
 
-/// This fraction of a segment stays free while there is a next one. If the disk is full, it holds
-/// the votes and the first entries of thousands of terms.
+/// The last `1 / RESERVE_DIVISOR` of a segment stays unused as long as a next segment can be
+/// allocated. If the disk is full, this reserve holds the votes and the first entries of thousands
+/// of terms.
 const RESERVE_DIVISOR: u64 = 32;
 
-/// The most data that waits for a sync. A larger group is written and synced immediately, so that
-/// memory stays bounded.
+/// The maximum size of the entries that wait for a sync. A larger group is written and synced
+/// immediately, so that memory stays bounded.
 const GROUP_BYTES_MAX: usize = 16 << 20;
 
-/// The number of zeros written after a small group if that range of the segment is allocated but
-/// was never written. The first write to an allocated range changes the file's metadata, so the
-/// file system commits its journal, and the sync waits for that. Because of the zeros, only one
-/// sync in many has this cost.
+/// The number of zeros written after a small group, if that range of the segment is preallocated
+/// but was never written. The first write to a preallocated range changes the file's metadata, so
+/// the fsync has to wait for a commit of the file system's journal. Zero-filling ahead means that
+/// only one fsync in many has this cost.
 const ZERO_FILL_BYTES: u64 = 128 << 10;
 
-/// The zeros of one write. The kernel caches a longer write as one large page, and each later sync
-/// of a few bytes goes through all blocks of that page.
+/// The buffer for zero-filling, which limits the size of each write. The kernel caches a longer
+/// write as one large page, and each later fsync of a few bytes would go through all blocks of that
+/// page.
 static ZEROS: [u8; 16 << 10] = [0; _];
 
-/// The largest group that is followed by zeros. For larger groups, writing each byte twice costs
-/// more than the journal.
+/// The size limit for groups that are followed by zero-filling. For larger groups, writing each
+/// byte twice costs more than the file system's journal commit.
 const SMALL_GROUP_BYTES: usize = 8 << 10;
 
-/// The temporary name of a segment that is being prepared. etcd uses the same name, and both ignore
-/// such a file when they open a log.
+/// The temporary file name of the next segment while it is being preallocated. etcd uses the same
+/// name, and both etcd and etcdd ignore this file when they open a log.
 const PREPARED_NAME: &str = "0.tmp";
 
-/// A raft log in etcd's format, in a directory of its own.
+/// A Raft log in etcd's WAL format, in a directory of its own.
 ///
 /// # Invariants
 ///
 /// - `segment` is the last segment in `contents`, and `end` is the end of its written data.
-/// - All written data is synced. Unwritten entries are in `group`, and `changed` tells whether
-///   `hard_state` is unwritten.
+/// - All written data is synced. Unwritten entries are in `group`, and `is_hard_state_dirty` is set
+///   if `hard_state` is unwritten.
 /// - After a fault, nothing is written.
 pub struct Wal {
     directory: WalDirectory,
@@ -69,7 +74,7 @@ pub struct Wal {
     contents: SharedContents,
     segment: Arc<Segment>,
     end: u64,
-    /// The end of the range that was ever written, including zeros.
+    /// The offset up to which the segment has been written, including zero-filling.
     filled: u64,
     encoder: RecordEncoder,
     marker: Marker,
@@ -80,11 +85,12 @@ pub struct Wal {
     /// Entries that are appended and not yet written, without those that a later append replaced.
     group: Vec<Entry>,
     group_bytes: usize,
-    /// The places of a group's entries. Kept to reuse its memory.
+    /// The file locations of the entries in the group being written. The vector is kept to reuse
+    /// its memory.
     locations: Vec<EntryLocation>,
-    /// Receives the next segment from the background task that prepares it, if there is one.
+    /// Receives the next segment from the background task that preallocates it, if one was started.
     prepared: Option<Receiver<Segment>>,
-    /// What the last write has cost, until it is reported.
+    /// The size and duration of the last write, until they are reported.
     last_write: Option<WriteCost>,
     fault: Option<Fault>,
 }
@@ -94,17 +100,18 @@ impl Wal {
     ///
     /// # Errors
     ///
-    /// [`Fault::Io`] if the directory cannot be read.
+    /// Returns [`Fault::Io`] if the directory cannot be read.
     pub fn exists(files: &Arc<dyn Files>, directory: &Path) -> Result<bool, Fault> {
         Ok(!WalDirectory::new(Arc::clone(files), directory).segment_names()?.is_empty())
     }
 
     /// Creates an empty log and opens it. The directory's parent must exist. After a crash, the
-    /// directory has its first segment, or is as before.
+    /// directory either has its first segment or is unchanged.
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if the directory has other data, or a fault of the file system.
+    /// Returns [`Fault::Foreign`] if the directory contains other data, or [`Fault::Io`] if a file
+    /// operation fails.
     pub fn create(
         files: Arc<dyn Files>,
         directory: &Path,
@@ -119,7 +126,9 @@ impl Wal {
         if names.iter().flatten().any(is_data) {
             return Err(directory.foreign_fault("it is not empty"));
         }
-        // An existing directory can be a mount point or a link, which no rename replaces.
+        // A new directory is built under a temporary name and then renamed. An existing directory
+        // is used in place, because it can be a mount point or a symlink, which a rename cannot
+        // replace.
         let sibling = names.is_none().then(|| directory.with_suffix(".tmp"));
         let target = sibling.as_ref().unwrap_or(&directory);
         if let Some(sibling) = &sibling {
@@ -151,13 +160,14 @@ impl Wal {
         open::open(directory, segment_bytes, None)
     }
 
-    /// Opens the log in a directory. The log may be etcd's. If a crash interrupted the last write,
-    /// the incomplete end is discarded and a copy of it is kept.
+    /// Opens the log in a directory. The log may have been written by etcd. If the last write is
+    /// torn, it is discarded, and a copy of the segment is saved.
     ///
     /// # Errors
     ///
-    /// [`Fault::Foreign`] if there is no log, [`Fault::Locked`] while the log or a reader of it is
-    /// open, [`Fault::Corrupt`] if the log has damage that a crash does not cause.
+    /// Returns [`Fault::Foreign`] if there is no log, [`Fault::Locked`] if the log or one of its
+    /// readers is still open, and [`Fault::Corrupt`] if the log has damage that a crash cannot
+    /// cause.
     pub fn open(
         files: Arc<dyn Files>,
         directory: &Path,
@@ -166,12 +176,13 @@ impl Wal {
         open::open(WalDirectory::new(files, directory), segment_bytes, None)
     }
 
-    /// Like [`open`](Self::open), for the log of this engine. If a copy was written over the
-    /// directory, this tells the copy's segments from those that were there.
+    /// Like [`open`](Self::open), but also takes the storage engine's progress. If a copy of the
+    /// log was written over the directory, that progress distinguishes the copy's segments from
+    /// leftover ones.
     ///
     /// # Errors
     ///
-    /// Those of [`open`](Self::open).
+    /// Returns the same errors as [`open`](Self::open).
     pub fn open_for_engine(
         files: Arc<dyn Files>,
         directory: &Path,
@@ -181,12 +192,12 @@ impl Wal {
         open::open(WalDirectory::new(files, directory), segment_bytes, Some(engine))
     }
 
-    /// Reads the consecutive entries of a damaged log from index `first` on, as far as they are
-    /// valid. It changes nothing.
+    /// Reads the consecutive entries of a damaged log from index `first` up to the first invalid
+    /// record. No file is modified.
     ///
     /// # Errors
     ///
-    /// When a file cannot be read.
+    /// Returns an error if a file cannot be read.
     pub fn salvage(
         files: Arc<dyn Files>,
         directory: &Path,
@@ -195,7 +206,8 @@ impl Wal {
         crate::salvage::valid_prefix(&WalDirectory::new(files, directory), first)
     }
 
-    /// The owner of a log that `open` has read, including its segments.
+    /// Creates the writer for a log that `open` has replayed. `contents` must already hold the
+    /// segments.
     pub(crate) fn from_replay(
         directory: WalDirectory,
         segment_bytes: u64,
@@ -225,7 +237,7 @@ impl Wal {
         }
     }
 
-    /// Describes the log for its new owner.
+    /// Wraps the log in an [`Opened`], together with the state that was recovered from disk.
     pub(crate) fn into_opened(self, repaired: Option<String>) -> Opened {
         let (runs, last) = {
             let contents = self.contents.lock();
@@ -281,8 +293,9 @@ impl Wal {
         Ok(())
     }
 
-    /// The segment with this name, unless the group goes to the current one. A write beyond the
-    /// allocated length would fail on a full disk, so the log moves on while it still has room.
+    /// Returns a new segment with this name if it is time to rotate, or `None` if the group goes to
+    /// the current segment. A write beyond the preallocated length would fail on a full disk, so
+    /// the log rotates while the segment still has space.
     fn next_segment(&mut self, name: SegmentName) -> Result<Option<Segment>, Fault> {
         let full_length = self.full_length();
         if self.end >= full_length {
@@ -294,14 +307,14 @@ impl Wal {
         Ok(allocated.map(|segment| segment.with_name(name, self.directory.path())))
     }
 
-    /// The length at which the current segment is full.
+    /// Returns the length at which the current segment is full.
     fn full_length(&self) -> u64 {
         self.segment.allocated_bytes.max(self.segment_bytes)
     }
 
     /// Writes and syncs the group, the marker and the hard state. They go to the end of the current
-    /// segment, or to the beginning of a new one. A new segment gets its name once its content is
-    /// durable.
+    /// segment, or to the start of `new_segment`. A new segment is renamed to its final name once
+    /// its content is durable.
     fn write_group(
         &mut self,
         marker: Option<&Marker>,
@@ -361,14 +374,15 @@ impl Wal {
         Ok(())
     }
 
-    /// Prepares the next segment in the background, so that no sync has to wait for its allocation.
+    /// Preallocates the next segment in the background, so that no sync has to wait for the
+    /// allocation.
     fn prepare_in_background(&mut self) {
         debug_assert!(self.prepared.is_none(), "the next segment is already being preallocated");
         let (sender, receiver) = sync_channel(1);
         let (directory, bytes) = (self.directory.clone(), self.segment_bytes);
         self.directory.files().run_in_background(Box::new(move || {
-            // If this fails, or if the disk lacks space for a whole segment, the owner tries again
-            // when it needs the segment, and reports the error. If the owner was dropped, the
+            // If this fails, or if the disk lacks space for a whole segment, the writer retries
+            // when it needs the segment, and reports any error then. If the writer was dropped, the
             // segment is not needed.
             match create_temp_segment(&directory, bytes) {
                 Ok(segment) if segment.allocated_bytes == bytes => drop(sender.send(segment)),
@@ -389,8 +403,8 @@ impl Wal {
 
     /// Removes the segments that contain no entries after the marker.
     ///
-    /// They share one sync, because appends wait meanwhile. A crash before it can bring back any of
-    /// them, and `open` discards those before a gap.
+    /// The removals share one directory fsync, because appends are blocked meanwhile. A crash
+    /// before that fsync can bring back any of the segments; `open` discards those before a gap.
     pub(crate) fn remove_trimmed(&mut self) -> Result<(), Fault> {
         let (mut contents, mut trimmed) = (self.contents.lock(), Vec::new());
         while contents
@@ -407,13 +421,13 @@ impl Wal {
             segment.prepare_removal();
             self.directory.remove(&segment.name.to_string())
         });
-        // Closing a removed file may truncate it. Without a sync, a crash can bring its name back,
-        // so after a fault the files stay open until the process exits.
+        // Closing a removed file may truncate it. Without a directory fsync, a crash could bring
+        // the truncated file back. So after a fault, the files stay open until the process exits.
         removed.and_then(|()| self.directory.sync()).inspect_err(|_| mem::forget(trimmed))
     }
 }
 
-/// Writes zeros from this offset on, within the allocated range. Returns their end.
+/// Writes zeros starting at `at`, within the preallocated range. Returns the offset after them.
 fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
     let end = segment.allocated_bytes.min(at + ZERO_FILL_BYTES);
     while at < end {
@@ -424,7 +438,8 @@ fn zero_fill(segment: &Segment, mut at: u64) -> Result<u64, Fault> {
     Ok(at)
 }
 
-/// Creates an empty segment under a temporary name, which is removed when the log is opened again.
+/// Creates and preallocates an empty segment under a temporary name. If the file is never renamed,
+/// the next `open` removes it.
 fn create_temp_segment(directory: &WalDirectory, bytes: u64) -> Result<Segment, Fault> {
     let file = directory.create(PREPARED_NAME)?;
     let mut segment = Segment::new(SegmentName::FIRST, directory.path().join(PREPARED_NAME), file);
@@ -449,8 +464,8 @@ impl RaftLog for Wal {
                     wal.group_bytes -= replaced.data.len();
                 }
                 wal.group_bytes += entries.iter().map(|entry| entry.data.len()).sum::<usize>();
-                // `contents` has its own list for readers, so the owner encodes `group` without a
-                // lock. Both lists share the entries' data.
+                // `contents` has its own list for readers, so that the writer can encode `group`
+                // without the lock. Both lists share the entries' data.
                 wal.group.extend_from_slice(entries);
             }
             if let Some(hard_state) = hard_state {
@@ -507,7 +522,8 @@ impl RaftLog for Wal {
                 segment.prepare_removal();
                 wal.directory.remove(&segment.name.to_string())?;
             }
-            // Once entries follow, the former segments would look like an old copy of the log.
+            // Make the removals durable now. If the old segments came back after new entries were
+            // appended, they would look like an old copy of the log.
             wal.directory.sync()
         })
     }
@@ -531,7 +547,7 @@ impl Drop for Wal {
         }
         let _unacknowledged = self.run_unless_failed(|wal| wal.flush(None));
         if self.prepared.take().is_some_and(|receiver| receiver.recv().is_ok()) {
-            // If this fails, the next start removes the file.
+            // If this fails, the next `open` removes the file.
             let _best_effort = self.directory.remove(PREPARED_NAME);
         }
     }

@@ -1,4 +1,5 @@
-//! The log on a file system that loses unsynced data in a power cut.
+//! Runs the Raft log test suite against the WAL on a file system that loses unsynced data in a
+//! power cut.
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use raftlog::{Fault, Identity, Opened, RaftLog, suite};
 use raftlog_wal::Wal;
 use raftlog_wal::files::{FsyncMode, OsFiles};
 
-/// Small, so that the log often starts a new segment.
+/// A small segment size, so that the log rotates often.
 const SEGMENT_BYTES: u64 = 4096;
 
 const FILES: OsFiles = OsFiles { syncs: FsyncMode::Real };

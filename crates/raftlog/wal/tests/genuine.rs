@@ -1,4 +1,5 @@
-//! Genuine etcd reads logs of this crate, and this crate reads etcd's.
+//! Tests with a real etcd binary: etcd reads WALs written by this crate, and this crate reads
+//! etcd's.
 //!
 //! etcd 3.5.1 can start from the log alone. If the segments in the `wal` directory go back to the
 //! beginning, it reports "No snapshot found. Recovering WAL from scratch!", creates a new database
@@ -6,8 +7,8 @@
 //! bootstrap writes: the member as a configuration change with its JSON, followed by the commands.
 //!
 //! etcd cannot start from a trimmed log without its first segments ("wal: file not found"). It
-//! needs a `.snap` file that matches one of the log's markers, and a database with the same
-//! progress. If etcd itself creates them, it starts, as the second test shows.
+//! needs a `.snap` file that matches one of the log's snapshot markers, and a database with the
+//! same applied index. If etcd has created these itself, it starts, as the second test shows.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -68,7 +69,7 @@ fn files() -> Arc<dyn Files> {
     Arc::new(OsFiles { syncs: FsyncMode::Real })
 }
 
-/// The entries that etcd writes in its bootstrap and its first term, followed by some puts.
+/// Returns the entries that etcd writes during bootstrap and its first term, followed by some puts.
 fn bootstrap_entries(member: &Etcd) -> Vec<Entry> {
     let json =
         format!(r#"{{"id":{},"peerURLs":["{}"],"name":"m1"}}"#, IDENTITY.node.0, member.0.peer_url);
@@ -130,7 +131,7 @@ fn append_and_close(mut opened: Opened, data: Bytes) {
     write(&mut *opened.log, &[Entry { kind: EntryKind::Normal, term, index, data }]);
 }
 
-/// All keys and values that etcd returns.
+/// Reads all keys and values from etcd.
 fn all_key_values(member: &Etcd) -> Vec<(String, String)> {
     let stdout = member.etcdctl(&["get", "", "--prefix"]);
     let lines: Vec<&str> = stdout.lines().collect();
@@ -197,7 +198,8 @@ fn etcd_starts_from_a_trimmed_multi_segment_log_with_its_own_snapshot() {
     let before = count_segments(&member.wal_dir());
     assert!(before > 10, "{before}");
 
-    // It varies when etcd takes a snapshot. The log uses the marker of that snapshot.
+    // The timing of etcd's snapshots varies, so restart it until the log has a recent snapshot
+    // marker.
     let opened = (0..20).find_map(|_| {
         let etcd = member.start();
         assert_eq!(all_key_values(&member).len(), 200);

@@ -1,4 +1,4 @@
-//! What a crash may lose, and what it must not.
+//! Tests of what a Raft log may lose in a crash, and what it must preserve.
 
 use units::HardState;
 
@@ -32,7 +32,7 @@ pub fn a_crash_leaves_a_prefix<S: Subject>(subject: impl Fn() -> S) {
     }
 }
 
-/// The newest synced hard state survives, with or without entries beside it.
+/// The newest synced hard state survives, whether or not entries were appended with it.
 pub fn hard_states_survive<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
@@ -54,7 +54,8 @@ pub fn hard_states_survive<S: Subject>(subject: impl Fn() -> S) {
     assert_eq!(open_log(&subject).hard_state, hard_state(6, 9), "the commit index never goes back");
 }
 
-/// A log that is open cannot be opened again, because two owners would overwrite each other's data.
+/// A log that is open cannot be opened again, because two writers would overwrite each other's
+/// data.
 pub fn a_second_opener_is_refused<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let log = create_log(&subject);

@@ -1,4 +1,4 @@
-//! Appending entries and reading them back.
+//! Tests of appending entries to a Raft log and reading them back.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{Marker, TermRun};
 
-/// A new log is empty, also after a restart.
+/// A new log is empty, and stays empty after a restart.
 pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     for start in 0..3 {
@@ -29,7 +29,7 @@ pub fn a_new_log_is_empty<S: Subject>(subject: impl Fn() -> S) {
     assert!(subject.create(super::IDENTITY).is_err(), "a log never replaces another one");
 }
 
-/// Appended entries are readable at once, after a sync, and after a restart.
+/// Appended entries are readable immediately, after a sync, and after a restart.
 pub fn entries_are_found_again<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);
@@ -50,8 +50,7 @@ pub fn entries_are_found_again<S: Subject>(subject: impl Fn() -> S) {
     assert_eq!(contents(&*reopened.log.reader()), expected, "read after a start");
 }
 
-/// An append at an index that the log holds truncates the log from there on, synced entries
-/// included.
+/// An append at an existing index truncates the log from there on, including synced entries.
 pub fn an_append_truncates<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);

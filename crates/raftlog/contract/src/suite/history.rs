@@ -1,4 +1,5 @@
-//! Random sequences of operations and crashes, compared with a model.
+//! A model-based test: runs random sequences of log operations and crashes, and compares the log
+//! with a simple list.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -12,8 +13,8 @@ use crate::{Fault, Marker, Opened, RaftLog, TermRun};
 const SEEDS: u64 = 100;
 const STEPS: u64 = 80;
 
-/// The log always shows the same entries as a simple list. After a crash it shows the entries that
-/// the list had at some moment since the last sync.
+/// The log always returns the same entries as the model. After a crash, it returns the entries that
+/// the model had at some point since the last sync.
 pub fn random_histories_match_a_model<S: Subject>(subject: impl Fn() -> S) {
     for seed in 0..SEEDS {
         let subject = subject();
@@ -25,7 +26,7 @@ pub fn random_histories_match_a_model<S: Subject>(subject: impl Fn() -> S) {
 }
 
 struct ModelTest {
-    /// `None` only while the log is being opened again.
+    /// `None` only while the log is being reopened.
     log: Option<Box<dyn RaftLog>>,
     random: fastrand::Rng,
     seed: u64,
@@ -34,14 +35,14 @@ struct ModelTest {
     /// The newest term used.
     term: u64,
     marker: Marker,
-    /// The markers given to calls that the power failure interrupted. Any later start may find
-    /// them.
+    /// The markers of trims and installs that a power failure interrupted. Any later restart may
+    /// find them.
     unconfirmed_markers: Vec<Marker>,
-    /// The states since the last sync. The first one is durable, and readers must see the last one.
-    /// Each differs from its predecessor by one entry or by one install.
+    /// The model's states since the last sync. The first one is durable, and readers must see the
+    /// last one. Each differs from its predecessor by one entry or by one install.
     states: Vec<ModelLogState>,
-    /// The last synced hard state and all later ones, each with the index of its moment in
-    /// `moments`.
+    /// The last synced hard state and all later ones, each with the position in `states` at which
+    /// it was appended.
     hard_states: Vec<(usize, HardState)>,
 }
 
@@ -187,8 +188,8 @@ impl ModelTest {
         assert_eq!(reopened.last, position(term, expected.last()), "seed {}", self.seed);
         let first = reopened.log.reader().bounds().0;
         assert_eq!(Some(reopened.runs), expected.runs_from(first), "seed {}", self.seed);
-        // If the power failed after the marker was written and before its commit index was, a later
-        // start uses the marker once the commit index has reached it.
+        // The power may have failed after a marker was written, but before its commit index was. A
+        // later restart then uses that marker once the commit index has reached it.
         self.unconfirmed_markers.retain(|unconfirmed| {
             let Position { term, index } = unconfirmed.position;
             index > self.marker.position.index && expected.term(index.0) == Some(term.0)
@@ -196,7 +197,7 @@ impl ModelTest {
         self.log = Some(reopened.log);
     }
 
-    /// Finds the last moment since the sync that matches the opened log.
+    /// Returns the position of the last model state since the sync that matches the reopened log.
     fn matching_state(&self, reopened: &Opened) -> usize {
         let reader = reopened.log.reader();
         let ((first, last), actual) = (reader.bounds(), contents(&*reader));
@@ -234,8 +235,8 @@ impl ModelTest {
         self.hard_states = vec![(0, self.hard_state())];
     }
 
-    /// The highest index known to be committed. A marker's entry is committed, even if the log has
-    /// lost the commit index that said so.
+    /// Returns the highest index known to be committed. A marker's entry is committed, even if the
+    /// log has lost the hard state that said so.
     fn commit_floor(&self) -> u64 {
         let unconfirmed =
             self.unconfirmed_markers.iter().map(|marker| marker.position.index.0).max();

@@ -1,4 +1,4 @@
-//! Trimming the log's head, and continuing after a snapshot.
+//! Tests of trimming the head of a Raft log, and of installing a snapshot.
 
 use units::{HardState, Index};
 
@@ -96,7 +96,7 @@ pub fn an_install_forgets_everything<S: Subject>(subject: impl Fn() -> S) {
     }
 }
 
-/// An install is durable without a later sync, also in a new log.
+/// An install is durable without a later sync, even in a new log.
 pub fn an_install_is_durable<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
     let mut log = create_log(&subject);

@@ -1,4 +1,4 @@
-//! Reading concurrently with the owner.
+//! Tests of read limits, and of reading a Raft log concurrently with its writer.
 
 use std::sync::{Arc, Weak};
 use std::thread;
@@ -42,7 +42,7 @@ pub fn reads_stay_within_their_bounds<S: Subject>(subject: impl Fn() -> S) {
     );
 }
 
-/// While the owner appends, truncates, syncs and trims, readers on other threads see only whole
+/// While the writer appends, truncates, syncs and trims, readers on other threads see only whole
 /// entries, each as it was appended.
 pub fn readers_run_beside_the_owner<S: Subject>(subject: impl Fn() -> S) {
     let subject = subject();
@@ -92,7 +92,7 @@ fn read_while(is_running: &Weak<()>, reader: Arc<dyn LogReader>) {
                     assert_eq!(*item, entry(item.term.0, index), "an entry is read as appended");
                 }
             }
-            // The owner trimmed or truncated the log after `bounds` returned.
+            // The writer trimmed or truncated the log after `bounds` returned.
             Err(ReadError::Trimmed { .. } | ReadError::Missing { .. }) => {}
             Err(ReadError::Fault(fault)) => panic!("{fault}"),
         }

@@ -1,4 +1,5 @@
-//! The work of a log whose disk records images, and what each image must contain.
+//! The power failure test for Raft logs. It runs a workload on a disk that records its state at
+//! each sync, and then checks what the log recovers from those states.
 
 use std::path::Path;
 
@@ -9,11 +10,12 @@ use units::{ClusterId, Entry, EntryKind, HardState, Index, NodeId, Position, Ter
 use crate::{KeyValueStore, KeyedLog};
 
 const IDENTITY: Identity = Identity { node: NodeId(3), cluster: ClusterId(4) };
-/// With these numbers, a store writes several files, and uses the space of trimmed entries again.
+/// The workload is large enough that a store writes several files, and reuses the space of trimmed
+/// entries.
 const STEPS: u64 = 60;
 const GROUP_ENTRIES: u64 = 24;
 
-/// The states that a log has had, each with the disk's number of syncs when it was acknowledged.
+/// The successive states of a log, each with the disk's sync count at the time it was acknowledged.
 pub struct LogHistory(Vec<(u64, ExpectedLogState)>);
 
 #[derive(Clone, Default, PartialEq)]
@@ -25,8 +27,8 @@ struct ExpectedLogState {
 }
 
 impl LogHistory {
-    /// Creates a log, and lets it append, truncate, trim and install. `disk_syncs` returns the
-    /// number of syncs that the disk has completed.
+    /// Creates a log, and runs a workload of appends, truncations, trims and installs. `disk_syncs`
+    /// returns the number of syncs that the disk has completed.
     pub fn record<S: KeyValueStore>(
         directory: &Path,
         options: &S::Options,
@@ -47,13 +49,13 @@ impl LogHistory {
         Self(states)
     }
 
-    /// Checks a log whose disk has lost its power after this number of syncs. The log must have the
-    /// last acknowledged state or a later one. It must also keep that state and a further group
-    /// when `crash` ends it with another power cut.
+    /// Checks a log whose disk lost power after `disk_syncs` syncs. The log must recover the last
+    /// acknowledged state or a later one. That state, and one more append, must then survive
+    /// further power failures, which `crash` simulates.
     ///
     /// # Errors
     ///
-    /// The log refuses to open.
+    /// Returns the fault if the log fails to open.
     pub fn check<S: KeyValueStore>(
         &self,
         directory: &Path,
@@ -71,7 +73,8 @@ impl LogHistory {
         let mut recovered = ExpectedLogState::read_from(&opened);
         let step = self.0.iter().rposition(|(_, state)| *state == recovered);
         assert!(step.is_some() && step >= synced, "step {synced:?} was synced, {step:?} is left");
-        // A member acknowledges the entries that it finds, without writing them again.
+        // A member acknowledges recovered entries without rewriting them, so they must already be
+        // durable.
         crash(opened.log);
         opened = open()?;
         assert!(
@@ -98,7 +101,7 @@ impl ExpectedLogState {
         Self { hard_state: opened.hard_state, marker: opened.marker.clone(), entries }
     }
 
-    /// Replaces the uncommitted entries with a group of the next term, and commits most of it.
+    /// Replaces the uncommitted entries with new ones from the next term, and commits most of them.
     fn append(&mut self, log: &mut dyn RaftLog) {
         let (term, commit) = (Term(self.hard_state.term.0 + 1), self.hard_state.commit.0);
         let entry = |index| Entry {

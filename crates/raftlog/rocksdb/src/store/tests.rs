@@ -1,4 +1,4 @@
-//! Which files are removed immediately, and which are kept.
+//! Tests which SST files a trim deletes immediately, and which it keeps.
 
 use keyedlog::KeyValueStore;
 use rocksdb::CompactOptions;
@@ -9,7 +9,7 @@ use super::*;
 const SMALL: Options =
     Options { cache_bytes: 64 << 10, memtable_bytes: 64 << 10, skips_syncs: false };
 
-/// The key of an entry with this number.
+/// Returns an entry key that ends with this number.
 fn key(number: u32) -> EntryKey {
     let mut key = [0xff; size_of::<EntryKey>()];
     let at = key.len() - size_of::<u32>();
@@ -17,7 +17,7 @@ fn key(number: u32) -> EntryKey {
     key
 }
 
-/// Creates a store with ten keys in a single file, below the level for new files.
+/// Creates a store with ten keys in a single SST file below level 0.
 fn store_with_one_file() -> (TempDir, RocksdbStore) {
     let temp_dir = tempfile::tempdir().expect("there is room for a directory");
     let store = RocksdbStore::create(temp_dir.path(), &SMALL).expect("there is room");
@@ -25,8 +25,7 @@ fn store_with_one_file() -> (TempDir, RocksdbStore) {
     store.write(WriteGroup { puts, deleted: None }).expect("it is written");
     store.database.flush().expect("it is written");
     let mut options = CompactOptions::default();
-    // Otherwise, RocksDB only moves a file from which it would omit nothing, and leaves it in its
-    // level.
+    // Force a rewrite. Otherwise RocksDB at most moves a file that has nothing to drop.
     options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
     store.database.compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
     let files = store.database.live_files().expect("they are listed");

@@ -1,4 +1,4 @@
-//! Tests of the log in RocksDB: the suite, and this crate's own guarantees.
+//! Tests of the RocksDB Raft log: the conformance suite, and the detection of lost data.
 
 use raftlog_rocksdb::Options;
 
@@ -6,7 +6,7 @@ use raftlog_rocksdb::Options;
 const SMALL: Options =
     Options { cache_bytes: 64 << 10, memtable_bytes: 64 << 10, skips_syncs: false };
 
-/// Missing data is detected.
+/// Tests that lost data is detected.
 mod directories {
     use std::path::Path;
 
@@ -35,8 +35,8 @@ mod directories {
         assert!(RocksdbLog::open(&log.directory, &SMALL).is_ok(), "no data is missing");
     }
 
-    /// A process that ends without syncs loses nothing. The log would detect a loss and fail to
-    /// open.
+    /// Even without fsync, written entries survive the process. The log would detect a loss, and
+    /// fail to open.
     #[test]
     fn without_fsync_a_process_exit_loses_no_entries() {
         let options = Options { skips_syncs: true, ..SMALL };
@@ -45,7 +45,7 @@ mod directories {
     }
 }
 
-/// Runs the suite of all logs on real files.
+/// Runs the tests that all Raft logs share, on real files.
 mod suite {
     use raftlog_rocksdb::RocksdbStore;
 

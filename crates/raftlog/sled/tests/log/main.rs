@@ -1,11 +1,11 @@
-//! Tests of the log in `sled`: the suite, and this crate's own guarantees.
+//! Tests of the `sled` Raft log: the conformance suite, and the detection of lost data.
 
 use raftlog_sled::{Options, PowerFailure};
 
 const OPTIONS: Options =
     Options { cache_bytes: 1 << 20, power_failure: PowerFailure::MayCostTheLog };
 
-/// Missing data is detected.
+/// Tests that lost data is detected.
 mod directories {
     use std::fs;
     use std::path::Path;
@@ -41,7 +41,7 @@ mod directories {
     }
 }
 
-/// Runs the suite of all logs on real files.
+/// Runs the tests that all Raft logs share, on real files.
 mod suite {
     use raftlog_sled::SledStore;
 

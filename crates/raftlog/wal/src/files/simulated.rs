@@ -1,4 +1,5 @@
-//! A simulated disk whose failures are derived from a seed.
+//! An in-memory file system for testing the WAL. It injects crashes, torn writes and I/O errors,
+//! deterministically from a seed.
 
 mod node;
 
@@ -18,10 +19,10 @@ const ROOT: u64 = 0;
 /// Files and directories in memory, with a page cache that a crash discards. Clones refer to the
 /// same disk.
 ///
-/// Writes, lengths and names are durable after a sync of their file or directory. At a crash, the
-/// seed decides for each unsynced sector, length and change of a name whether it survives. The
-/// decisions are independent. So a file can keep its new length and lose its content, or lose its
-/// name and keep both. The same seed and the same calls produce the same disk.
+/// File data, file lengths and directory entries are durable after a sync of their file or
+/// directory. At a crash, the seed decides independently for each unsynced sector, length and
+/// directory change whether it survives. So a file can keep its new length and lose its content, or
+/// keep both and lose its directory entry. The same seed and the same calls produce the same disk.
 #[derive(Clone)]
 pub struct SimulatedDisk(Arc<Mutex<SimulatedDiskState>>);
 
@@ -38,18 +39,18 @@ pub enum DiskCallKind {
     Sync,
 }
 
-/// Counts the failures that the disk has simulated and that its users cannot see.
+/// Counters of the injected failures whose effects the code under test cannot observe directly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HiddenFailures {
     /// Truncated files that had their old length again after a crash.
     pub truncations_undone: u64,
     /// Extended files whose new length a crash discarded.
     pub lengths_lost: u64,
-    /// Writes of which one sector went to another place.
+    /// Writes of which one sector landed at the wrong location.
     pub misdirected: u64,
-    /// Changes of names that a crash discarded.
+    /// Directory changes (creations, renames and removals) that a crash discarded.
     pub names_lost: u64,
-    /// Discarded changes of names for which a later change in the same directory survived.
+    /// Discarded directory changes for which a later change in the same directory survived.
     pub names_reordered: u64,
     /// Failed syncs after which dirty pages were dropped.
     pub pages_dropped: u64,
@@ -67,7 +68,7 @@ struct SimulatedDiskState {
     nodes: BTreeMap<u64, Inode>,
     next_node: u64,
     next_handle: u64,
-    /// Increases with each crash. Handles of an earlier boot return errors.
+    /// Incremented by each crash or kill. Handles opened before that return errors.
     boot: u64,
     /// The number of calls so far that change or sync something.
     change_count: u64,
@@ -77,7 +78,7 @@ struct SimulatedDiskState {
     /// Whether the next write is misdirected.
     misdirect_pending: bool,
     capacity: u64,
-    /// Whether any call of the running programs has failed.
+    /// Whether any call has failed since the last crash or kill.
     has_failed: bool,
     hidden_failures: HiddenFailures,
 }
@@ -115,13 +116,13 @@ impl SimulatedDisk {
         self.disk().crash();
     }
 
-    /// Ends the programs that use the disk, without a power failure. Unsynced changes stay visible,
-    /// and they stay unsynced.
+    /// Simulates killing the processes that use the disk, without a power failure. Unsynced changes
+    /// stay visible, and they stay unsynced.
     pub fn kill(&self) {
         self.disk().kill_processes();
     }
 
-    /// The number of calls so far that changed or synced something.
+    /// Returns the number of calls so far that changed or synced something.
     #[must_use]
     pub fn change_count(&self) -> u64 {
         self.disk().change_count
@@ -136,35 +137,36 @@ impl SimulatedDisk {
     }
 
     /// Makes the power fail during the next call that changes or syncs something, unless a failure
-    /// is scheduled earlier. Programs that still run cannot change anything afterwards.
+    /// is scheduled earlier. Processes that still run cannot change anything afterwards.
     pub fn power_off_now(&self) {
         let mut disk = self.disk();
         let now = disk.change_count;
         disk.power_off_at = Some(disk.power_off_at.map_or(now, |last| last.min(now)));
     }
 
-    /// Misdirects one sector of the next write: it replaces another sector of the same or another
-    /// file, and its own place keeps the old content. The write reports success.
-    /// [`Self::hidden_failures`] tells whether a write was misdirected.
+    /// Misdirects one sector of the next write: the data overwrites another sector of the same or
+    /// another file, and the intended sector keeps its old content. The write reports success.
+    /// [`Self::hidden_failures`] counts the misdirected writes.
     pub fn misdirect_next(&self) {
         self.disk().misdirect_pending = true;
     }
 
-    /// Whether the misdirected write that [`Self::misdirect_next`] requested has not happened yet.
+    /// Returns whether the misdirected write that [`Self::misdirect_next`] requested is still
+    /// pending.
     #[must_use]
     pub fn is_misdirect_pending(&self) -> bool {
         self.disk().misdirect_pending
     }
 
-    /// Whether any call of the programs that use the disk has failed.
+    /// Returns whether any call has failed since the last crash or kill.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.disk().has_failed
     }
 
-    /// Whether a file contains a damaged byte: one that [`Self::flip_bits`] changed, or that a
-    /// misdirected write replaced or failed to write. Damage ends when the byte is overwritten or
-    /// truncated, or when the file is removed.
+    /// Returns whether any file contains a damaged byte: one that [`Self::flip_bits`] changed, or
+    /// that a misdirected write replaced or failed to write. The damage disappears when the byte is
+    /// overwritten or truncated, or when the file is removed.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         let disk = self.disk();
@@ -195,7 +197,7 @@ impl SimulatedDisk {
         Some(Self(Arc::new(Mutex::new(disk))))
     }
 
-    /// The failures simulated so far.
+    /// Returns the counts of the failures injected so far.
     #[must_use]
     pub fn hidden_failures(&self) -> HiddenFailures {
         self.disk().hidden_failures
@@ -212,11 +214,11 @@ impl SimulatedDisk {
         self.disk().capacity = bytes;
     }
 
-    /// Damages a byte by flipping `bits`, on the disk and in the cache.
+    /// Simulates bit rot by flipping `bits` in one byte, both on disk and in the page cache.
     ///
     /// # Errors
     ///
-    /// An error if the file has no such byte.
+    /// Returns an error if the file has no such byte.
     pub fn flip_bits(&self, path: &Path, offset: u64, bits: u8) -> io::Result<()> {
         let mut disk = self.disk();
         let node = disk.find(path)?;
@@ -408,7 +410,8 @@ impl File for SimulatedFile {
 }
 
 impl SimulatedFile {
-    /// Determines the result of a change after which the file has at least the length `len`.
+    /// Decides the outcome of a call that leaves the file at least `len` bytes long. Fails if that
+    /// would exceed the disk's capacity.
     fn start_change(&self, call: DiskCallKind, len: u64) -> io::Result<DiskCallOutcome> {
         let mut disk = self.disk.disk();
         disk.check_boot(self.boot)?;
@@ -448,7 +451,7 @@ impl Drop for SimulatedFile {
     }
 }
 
-/// The result of a change.
+/// The simulated outcome of a call that changes or syncs something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DiskCallOutcome {
     Done,
@@ -469,7 +472,7 @@ impl DiskCallOutcome {
 }
 
 impl SimulatedDiskState {
-    /// Counts a change and determines its result.
+    /// Counts a call that changes or syncs something, and decides its outcome.
     fn next_outcome(&mut self, call: DiskCallKind) -> io::Result<DiskCallOutcome> {
         let call_number = self.change_count;
         self.change_count += 1;
@@ -488,8 +491,8 @@ impl SimulatedDiskState {
         }
         self.failing_call = None;
         match call {
-            // A change of a name happens completely or not at all. The other calls can fail
-            // halfway.
+            // A directory change is atomic, so it fails without any effect. The other calls can
+            // fail halfway.
             DiskCallKind::Namespace => Err(disk_failed()),
             DiskCallKind::Read | DiskCallKind::Sync | DiskCallKind::Write => {
                 Ok(DiskCallOutcome::Failed)
@@ -525,10 +528,10 @@ impl SimulatedDiskState {
         self.kill_processes();
     }
 
-    /// Picks the sector of a write that will be misdirected, and returns its current content. The
-    /// sector is one of the first of the write.
+    /// Picks the sector to misdirect from the first few sectors of a write, and returns it with its
+    /// current content. Returns `None` if no misdirection is pending.
     fn pick_misdirected_sector(&mut self, node: u64, written: Range<u64>) -> Option<(u64, Sector)> {
-        /// A page.
+        /// The number of sectors in a page.
         const CANDIDATE_SECTORS: u64 = 8;
         if !self.misdirect_pending || written.is_empty() {
             return None;
@@ -538,7 +541,8 @@ impl SimulatedDiskState {
         Some((sector, self.file_data(node).ok()?.sector(sector)))
     }
 
-    /// Moves the data just written to a sector to another sector that is in use, if there is one.
+    /// Moves the data that was just written to `sector` to a random other sector in use, if there
+    /// is one, and restores `sector` to `before`.
     fn misdirect(&mut self, node: u64, sector: u64, before: &Sector) {
         let in_use = self.nodes.iter().flat_map(|(id, node)| {
             let sectors = match node {
@@ -550,7 +554,7 @@ impl SimulatedDiskState {
         let others: Vec<(u64, u64)> = in_use.filter(|other| *other != (node, sector)).collect();
         let Ok(content) = self.file_data(node) else { return };
         let written = content.sector(sector);
-        // Misdirected data must make a difference, where it is missing or where it was written.
+        // A write that changed nothing is not misdirected, because its absence would not show.
         if others.is_empty() || written.reads_same_as(before) {
             return;
         }
@@ -619,7 +623,7 @@ impl SimulatedDiskState {
         Ok(node)
     }
 
-    /// Returns the directory that contains a path's last name, and that name.
+    /// Returns the node of the path's parent directory, and the path's last component.
     fn parent(&mut self, path: &Path) -> io::Result<(u64, String)> {
         let name = path.file_name();
         let name =

@@ -1,4 +1,4 @@
-//! The operating system's files.
+//! Implements the WAL's file system interface with the operating system's files.
 
 use std::fs;
 use std::io;
@@ -11,7 +11,7 @@ use home::{LockMode, LockableFile, SoleLink};
 
 use super::{File, Files};
 
-/// The operating system's files.
+/// The real file system.
 #[derive(Clone, Copy, Debug)]
 pub struct OsFiles {
     /// Whether syncs reach the disk.
@@ -23,15 +23,16 @@ pub struct OsFiles {
 pub enum FsyncMode {
     /// A sync waits until the data is durable.
     Real,
-    /// A sync does nothing. Acknowledged data survives the end of the process, but not a crash of
-    /// the machine (etcd's `--unsafe-no-fsync`).
+    /// A sync does nothing. Acknowledged data survives a process exit, but not a machine crash
+    /// (etcd's `--unsafe-no-fsync`).
     Skipped,
 }
 
 struct OsFile {
     file: LockableFile,
     syncs: FsyncMode,
-    /// Set when the log removes the file.
+    /// Set when the log is about to remove the file. It holds `Some` if the file had no other hard
+    /// link, so that it may be truncated on drop.
     removed: OnceLock<Option<SoleLink>>,
 }
 
@@ -97,13 +98,13 @@ impl Drop for OsFile {
     }
 }
 
-/// How often an interrupted allocation is tried. If a timer keeps sending signals, the allocation
-/// may never succeed.
+/// The maximum number of attempts at an interrupted `fallocate`. If a timer keeps sending signals,
+/// the call may never succeed.
 #[cfg(target_os = "linux")]
 const ALLOCATE_ATTEMPTS_MAX: usize = 8;
 
-/// Calls `allocate` until it succeeds. Returns `false` if it cannot succeed, because some file
-/// systems lack the call, and signals may interrupt every attempt. The caller then extends the file
+/// Calls `allocate`, and retries if a signal interrupts it. Returns `false` if the file system does
+/// not support the call, or if every attempt is interrupted. The caller then extends the file
 /// without reserving space, as etcd does.
 #[cfg(target_os = "linux")]
 fn try_allocate(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<bool> {
@@ -121,7 +122,8 @@ fn try_allocate(mut allocate: impl FnMut() -> nix::Result<()>) -> io::Result<boo
 }
 
 impl File for OsFile {
-    /// Takes the same kind of lock as etcd, so that the two programs cannot open one log together.
+    /// Takes the same kind of lock as etcd, so that etcd and etcdd cannot open one log at the same
+    /// time.
     fn lock(&self) -> io::Result<bool> {
         match self.file.try_lock_ofd(LockMode::Exclusive) {
             Ok(()) => Ok(true),
@@ -177,7 +179,7 @@ impl File for OsFile {
 
     fn sync(&self) -> io::Result<()> {
         match self.syncs {
-            // This also makes a new length durable, but skips the timestamps.
+            // `fdatasync` also makes a new length durable, but skips the timestamps.
             FsyncMode::Real => self.file.sync_data(),
             FsyncMode::Skipped => Ok(()),
         }

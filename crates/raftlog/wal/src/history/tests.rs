@@ -5,7 +5,7 @@ use super::rebuild_log;
 use crate::contents::EntryLocation;
 use crate::replay::ReplayedRecord;
 
-/// Entries of one term, from the first index to the last.
+/// Returns the entries `first..=last`, all with the same term.
 fn entries(term: u64, first: u64, last: u64) -> Vec<ReplayedRecord> {
     let location = |index| EntryLocation::new(1, index * 100, 0).expect("it is small");
     (first..=last)
@@ -22,7 +22,8 @@ fn position(term: u64, index: u64) -> Position {
     Position { term: Term(term), index: Index(index) }
 }
 
-/// The marker's index, the indexes of the first and the last entry, and the runs of terms.
+/// The marker's index, the first and last entry indexes, and the first index and term of each term
+/// run.
 type LogSummary = (u64, u64, u64, Vec<(u64, u64)>);
 
 fn rebuild(items: &[Vec<ReplayedRecord>], commit: u64) -> Result<LogSummary, String> {

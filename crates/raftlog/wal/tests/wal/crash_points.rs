@@ -1,5 +1,5 @@
-//! The power fails at each call in turn. A later start must find the state before or after the
-//! operation.
+//! Cuts the power at every disk call of a WAL operation. The reopened log must be in the state
+//! before or after the operation.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use super::world::{World, contents, entry, fill, hard_state, marker, store};
 
 const SEEDS: u64 = 12;
 
-/// Creates and prepares a log, lets the power fail at each call of `operation` in turn, and checks the
-/// log that the next start opens. Ends once `operation` completes before the power fails.
+/// For each disk call that `operation` makes, prepares a new log, cuts the power at that call,
+/// reopens the log and runs `check` on it. Stops once `operation` completes before the power fails.
 fn crash_at_each_call(
     prepare: impl Fn(&mut dyn RaftLog),
     operation: impl Fn(&mut dyn RaftLog) -> bool,
@@ -41,7 +41,7 @@ fn crash_at_each_call(
     }
 }
 
-/// Enough entries for two segments and the beginning of a third.
+/// Writes enough entries to fill two segments and start a third.
 fn write_nine_entries(log: &mut dyn RaftLog) {
     fill(log, 9, 100);
 }

@@ -1,4 +1,4 @@
-//! Disks that report errors, lose or change data, or are full.
+//! Tests the WAL on disks that report errors, lose or corrupt data, or are full.
 
 use raftlog::{Fault, ReadError};
 use raftlog_wal::files::DiskCallKind;
@@ -51,9 +51,10 @@ fn every_operation_fails_after_an_io_error() {
     }
 }
 
-/// A sync failed and the process ended, but not the machine. The data is still in the page cache,
-/// the cache will not write it again, and another sync succeeds. If a start shows the data, it must
-/// have written it again, because the member may acknowledge it without another sync.
+/// An fsync fails and the process exits, but the machine keeps running. The data is still in the
+/// page cache, but is never written back, and a later fsync succeeds. If the reopened log returns
+/// this data, it must have rewritten it, because the member may acknowledge it without another
+/// sync.
 #[test]
 fn entries_that_are_read_after_a_failed_sync_are_durable() {
     let mut cached_entries = 0;
@@ -167,7 +168,8 @@ fn a_flipped_bit_never_yields_a_corrupt_entry() {
     let reader = log.reader();
     let path = world.segments().pop().expect("there is a segment");
     let frames = frames(&world.bytes(&path));
-    // After the head (checksum, metadata, marker) come three entries and a hard state.
+    // After the header (checksum and metadata) and the initial marker come three entries and a hard
+    // state.
     assert_eq!(frames.len(), 3 + 3 + 1 + 1);
     for at in frames[4]..frames[5] {
         for bit in 0..8 {
@@ -213,7 +215,8 @@ fn votes_are_stored_on_a_full_disk_wherever_the_segment_ends() {
         let world = World::new(1, 65_536);
         let mut log = world.create().expect("creates").log;
         fill(&mut *log, count, 1_990);
-        // A restart gives up the next segment, and then another program takes all space.
+        // Closing the log releases the preallocated next segment. Then another process fills the
+        // disk.
         drop(log);
         let used = world.segments().iter().map(|path| world.bytes(path).len() as u64).sum();
         world.disk.set_capacity(used);

@@ -1,4 +1,4 @@
-//! Logs written by genuine etcd (see `tests/fixtures/make.py`).
+//! Reads WALs recorded from real etcd releases (see `tests/fixtures/make.py`).
 
 use std::fs::{self, File};
 use std::io;
@@ -16,7 +16,7 @@ use units::{Entry, EntryKind, Index, NodeId, Term};
 
 use super::world::{contents, entry, hard_state, store};
 
-/// A log of genuine etcd, and the answers that etcd gave when it was recorded.
+/// A WAL written by etcd, and the requests and status values that were recorded with it.
 struct Fixture {
     directory: TempDir,
     recorded: serde_json::Value,
@@ -53,7 +53,7 @@ impl Fixture {
         self.recorded[name].as_u64().expect("a number")
     }
 
-    /// The recorded keys and values of all puts, in order.
+    /// Returns the recorded keys and values of all puts, in order.
     fn puts(&self) -> Vec<(String, String)> {
         let requests = self.recorded["requests"].as_array().expect("a list");
         let puts = requests.iter().filter_map(|request| request.as_str()?.strip_prefix("put "));
@@ -85,7 +85,7 @@ impl Fixture {
     }
 }
 
-/// The puts among the entries, in order.
+/// Returns the keys and values of the puts among the entries, in order.
 fn puts(entries: &[Entry]) -> Vec<(String, String)> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     let put = |entry: &Entry| {
@@ -109,7 +109,7 @@ fn typical_etcd_logs_are_read() {
         assert!(opened.hard_state.commit.0 + 1 >= opened.last.index.0);
         assert_eq!(puts(&entries), fixture.puts(), "{version}");
 
-        // One change comes from the bootstrap, the other one adds the learner.
+        // One configuration change comes from the bootstrap, and the other adds the learner.
         let changes = entries.iter().filter(|entry| entry.kind == EntryKind::ConfChange);
         assert_eq!(changes.count(), 2);
         assert_eq!(entries[0].kind, EntryKind::ConfChange);
@@ -122,7 +122,8 @@ fn typical_etcd_logs_are_read() {
         let granted = requests.iter().find_map(|request| request.lease_grant.as_ref());
         assert_eq!(granted.map(|lease| lease.id), Some(4711));
 
-        // etcd took a snapshot every 20 entries. Since version 3.5 its marker contains the members.
+        // etcd took a snapshot every 20 entries. Since version 3.5, the snapshot marker contains
+        // the membership.
         assert_eq!(opened.marker.position.term, Term(2));
         assert!((41..=43).contains(&opened.marker.position.index.0), "{:?}", opened.marker);
         let voters: &[NodeId] = if version == "3.4.23" { &[] } else { &[opened.identity.node] };

@@ -1,4 +1,5 @@
-//! A copy of a log that was written over an earlier or a later state of it.
+//! Tests opening a WAL directory after a copy of the log was written over an older or newer version
+//! of it.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,7 @@ use crate::world::{World, entry, hard_state, marker, store};
 /// The files of a log.
 type LogCopy = Vec<(PathBuf, Vec<u8>)>;
 
-/// Copies of a log after entry 5, and after entry 20 with a trim at this index.
+/// Returns two copies of one log: after entry 5, and after entry 20 and a trim at index `trimmed`.
 fn older_and_newer_copies(trimmed: u64) -> [LogCopy; 2] {
     let world = World::new(1, 4096);
     let mut log = world.create().expect("creates").log;
@@ -28,7 +29,7 @@ fn older_and_newer_copies(trimmed: u64) -> [LogCopy; 2] {
     [older, copy()]
 }
 
-/// A directory into which these copies were written, in this order.
+/// Returns a disk on which the two copies were written into the same directory, in order.
 fn overlay(copies: [&LogCopy; 2]) -> World {
     let world = World::new(2, 4096);
     drop(world.create().expect("creates"));

@@ -1,4 +1,4 @@
-//! Segments that were allocated with another length.
+//! Tests a WAL whose existing segment was preallocated with a different size.
 
 use crate::world::{World, contents, entry, fill, hard_state, store};
 

@@ -1,4 +1,4 @@
-//! Tests of the log in etcd's format: the suite on real and simulated disks, and this crate's own
+//! Tests of the WAL: the Raft log test suite on real and simulated disks, and this crate's own
 //! guarantees.
 
 mod crash_points;

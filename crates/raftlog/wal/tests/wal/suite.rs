@@ -1,6 +1,6 @@
-//! Runs the suite of all logs on real files and on simulated disks.
+//! Runs the Raft log test suite against the WAL, on real files and on simulated disks.
 
-/// Small, so that the log often starts a new segment.
+/// A small segment size, so that the log rotates often.
 const SEGMENT_BYTES: u64 = 4096;
 
 mod on_simulated_disks {
@@ -17,7 +17,7 @@ mod on_simulated_disks {
     struct Subject(SimulatedDisk);
 
     impl Subject {
-        /// Each disk has another seed.
+        /// Creates a disk with a new seed.
         fn new() -> Self {
             thread_local!(static SEED: Cell<u64> = const { Cell::new(0) });
             Self(SimulatedDisk::new(SEED.replace(SEED.get() + 1)))
@@ -34,7 +34,7 @@ mod on_simulated_disks {
             Wal::open(Arc::new(self.0.clone()), Path::new("/wal"), SEGMENT_BYTES)
         }
 
-        /// Either the power fails or only the process ends. In the second case, the next start
+        /// Simulates either a power failure or a killed process. After a kill, the reopened log
         /// finds data that was never synced.
         fn crash(&self, log: Box<dyn RaftLog>) {
             if self.0.change_count().is_multiple_of(3) {
@@ -67,8 +67,8 @@ mod on_files {
 
     use super::SEGMENT_BYTES;
 
-    /// Skips syncs, and simulates a crash by a copy of the files. The copy is taken before the log
-    /// is dropped, because the log then writes its remaining data.
+    /// Skips syncs, and simulates a crash by copying the files. The copy is taken before the log is
+    /// dropped, because dropping it flushes its remaining data.
     struct Subject {
         directory: TempDir,
         crashes: Cell<u32>,

@@ -1,4 +1,5 @@
-//! Writes that a crash interrupted, and damage that a crash does not cause.
+//! Tests that the WAL repairs torn writes, and reports other damage as corruption. A group is the
+//! set of records in one write and fsync.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -77,7 +78,7 @@ impl WrittenLog {
         image
     }
 
-    /// The range of the frame that is `before_last` frames before the last one.
+    /// Returns the byte range of the frame that is `before_last` frames before the last one.
     fn frame_from_end(&self, before_last: usize) -> Range<usize> {
         let last = self.frames.len() - 2 - before_last;
         self.frames[last]..self.frames[last + 1]

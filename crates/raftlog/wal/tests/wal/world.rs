@@ -1,4 +1,4 @@
-//! Shared by the tests: a log on a simulated disk, and access to the bytes of its files.
+//! Test helpers: a WAL on a simulated disk, and access to the bytes of its files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl World {
         Arc::new(self.disk.clone())
     }
 
-    /// The paths of the segments, from first to last.
+    /// Returns the paths of the segments, from first to last.
     pub(crate) fn segments(&self) -> Vec<PathBuf> {
         let mut names = self.names();
         names.retain(|name| name.ends_with(".wal"));
@@ -80,7 +80,7 @@ pub(crate) fn fill(log: &mut dyn RaftLog, count: u64, length: usize) {
     }
 }
 
-/// The offsets of a segment's frames, followed by the end of the last frame.
+/// Returns the offsets of a segment's frames, followed by the end of the last frame.
 pub(crate) fn frames(segment: &[u8]) -> Vec<usize> {
     let mut offsets = vec![0];
     loop {

@@ -1,4 +1,5 @@
-//! The content of a simulated disk and of its page cache, and the effects of a crash on it.
+//! The files and directories of the simulated disk: their durable content, their content in the
+//! page cache, and what a crash does to both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -8,7 +9,7 @@ use super::HiddenFailures;
 /// The unit that the disk writes atomically.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
-/// The unit that most file systems write at once.
+/// The number of sectors in a page, the unit that most file systems write at once.
 const PAGE_SECTORS: u64 = 8;
 
 type SectorBytes = [u8; SECTOR_BYTES as usize];
@@ -68,7 +69,7 @@ pub(super) struct FileData {
     durable: BTreeMap<u64, Sector>,
     /// Sectors that are written and not synced.
     dirty: BTreeMap<u64, Sector>,
-    /// Sectors whose sync failed. Reads return them, but the cache does not write them again.
+    /// Sectors whose sync failed. Reads still return them, but they are never written back.
     failed_sync: BTreeMap<u64, Sector>,
     pub(super) locked_by: Option<u64>,
     pub(super) handles: u64,
@@ -124,12 +125,12 @@ impl Sector {
         self.intended.as_deref().unwrap_or(&self.actual)
     }
 
-    /// Whether reads of both sectors return the same bytes.
+    /// Returns whether reads of both sectors return the same bytes.
     pub(super) fn reads_same_as(&self, other: &Self) -> bool {
         self.actual == other.actual
     }
 
-    /// Writes bytes, which also repairs damage there.
+    /// Writes bytes, which also clears any damage in the overwritten range.
     fn write(&mut self, bytes: &[u8], at: usize) {
         self.actual[at..at + bytes.len()].copy_from_slice(bytes);
         if let Some(mut intended) = self.intended.take() {
@@ -147,8 +148,8 @@ impl Sector {
 }
 
 impl FileData {
-    /// Damages a byte in every layer that contains it. Returns `false` if the file has no such
-    /// byte.
+    /// Flips bits in a byte, both on disk and in the page cache. Returns `false` if the file has no
+    /// such byte.
     pub(super) fn flip_bits(&mut self, offset: u64, bits: u8) -> bool {
         if offset >= self.len {
             return false;
@@ -163,7 +164,7 @@ impl FileData {
         true
     }
 
-    /// Whether any sector is damaged, on the disk or in the cache.
+    /// Returns whether any sector is damaged, on disk or in the page cache.
     pub(super) fn is_damaged(&self) -> bool {
         let end = self.len.max(self.durable_len).div_ceil(SECTOR_BYTES);
         let layers = [&self.durable, &self.dirty, &self.failed_sync];
@@ -227,14 +228,14 @@ impl FileData {
         self.len = self.len.max(at);
     }
 
-    /// Gives a sector its old content again, as if the last write had skipped it.
+    /// Restores a sector's old content, as if the last write had skipped it.
     pub(super) fn undo_write(&mut self, sector: u64, before: &Sector) {
         let intended = *self.sector(sector).intended();
         self.failed_sync.remove(&sector);
         self.dirty.insert(sector, Sector::new(before.actual, intended));
     }
 
-    /// Overwrites a sector with data that was meant for another one.
+    /// Overwrites a sector with data that was intended for another one.
     pub(super) fn overwrite_misdirected(&mut self, sector: u64, content: &Sector) {
         let intended = *self.sector(sector).intended();
         for layer in [&mut self.dirty, &mut self.failed_sync] {
@@ -243,8 +244,8 @@ impl FileData {
         self.durable.insert(sector, Sector::new(content.actual, intended));
     }
 
-    /// The truncated range reads as zeros if the file grows again, but a crash may restore its
-    /// content.
+    /// Sets the file's length. A truncated range reads as zeros if the file grows again, but a
+    /// crash may restore its content.
     pub(super) fn set_length(&mut self, len: u64) {
         let layers = [&self.durable, &self.dirty, &self.failed_sync];
         let cut = len / SECTOR_BYTES;
@@ -260,8 +261,8 @@ impl FileData {
         self.len = len;
     }
 
-    /// Makes the unsynced sectors durable for which `keep` returns `true`, and the length if
-    /// `keep_length` does.
+    /// Persists the dirty sectors for which `keep` returns `true`, and the length if `keep_length`
+    /// returns `true`.
     pub(super) fn persist(
         &mut self,
         mut keep: impl FnMut(u64) -> bool,
@@ -330,14 +331,14 @@ impl FileData {
     }
 }
 
-/// How much of a write takes effect if it fails after `bytes` bytes. Sectors are written completely
-/// or not at all.
+/// Returns how many bytes of a write at `offset` take effect if it fails after `bytes` bytes.
+/// Sectors are written completely or not at all.
 pub(super) fn whole_sector_prefix(offset: u64, bytes: u64) -> u64 {
     let end = offset + bytes;
     (end - end % SECTOR_BYTES).saturating_sub(offset)
 }
 
-/// The number of the sector that contains a byte.
+/// Returns the number of the sector that contains the byte at `offset`.
 pub(super) fn sector_of(offset: u64) -> u64 {
     offset / SECTOR_BYTES
 }

@@ -1,4 +1,4 @@
-//! A simulated disk reports damage exactly as long as it exists.
+//! Tests that the simulated disk reports damage for exactly as long as the damage exists.
 
 use std::path::Path;
 

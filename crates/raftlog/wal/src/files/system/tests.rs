@@ -4,8 +4,8 @@ use nix::errno::Errno;
 
 use super::{ALLOCATE_ATTEMPTS_MAX, Files, FsyncMode, OsFiles, try_allocate};
 
-/// Returns the result of an allocation for which the system gives these answers, and the number of
-/// calls.
+/// Runs an allocation whose system calls return `results` in a cycle. Returns its result and the
+/// number of calls.
 fn allocate_with(results: &[nix::Result<()>]) -> (std::io::Result<bool>, usize) {
     let mut remaining = results.iter().cycle();
     let mut calls = 0;
