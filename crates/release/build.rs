@@ -1,5 +1,6 @@
-//! Finds the commit of the source: in the variable `ETCDD_COMMIT`, in Git, or in the file that
-//! `git archive` fills in.
+//! Determines the Git commit of the source, and exports it in `ETCDD_RELEASE`. The commit comes
+//! from the `ETCDD_COMMIT` environment variable, the file that `git archive` fills in, or the Git
+//! checkout, in that order.
 
 use std::env;
 use std::path::Path;
@@ -7,10 +8,11 @@ use std::process::Command;
 
 const COMMIT_ENV: &str = "ETCDD_COMMIT";
 
-/// `git archive` replaces the content of this file with the commit; see `.gitattributes`.
+/// `git archive` replaces the content of this file with the commit hash; see `.gitattributes`.
 const ARCHIVE_COMMIT: &str = include_str!("commit");
 
-/// The digits of a commit that are shown. Git's own abbreviation depends on the clone.
+/// The number of hash digits to show. It is fixed, because the length of Git's own abbreviation
+/// depends on the clone.
 const COMMIT_DIGITS: usize = 9;
 
 fn main() -> Result<(), String> {
@@ -27,7 +29,8 @@ fn main() -> Result<(), String> {
     Ok(())
 }
 
-/// The value of the variable. It becomes part of a header, a label and a log line.
+/// Returns the commit from `ETCDD_COMMIT`, if set. Its characters are restricted, because it ends
+/// up in a header, a label and a log line.
 fn commit_from_env() -> Result<Option<String>, String> {
     let Some(commit) = env::var_os(COMMIT_ENV).filter(|commit| !commit.is_empty()) else {
         return Ok(None);
@@ -40,15 +43,16 @@ fn commit_from_env() -> Result<Option<String>, String> {
 }
 
 fn commit_from_checkout() -> Option<String> {
-    // A copy of the source can lie in the working tree of another project.
+    // Ignore the repository if this source is only a copy inside another project's working tree.
     if git(&["rev-parse", "--show-prefix"])? != "crates/release/" {
         return None;
     }
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]).unwrap_or_else(|| "HEAD".to_owned());
-    // A packed branch has no file, but each change of it is appended to the log of `HEAD`.
+    // Rerun when the commit changes. A packed branch has no ref file, but every change to it is
+    // appended to the reflog of `HEAD`.
     for name in ["HEAD", "logs/HEAD", &branch] {
         let path = git(&["rev-parse", "--git-path", name])?;
-        // A file that is missing would make Cargo run this script in every build.
+        // Watching a missing file would make Cargo rerun this script in every build.
         if Path::new(&path).exists() {
             println!("cargo::rerun-if-changed={path}");
         }
@@ -56,13 +60,13 @@ fn commit_from_checkout() -> Option<String> {
     abbreviate(&git(&["rev-parse", "HEAD"])?)
 }
 
-/// The beginning of a hash; `None` for any other text.
+/// Abbreviates a commit hash. Returns `None` if the text is not a hash.
 fn abbreviate(hash: &str) -> Option<String> {
     let is_hash = hash.trim().chars().all(|digit| digit.is_ascii_hexdigit());
     hash.get(..COMMIT_DIGITS).filter(|_| is_hash).map(str::to_owned)
 }
 
-/// The output of a command of Git; `None` without Git or without a repository.
+/// Returns the output of a Git command, or `None` if Git or the repository is missing.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -1,7 +1,7 @@
-//! The release and the commit from which a program is built.
+//! The release number and Git commit that a binary is built from.
 //!
-//! Cargo compiles this crate and its dependents again after each commit. So only the three programs
-//! depend on it, and they pass [`RELEASE`] to the libraries that show it.
+//! Cargo recompiles this crate and its dependents after every commit. To keep rebuilds small, only
+//! the three binaries depend on it, and they pass [`RELEASE`] to the libraries that display it.
 
 #![no_std]
 
