@@ -1,5 +1,5 @@
-//! Takes memory back from clients that have stopped reading their answers or sending their
-//! requests.
+//! Reclaims memory from clients that have stopped reading their responses or sending their
+//! requests, by evicting their connections.
 
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
@@ -14,26 +14,26 @@ use tokio::time::sleep;
 use crate::memory::{Grant, Memory, SMALL_BYTES_MAX};
 use crate::purpose::{Exhausted, Purpose};
 
-/// How often the connections are examined.
+/// The interval between checks of all connections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A connection is stalled after this many rounds without progress. That is longer than a few lost
-/// packets take, and shorter than tasks wait for memory.
+/// A connection counts as stalled after this many checks without progress. That is longer than
+/// recovering from a few lost packets takes, and shorter than tasks wait for memory.
 const STALLED_CHECKS: u32 = 4;
 
-/// A connection makes progress when it transfers this fraction of the bytes that it holds. Pings
-/// and small calls therefore do not excuse megabytes of unread answers.
+/// A connection makes progress when it has transferred the bytes that it holds divided by this. So
+/// pings and small calls cannot mask megabytes of unread responses.
 const PROGRESS_DIVISOR: usize = 64;
 
-/// One round closes connections until they hold this fraction of the memory for work.
+/// One check evicts connections until their memory adds up to the working memory divided by this.
 const RECLAIMED_DIVISOR: usize = 4;
 
-/// While memory is short, headers and unread requests keep at most this fraction of the memory for
-/// work. A quarter has room for the largest headers under the smallest limit.
+/// While memory is short, headers and unread requests may use at most the working memory divided by
+/// this. A quarter fits the largest headers even under the smallest limit.
 const UNREAD_DIVISOR: usize = 4;
 
-/// The memory of one connection that only its client can free, by reading or by sending. Clones
-/// share it.
+/// Tracks the memory of one connection that only its client can free, by reading or by sending.
+/// Clones share the same counters.
 #[derive(Clone, Debug)]
 pub struct Holder(Arc<ConnectionUsage>);
 
@@ -41,29 +41,30 @@ pub struct Holder(Arc<ConnectionUsage>);
 struct ConnectionUsage {
     memory: Memory,
     connections: Arc<TrackedConnections>,
+    /// The bytes that cannot be freed until the client reads or sends.
     held: AtomicUsize,
-    /// The part of `held` that has unreserved grants.
+    /// The bytes of `held` that belong to unreserved grants; see [`Memory::take_unreserved`].
     unreserved: AtomicUsize,
     unread: AtomicUsize,
-    /// The number and the bytes of the connection's [`QueuedRequest`]s.
+    /// The number of the connection's [`QueuedRequest`]s. The next field has their total size.
     queued: AtomicUsize,
     queued_bytes: AtomicUsize,
-    /// Bytes that were sent or received since the last progress.
+    /// The bytes sent or received since the connection last made progress.
     transferred: AtomicUsize,
     is_evicted: AtomicBool,
     evicted: Notify,
     dismissed: Notify,
 }
 
-/// Evicts the connections that have been stalled for longest, while memory is short. Clones share
-/// the connections.
+/// Evicts the longest-stalled connections while memory is short. Clones share the same set of
+/// connections.
 #[derive(Clone, Debug)]
 pub struct Reclaimer {
     memory: Memory,
     connections: Arc<TrackedConnections>,
 }
 
-/// The memory for the bytes that arrive while a request waits for its grant.
+/// Holds memory for the bytes that a client can send while its request waits for a grant.
 #[derive(Debug)]
 pub struct QueuedRequest<'a> {
     holder: &'a Holder,
@@ -73,21 +74,21 @@ pub struct QueuedRequest<'a> {
 #[derive(Debug, Default)]
 struct TrackedConnections {
     holders: Mutex<Vec<TrackedConnection>>,
-    /// The unread bytes of all connections.
+    /// The total of the unread bytes of all connections.
     unread: AtomicUsize,
 }
 
-/// A connection, with its rounds without progress.
+/// A connection, and the number of consecutive checks in which it has made no progress.
 type TrackedConnection = (Weak<ConnectionUsage>, u32);
 
 impl Holder {
-    /// The budget from which the connection draws.
+    /// Returns the budget that the connection draws from.
     #[must_use]
     pub fn memory(&self) -> &Memory {
         &self.0.memory
     }
 
-    /// Asks for an orderly end of the connection. Unlike an eviction, that ends no request.
+    /// Requests a graceful shutdown of the connection. Unlike an eviction, it aborts no requests.
     pub fn dismiss(&self) {
         self.0.dismissed.notify_one();
     }
@@ -97,7 +98,7 @@ impl Holder {
         self.0.dismissed.notified().await;
     }
 
-    /// Counts bytes that wait for the client.
+    /// Adds bytes that cannot be freed until the client reads or sends.
     pub fn hold(&self, bytes: usize) {
         self.0.held.fetch_add(bytes, Relaxed);
     }
@@ -107,7 +108,8 @@ impl Holder {
         self.0.held.fetch_sub(bytes, Relaxed);
     }
 
-    /// Marks held bytes as having an unreserved grant. Tasks that wait for such grants need them.
+    /// Marks held bytes as belonging to an unreserved grant. If tasks wait for such grants, only
+    /// connections with such bytes are worth evicting.
     pub fn hold_unreserved(&self, bytes: usize) {
         self.0.unreserved.fetch_add(bytes, Relaxed);
     }
@@ -121,7 +123,7 @@ impl Holder {
     ///
     /// # Errors
     ///
-    /// As [`Memory::take_for_queued`].
+    /// Fails in the same cases as [`Memory::take_for_queued`].
     pub fn queue(&self, purpose: Purpose, bytes: usize) -> Result<QueuedRequest<'_>, Exhausted> {
         let grant = self.0.memory.take_for_queued(purpose, bytes)?;
         self.0.queued.fetch_add(1, Relaxed);
@@ -129,15 +131,15 @@ impl Holder {
         Ok(QueuedRequest { holder: self, grant })
     }
 
-    /// The number of the connection's [`QueuedRequest`]s, and their bytes.
+    /// Returns the number of the connection's [`QueuedRequest`]s, and their total size.
     #[must_use]
     pub fn queued(&self) -> (usize, usize) {
         (self.0.queued.load(Relaxed), self.0.queued_bytes.load(Relaxed))
     }
 
-    /// Reports the memory of the connection's headers and unread requests. HTTP cannot refuse these
-    /// bytes, so the connections with the most are evicted when all together exceed their share and
-    /// memory is tight.
+    /// Reports the memory used by the connection's headers and unread requests. HTTP cannot reject
+    /// these bytes. So if the total of all connections exceeds its limit while memory is tight, the
+    /// connections with the most are evicted.
     pub fn set_unread(&self, bytes: usize) {
         let ConnectionUsage { memory, connections, unread, .. } = &*self.0;
         if unread.load(Relaxed) == bytes {
@@ -160,15 +162,15 @@ impl Holder {
         self.0.transferred.fetch_add(bytes, Relaxed);
     }
 
-    /// Whether the connection must be closed.
+    /// Returns whether the connection was evicted, and must be closed.
     #[must_use]
     pub fn is_evicted(&self) -> bool {
         self.0.is_evicted.load(Relaxed)
     }
 
-    /// Waits until the connection must be closed.
+    /// Waits until the connection is evicted.
     pub async fn evicted(&self) {
-        // The future is created first, so that it notices an eviction after the check.
+        // Create the future before checking the flag, so that an eviction in between is not missed.
         let evicted = self.0.evicted.notified();
         if !self.is_evicted() {
             evicted.await;
@@ -197,7 +199,9 @@ impl Drop for QueuedRequest<'_> {
 }
 
 impl TrackedConnections {
-    /// Connections that are already evicted do not count, because their memory is about to be free.
+    /// Evicts the connections with the most unread bytes, until the others have at most `bytes_max`
+    /// in total. Connections that are already evicted do not count, because their memory is about
+    /// to be freed.
     fn evict_unread_above(&self, bytes_max: usize) {
         let holders = self.holders.lock();
         let mut open: Vec<_> = holders
@@ -218,13 +222,14 @@ impl TrackedConnections {
 }
 
 impl Reclaimer {
-    /// A reclaimer without connections.
+    /// Creates a reclaimer with no connections.
     #[must_use]
     pub fn new(memory: Memory) -> Self {
         Self { memory, connections: Arc::default() }
     }
 
-    /// Adds a connection. It is removed after the last clone of the result is dropped.
+    /// Registers a connection. It is unregistered after the last clone of the returned [`Holder`]
+    /// is dropped.
     #[must_use]
     pub fn holder(&self) -> Holder {
         let usage = Arc::new(ConnectionUsage {
@@ -244,7 +249,7 @@ impl Reclaimer {
         Holder(usage)
     }
 
-    /// Examines the connections regularly. This never returns.
+    /// Checks the connections periodically. Never returns.
     pub async fn run(&self) {
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -272,7 +277,8 @@ impl Reclaimer {
         if self.memory.was_short() || self.memory.is_tight() {
             self.connections.evict_unread_above(self.memory.shares().work / UNREAD_DIVISOR);
         } else {
-            // Closing any other connection would not help the tasks that wait.
+            // Memory is not short overall, so only evicting holders of unreserved grants can help
+            // the waiting tasks.
             stalled.retain(|(.., usage)| is_capped && usage.unreserved.load(Relaxed) > 0);
         }
         stalled.sort_by_key(|(rounds, held, _)| Reverse((*rounds, *held)));

@@ -1,22 +1,26 @@
-//! The memory budget of a member.
+//! A member's memory budget, which keeps the process within `--memory-limit`.
 //!
-//! [`Shares`] divides the limit. Caches, memtables and the log's buffers get fixed parts. All work
-//! for clients draws [`Grant`]s from the rest, through the member's [`Memory`]. At the limit, work
-//! waits for some seconds, and is then refused with [`Exhausted`].
+//! [`Shares`] divides the limit. Caches, memtables and the Raft log's buffers get fixed shares. The
+//! rest is *working memory*, from which all work for clients takes [`Grant`]s through the member's
+//! [`Memory`]. When it is used up, a task waits for a few seconds, and then fails with
+//! [`Exhausted`].
 //!
 //! # Invariants
 //!
-//! - Small grants have a reserve that large grants and charges cannot use. They do not wait behind
-//!   large ones.
-//! - Connections, watchers and leases always leave some room for large grants.
-//! - Every wait ends, so a task may wait for one grant while it has another.
-//! - A client that stops reading or sending cannot keep memory that others need. [`Reclaimer`] has
-//!   its connection closed.
-//! - Bytes that arrive before anything can refuse them have a share; see [`Holder::set_unread`].
+//! - Small grants have a reserve that large grants and [charges](Memory::charge) cannot use. They
+//!   never wait behind large grants.
+//! - Connections, watchers and leases always leave some memory for large grants.
+//! - Every wait has a timeout, so a task can wait for one grant while it holds another without
+//!   deadlock.
+//! - A client that stops reading or sending cannot hold on to memory that others need.
+//!   [`Reclaimer`] gets its connection closed.
+//! - Bytes that arrive before the server can reject them have their own limit; see
+//!   [`Holder::set_unread`].
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The allocator, sockets, and the contents of the memory. It only counts.
+//! This crate only counts bytes. It knows nothing about the allocator, sockets, or what the memory
+//! contains.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,7 @@
-//! Counts the memory that is granted, and queues the tasks that wait for some.
+//! Accounts for granted memory, and queues the tasks that wait for a grant.
+//!
+//! Grants are counted in separate pools, so that small requests keep working while large ones use
+//! up the budget.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,25 +17,26 @@ use tokio::time::timeout;
 use crate::purpose::{Exhausted, Purpose};
 use crate::shares::{DEFAULT_CACHES_LIMIT, FULL_CACHES_LIMIT, PROCESS_OVERHEAD_BYTES, Shares};
 
-/// Grants up to this size may use the reserve. Nearly all requests and answers are smaller.
+/// Grants up to this size may use the reserve for small grants. Nearly all requests and responses
+/// are smaller.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// How long a task waits for memory. Stalled connections are closed within this time, and the
-/// refusal arrives before the timeout of `etcdctl`, which is five seconds.
+/// How long a task waits for memory. Stalled connections are evicted within this time, and the
+/// error still arrives before `etcdctl`'s five-second timeout.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 
-/// Small grants and queued requests each have this fraction of the memory for work reserved.
+/// Small grants and queued requests each have a reserve: the working memory divided by this.
 const RESERVE_DIVISOR: usize = 8;
 
-/// The purposes whose memory stays as long as their clients want. Waiting does not free it.
+/// The purposes whose memory is held for as long as clients want, so that waiting does not free it.
 const LONG_LIVED: [Purpose; 3] = [Purpose::Connection, Purpose::Watcher, Purpose::Lease];
 
-/// The memory budget of a member. Clones share it.
+/// A member's memory budget. Clones share the same budget.
 #[derive(Clone)]
 pub struct Memory(Arc<BudgetState>);
 
-/// Bytes of the budget. They are returned when this is dropped. The default has none, belongs to no
-/// budget, and takes the budget of the first grant that is merged into it.
+/// Bytes taken from the budget, which are returned on drop. The default grant is empty and belongs
+/// to no budget; it adopts the budget of the first grant that is merged into it.
 #[derive(Debug, Default)]
 pub struct Grant {
     memory: Option<Memory>,
@@ -43,44 +47,48 @@ pub struct Grant {
 
 struct BudgetState {
     limit: u64,
-    /// The resident bytes up to which one read at a time may use memory outside the shares.
+    /// The resident size up to which one read at a time may use memory beyond the shares.
     ceiling: u64,
     shares: Shares,
-    /// The granted bytes of each [`GrantPool`].
+    /// The granted bytes in each [`GrantPool`].
     pools: [AtomicUsize; 4],
-    /// The granted bytes of each [`Purpose`].
+    /// The granted bytes for each [`Purpose`].
     purposes: [AtomicUsize; Purpose::ALL.len()],
     refusals: [AtomicU64; Purpose::ALL.len()],
-    /// The smallest grant is served first, so no task waits behind a greedier one. Those of
-    /// [`GrantPool::Unreserved`] are served last, and in order.
+    /// The waiting tasks. The smallest request is served first, so no task waits behind a larger
+    /// one. Waiters of [`GrantPool::Unreserved`] are served last, in arrival order.
     waiters: Mutex<BTreeMap<WaiterKey, GrantWaiter>>,
-    /// The length of `waiters`. A grant that is returned reads it instead of taking the lock.
+    /// The length of `waiters`, so that returning a grant takes no lock if no task is waiting.
     waiting: AtomicUsize,
-    /// How many tasks have waited so far.
+    /// The sequence number of the next waiter.
     next_waiter_id: AtomicU64,
-    /// Whether a task waits because the memory for work is used up, and not only its pool's cap.
+    /// Whether a task is waiting because the working memory is used up, rather than only because
+    /// its pool is at its cap.
     is_short: AtomicBool,
-    /// Whether a task has waited or was refused for that reason since [`Memory::was_short`].
+    /// Whether a task has waited or failed for lack of working memory since the last call of
+    /// [`Memory::was_short`].
     was_short: AtomicBool,
-    /// Whether only a pool's cap has stopped a task since [`Memory::was_capped`].
+    /// Whether a task has been blocked only by its pool's cap since the last call of
+    /// [`Memory::was_capped`].
     was_capped: AtomicBool,
 }
 
-/// The part of the budget in which a grant is counted.
+/// The pool in which a grant is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum GrantPool {
+    /// Grants of up to [`SMALL_BYTES_MAX`], which have a reserve.
     Small,
-    /// The beginnings of requests that wait for a grant. If they were counted with the large
-    /// grants, they could occupy the memory that they wait for.
+    /// The first bytes of requests that are waiting for a grant. If these counted as large grants,
+    /// they could occupy the very memory that the requests are waiting for.
     Queued,
     #[default]
     Large,
-    /// The grants of clients that already have much. They leave half of the largest grant to the
-    /// others.
+    /// Grants for clients that already hold a lot of memory. This pool has no reserve, and is
+    /// capped at half of the largest grant so that the rest stays available to other clients.
     Unreserved,
 }
 
-/// The pool, the rank within it, and the number of a wait.
+/// A waiter's position in the queue: its pool, its rank within the pool, and its sequence number.
 type WaiterKey = (GrantPool, usize, u64);
 
 struct GrantWaiter {
@@ -89,24 +97,24 @@ struct GrantWaiter {
     granted: oneshot::Sender<Grant>,
 }
 
-/// Removes a waiter when its task stops waiting.
+/// Removes a waiter from the queue when its task stops waiting.
 struct WaitGuard<'a>(&'a BudgetState, WaiterKey);
 
 impl Memory {
-    /// A budget for a process that may have this many bytes resident.
+    /// Creates a budget for a process that may have `limit` resident bytes.
     #[must_use]
     pub fn new(limit: u64) -> Self {
         Self::with_ceiling(limit, limit)
     }
 
-    /// A budget for a process that may briefly have more than its limit, up to the ceiling.
+    /// Creates a budget for a process that may briefly exceed `limit`, up to `ceiling`.
     #[must_use]
     pub fn with_ceiling(limit: u64, ceiling: u64) -> Self {
         Self::with_shares(limit, ceiling, Shares::of(limit, FULL_CACHES_LIMIT))
     }
 
-    /// Like [`with_ceiling`](Self::with_ceiling), for memory that other processes may need too. The
-    /// caches do not grow with the limit.
+    /// Like [`with_ceiling`](Self::with_ceiling), but the caches do not grow beyond their default
+    /// sizes. Use this if other processes may need the memory too.
     #[doc(hidden)]
     #[must_use]
     pub fn with_usual_caches(limit: u64, ceiling: u64) -> Self {
@@ -130,47 +138,49 @@ impl Memory {
         }))
     }
 
-    /// A budget that only counts.
+    /// Creates a budget that counts memory, but has no limit.
     #[must_use]
     pub fn unlimited() -> Self {
         Self::with_usual_caches(u64::MAX, u64::MAX)
     }
 
-    /// The limit, in bytes.
+    /// Returns the limit, in bytes.
     #[must_use]
     pub fn limit(&self) -> u64 {
         self.0.limit
     }
 
-    /// How the limit is divided.
+    /// Returns how the limit is divided.
     #[must_use]
     pub fn shares(&self) -> Shares {
         self.0.shares
     }
 
-    /// Takes memory if there is room.
+    /// Takes memory without waiting.
     ///
     /// # Errors
     ///
-    /// When there is none at the moment.
+    /// Fails if not enough memory is free at the moment.
     pub fn try_take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
         self.try_take_from(GrantPool::of(bytes), purpose, bytes)
     }
 
-    /// Takes memory, and waits for some seconds if there is no room.
+    /// Takes memory, waiting for up to a few seconds if not enough is free.
     ///
     /// # Errors
     ///
-    /// When there is no room after that time, or at once if there can never be enough.
+    /// Fails if the wait times out, or immediately if the request can never fit.
     pub async fn take(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
         self.take_from(GrantPool::of(bytes), purpose, bytes).await
     }
 
-    /// Like [`take`](Self::take), but leaves the reserve alone, for a client that already has much.
+    /// Like [`take`](Self::take), for a client that already holds a lot of memory. Such
+    /// *unreserved* grants cannot use the reserves, and are capped at half of the largest grant in
+    /// total.
     ///
     /// # Errors
     ///
-    /// As [`take`](Self::take).
+    /// Fails in the same cases as [`take`](Self::take).
     pub async fn take_unreserved(
         &self,
         purpose: Purpose,
@@ -179,11 +189,11 @@ impl Memory {
         self.take_from(GrantPool::Unreserved, purpose, bytes).await
     }
 
-    /// Like [`try_take`](Self::try_take), but leaves the reserve alone.
+    /// Like [`take_unreserved`](Self::take_unreserved), but does not wait.
     ///
     /// # Errors
     ///
-    /// As [`try_take`](Self::try_take).
+    /// Fails in the same cases as [`try_take`](Self::try_take).
     pub fn try_take_unreserved(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
         self.try_take_from(GrantPool::Unreserved, purpose, bytes)
     }
@@ -192,7 +202,7 @@ impl Memory {
     ///
     /// # Errors
     ///
-    /// When too many requests wait. The request must then be refused.
+    /// Fails if too many requests are waiting. The caller must then reject the request.
     pub fn take_for_queued(&self, purpose: Purpose, bytes: usize) -> Result<Grant, Exhausted> {
         self.try_take_from(GrantPool::Queued, purpose, bytes).map_err(|_| {
             if self.0.pools[GrantPool::Queued as usize].load(Relaxed) + bytes <= self.0.queued_max()
@@ -204,28 +214,30 @@ impl Memory {
         })
     }
 
-    /// Counts memory that exists already, even beyond the limit. It does not use the reserve.
+    /// Counts memory that is already allocated, even if that exceeds the limit. It does not use up
+    /// the reserves.
     #[must_use]
     pub fn charge(&self, purpose: Purpose, bytes: usize) -> Grant {
         self.0.pools[GrantPool::Large as usize].fetch_add(bytes, SeqCst);
         self.grant(GrantPool::Large, purpose, bytes)
     }
 
-    /// Counts a refusal, and returns its error.
+    /// Counts a request that is rejected for lack of memory, and returns the error for it.
     #[must_use]
     pub fn refuse(&self, purpose: Purpose, bytes: usize) -> Exhausted {
         self.0.was_short.fetch_or(bytes <= self.largest_grant(), Relaxed);
         self.count_refusal(purpose, bytes)
     }
 
-    /// Like [`refuse`](Self::refuse), if only a share is used up. No connection is closed for it.
+    /// Like [`refuse`](Self::refuse), for when only one share is used up. This does not cause any
+    /// connection to be evicted.
     pub fn count_refusal(&self, purpose: Purpose, bytes: usize) -> Exhausted {
         self.0.refusals[purpose as usize].fetch_add(1, Relaxed);
         Exhausted { purpose, bytes, limit: self.0.limit }
     }
 
-    /// Whether tasks wait for memory, or little is left. Work that can be postponed should be.
-    /// Clients that only wait for their own share do not make memory tight.
+    /// Returns whether tasks are waiting for memory, or little is left. If so, postpone any work
+    /// that can wait. Tasks that wait only because of their pool's cap do not make memory tight.
     #[must_use]
     pub fn is_tight(&self) -> bool {
         let large = self.0.pools[GrantPool::Large as usize].load(Relaxed);
@@ -234,20 +246,21 @@ impl Memory {
             || !self.0.fits(GrantPool::Large, large + self.0.reserve())
     }
 
-    /// The bytes that are granted for a purpose.
+    /// Returns the bytes currently granted for a purpose.
     #[must_use]
     pub fn used(&self, purpose: Purpose) -> usize {
         self.0.purposes[purpose as usize].load(Relaxed)
     }
 
-    /// The size above which a grant can never fit.
+    /// Returns the size of the largest grant that can ever fit.
     #[must_use]
     pub fn largest_grant(&self) -> usize {
         self.0.shares.work - 2 * self.0.reserve()
     }
 
-    /// The bytes by which the process is below its ceiling at the moment, because caches and the
-    /// allocator rarely fill their shares. 0 if the system does not report them.
+    /// Returns how far the process's resident memory is currently below its ceiling. There usually
+    /// is a gap, because the caches and the allocator rarely fill their shares. Returns 0 if the
+    /// system does not report resident memory.
     #[must_use]
     pub fn unused_bytes(&self) -> usize {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -257,37 +270,38 @@ impl Memory {
         usize::try_from(unused).unwrap_or(usize::MAX).saturating_sub(PROCESS_OVERHEAD_BYTES)
     }
 
-    /// The share of leases. They stay as long as their clients want, so most of the memory for work
-    /// must remain for requests.
+    /// Returns the most memory that leases may use. They live as long as their clients want, so
+    /// most of the working memory must stay available for requests.
     #[must_use]
     pub fn lease_bytes_max(&self) -> usize {
         self.0.shares.work / 4
     }
 
-    /// The bytes that connections, watchers and leases have together.
+    /// Returns the total memory of connections, watchers and leases, which are long-lived.
     #[must_use]
     pub fn lasting_bytes(&self) -> usize {
         self.0.long_lived_bytes()
     }
 
-    /// How many tasks wait for memory.
+    /// Returns the number of tasks that are waiting for memory.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.0.waiting.load(Relaxed)
     }
 
-    /// How many requests have been refused for a purpose.
+    /// Returns the number of requests for a purpose that were rejected for lack of memory.
     #[must_use]
     pub fn refusals(&self, purpose: Purpose) -> u64 {
         self.0.refusals[purpose as usize].load(Relaxed)
     }
 
-    /// Whether a task has waited, or was refused memory that could fit, since the last call.
+    /// Returns whether, since the last call, a task has waited for memory or was denied a grant
+    /// that is small enough to ever fit.
     pub(crate) fn was_short(&self) -> bool {
         self.0.was_short.swap(false, Relaxed)
     }
 
-    /// Whether tasks wait for unreserved grants to be returned, or have since the last call.
+    /// Returns whether any task is waiting, or was blocked by its pool's cap since the last call.
     pub(crate) fn was_capped(&self) -> bool {
         self.0.was_capped.swap(false, Relaxed) || self.waiting() > 0
     }
@@ -317,7 +331,7 @@ impl Memory {
         if bytes > self.largest_grant() {
             return Err(self.refuse(purpose, bytes));
         }
-        // Boxed, because it happens seldom and would enlarge the future of every request.
+        // Boxed, because waiting is rare and would enlarge the future of every request.
         Box::pin(self.wait(pool, purpose, bytes)).await
     }
 
@@ -336,16 +350,16 @@ impl Memory {
             self.0.waiting.store(waiters.len(), SeqCst);
         }
         let _guard = WaitGuard(&self.0, key);
-        // Memory may have been returned before this task was in the queue.
+        // Memory may have been returned between the failed attempt and joining the queue.
         self.serve_waiters();
         match timeout(WAIT_MAX, grant).await {
             Ok(Ok(grant)) => Ok(grant),
-            // The queue has recorded why the task waited.
+            // The queue has already recorded why the task waited, so only count the failure.
             _ => Err(self.count_refusal(purpose, bytes)),
         }
     }
 
-    /// A grant for bytes that have been added to their pool.
+    /// Creates the grant for bytes that were already added to their pool.
     fn grant(&self, pool: GrantPool, purpose: Purpose, bytes: usize) -> Grant {
         self.0.purposes[purpose as usize].fetch_add(bytes, Relaxed);
         Grant { memory: Some(self.clone()), bytes, purpose, pool }
@@ -369,7 +383,8 @@ impl Memory {
         }
         self.0.publish_waiters(&waiters);
         drop(waiters);
-        // If a task has stopped waiting, its grant is dropped here, and that takes the lock.
+        // Send after unlocking: if a task has stopped waiting, its grant is dropped here, which
+        // takes the lock.
         for (granted, grant) in served {
             drop(granted.send(grant));
         }
@@ -390,27 +405,27 @@ impl fmt::Debug for Memory {
 }
 
 impl Grant {
-    /// The size of the grant.
+    /// Returns the size of the grant, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether the grant counts in the share of the clients that already have much.
+    /// Returns whether this is an [unreserved](Memory::take_unreserved) grant.
     #[must_use]
     pub fn is_unreserved(&self) -> bool {
         self.pool == GrantPool::Unreserved
     }
 
-    /// Returns all bytes beyond this size.
+    /// Shrinks the grant to at most `bytes`, and returns the excess to the budget.
     pub fn shrink_to(&mut self, bytes: usize) {
         if bytes < self.bytes {
             self.resize(bytes);
         }
     }
 
-    /// Changes the size. Like [`Memory::charge`], this never fails. It has no effect on a grant
-    /// that belongs to no budget.
+    /// Changes the grant's size. Like [`Memory::charge`], this never fails. It has no effect on a
+    /// grant that belongs to no budget.
     pub fn resize(&mut self, bytes: usize) {
         let Some(memory) = self.memory.as_ref().filter(|_| bytes != self.bytes) else { return };
         let BudgetState { pools, purposes, .. } = &*memory.0;
@@ -432,7 +447,7 @@ impl Grant {
         }
     }
 
-    /// Adds the bytes of another grant of the same budget. They take this grant's purpose.
+    /// Absorbs another grant from the same budget. Its bytes then count for this grant's purpose.
     pub fn merge(&mut self, other: Self) {
         if self.memory.is_none() {
             *self = other;
@@ -457,19 +472,21 @@ impl BudgetState {
         LONG_LIVED.into_iter().map(|purpose| self.purposes[purpose as usize].load(Relaxed)).sum()
     }
 
-    /// The lasting bytes beyond five eighths of the memory for work. Two eighths are reserves, and
-    /// the last one must stay for large grants. So these bytes do not count against other grants.
+    /// Returns the long-lived bytes in excess of five eighths of the working memory. Two eighths
+    /// are reserves, and the last eighth must stay available for large grants, so the excess does
+    /// not count against other grants.
     fn long_lived_excess(&self) -> usize {
         self.long_lived_bytes().saturating_sub(self.shares.work - 3 * self.reserve())
     }
 
-    /// Queued requests leave room for the requests that they wait for.
+    /// Returns the cap for queued requests. It leaves memory for the running requests that they are
+    /// waiting for.
     fn queued_max(&self) -> usize {
         self.shares.work / 2
     }
 
-    /// Publishes how many tasks wait, and why. Those of [`GrantPool::Unreserved`] are the last in the
-    /// queue, so the first waiter decides.
+    /// Publishes how many tasks are waiting, and why. Waiters of [`GrantPool::Unreserved`] sort
+    /// last, so the first waiter determines the reason.
     fn publish_waiters(&self, waiters: &BTreeMap<WaiterKey, GrantWaiter>) {
         self.waiting.store(waiters.len(), SeqCst);
         let is_short = waiters.first_key_value().is_some_and(|(&(pool, ..), first)| {
@@ -490,8 +507,8 @@ impl BudgetState {
         self.pools[pool as usize].fetch_update(SeqCst, SeqCst, add).is_ok()
     }
 
-    /// Whether a pool may grow to this size. Threads that take from different pools at the same
-    /// moment can exceed the budget by one grant each.
+    /// Returns whether a pool may grow to `bytes`. Threads that take from different pools
+    /// concurrently can exceed the budget by one grant each.
     fn fits(&self, pool: GrantPool, bytes: usize) -> bool {
         let (reserve, work) = (self.reserve(), self.shares.work);
         if matches!(pool, GrantPool::Small | GrantPool::Queued) && bytes <= reserve {

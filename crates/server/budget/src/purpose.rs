@@ -1,25 +1,25 @@
-//! What memory is used for, and the error when there is none.
+//! The purposes by which memory use is reported, and the error for an exhausted budget.
 
-/// What the memory of a grant is used for.
+/// The purpose of a grant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Purpose {
-    /// A request that is arriving or being served.
+    /// A request that is being received or served.
     #[default]
     Request,
-    /// An answer that is being made, or that the client has not received.
+    /// A response that is being built, or that the client has not received yet.
     Answer,
     /// The records of a sorted range.
     Sorting,
     /// The ranges and previous values of a transaction.
     Transaction,
-    /// The JSON and the forms of the front ends for HTTP.
+    /// JSON and form data in the HTTP front ends.
     Gateway,
-    /// Changes on their way to watchers.
+    /// Watch events that have not been delivered yet.
     Watch,
     /// A watcher and its keys.
     Watcher,
-    /// An open view of the engine.
+    /// An open read view of the storage engine.
     View,
     /// The buffers and streams of a connection.
     Connection,
@@ -27,7 +27,7 @@ pub enum Purpose {
     Lease,
 }
 
-/// The budget has no room for a grant.
+/// The error for a grant that does not fit into the budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "etcdserver: not enough memory: {bytes} bytes are needed (purpose: {}), and --memory-limit is \
@@ -36,11 +36,11 @@ pub enum Purpose {
 )]
 #[non_exhaustive]
 pub struct Exhausted {
-    /// What the memory was needed for.
+    /// The purpose of the requested grant.
     pub purpose: Purpose,
-    /// The size of the grant.
+    /// The size of the requested grant, in bytes.
     pub bytes: usize,
-    /// The member's limit, in bytes.
+    /// The member's memory limit, in bytes.
     pub limit: u64,
 }
 
@@ -59,7 +59,7 @@ impl Purpose {
         Self::Lease,
     ];
 
-    /// The name in messages and metrics.
+    /// Returns the name used in error messages and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {

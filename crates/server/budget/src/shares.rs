@@ -1,50 +1,53 @@
-//! Divides a member's limit.
+//! Divides a member's memory limit among its caches, its buffers and the working memory for
+//! requests.
 
-/// The lowest limit that has room for all caches, and for a few requests of the largest default
-/// size. With a lower one, all shares shrink in proportion.
+/// The lowest limit that fits all caches and a few requests of the default maximum size. Below it,
+/// all shares shrink proportionally.
 pub const LIMIT_BYTES_MIN: u64 = 256 << 20;
 
-/// Shares do not shrink below this limit, at which one request of the largest default size fits.
+/// Lower limits are treated as this one, which still fits one request of the default maximum size.
 const LIMIT_BYTES_FLOOR: u64 = 64 << 20;
 
-/// The program's code, its threads, and its small structures.
+/// The memory for the binary's code, its threads and its small data structures.
 pub(crate) const PROCESS_OVERHEAD_BYTES: usize = 24 << 20;
 
-/// The usual size of the cache of heads in `mvcc`. It can only be doubled or halved.
+/// The default size of `mvcc`'s head cache, which holds the latest version of each key. The size
+/// can only be doubled or halved.
 const HEAD_CACHE_BYTES: usize = 46 << 20;
 
-/// The limit at which the caches have their usual sizes.
+/// The memory limit at which the caches have their default sizes.
 pub(crate) const DEFAULT_CACHES_LIMIT: u64 = 768 << 20;
 
-/// The limit at which the caches stop growing. They then hold the heads of ten million keys.
+/// The memory limit at which the caches stop growing. The head cache then holds ten million keys.
 pub(crate) const FULL_CACHES_LIMIT: u64 = 64 * DEFAULT_CACHES_LIMIT;
 
-/// The parts of a member's limit, in bytes.
+/// The shares of a member's memory limit, in bytes.
 ///
-/// A fifth of the limit belongs to no share. The allocator needs it, because it keeps freed memory
-/// for a second.
+/// A fifth of the limit belongs to no share. It is left to the allocator, which retains freed
+/// memory for a second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Shares {
-    /// The engine's cache.
+    /// The storage engine's cache.
     pub engine_cache: usize,
-    /// All memtables of the engine together.
+    /// The total for the storage engine's memtables.
     pub memtables: usize,
-    /// The cache of the newest versions of keys.
+    /// The cache of each key's latest version.
     pub heads: usize,
-    /// The recent changes that are kept for watchers that are slightly behind. The usual 16 MiB are
-    /// some forty thousand changes, or one second at the highest rate.
+    /// The ring buffer of recent changes for watchers that are slightly behind. The default 16 MiB
+    /// hold about 40,000 changes, or one second at the highest write rate.
     pub watch_ring: usize,
-    /// The entries that consensus keeps in memory.
+    /// The Raft log entries that consensus keeps in memory.
     pub log: usize,
-    /// The memory from which grants are drawn.
+    /// The working memory, from which grants are taken.
     pub work: usize,
 }
 
 impl Shares {
-    /// The caches grow with the limit until that reaches `caches_limit`.
+    /// Divides `limit` into shares. The caches grow with the limit, up to their size at
+    /// `caches_limit`.
     pub(crate) fn of(limit: u64, caches_limit: u64) -> Self {
-        // Sums of shares and grants must not overflow.
+        // Cap the limit, so that sums of shares and grants cannot overflow.
         let limit = usize::try_from(limit.max(LIMIT_BYTES_FLOOR)).unwrap_or(usize::MAX);
         let limit = limit.min(usize::MAX / 4);
         let share = |divisor: usize, max_mib: usize| (limit / divisor).min(max_mib << 20);

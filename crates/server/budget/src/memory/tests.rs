@@ -1,4 +1,4 @@
-//! Grants, reserves and waits.
+//! Tests for grants, reserves and the wait queue.
 
 use futures_util::FutureExt;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const MIB: usize = 1 << 20;
 
-/// A budget without room for large grants, and the grant that fills it.
+/// Returns a budget with no memory left for large grants, and the grant that fills it.
 fn full_budget() -> (Memory, Grant) {
     let memory = Memory::new(512 << 20);
     let all = memory.try_take(Purpose::Sorting, memory.largest_grant()).expect("it is unused");
