@@ -1,13 +1,14 @@
-//! The URLs that a member with a journal or the autopilot advertises. Such members often start from
-//! one template, which cannot know their addresses.
+//! Derives a member's advertised URLs from its listen URLs, for members that run with `--journal`
+//! (consensus through PostgreSQL) or `--autopilot` (automatic cluster management). Such members
+//! often start from one shared template, which cannot contain their individual addresses.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use urls::{Url, Urls};
 
-/// The URLs under which others reach these listeners, separated by commas. `own` returns the
-/// machine's addresses. Returns `None` if a listener is on all addresses, and `own` has none that
-/// other machines can reach.
+/// Returns the comma-separated URLs at which other machines can reach these listeners. A wildcard
+/// host is replaced by one of the local addresses that `own` returns. Returns `None` if none of
+/// them is reachable from other machines.
 pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) -> Option<String> {
     let advertised_url = |url: &Url| {
         let Some(listen_ip) = url.host().parse::<IpAddr>().ok().filter(IpAddr::is_unspecified)
@@ -22,8 +23,9 @@ pub(crate) fn reachable_urls(listening: &Urls, own: impl Fn() -> Vec<IpAddr>) ->
     Some(listening.iter().map(advertised_url).collect::<Option<Vec<_>>>()?.join(","))
 }
 
-/// Like [`reachable_urls`], with the host by which these founders would know this machine: the address
-/// that it has, or its own name in their domain.
+/// Like [`reachable_urls`], but names this machine in the same style as the bootstrap members. If
+/// their URLs have IP addresses, this uses the one that is local. Otherwise it uses the host name
+/// `name` within their domain.
 pub(crate) fn urls_like_bootstrap_members(
     listening: &Urls,
     bootstrap_urls: &Urls,
@@ -32,6 +34,7 @@ pub(crate) fn urls_like_bootstrap_members(
     let Err(_) = bootstrap_urls.iter().next()?.host().parse::<IpAddr>() else {
         let addresses = || bootstrap_urls.iter().filter_map(|url| url.host().parse().ok());
         return reachable_urls(listening, || {
+            // Binding succeeds only for an address of this machine.
             addresses().filter(|it| UdpSocket::bind((*it, 0)).is_ok()).collect()
         });
     };
@@ -48,13 +51,14 @@ pub(crate) fn urls_like_bootstrap_members(
     Some(listening.iter().map(with_host_name).collect::<Vec<_>>().join(","))
 }
 
-/// This machine's host name.
+/// Returns this machine's host name.
 #[must_use]
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// The addresses of this machine's host name. Runtimes of containers list them in `/etc/hosts`.
+/// Returns the addresses to which this machine's host name resolves. Container runtimes list them
+/// in `/etc/hosts`.
 pub(crate) fn local_addresses() -> Vec<IpAddr> {
     // A name that cannot be resolved has no addresses.
     (host_name(), 0).to_socket_addrs().into_iter().flatten().map(|address| address.ip()).collect()

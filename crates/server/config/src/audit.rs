@@ -6,9 +6,9 @@ use crate::{BadConfig, LogConfig, LogOutput, RawSettings, Rotation};
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct AuditConfig {
-    /// `--audit-log-outputs`. Without any, the audit log is off.
+    /// `--audit-log-outputs`. If it is empty, the audit log is disabled.
     pub outputs: Vec<LogOutput>,
-    /// The rotation of files, which is that of the main log.
+    /// The rotation settings, which are shared with the main log.
     pub rotation: Option<Rotation>,
     /// `--audit-log-reads`
     pub includes_reads: bool,
@@ -18,7 +18,7 @@ pub struct AuditConfig {
 
 impl AuditConfig {
     pub(crate) fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
-        // An empty prefix, as after a trailing comma, would exclude everything.
+        // Drop empty items: an empty prefix, as from a trailing comma, would exclude every key.
         let items = |flag| {
             let trimmed = || settings.list(flag).into_iter().map(str::trim).collect();
             settings.file_list(flag).unwrap_or_else(trimmed).into_iter().filter(|it| !it.is_empty())

@@ -1,4 +1,5 @@
-//! The flags with which a cluster looks after itself.
+//! The flags for the autopilot, which manages a cluster automatically: it bootstraps and joins
+//! members, replaces dead voters, renews certificates, and saves and restores backups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,32 +13,33 @@ use crate::flags::RawSettings;
 use crate::inheritance::inherited_flags;
 use crate::invalid::BadConfig;
 
-/// The flag with the recipients of the scheduled backups.
+/// The flag that lists the age public keys to which scheduled backups are encrypted.
 pub const RECIPIENTS_FLAG: &str = "backup-encrypt-to";
 
-/// The shortest period. In a configuration file, a number without a unit means nanoseconds.
+/// The minimum for the interval flags. It catches a missing unit, because a bare number in a
+/// configuration file means nanoseconds.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 
-/// The shortest life of a certificate. Half of it remains for the renewal.
+/// The minimum certificate lifetime. Half of the lifetime is available for renewal.
 const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(15);
 
-/// How a cluster looks after itself.
+/// The settings for automatic cluster management, certificates and backups.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct AutopilotConfig {
     /// `--autopilot`
     pub is_on: bool,
-    /// `--autopilot-founders`, sorted.
+    /// `--autopilot-founders`: the peer URLs of the bootstrap members, sorted.
     pub founders: Vec<Url>,
     /// `--autopilot-peers`
     pub peers: Vec<Url>,
     /// `--autopilot-replace-after`
     pub replace_after: Duration,
-    /// `--autopilot-restore`
+    /// `--autopilot-restore`: whether empty bootstrap members restore a backup.
     pub restores: bool,
-    /// What such a restore reads.
+    /// Which backup is restored.
     pub restore: RestoreConfig,
-    /// The flags for backups; `None` without a target.
+    /// The backup settings, or `None` if there is neither a backup target nor a restore source.
     pub backups: Option<BackupConfig>,
     /// `--certificate-life`
     pub certificate_life: Duration,
@@ -49,11 +51,11 @@ pub struct AutopilotConfig {
     pub backup_spill_dir: Option<PathBuf>,
     /// `--tls-san`, in canonical form.
     pub sans: BTreeSet<String>,
-    /// The given flags that joining machines inherit. Empty without `--machine-dir`.
+    /// The explicitly set flags that joining machines inherit. Empty without `--machine-dir`.
     pub inherited_flags: BTreeMap<String, String>,
 }
 
-/// Which state is restored. The default is the newest backup in the member's own target.
+/// Selects the backup to restore. The default is the newest one in the member's own backup target.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RestoreConfig {
@@ -67,11 +69,12 @@ pub struct RestoreConfig {
     pub time: Option<String>,
     /// `--autopilot-restore-skip-hash-check`
     pub skips_hash_check: bool,
-    /// Whether `etcdd init` restores. It has no log, so progress goes to standard error.
+    /// Whether the restore is run by `etcdd init`, which has no log and prints progress to standard
+    /// error.
     pub is_interactive: bool,
 }
 
-/// The backups that a cluster saves by itself.
+/// The settings for scheduled backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BackupConfig {
@@ -151,7 +154,7 @@ impl AutopilotConfig {
             saves: text("backup-target").is_some(),
         };
         if backups.recipients.iter().any(|one| !one.starts_with("age1")) {
-            // The value is not shown, because it may be a private key.
+            // The error omits the value, because it may be a private key.
             return Err(AutopilotFlagError::NotAPublicKey);
         }
         Ok(Self {
@@ -174,14 +177,14 @@ impl AutopilotConfig {
     }
 }
 
-/// One spelling for each name and address.
+/// Normalizes a host name or IP address, so that different spellings of it compare equal.
 pub(crate) fn canonical_host(host: &str) -> String {
     let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
     address.map_or_else(|_| host.to_lowercase(), |address| address.to_string())
 }
 
 fn parse_sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
-    // A machine sends the list to a voter, whose limit for a request is a few kilobytes.
+    // A machine sends this list to a voter, which limits requests to a few kilobytes.
     const BYTES_MAX: usize = 2_000;
     if list.len() > BYTES_MAX {
         return Err(AutopilotFlagError::SansTooLong(BYTES_MAX));
@@ -196,11 +199,12 @@ fn parse_sans(list: &str) -> Result<BTreeSet<String>, AutopilotFlagError> {
     list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(check).collect()
 }
 
+/// Rejects flags that are set without a flag that they require, or together with a conflicting one.
 fn check_combinations(settings: &RawSettings) -> Result<(), AutopilotFlagError> {
     let defaults = RawSettings::defaults();
     let is_set = |flag: &str| settings.value(flag) != defaults.value(flag);
     for (flag, required) in [
-        // Otherwise each member would found a cluster of its own.
+        // Otherwise each member would bootstrap a separate cluster.
         ("autopilot-founders", "autopilot"),
         ("autopilot-peers", "autopilot"),
         ("machine-dir", "autopilot"),

@@ -1,17 +1,17 @@
-//! What etcd reports about its build, and the values of this program for it.
+//! etcdd's values for the build information that etcd reports, such as its Git SHA and Go version.
 
-/// The release of a member whose program does not name its commit.
+/// The release string that is used if the binary does not supply one that includes its commit.
 pub const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// The value in the place of the Go compiler's version.
+/// The value that is reported as the Go version.
 pub const GO_VERSION: &str = "none";
 
-/// The value in the place of the commit that an etcd was built from.
+/// Returns the value that is reported as etcd's Git SHA.
 pub fn git_sha(release: &str) -> String {
     format!("etcdd-{release}")
 }
 
-/// The processor's architecture, by its name in Go.
+/// Returns the CPU architecture under its Go name (`GOARCH`).
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

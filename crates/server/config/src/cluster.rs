@@ -1,4 +1,5 @@
-//! The flags with which a member finds its cluster, checks it, and recovers it.
+//! The flags for cluster discovery, consistency checks and disaster recovery, and most of the flags
+//! that only etcdd has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -19,22 +20,24 @@ use crate::table::NAME_DEFAULT;
 use crate::value::SettingValue;
 use crate::{BadConfig, RawSettings};
 
-/// How often the leader looks for learners to promote. A promoted one lags by at most this time.
+/// How often the leader checks for learners to promote. A promoted learner lags by at most this
+/// interval.
 const LEARNER_PROMOTION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How a member finds its cluster, checks it, and recovers it.
+/// The settings for cluster discovery, consistency checks, disaster recovery and etcdd's
+/// extensions.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClusterConfig {
     /// `--unsafe-allow-outdated-etcd`
     pub allow_outdated_etcd: bool,
-    /// The flags of the audit log.
+    /// The audit log settings.
     pub audit: AuditConfig,
     /// `--auto-promote-learners`
     pub auto_promote_learners: bool,
     /// `--auto-repair`
     pub auto_repair: bool,
-    /// The flags with which the cluster looks after itself.
+    /// The settings for the autopilot (automatic cluster management).
     pub autopilot: AutopilotConfig,
     /// `--backend-batch-interval`
     pub backend_batch_interval: Option<Duration>,
@@ -52,15 +55,17 @@ pub struct ClusterConfig {
     pub force_new: bool,
     /// `--force-new-cluster-again`
     pub force_again: String,
-    /// What follows `@` in `--force-new-cluster-on`. Each ID acts only once on a data directory.
+    /// The `ID` in `--force-new-cluster-on=NAME@ID`. Each ID takes effect only once per data
+    /// directory.
     pub force_id: Option<String>,
     /// Whether `--force-new-cluster-on` is set.
     force_names_member: bool,
-    /// Whether the force counts as interrupted until `etcdd join` has finished its own steps.
+    /// Whether a forced start counts as interrupted until `etcdd join` has finished its remaining
+    /// steps.
     pub force_has_more_steps: bool,
     /// `--corrupt-check-time`; `None` disables the check.
     pub corrupt_check_interval: Option<Duration>,
-    /// The feature gate `CompactHashCheck`.
+    /// The `CompactHashCheck` feature gate.
     pub compact_hash_check: bool,
     /// `--compact-hash-check-time`
     pub compact_hash_check_interval: Duration,
@@ -70,40 +75,44 @@ pub struct ClusterConfig {
     pub discovery_srv: Option<Domain>,
     /// `--discovery-token`; empty if the member uses no discovery service.
     pub discovery_token: String,
-    /// `--discovery-endpoints`, and the other flags for the client of the discovery service.
+    /// `--discovery-endpoints`, and the other client options for the discovery service.
     pub discovery_client: client::Options,
     /// `--hide-tenant-metrics`
     pub hide_tenant_metrics: bool,
-    /// The flags for a journal; `None` if none names one.
+    /// The `--journal*` settings, or `None` if no journal is configured.
     pub journal: Option<JournalConfig>,
-    /// `--learner-serves`: whether this member answers all calls of clients while it is a learner.
+    /// `--learner-serves`: whether this member serves all client calls while it is a learner.
     pub learner_serves: bool,
-    /// `--memory-limit`, in bytes; `None` for a share of the memory that the process may use.
+    /// `--memory-limit`, in bytes. `None` selects a fraction of the memory that is available to the
+    /// process.
     pub memory_limit: Option<u64>,
-    /// `--upkeep-slowdown`
+    /// `--upkeep-slowdown`: the factor by which background work may slow down requests.
     pub upkeep_slowdown: u32,
-    /// Whether `--snapshot-catchup-entries` is set, even to its default.
+    /// Whether `--snapshot-catchup-entries` is set explicitly, even to its default.
     #[doc(hidden)]
     pub sets_catchup_entries: bool,
     /// `--snapshot-rate-limit`, in bytes per second.
     #[doc(hidden)]
     pub snapshot_rate_limit: Option<NonZeroU64>,
-    /// `--discovery-insecure-transport`, for the log.
+    /// `--discovery-insecure-transport`, which is retained for the startup log line.
     pub(crate) discovery_insecure_transport: bool,
 }
 
-/// The journal from which a member with `--consensus=journal` takes the order of entries.
+/// The settings for the journal: the log in PostgreSQL that orders entries with
+/// `--consensus=journal`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct JournalConfig {
     /// `--journal`, `--journal-cluster` and `--journal-password-file`.
     pub location: JournalLocation,
-    /// `--journal-checkpoint-bytes`: no checkpoint is stored while the entries are smaller.
+    /// `--journal-checkpoint-bytes`: no checkpoint is stored while the journal's entries are
+    /// smaller than this in total.
     pub checkpoint_bytes_min: u64,
 }
 
 impl ClusterConfig {
-    /// Whether a repeated `--force-new-cluster` is ignored, because many members may share it.
+    /// Returns whether `--force-new-cluster` is ignored when it is repeated on a later start. This
+    /// is the case in setups where many members may share their flags.
     #[doc(hidden)]
     #[must_use]
     pub fn is_force_one_shot(&self) -> bool {
@@ -158,19 +167,19 @@ impl ClusterConfig {
         })
     }
 
-    /// Whether the member answers all calls while it is a learner.
+    /// Returns whether the member serves all client calls while it is a learner.
     #[must_use]
     pub fn serves_as_learner(&self) -> bool {
         self.learner_serves || self.autopilot.is_on
     }
 
-    /// A new memory budget.
+    /// Creates the member's memory budget.
     #[doc(hidden)]
     pub fn memory_budget(&self) -> Memory {
         self.memory_limit.map_or_else(default_memory, Memory::new)
     }
 
-    /// The leader's regular checks.
+    /// Returns the intervals of the leader's periodic checks.
     #[doc(hidden)]
     pub fn checks(&self) -> Checks {
         Checks {
@@ -182,7 +191,8 @@ impl ClusterConfig {
     }
 }
 
-/// A number without a unit is easily meant as megabytes, and would never let a snapshot finish.
+/// Parses `--snapshot-rate-limit`. Very low rates are rejected: a number without a unit may have
+/// been meant as megabytes, and as bytes it would never let a snapshot finish.
 fn snapshot_rate_limit(text: &str) -> Result<Option<NonZeroU64>, BadConfig> {
     const BYTES_MIN: u64 = 10_000;
     match if text.is_empty() { Some(0) } else { go::parse_size(text.trim_end_matches("/s")) } {
@@ -193,10 +203,12 @@ fn snapshot_rate_limit(text: &str) -> Result<Option<NonZeroU64>, BadConfig> {
     }
 }
 
-/// The given members, or this member alone. Discovery finds the others when the member starts.
+/// Returns the members in `--initial-cluster`, or only this member. With discovery, the others are
+/// looked up at startup.
 pub(crate) fn initial_cluster(settings: &RawSettings) -> Result<BTreeMap<String, Urls>, BadConfig> {
     let name = settings.text("name");
-    // As in etcd, only `--name` changes the default. A journal's member needs no list.
+    // As in etcd, the default list applies only with the default `--name`. A member that uses a
+    // journal needs no list.
     let has_default = name == NAME_DEFAULT && settings.text("journal").is_empty();
     if discovery_method_count(settings) == 0
         && (settings.is_set_explicitly("initial-cluster") || has_default)
@@ -219,7 +231,7 @@ fn journal(settings: &RawSettings) -> Option<JournalConfig> {
     })
 }
 
-/// How many kinds of discovery are set.
+/// Returns how many discovery methods are configured.
 fn discovery_method_count(settings: &RawSettings) -> usize {
     let flags = ["discovery-srv", "discovery-endpoints"];
     flags.iter().filter(|flag| !settings.text(flag).is_empty()).count()
@@ -244,7 +256,7 @@ fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
     if !endpoints.is_empty() && endpoints.split(',').any(|one| one.trim().is_empty()) {
         return Err("--discovery-endpoints must not contain empty endpoints");
     }
-    // Otherwise each member would found a cluster of its own.
+    // Otherwise each member would bootstrap a separate cluster.
     if discovery_method_count(settings) == 0
         && !is_listed
         && !settings.text("discovery-srv-name").is_empty()
@@ -254,7 +266,7 @@ fn check_discovery(settings: &RawSettings) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The interval of a check; `None` if it is 0.
+/// Reads the interval of a periodic check. Returns `None` for 0, and an error for a negative value.
 fn check_interval(settings: &RawSettings, flag: &str) -> Result<Option<Duration>, BadConfig> {
     match settings.value(flag) {
         SettingValue::Duration { nanoseconds } if *nanoseconds < 0 => {
@@ -299,7 +311,7 @@ fn discovery_client(settings: &RawSettings) -> Result<client::Options, BadConfig
     })
 }
 
-/// Names and peer URLs as `--initial-cluster` lists them, in etcd's order.
+/// Formats member names and peer URLs as an `--initial-cluster` value, sorted as in etcd.
 pub fn format_initial_cluster<'a>(
     members: impl IntoIterator<Item = (&'a String, &'a Urls)>,
 ) -> String {

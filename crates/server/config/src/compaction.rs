@@ -11,18 +11,19 @@ use crate::{BadConfig, RawSettings};
 /// How much history automatic compaction keeps. It is disabled if the value is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// The history of this period.
+    /// Keeps the history of this period.
     Periodic(Duration),
-    /// This many revisions before the newest one.
+    /// Keeps this many revisions before the newest one.
     Revision(i64),
 }
 
-/// How a compaction is divided. By default, its steps and rests adapt to the load.
+/// How a compaction is split into batches. By default, the batch size and the pauses adapt to the
+/// load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionSteps {
-    /// `--compaction-batch-limit`: the most versions in a step.
+    /// `--compaction-batch-limit`: the maximum number of versions per batch.
     pub versions_max: Option<NonZeroUsize>,
-    /// `--compaction-sleep-interval`: the rest between two steps.
+    /// `--compaction-sleep-interval`: the pause between two batches.
     pub rest: Option<Duration>,
 }
 
@@ -37,7 +38,8 @@ impl AutoCompaction {
         };
         let count = parse_int(text, NumberBase::Ten).ok().filter(|count| *count >= 0);
         let nanoseconds = || match parse_nanoseconds(text) {
-            // etcd accepts this, and then keeps no history, or tries to compact to the future.
+            // etcd accepts a negative value, and then either keeps no history or tries to compact a
+            // future revision.
             Ok(..0) => Err(BadConfig::AutoCompactionRetention(format!("{text} is negative"))),
             Ok(nanoseconds) => Ok(nanoseconds),
             Err(why) => Err(BadConfig::AutoCompactionRetention(why.to_string())),
@@ -51,13 +53,14 @@ impl AutoCompaction {
                 Self::Periodic(Duration::from_nanos(nanoseconds()?.unsigned_abs()))
             }
             ("revision", Some(count)) => Self::Revision(count),
-            // etcd takes the nanoseconds for a number of revisions.
+            // In this mode, etcd interprets a duration's nanoseconds as a number of revisions.
             ("revision", None) => Self::Revision(nanoseconds()?),
             (other, _) => return Err(BadConfig::AutoCompactionMode(other.to_owned())),
         })
     }
 
-    /// The rule for the state machine; `None` if automatic compaction is disabled.
+    /// Returns the retention policy for the state machine, or `None` if automatic compaction is
+    /// disabled.
     #[doc(hidden)]
     pub fn retention(self) -> Option<Retention> {
         match self {
@@ -67,7 +70,8 @@ impl AutoCompaction {
         }
     }
 
-    /// The mode and the value in the log. etcd writes a number of revisions as nanoseconds.
+    /// Returns the mode and retention for the startup log line. etcd formats a number of revisions
+    /// as a duration in nanoseconds.
     pub(crate) fn log_fields(self) -> (&'static str, String) {
         match self {
             Self::Periodic(period) => ("periodic", format_duration(period)),
@@ -79,7 +83,7 @@ impl AutoCompaction {
 }
 
 impl CompactionSteps {
-    /// Values that are not positive mean the default.
+    /// Reads the compaction flags. Zero or a negative value selects the default.
     pub(crate) fn from_settings(settings: &RawSettings) -> Self {
         let versions_max = usize::try_from(settings.int("compaction-batch-limit")).ok();
         Self {

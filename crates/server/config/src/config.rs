@@ -1,4 +1,4 @@
-//! The configuration of a member.
+//! [`Config`], a member's validated configuration, which is built from the parsed flags.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,7 +20,7 @@ use crate::invalid::BadConfig;
 use crate::invalid::ELECTION_MS_MAX;
 use crate::security;
 
-/// The configuration of a member. Its fields are etcd's flags.
+/// The configuration of a member. Its fields correspond to etcd's flags.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `--name`
@@ -37,9 +37,9 @@ pub struct Config {
     pub socket_reuse_port: bool,
     /// `--listen-metrics-urls`, if any.
     pub listen_metrics_urls: Option<Urls>,
-    /// `--metrics`: whether `/metrics` also shows how long calls take.
+    /// `--metrics=extensive`: whether `/metrics` includes gRPC latency histograms.
     pub extensive_metrics: bool,
-    /// The flags for profiles and traces.
+    /// The profiling and tracing settings.
     pub diagnostics: DiagnosticsConfig,
     /// `--advertise-client-urls`
     pub advertise_client_urls: Urls,
@@ -51,7 +51,7 @@ pub struct Config {
     pub initial_cluster_state: ClusterState,
     /// `--initial-cluster-token`
     pub initial_cluster_token: String,
-    /// Discovery, the checks of the cluster, and `--force-new-cluster`.
+    /// The settings for discovery, consistency checks, disaster recovery and etcdd's extensions.
     pub cluster: ClusterConfig,
     /// `--heartbeat-interval`
     pub heartbeat: Duration,
@@ -67,9 +67,9 @@ pub struct Config {
     pub learners_max: usize,
     /// `--snapshot-count`
     pub snapshot_count: u64,
-    /// `--max-snapshots`: without effect, and shown in the log.
+    /// `--max-snapshots`. It has no effect, and only appears in the startup log line.
     pub snapshots_max: u64,
-    /// `--max-wals`: without effect, and shown in the log.
+    /// `--max-wals`. It has no effect, and only appears in the startup log line.
     pub wals_max: u64,
     /// `--snapshot-catchup-entries`
     pub snapshot_catchup_entries: u64,
@@ -77,24 +77,24 @@ pub struct Config {
     pub auto_compaction: AutoCompaction,
     /// `--compaction-batch-limit` and `--compaction-sleep-interval`.
     pub compaction_steps: CompactionSteps,
-    /// The feature gate `InitialCorruptCheck`: whether the member compares its data with that of
+    /// The `InitialCorruptCheck` feature gate: whether the member compares its data with that of
     /// the other members before it serves clients.
     pub initial_corrupt_check: bool,
-    /// The feature gates `LeaseCheckpoint` and `LeaseCheckpointPersist`.
+    /// The `LeaseCheckpoint` and `LeaseCheckpointPersist` feature gates.
     pub lease_checkpoints: LeaseCheckpoints,
-    /// The feature gate `FastLeaseKeepAlive`: whether the leader renews a lease without waiting
+    /// The `FastLeaseKeepAlive` feature gate: whether the leader renews a lease without waiting
     /// until it has applied every committed entry.
     pub fast_lease_keep_alive: bool,
-    /// The feature gate `PriorityRequest`: whether clients can revoke leases while other writes are
-    /// refused because too many committed entries are not yet applied.
+    /// The `PriorityRequest` feature gate: whether clients can revoke leases while other writes are
+    /// rejected because too many committed entries are unapplied.
     pub priority_request: bool,
-    /// The feature gate `SetMemberLocalAddr`: whether connections to other members come from the
-    /// address that this member advertises; see [`local_address`](Self::local_address).
+    /// The `SetMemberLocalAddr` feature gate: whether outgoing peer connections bind to this
+    /// member's advertised address; see [`local_address`](Self::local_address).
     pub set_member_local_addr: bool,
     /// `--quota-backend-bytes`; `None` for no limit.
     pub quota_bytes: Option<u64>,
-    /// `--bootstrap-defrag-threshold-megabytes`, in bytes: the engine is defragmented at the start
-    /// if this frees at least as much disk space. 0 means never.
+    /// `--bootstrap-defrag-threshold-megabytes`, in bytes: the engine is defragmented at startup if
+    /// that frees at least this much disk space. 0 means never.
     pub bootstrap_defrag_bytes: u64,
     /// `--max-txn-ops`
     pub txn_ops_max: usize,
@@ -112,26 +112,28 @@ pub struct Config {
     pub warning_request_duration: Duration,
     /// `--cert-file` and the related flags: the TLS settings for client connections.
     pub client_tls: tls::Settings,
-    /// `--auto-tls`: whether the member makes a certificate for clients if none is configured.
+    /// `--auto-tls`: whether the member generates a self-signed server certificate if none is
+    /// configured.
     pub client_auto_tls: bool,
     /// `--peer-cert-file` and the related flags: the TLS settings for peer connections.
     pub peer_tls: tls::Settings,
-    /// `--peer-auto-tls`: whether the member makes a certificate for peers if none is configured.
+    /// `--peer-auto-tls`: whether the member generates a self-signed peer certificate if none is
+    /// configured.
     pub peer_auto_tls: bool,
-    /// `--self-signed-cert-validity`: the validity of certificates that the member makes, in years.
+    /// `--self-signed-cert-validity`: the lifetime of self-signed certificates, in years.
     pub self_signed_cert_validity: u32,
     /// The flags for clients that send HTTP requests instead of gRPC calls.
     pub http: HttpConfig,
-    /// `--auth-token`: the kind of token that users get for their password, with its options.
+    /// `--auth-token`: the token type (`simple` or `jwt`) and its options.
     pub auth_token: String,
     /// `--auth-token-ttl`: how long a simple token is valid after its last use.
     pub auth_token_ttl: Duration,
-    /// `--bcrypt-cost`: the cost of computing a password's hash.
+    /// `--bcrypt-cost`: the bcrypt cost factor for password hashes.
     pub bcrypt_cost: u64,
     /// `--unsafe-no-fsync`
     pub unsafe_no_fsync: bool,
-    /// `--raft-log`: the name of a part. `None` chooses the default. This also holds for the next
-    /// three fields.
+    /// `--raft-log`: the name of the implementation to use, or `None` for the default. The next
+    /// three fields work the same way.
     pub raft_log: Option<String>,
     /// `--backend`
     pub backend: Option<String>,
@@ -139,40 +141,41 @@ pub struct Config {
     pub peer_transport: Option<String>,
     /// `--consensus`
     pub consensus: Option<String>,
-    /// Whether no flag sets a peer URL. A transport that does not support `http` then uses default
-    /// URLs with its own scheme.
+    /// Whether all peer URL flags are unset. A transport that does not support `http` then uses the
+    /// default URLs with its own scheme.
     pub are_peer_urls_default: bool,
 }
 
-/// Whether the cluster that the flags describe is new or exists already.
+/// The value of `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// This member founds the cluster, alone or with others.
+    /// This member bootstraps the cluster, alone or with others.
     New,
-    /// This member was added to the existing cluster.
+    /// This member joins an existing cluster, to which it was added.
     Existing,
 }
 
-/// Whether the remaining time of long leases is recorded regularly. If it is not, a new leader
-/// starts these leases again with their whole TTL.
+/// Whether the remaining TTL of long leases is checkpointed periodically. Without checkpoints, a
+/// new leader resets these leases to their full TTL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseCheckpoints {
-    /// It is not recorded. This is etcd's default.
+    /// No checkpoints are taken. This is etcd's default.
     Never,
-    /// It is recorded in the memory of every member, and stored as soon as all members have version
-    /// 3.6.
+    /// Every member keeps the checkpoints in memory, and persists them once all members run version
+    /// 3.6 or later.
     Noted,
-    /// It is stored from the start.
+    /// Checkpoints are always persisted.
     Stored,
 }
 
-/// The default size limit of the store.
+/// The default storage quota.
 const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 
-/// The default interval of progress responses for watches that ask for them.
+/// The default interval of watch progress notifications.
 const WATCH_PROGRESS_DEFAULT: Duration = Duration::from_secs(600);
 
-/// The shortest such interval. As in etcd, it also replaces shorter settings.
+/// The minimum interval of watch progress notifications. As in etcd, shorter settings are raised to
+/// it.
 pub(crate) const WATCH_PROGRESS_MIN: Duration = Duration::from_millis(100);
 
 /// How long a simple token is valid after its last use, if the flag is 0.
@@ -181,17 +184,17 @@ const AUTH_TOKEN_TTL_DEFAULT: Duration = Duration::from_secs(300);
 /// Requests that take longer than this are logged by default.
 const SLOW_REQUEST_DEFAULT: Duration = Duration::from_millis(300);
 
-/// The defaults of Go's gRPC library for pings on idle connections.
+/// grpc-go's defaults for keepalive pings on idle connections.
 const KEEPALIVE_INTERVAL_DEFAULT: Duration = Duration::from_secs(7_200);
 const KEEPALIVE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 
-/// The shortest interval of Go's gRPC library. It also replaces shorter settings.
+/// grpc-go's minimum keepalive interval. Shorter settings are raised to it.
 const KEEPALIVE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// The longest request. A message contains more than the request, and its length has 32 bits.
+/// The upper bound for `--max-request-bytes`. A message's length field has 32 bits, and the message
+/// contains more than the request.
 const REQUEST_BYTES_MAX: usize = 1 << 30;
 
-/// The default peer URL.
 const PEER_URL_DEFAULT: &str = "http://localhost:2380";
 
 /// The flags that set peer URLs.
@@ -203,7 +206,7 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// When a flag is invalid, or asks for the help or the version.
+    /// Returns an error if a flag is invalid, or if `--help` or `--version` is passed.
     pub fn from_flags<'a>(flags: impl IntoIterator<Item = &'a str>) -> Result<Self, Error> {
         match parse(flags.into_iter().map(str::to_owned), []) {
             Ok(Invocation::Run(settings)) => Ok(Self::from_settings(&settings)?),
@@ -212,11 +215,11 @@ impl Config {
         }
     }
 
-    /// Reads a configuration from settings.
+    /// Builds and validates a configuration from parsed settings.
     ///
     /// # Errors
     ///
-    /// The first invalid setting, in the order in which etcd checks them.
+    /// Returns an error for the first invalid setting, in the order in which etcd checks them.
     #[doc(hidden)]
     pub fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         let name = settings.text("name").to_owned();
@@ -294,7 +297,7 @@ impl Config {
         if has_advertise_urls { Ok(config) } else { Err(BadConfig::AdvertiseClientUrls) }
     }
 
-    /// The same configuration with default peer URLs of this scheme, for a transport that does not
+    /// Replaces the peer URLs by the default ones with this scheme, for a transport that does not
     /// support `http`.
     #[doc(hidden)]
     pub fn with_default_peer_urls(mut self, scheme: Scheme) -> Result<Self, BadConfig> {
@@ -375,8 +378,8 @@ impl Config {
         Ok(())
     }
 
-    /// Checks the settings for a transport that always uses TLS. A member without a configured
-    /// certificate makes its own, and no authority has signed it. Peers therefore cannot verify it.
+    /// Checks the settings for a peer transport that always uses TLS. A member without a configured
+    /// certificate generates a self-signed one, which peers cannot verify against a CA.
     #[doc(hidden)]
     pub fn check_encrypted_peers(&self) -> Result<(), BadConfig> {
         let peer = &self.peer_tls;
@@ -396,7 +399,7 @@ impl Config {
         Ok(())
     }
 
-    /// The location of the member's data.
+    /// Returns the location of the member's data.
     #[doc(hidden)]
     pub fn data_location(&self) -> datadir::DataLocation<'_> {
         datadir::DataLocation {
@@ -406,41 +409,42 @@ impl Config {
         }
     }
 
-    /// The peer URLs of all members, including this one.
+    /// Returns the peer URLs of all members, including this one.
     #[doc(hidden)]
     pub fn peer_urls(&self) -> impl Iterator<Item = &Url> {
         let named = self.initial_cluster.values().flat_map(Urls::iter);
         self.listen_peer_urls.iter().chain(self.advertise_peer_urls.iter()).chain(named)
     }
 
-    /// Whether the peer URLs are etcd's defaults, and no flag sets them.
+    /// Returns whether the peer URLs are etcd's defaults, and no flag sets them.
     #[doc(hidden)]
     pub fn has_default_peer_urls(&self) -> bool {
         self.are_peer_urls_default && self.peer_urls().all(|url| url.as_str() == PEER_URL_DEFAULT)
     }
 
-    /// The address that connections to other members come from; `None` leaves the choice to the
-    /// system. It is set by the feature gate `SetMemberLocalAddr`.
+    /// Returns the source address for outgoing peer connections, if the `SetMemberLocalAddr`
+    /// feature gate is enabled. `None` leaves the choice to the operating system.
     #[must_use]
     pub fn local_address(&self) -> Option<IpAddr> {
         self.set_member_local_addr.then(|| infer_local_address(&self.advertise_peer_urls)).flatten()
     }
 
-    /// How long connecting to a member, or a small request to it, may take. The value is etcd's.
+    /// Returns the timeout for connecting to a peer, and for small peer requests. It is the same as
+    /// in etcd.
     #[must_use]
     pub fn connect_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout
     }
 
-    /// How long a request may take before it times out.
+    /// Returns the server-side request timeout.
     #[must_use]
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + self.election_timeout * 2
     }
 }
 
-/// The first address among the advertised peer URLs that other machines can reach, as etcd infers
-/// it. Host names, loopback addresses and unspecified addresses are skipped.
+/// Returns the first IP address among the advertised peer URLs that other machines can reach, as
+/// etcd does. Host names, loopback addresses and unspecified addresses are skipped.
 fn infer_local_address(advertised: &Urls) -> Option<IpAddr> {
     let mut addresses = advertised.iter().filter_map(|url| url.host().parse::<IpAddr>().ok());
     addresses.find(|address| !address.to_canonical().is_loopback() && !address.is_unspecified())
@@ -456,12 +460,13 @@ fn check_hosts(flag: &'static str, form: &'static str, urls: &Urls) -> Result<()
     }
 }
 
-/// The given directory, or one that is named after the member.
+/// Returns `dir`, or `<name>.etcd` if it is empty.
 fn data_dir(dir: &str, name: &str) -> PathBuf {
     if dir.is_empty() { format!("{name}.etcd").into() } else { dir.into() }
 }
 
-/// The limit in bytes. A negative number means no limit, and 0 means the default.
+/// Converts `--quota-backend-bytes` to a limit. A negative number means no limit, and 0 means the
+/// default.
 pub(crate) fn quota(bytes: i64) -> Option<u64> {
     if bytes == 0 { Some(QUOTA_BYTES_DEFAULT) } else { u64::try_from(bytes).ok() }
 }
@@ -482,8 +487,8 @@ fn token_ttl(seconds: u64) -> Duration {
     if seconds == 0 { AUTH_TOKEN_TTL_DEFAULT } else { Duration::from_secs(seconds) }
 }
 
-/// If either value is 0, etcd passes neither to its gRPC library. The library then uses its own
-/// defaults, and a minimum for the interval.
+/// Reads the gRPC keepalive flags. If either is 0, etcd passes neither to grpc-go, which then uses
+/// its own defaults. grpc-go also enforces a minimum interval.
 fn keepalive(settings: &RawSettings) -> Keepalive {
     let interval = settings.value("grpc-keepalive-interval").positive_duration();
     let timeout = settings.value("grpc-keepalive-timeout").positive_duration();

@@ -1,4 +1,4 @@
-//! The settings for profiles and traces.
+//! The settings for profiling, debug endpoints and distributed tracing.
 
 use ::http::uri::Authority;
 
@@ -7,31 +7,32 @@ use crate::{BadConfig, RawSettings};
 /// The sampling rate at which every call is traced.
 const MILLION: u32 = 1_000_000;
 
-/// The port of a target of gRPC that names none.
+/// The port that is used if a gRPC target does not specify one.
 const GRPC_PORT_DEFAULT: u16 = 443;
 
-/// Which means to find faults a member offers, beside its log and its metrics.
+/// The debugging facilities that a member offers in addition to logs and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiagnosticsConfig {
     /// `--enable-pprof` or `--log-level=debug`: whether `/debug/pprof/` is served.
     pub profiles: bool,
     /// `--log-level=debug`: whether `/debug/requests` and `/debug/events` are served.
     pub call_log: bool,
-    /// `--enable-distributed-tracing`. It needs the feature `distributed-tracing`.
+    /// `--enable-distributed-tracing`. It requires the `distributed-tracing` Cargo feature.
     pub tracing: Option<TracingConfig>,
 }
 
-/// Where traces are sent, and which.
+/// The OpenTelemetry collector and sampling settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TracingConfig {
-    /// `--distributed-tracing-address`: the host and the port of the collector, or `unix://` and
-    /// the path of its socket.
+    /// `--distributed-tracing-address`: the collector's `host:port`, or `unix://` followed by its
+    /// socket path.
     pub address: String,
     /// `--distributed-tracing-service-name`
     pub service_name: String,
     /// `--distributed-tracing-instance-id`; empty for none.
     pub instance_id: String,
-    /// `--distributed-tracing-sampling-rate`, for calls whose clients do not decide it.
+    /// `--distributed-tracing-sampling-rate`, for calls that carry no sampling decision from the
+    /// client.
     pub samples_per_million: u32,
 }
 
@@ -41,7 +42,7 @@ impl DiagnosticsConfig {
         let is_traced = settings.bool("enable-distributed-tracing");
         let tracing = is_traced.then(|| TracingConfig::from_settings(settings));
         Ok(Self {
-            // The level of the log alone does not ask for pages that are not compiled in.
+            // `--log-level=debug` enables only the endpoints that are compiled in.
             profiles: (is_debug && cfg!(feature = "profile")) || settings.bool("enable-pprof"),
             call_log: is_debug && cfg!(feature = "front-debug"),
             tracing: tracing.transpose().map_err(|error| BadConfig::Tracing(error.to_string()))?,
@@ -83,12 +84,12 @@ impl TracingConfig {
     }
 }
 
-/// The address that a target of gRPC stands for. Returns `None` if the target is malformed, or
-/// names a DNS server of its own.
+/// Converts a gRPC target, such as `dns:///host:port`, to an address. Returns `None` if the target
+/// is malformed, or specifies its own DNS server.
 fn parse_grpc_target(target: &str) -> Option<String> {
     host_and_port(target).or_else(|| {
         let (scheme, rest) = target.split_once(':')?;
-        // After two slashes comes the name of a server, which must be empty.
+        // `//` introduces the URI's server name, which must be empty.
         let path = rest
             .strip_prefix("//")
             .map_or(Some(rest), |path| path.starts_with('/').then_some(path));
@@ -103,7 +104,7 @@ fn parse_grpc_target(target: &str) -> Option<String> {
 }
 
 fn host_and_port(text: &str) -> Option<String> {
-    // In Go, an address without a host is on this machine.
+    // In Go, an address without a host means localhost.
     let host = if text.starts_with(':') { "localhost" } else { "" };
     let address: Authority = format!("{host}{text}").parse().ok()?;
     match address.port() {

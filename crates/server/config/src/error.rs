@@ -1,5 +1,5 @@
-//! The errors of a member. They are here because [`Config::from_flags`](crate::Config::from_flags)
-//! returns them.
+//! The error type for starting and running a member. It is defined in this crate because
+//! [`Config::from_flags`](crate::Config::from_flags) returns it.
 
 use std::path::PathBuf;
 
@@ -9,64 +9,65 @@ use state::Halt;
 
 use crate::invalid::BadConfig;
 
-/// What an operator can do about a member whose log is outdated.
+/// Advice for the operator of a member whose Raft log has lost acknowledged entries.
 pub const OUTDATED_REMEDY: &str = "it may have forgotten its votes, so start it with its newest \
      data directory or with --auto-repair, or remove it from the cluster and add it again with an \
      empty data directory; if it was just restored from a snapshot, stop all members of the old \
      cluster instead, and start it again";
 
-/// What an operator can do when a journal has lost acknowledged entries.
+/// Advice for the operator when the journal (the log in PostgreSQL) has lost acknowledged entries.
 pub const LOSS_REMEDY: &str = "stop all members of this cluster; to keep their data, run \
      etcdutl snapshot save --data-dir on each directory, and restore the file with the highest \
      revision under a new name with etcdutl snapshot restore --journal --journal-cluster; to \
      accept the loss, remove the data directories of all members and start them again";
 
-/// Why a member does not start, or why it ended. The message is one line, with etcd's words where
-/// etcd has some.
+/// The reason why a member failed to start, or stopped. The message is one line, and matches etcd's
+/// where etcd has an equivalent error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] BadConfig),
-    /// The member cannot found or join its cluster.
+    /// The member cannot bootstrap or join its cluster.
     #[error("{0}")]
     Bootstrap(String),
     /// The data directory cannot be used.
     #[error("{0}")]
     DataDir(String),
-    /// The member has ended.
+    /// The member has stopped for this reason.
     #[error("{}", describe(.0))]
     Ended(Ending),
-    /// The engine cannot be used.
+    /// The storage engine has failed.
     #[error("{0}")]
     Engine(backend::Fault),
     /// The member's data differs from that of the other members.
     #[error("{0}")]
     Inconsistent(String),
-    /// Another process uses this file.
+    /// Another process is using this file.
     #[error("{} is in use by another process", .0.display())]
     InUse(PathBuf),
     /// The member cannot listen on an address.
     #[error("{}", BindError { address: address.clone(), error: error.clone() })]
     Listen {
-        /// The kind of network and the address: host and port, or a path.
+        /// The network type and the address, which is `host:port` or a socket path.
         address: String,
-        /// The error of the operating system.
+        /// The operating system's error message.
         error: String,
     },
-    /// An output of the log cannot be opened.
+    /// A log output cannot be opened.
     #[error("{0}")]
     Log(String),
-    /// The raft log cannot be used.
+    /// The Raft log has failed.
     #[error("{0}")]
     Raftlog(raftlog::Fault),
-    /// The operating system rejects an operation that every member needs.
+    /// A required operating system call has failed.
     #[error("{0}")]
     System(String),
-    /// The files with certificates or keys cannot be used.
+    /// A certificate or key file cannot be used.
     #[error("{0}")]
     Tls(tls::Error),
-    /// The flags cannot be read, or do not ask for a member.
+    /// The flags cannot be parsed, or they request the help or the version instead of starting a
+    /// member.
     #[error("{0}")]
     Usage(String),
 }

@@ -1,5 +1,5 @@
-//! Reads `--config-file`: YAML or JSON, whose keys are the names of flags. Some flags have their
-//! keys in sections. The errors have etcd's words, which name types of Go.
+//! Reads `--config-file`, a YAML or JSON file whose keys are flag names. Some flags have their keys
+//! in nested sections. The error messages match etcd's, and therefore mention Go type names.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,28 +10,29 @@ use crate::table::{FlagDefinition, find};
 use crate::value::SettingType;
 use crate::yaml::{Yaml, YamlError, parse};
 
-/// What a configuration file sets.
+/// The parsed contents of a configuration file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ConfigFile {
     /// Flags and their values, as a user would write them on the command line.
     pub(crate) values: Vec<(&'static str, String)>,
-    /// The items of those that are lists. An item can contain a comma.
+    /// The items of each list-valued flag. They are stored separately, because an item can contain
+    /// a comma.
     pub(crate) lists: BTreeMap<&'static str, Vec<String>>,
-    /// Flags of earlier versions of etcd, and their values.
+    /// Flags from earlier etcd versions, and their values.
     pub(crate) legacy: Vec<(LegacyFlag, String)>,
-    /// The common names that client certificates may have. No flag sets them.
+    /// The common names that are allowed in client certificates. This setting has no flag.
     pub(crate) client_common_names: Vec<String>,
-    /// Keys that do not exist.
+    /// Keys that were not recognized.
     pub(crate) unknown: Vec<String>,
 }
 
-/// A section, whose keys have other names than their flags.
+/// A nested section of the file. Its keys are named differently from the flags that they set.
 struct ConfigFileSection {
-    /// The section's key, after those of the sections around it and a dot.
+    /// The section's dot-separated path from the top level.
     name: &'static str,
-    /// etcd's name for the type of the section.
+    /// The name of the section's Go type in etcd, for error messages.
     go_type: &'static str,
-    /// Each key with its flag.
+    /// Pairs of a key and the flag that it sets.
     keys: &'static [(&'static str, &'static str)],
 }
 
@@ -108,10 +109,11 @@ const SECTIONS: [ConfigFileSection; 7] = [
     },
 ];
 
-/// Stands for the setting that has a key, but no flag.
+/// A placeholder flag name for the client `allowed-cn` key, which has no flag.
 const CLIENT_COMMON_NAMES: &str = "";
 
-/// Flags that have no key in etcd. `cert-file` and others have one in a section only.
+/// Flags that etcd's configuration file cannot set. Flags such as `cert-file`, which have a key
+/// only within a section, are not listed.
 const FLAGS_WITHOUT_KEY: [&str; 7] = [
     "client-crl-file",
     "config-file",
@@ -143,7 +145,7 @@ const ETCD_LIST_FLAGS: [&str; 7] = [
     "peer-cert-allowed-hostname",
 ];
 
-/// Flags whose value in the file stays at its default if it is empty.
+/// Flags that keep their default if the file sets them to an empty string.
 const NEVER_EMPTY: [&str; 2] = ["cors", "host-whitelist"];
 
 /// Why a configuration file cannot be used. The messages are etcd's.
@@ -161,7 +163,7 @@ pub(crate) enum ConfigFileError {
 }
 
 impl ConfigFile {
-    /// Reads a file.
+    /// Reads and parses the file at `path`.
     pub(crate) fn read(path: &str) -> Result<Self, ConfigFileError> {
         let failed = |step: &'static str, error: io::Error| ConfigFileError::Io {
             step,
@@ -199,7 +201,8 @@ impl ConfigFile {
         Ok(file)
     }
 
-    /// `parent` is etcd's name for the structure that contains the section.
+    /// Reads the keys of a section. `parent` is the name of the Go struct that contains the section
+    /// in etcd, for error messages.
     fn read_section(
         &mut self,
         parent: &str,
@@ -222,8 +225,8 @@ impl ConfigFile {
                 Some((known, flag)) => {
                     self.read_value(flag, &format!("{go_struct}.{owner}.{name}.{known}"), value)?;
                 }
-                // The addresses in certificates of clients are never compared with those of the
-                // clients, so this server always skips what the key skips.
+                // etcdd never checks a client's address against the SANs of its certificate, so
+                // there is nothing to skip.
                 None if name == CLIENT_TLS_SECTION
                     && key_matches("skip-client-san-verification", &key) => {}
                 None => {
@@ -238,7 +241,8 @@ impl ConfigFile {
         Ok(())
     }
 
-    /// Takes the value of a flag. `go_field` is the name of the field in etcd's structures.
+    /// Stores the value of a flag. `go_field` is the path of the corresponding field in etcd's Go
+    /// structs, for error messages.
     fn read_value(
         &mut self,
         flag: &'static str,
@@ -281,7 +285,7 @@ impl ConfigFile {
     }
 }
 
-/// The flag whose key this is. Like Go's JSON library, this ignores case.
+/// Returns the flag that a top-level key sets. Like Go's `encoding/json`, this ignores case.
 fn top_level_flag(key: &str) -> Option<&'static str> {
     let has_key = |flag: &&str| {
         let mut section_keys = SECTIONS.iter().flat_map(|section| section.keys);
@@ -291,8 +295,8 @@ fn top_level_flag(key: &str) -> Option<&'static str> {
     flag.map(|flag| flag.name).filter(has_key)
 }
 
-/// The flag of an earlier version whose key this is, and its value. etcd 3.7 ignores such keys, so
-/// a value that does not fit is no error: its key counts as unknown.
+/// Parses a key from an earlier etcd version, and returns its flag and value. etcd 3.7 ignores such
+/// keys, so an invalid value is not an error: the key is reported as unknown instead.
 fn legacy_setting(key: &str, value: &Yaml) -> Option<(LegacyFlag, String)> {
     let legacy = LegacyFlag::find_by_file_key(key)?;
     let given = match (legacy.gate, value) {
@@ -313,8 +317,8 @@ fn key_matches(a: &str, b: &str) -> bool {
 /// A value does not fit its flag's type. The text describes the value as Go's error does.
 struct WrongType(String);
 
-/// The value as a user would write it on the command line, or `None` if the default holds. The
-/// error says what the value is instead of the expected type.
+/// Converts a YAML value to the text that a user would write on the command line, or to `None` if
+/// the default applies. On a type mismatch, the error names the type that was found.
 fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, WrongType> {
     let keeps_default =
         matches!(flag.kind, SettingType::Gates | SettingType::OneOf(_) | SettingType::Urls)
@@ -332,7 +336,8 @@ fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, Wron
             value,
         ) => Some(number_text(flag, value)?).filter(|text| !is_zero_cert_validity(flag, text)),
         (_, Yaml::Text(text)) if text.is_empty() && keeps_default => None,
-        // In a file, etcd accepts every value of `v2-deprecation`, the only flag of this kind.
+        // `v2-deprecation` is the only flag of this type, and etcd accepts any value for it in a
+        // file.
         (SettingType::SomeOf(words), Yaml::Text(text)) if flag.kind.parse(text).is_err() => {
             words.first().map(|word| (*word).to_owned())
         }
@@ -341,13 +346,14 @@ fn flag_text(flag: &FlagDefinition, value: &Yaml) -> Result<Option<String>, Wron
     })
 }
 
-/// In a file, etcd takes certificates that are valid for no time as those of one year.
+/// Returns whether this is `self-signed-cert-validity: 0`, which etcd treats as the default of one
+/// year in a file.
 fn is_zero_cert_validity(flag: &FlagDefinition, text: &str) -> bool {
     flag.name == "self-signed-cert-validity" && text == "0"
 }
 
-/// A number of the flag's kind. It may be in quotes, although etcd refuses that: the quotes cannot
-/// mean anything else. A duration is a number of nanoseconds.
+/// Converts a YAML number to the text of a numeric or duration flag. A duration is a number of
+/// nanoseconds. Unlike etcd, this accepts a quoted number, because its meaning is unambiguous.
 fn number_text(flag: &FlagDefinition, value: &Yaml) -> Result<String, WrongType> {
     let number = match value {
         Yaml::Number(number) => number,
@@ -365,7 +371,7 @@ fn number_text(flag: &FlagDefinition, value: &Yaml) -> Result<String, WrongType>
     }
 }
 
-/// The field of a flag in etcd's structures.
+/// Returns the path of a flag's field in etcd's Go structs, for error messages.
 fn go_field_path(flag: &str) -> String {
     const CONFIG_JSON_FIELDS: [&str; 8] = [
         "advertise-client-urls",
@@ -406,7 +412,7 @@ fn unmarshal_error(found_type: &str, target: &str) -> ConfigFileError {
     ConfigFileError::WrongType { found_type: found_type.to_string(), target: target.to_string() }
 }
 
-/// The kind of a value, as Go's JSON library names it.
+/// Returns the name that Go's `encoding/json` uses for the value's type.
 fn json_type_name(value: &Yaml) -> &'static str {
     match value {
         Yaml::Null => "null",
@@ -418,7 +424,8 @@ fn json_type_name(value: &Yaml) -> &'static str {
     }
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte-order mark, as Windows saves it.
+/// Decodes a file as UTF-8, or as UTF-16 if it has such a byte-order mark, as files saved on
+/// Windows may.
 fn decode(bytes: &[u8]) -> Result<String, YamlError> {
     let decode_utf16 = |unit: fn([u8; 2]) -> u16, bytes: &[u8]| {
         let (units, rest) = bytes.as_chunks::<2>();

@@ -1,9 +1,10 @@
-//! Reads flags and environment variables as etcd does.
+//! Parses command-line flags and environment variables as etcd does.
 //!
-//! Flags follow Go's `flag` package. They have one dash or two, and the form `--flag=value` or
-//! `--flag value`. A boolean flag stands alone or has `=value`. The last use of a flag counts. If a
-//! flag is not given, etcd reads its environment variable. This variable is `ETCD_` and the flag's
-//! name in capitals. With a configuration file, no other flag and no variable counts.
+//! The syntax is that of Go's `flag` package. A flag has one or two dashes, and the form
+//! `--flag=value` or `--flag value`. A boolean flag stands alone or has `=value`. If a flag is
+//! repeated, the last value wins. If a flag is absent, its environment variable is read: `ETCD_`
+//! followed by the flag's name in upper case. With a configuration file, all other flags and
+//! environment variables are ignored.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ impl FlagParseError {
     }
 }
 
-/// What the command line asks for.
+/// The action that the command line requests.
 #[derive(Debug)]
 pub enum Invocation {
     /// Show the help.
@@ -33,18 +34,20 @@ pub enum Invocation {
     Run(RawSettings),
 }
 
-/// The value of every flag, by name. Flags that are not given have their defaults.
+/// The parsed value of every flag, by name, before it is validated into a
+/// [`Config`](crate::Config). Flags that are not set have their defaults.
 #[derive(Debug)]
 pub struct RawSettings {
     values: BTreeMap<&'static str, SettingValue>,
     sources: BTreeMap<&'static str, SettingSource>,
-    /// The last text of each given flag.
+    /// The unparsed text of each explicitly set flag. The last occurrence wins.
     pub(crate) raw_values: BTreeMap<&'static str, String>,
-    /// The items of the lists in a configuration file.
+    /// The items of each list that was set in a configuration file.
     lists: BTreeMap<&'static str, Vec<String>>,
-    /// The common names that client certificates may have. Only a configuration file sets them.
+    /// The common names that are allowed in client certificates. Only a configuration file can set
+    /// them.
     pub(crate) client_common_names: Vec<String>,
-    /// Messages to write once the log is open.
+    /// Messages to log once logging is initialized.
     pub notices: Vec<StartupNotice>,
 }
 
@@ -57,7 +60,8 @@ enum SettingSource {
 }
 
 impl SettingSource {
-    /// The flag, variable or key for the setting with this name.
+    /// Returns the setting's name as the user wrote it: a flag, an environment variable or a file
+    /// key.
     fn describe(self, name: &str) -> String {
         match self {
             Self::File => format!("{name} in --config-file"),
@@ -67,39 +71,40 @@ impl SettingSource {
     }
 }
 
-/// A message about a flag or variable, to be written once the log is open.
+/// A message about a setting, which is logged once logging is initialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartupNotice {
-    /// The configuration file that replaces all other flags and variables.
+    /// The path of the configuration file, which overrides all other flags and environment
+    /// variables.
     File(String),
-    /// A setting of an earlier version of etcd.
+    /// A setting from an earlier etcd version was translated.
     LegacyFlag {
-        /// The flag, variable or key.
+        /// The flag, environment variable or file key.
         setting: String,
         /// The flag and the value that replace it.
         replacement: String,
     },
-    /// A setting without effect.
+    /// A setting is accepted, but has no effect in etcdd.
     NoEffect {
-        /// The flag, variable or key.
+        /// The flag, environment variable or file key.
         setting: String,
-        /// The reason.
+        /// Why it has no effect.
         reason: &'static str,
     },
     /// A flag that etcd ignores, too.
     IgnoredFlag(String),
-    /// A variable that etcd's container images set to inform their users.
+    /// An informational environment variable that etcd's container images set.
     SpecialVariable {
         /// Its name.
         name: String,
         /// Its value.
         value: String,
     },
-    /// A key in the configuration file that does not exist.
+    /// An unrecognized key in the configuration file.
     UnknownKey(String),
-    /// A variable that begins with `ETCD_`, but belongs to no flag. The text contains its value.
+    /// An `ETCD_` environment variable that matches no flag, as `NAME=value`.
     UnknownVariable(String),
-    /// A variable that sets a flag.
+    /// An environment variable that has set a flag.
     UsedVariable {
         /// Its name.
         name: String,
@@ -108,29 +113,29 @@ pub enum StartupNotice {
     },
 }
 
-/// Why the arguments or variables are invalid.
+/// An error in the arguments, environment variables or configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FlagParseError {
-    /// An error of Go's `flag` package. The usage is shown with it.
+    /// An error that Go's `flag` package would report. It is printed together with the usage.
     #[error("{0}")]
     Syntax(String),
-    /// An error of etcd itself.
+    /// An error that etcd's own checks would report.
     #[error("{0}")]
     Invalid(String),
-    /// Both a flag and its environment variable are set. The text is the variable's name.
+    /// Both a flag and its environment variable are set. Contains the variable's name.
     #[error("{SHADOWED}: {0}")]
     Shadowed(String),
 }
 
-/// The defaults that `--autopilot` changes, besides the name.
+/// The defaults that `--autopilot` changes, in addition to `--name`.
 pub(crate) const AUTOPILOT_DEFAULTS: [(&str, &str); 2] =
     [("auto-repair", "true"), ("max-learners", "64")];
 
-/// etcd's message for a flag that is set together with its variable.
+/// etcd's error message for a flag that is set together with its environment variable.
 pub const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding \
      command-line flag (either unset environment variable or disable flag))";
 
-/// Reads the arguments (without the program's name) and the environment variables.
+/// Parses the arguments (without the binary's name) and the environment variables.
 pub fn parse(
     arguments: impl IntoIterator<Item = String>,
     variables: impl IntoIterator<Item = (String, String)>,
@@ -160,7 +165,7 @@ pub fn parse(
     Ok(Invocation::Run(settings))
 }
 
-/// Why the arguments were not read to their end.
+/// The reason why argument parsing stopped before the last argument.
 pub(crate) enum EarlyExit {
     Help,
 }
@@ -168,8 +173,8 @@ pub(crate) enum EarlyExit {
 impl RawSettings {
     pub(crate) fn defaults() -> Self {
         let values = FLAGS.iter().map(|flag| {
-            // The default may be no valid value, for example an empty list of URLs. It is kept as
-            // text.
+            // A default may not parse as its type, for example an empty URL list. It is then stored
+            // as text.
             let value =
                 flag.kind.parse(flag.default).or_else(|_| SettingType::Text.parse(flag.default));
             (flag.name, value.expect("any text is a text"))
@@ -184,19 +189,20 @@ impl RawSettings {
         }
     }
 
-    /// The settings of a configuration file, with the remarks on the command line.
+    /// Loads the settings from a configuration file. `notices` are those from parsing the command
+    /// line.
     fn from_file(path: &str, mut notices: Vec<StartupNotice>) -> Result<Self, FlagParseError> {
         let file = ConfigFile::read(path).map_err(FlagParseError::refused)?;
         notices.push(StartupNotice::File(path.to_owned()));
         let mut settings = Self::with_values_of(file, notices)?;
         settings.apply_derived_defaults()?;
-        // Without a file, a member that listens on other client URLs must advertise some. With one,
-        // etcd advertises its default.
+        // Without a file, setting `--listen-client-urls` requires `--advertise-client-urls`. With a
+        // file, etcd advertises the default instead, so mark the flag as set.
         settings.sources.entry("advertise-client-urls").or_insert(SettingSource::File);
         Ok(settings)
     }
 
-    /// The defaults, replaced by the values in a file.
+    /// Returns the defaults, overridden by the values in a file.
     pub(crate) fn with_values_of(
         file: ConfigFile,
         mut notices: Vec<StartupNotice>,
@@ -204,7 +210,7 @@ impl RawSettings {
         notices.extend(file.unknown.into_iter().map(StartupNotice::UnknownKey));
         let (client_common_names, lists) = (file.client_common_names, file.lists);
         let mut settings = Self { client_common_names, lists, notices, ..Self::defaults() };
-        // These come first, so that the newer keys win.
+        // Apply legacy keys first, so that their replacements take precedence.
         for (legacy, text) in file.legacy {
             settings
                 .set_legacy(legacy, &text, SettingSource::File)
@@ -234,7 +240,7 @@ impl RawSettings {
             };
             let body = body.strip_prefix('-').unwrap_or(body);
             if body.is_empty() {
-                // Two dashes end the flags, and nothing may follow them.
+                // `--` terminates the flags, and no positional arguments may follow.
                 return arguments.next().map_or(Ok(None), |next| Err(not_a_flag(&next)));
             }
             if body.starts_with(['-', '=']) {
@@ -246,7 +252,7 @@ impl RawSettings {
                 None => (body, None),
             };
             if IGNORED.contains(&name) {
-                // These flags are all switches, so the next argument is not a value.
+                // These flags are all boolean, so the next argument is not a value.
                 self.notices.push(StartupNotice::IgnoredFlag(name.to_owned()));
                 continue;
             }
@@ -284,7 +290,8 @@ impl RawSettings {
         Ok(None)
     }
 
-    /// Takes a flag for the log that only etcd 3.4 has. Returns whether it is one of them.
+    /// Handles `--debug` and `--log-package-levels`, which only etcd 3.4 has. Returns whether
+    /// `name` is one of them.
     fn parse_legacy_log_flag(
         &mut self,
         name: &str,
@@ -301,7 +308,8 @@ impl RawSettings {
                 })?;
                 let level =
                     if matches!(parsed, SettingValue::Bool(true)) { "debug" } else { "info" };
-                // This changes only the default, so that `--log-level` and its variable win.
+                // This changes only the default, so that `--log-level` and `ETCD_LOG_LEVEL` take
+                // precedence.
                 if !self.is_set_explicitly("log-level") {
                     self.values.insert("log-level", SettingValue::Text(level.to_owned()));
                 }
@@ -324,14 +332,15 @@ impl RawSettings {
         Ok(true)
     }
 
-    /// Reads the variables of flags that are not given. If a flag and its variable are both set,
-    /// this is an error, even if the variable is empty. Otherwise users would have to know which
-    /// one counts.
+    /// Reads the environment variables of the flags that are not set. It is an error to set both a
+    /// flag and its variable, even if the variable is empty, so that users need not know which
+    /// takes precedence.
     pub(crate) fn parse_env_vars(
         &mut self,
         mut variables: BTreeMap<String, String>,
     ) -> Result<(), FlagParseError> {
-        // The name looks like that of a flag's variable, but etcd's images set it to their version.
+        // This looks like the variable of `--version`, but etcd's container images set it to their
+        // version.
         if let Some((name, value)) = variables.remove_entry("ETCD_VERSION") {
             self.notices.push(StartupNotice::SpecialVariable { name, value });
         }
@@ -339,7 +348,7 @@ impl RawSettings {
         if let Some(name) = shadowed.into_iter().find(|name| variables.contains_key(name)) {
             return Err(FlagParseError::Shadowed(name));
         }
-        // If several variables are wrong, etcd names the last one.
+        // If several variables are invalid, etcd reports the last one.
         let mut last_error = None;
         for &flag in &*FLAGS {
             let name = env_var_name(flag.name);
@@ -358,7 +367,7 @@ impl RawSettings {
             }
         }
         for legacy in LegacyFlag::all() {
-            // The newer name wins. The variable is then reported as unknown.
+            // The current name takes precedence. The legacy variable is then reported as unknown.
             if legacy.gate.is_none() && self.is_set_explicitly(legacy.flag) {
                 continue;
             }
@@ -370,7 +379,8 @@ impl RawSettings {
             }
         }
         let unknown = variables.into_iter().map(|(name, value)| {
-            // Images of etcd have variables of their own, such as `ETCD_ROOT_PASSWORD`.
+            // etcd container images have their own variables, such as `ETCD_ROOT_PASSWORD`, whose
+            // values must not be logged.
             let is_secret = ["JOURNAL", "PASS", "SECRET"].iter().any(|word| name.contains(word));
             format!("{name}={}", redact_url_credentials(if is_secret { HIDDEN } else { &value }))
         });
@@ -384,7 +394,7 @@ impl RawSettings {
         text: &str,
         origin: SettingSource,
     ) -> Result<(), ValueError> {
-        // etcd ignores an empty list of URLs, but treats the flag as given.
+        // etcd ignores an empty URL list, but still treats the flag as set.
         if flag.kind != SettingType::Urls || !text.is_empty() {
             let value = match (flag.kind.parse(text)?, self.values.remove(flag.name)) {
                 (SettingValue::Gates(later), Some(SettingValue::Gates(earlier))) => {
@@ -399,10 +409,11 @@ impl RawSettings {
         Ok(())
     }
 
-    /// Lets a member with a journal or the autopilot advertise the URLs on which it listens, unless
-    /// it is given others. The autopilot also has other defaults.
+    /// With `--journal` or `--autopilot`, defaults the advertised URLs to the listen URLs.
+    /// `--autopilot` also changes the default of `--name` and those in [`AUTOPILOT_DEFAULTS`].
     ///
-    /// The host `0.0.0.0` becomes an address of this machine, because members need different URLs.
+    /// The wildcard host `0.0.0.0` is replaced by an address of this machine, because each member
+    /// needs its own URLs.
     fn apply_derived_defaults(&mut self) -> Result<(), FlagParseError> {
         if self.bool("autopilot") {
             for (name, value) in AUTOPILOT_DEFAULTS.into_iter().chain([("name", &*host_name())]) {
@@ -438,7 +449,7 @@ impl RawSettings {
         Ok(())
     }
 
-    /// Sets the flag that replaces a former one.
+    /// Sets the flag that replaces a legacy flag, and adds a notice about the translation.
     fn set_legacy(
         &mut self,
         legacy: LegacyFlag,
@@ -453,7 +464,7 @@ impl RawSettings {
         Ok(())
     }
 
-    /// Adds a remark for each setting that has no effect.
+    /// Adds a notice for each explicit setting that has no effect.
     fn note_ineffective_settings(&mut self) {
         let is_ineffective = |flag: &&FlagDefinition| {
             flag.support == FlagSupport::WithoutEffect && self.is_set_explicitly(flag.name)
@@ -473,7 +484,7 @@ impl RawSettings {
         );
     }
 
-    /// The flag, variable or key that set this setting.
+    /// Returns the flag, environment variable or file key through which this setting was set.
     fn describe_source(&self, name: &str) -> String {
         self.sources.get(name).unwrap_or(&SettingSource::Flag).describe(name)
     }
@@ -486,7 +497,7 @@ impl RawSettings {
         }
     }
 
-    /// Whether a flag, its variable or its key is given.
+    /// Returns whether the setting was set by a flag, an environment variable or a file key.
     pub(crate) fn is_set_explicitly(&self, name: &str) -> bool {
         self.sources.contains_key(name)
     }
@@ -523,12 +534,14 @@ impl RawSettings {
         }
     }
 
-    /// The items of a list in a configuration file; `None` if commas separate the flag's items.
+    /// Returns the items of a list from a configuration file, or `None` if the flag was not set as
+    /// such a list.
     pub(crate) fn file_list(&self, name: &str) -> Option<Vec<&str>> {
         Some(self.lists.get(name)?.iter().map(String::as_str).collect())
     }
 
-    /// The items of a list. An empty text is one item.
+    /// Returns the items of a file list or a comma-separated value. An empty string yields one
+    /// empty item.
     pub(crate) fn list(&self, name: &str) -> Vec<&str> {
         self.file_list(name).unwrap_or_else(|| self.text(name).split(',').collect())
     }
@@ -544,7 +557,7 @@ impl RawSettings {
         self.urls_if_any(name).unwrap_or_else(|| panic!("flag {name} has no default"))
     }
 
-    /// The URLs of a flag that has none by default.
+    /// Returns the URLs of a flag whose default is empty, if it has any.
     pub(crate) fn urls_if_any(&self, name: &str) -> Option<urls::Urls> {
         match self.value(name) {
             SettingValue::Urls(value) => Some(value.clone()),
@@ -564,7 +577,6 @@ fn not_a_flag(argument: &str) -> FlagParseError {
 
 const PREFIX: &str = "ETCD_";
 
-/// The variable of `--config-file`.
 const CONFIG_FILE_ENV_VAR: &str = "ETCD_CONFIG_FILE";
 
 fn env_var_name(flag: &str) -> String {

@@ -1,5 +1,5 @@
-//! The parsers of this crate, for fuzzing. They open no file that an input names, and resolve no
-//! host name.
+//! Entry points for fuzzing this crate's parsers. They never open a file or resolve a host name
+//! that appears in the input.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use crate::file::ConfigFile;
 use crate::flags::RawSettings;
 use crate::table::FLAGS;
 
-/// The name and the default value of each flag.
+/// Returns the name and default value of each flag.
 pub fn defaults() -> Vec<(&'static str, &'static str)> {
     FLAGS.iter().map(|flag| (flag.name, flag.default)).collect()
 }
 
-/// The settings in arguments and variables.
+/// Parses arguments and environment variables. Returns `None` if they are invalid.
 pub fn read_flags(
     arguments: Vec<String>,
     variables: BTreeMap<String, String>,
@@ -23,7 +23,7 @@ pub fn read_flags(
     Some(settings)
 }
 
-/// The settings in the contents of a file.
+/// Parses the contents of a configuration file. Returns `None` if they are invalid.
 pub fn read_file(bytes: &[u8]) -> Option<RawSettings> {
     RawSettings::with_values_of(ConfigFile::parse(bytes).ok()?, Vec::new()).ok()
 }

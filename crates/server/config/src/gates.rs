@@ -1,6 +1,6 @@
 //! Feature gates, in etcd's format: `--feature-gates=Name=true,Other=false`.
 //!
-//! An alpha gate turns on a behaviour that is off by default; a beta gate turns off one that is on.
+//! Alpha gates are disabled by default, and beta gates are enabled by default.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ struct GateDefinition {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum GateStage {
-    /// Off unless it is asked for.
+    /// Disabled by default.
     Alpha,
-    /// On unless it is turned off.
+    /// Enabled by default.
     Beta,
 }
 
-/// Which values of a gate this server supports.
+/// Whether etcdd implements a feature gate.
 enum GateSupport {
-    /// Both values.
+    /// The gate works as in etcd.
     Full,
-    /// Both values, but they do not change anything, for this reason.
+    /// The gate is accepted but has no effect, for this reason.
     WithoutEffect(&'static str),
 }
 
-/// All gates, except those that stand for a whole stage.
+/// All feature gates, except `AllAlpha` and `AllBeta`.
 static GATES: [GateDefinition; 9] = [
     gate("CompactHashCheck", GateStage::Alpha, GateSupport::Full),
     gate("FastLeaseKeepAlive", GateStage::Beta, GateSupport::Full),
@@ -50,7 +50,7 @@ static GATES: [GateDefinition; 9] = [
     ),
 ];
 
-/// Gates that set all gates of a stage, except those that are set by their own names.
+/// Gates that set every gate of a stage, except those that are set individually.
 const STAGE_GATES: [(&str, GateStage); 2] =
     [("AllAlpha", GateStage::Alpha), ("AllBeta", GateStage::Beta)];
 
@@ -58,7 +58,7 @@ const fn gate(name: &'static str, stage: GateStage, support: GateSupport) -> Gat
     GateDefinition { name, stage, support }
 }
 
-/// The gates that were set, in the order in which they were given.
+/// The explicitly set feature gates, in the order of the flags that set them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FeatureGates(Vec<(&'static str, bool)>);
 
@@ -74,7 +74,7 @@ pub(crate) enum GateError {
 }
 
 impl FeatureGates {
-    /// Reads a list of gates. The error has etcd's words.
+    /// Parses a comma-separated list of gates. The error messages match etcd's.
     pub(crate) fn parse(text: &str) -> Result<Self, GateError> {
         let mut values = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
@@ -89,7 +89,7 @@ impl FeatureGates {
             })?;
             values.insert(name, on);
         }
-        // As in etcd, a value that cannot be read is reported before an unknown name.
+        // As in etcd, an invalid value is reported before an unknown name.
         let stages = STAGE_GATES.iter().map(|(name, _)| *name);
         let known: Vec<&str> = GATES.iter().map(|gate| gate.name).chain(stages).collect();
         let find = |(name, on): (&str, bool)| {
@@ -99,14 +99,14 @@ impl FeatureGates {
         Ok(Self(values.into_iter().map(find).collect::<Result<_, _>>()?))
     }
 
-    /// Adds the gates of a later flag, because the flag may be given more than once.
+    /// Appends the gates of a later `--feature-gates` flag, which may be repeated.
     pub(crate) fn merge(mut self, later: Self) -> Self {
         self.0.extend(later.0);
         self
     }
 
-    /// Whether a gate is on. The last value that was set for the gate counts. Otherwise the first
-    /// value for its whole stage counts, and otherwise the default.
+    /// Returns whether a gate is enabled. The last value that was set for the gate wins, then the
+    /// first value that was set for its whole stage, and then the default.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         let gate = GATES.iter().find(|gate| gate.name == name);
         self.is_enabled(gate.unwrap_or_else(|| panic!("there is no gate {name}")))
@@ -118,7 +118,7 @@ impl FeatureGates {
         by_name.or_else(stage).map_or(gate.is_on_by_default(), |(_, on)| *on)
     }
 
-    /// The gates that were changed although they have no effect, as a user would write them, each
+    /// Returns the gates that differ from their default but have no effect, each as `Name=value`
     /// with the reason.
     pub(crate) fn without_effect(&self) -> impl Iterator<Item = (String, &'static str)> {
         self.changed().filter_map(move |gate| match gate.support {
@@ -129,16 +129,17 @@ impl FeatureGates {
         })
     }
 
-    /// The gates whose value is not the default.
+    /// Returns the gates whose value is not the default.
     fn changed(&self) -> impl Iterator<Item = &'static GateDefinition> {
         GATES.iter().filter(move |gate| self.is_enabled(gate) != gate.is_on_by_default())
     }
 }
 
-/// A gate's name, its stage in capitals, and whether it is on.
+/// A gate's name, its stage in upper case, and whether it is enabled.
 pub(crate) type GateState = (&'static str, &'static str, bool);
 
-/// All gates. `setting` says whether one is on; a gate without effect has its default.
+/// Returns the state of every gate. `setting` looks up whether a gate is enabled. If it returns
+/// `None`, as for a gate without effect, the default is used.
 pub(crate) fn states(setting: impl Fn(&str) -> Option<bool>) -> Vec<GateState> {
     let to_state = |gate: &GateDefinition| {
         (gate.name, gate.stage.label(), setting(gate.name).unwrap_or(gate.is_on_by_default()))
@@ -148,7 +149,7 @@ pub(crate) fn states(setting: impl Fn(&str) -> Option<bool>) -> Vec<GateState> {
 }
 
 impl GateStage {
-    /// The stage's name in metrics.
+    /// Returns the stage's label value in metrics.
     fn label(self) -> &'static str {
         match self {
             Self::Alpha => "ALPHA",

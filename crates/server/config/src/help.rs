@@ -1,8 +1,8 @@
-//! The help, and the manual's reference of flags. Both are made from the table.
+//! Generates the `--help` text and the flag reference in the manual from the flag table.
 
 use crate::table::{FlagDefinition, FlagSupport, TOPICS};
 
-/// The text above the tables of the reference.
+/// The text at the top of the flag reference.
 const INTRODUCTION: &str = "# etcdd flags
 
 This page is generated from `etcdd --help`. You can also set each flag by
@@ -19,8 +19,8 @@ Examples:
 Each flag is listed with its default, and has an environment variable: --data-dir is ETCD_DATA_DIR.
 ";
 
-/// The usage of a program with these further commands, each with its arguments and its purpose. It
-/// is shown above the help, and after a syntax error.
+/// Returns the usage text for a binary with these subcommands, each given as its arguments and a
+/// description. It is printed at the top of the help, and after a syntax error.
 #[must_use]
 pub fn usage(commands: &[(&str, &str)]) -> String {
     let first = [("[flags]", "Start a member.")];
@@ -32,7 +32,7 @@ pub fn usage(commands: &[(&str, &str)]) -> String {
     usage
 }
 
-/// The usage, and every flag with its default and meaning.
+/// Returns the `--help` text: the usage, and every flag with its default and description.
 #[must_use]
 pub fn help(commands: &[(&str, &str)]) -> String {
     let entry = |flag: &FlagDefinition| {
@@ -41,7 +41,7 @@ pub fn help(commands: &[(&str, &str)]) -> String {
     usage(commands) + EXAMPLES + &format_topics(|title| format!("\n{title}:\n"), entry)
 }
 
-/// The page `docs/reference/flags.md`.
+/// Returns the contents of `docs/reference/flags.md`.
 #[must_use]
 pub fn reference() -> String {
     let heading =

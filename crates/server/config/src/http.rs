@@ -7,16 +7,16 @@ use urls::Urls;
 use crate::RawSettings;
 use crate::value::SettingValue;
 
-/// Which HTTP requests of clients are answered, beside gRPC calls.
+/// The settings for the HTTP endpoints that are served to clients in addition to gRPC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpConfig {
     /// `--listen-client-http-urls`, if any. The other client URLs then serve only gRPC calls.
     pub listen_urls: Option<Urls>,
-    /// `--cors`: the origins whose web pages can read the answers; `*` for all.
+    /// `--cors`: the allowed CORS origins; `*` for all.
     pub cors: BTreeSet<String>,
     /// `--host-whitelist`: the host names that are accepted in requests without TLS; `*` for all.
     pub host_whitelist: BTreeSet<String>,
-    /// `--enable-grpc-gateway`: whether there is a JSON gateway.
+    /// `--enable-grpc-gateway`: whether the JSON gateway is served.
     pub enable_grpc_gateway: bool,
 }
 
@@ -29,7 +29,7 @@ impl HttpConfig {
                 _ => parse_set("*"),
             },
             host_whitelist: parse_set(settings.text("host-whitelist")),
-            // The default does not ask for a gateway that is not compiled in.
+            // The gateway is enabled by default only if it is compiled in.
             enable_grpc_gateway: settings.bool("enable-grpc-gateway")
                 && (cfg!(feature = "front-gateway")
                     || settings.is_set_explicitly("enable-grpc-gateway")),
@@ -37,7 +37,7 @@ impl HttpConfig {
     }
 }
 
-/// The values of a list, without repetitions.
+/// Splits a comma-separated list, and removes duplicates.
 fn parse_set(text: &str) -> BTreeSet<String> {
     text.split(',').map(str::to_owned).collect()
 }

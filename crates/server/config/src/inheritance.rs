@@ -1,4 +1,5 @@
-//! Which flags pass from a cluster of `etcdd init` to a machine that joins or restores it.
+//! Decides which flags a machine inherits when it joins or restores a cluster that was created with
+//! `etcdd init`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,15 +9,15 @@ use urls::Urls;
 use crate::flags::{AUTOPILOT_DEFAULTS, RawSettings};
 use crate::table::find;
 
-/// The flags that `init` and `join` set, unless the operator does.
+/// The flags that `etcdd init` and `etcdd join` set by default.
 pub const INIT_DEFAULTS: [(&str, &str); 3] = [
     ("auto-compaction-retention", "1h"),
     ("corrupt-check-time", "1h"),
     ("feature-gates", "InitialCorruptCheck=true,CompactHashCheck=true"),
 ];
 
-/// The flags that describe one machine or one start, or that `init` and `join` set themselves.
-/// A name that ends with `*` is a prefix.
+/// The flags that are never inherited, because they are specific to one machine or one start, or
+/// because `init` and `join` set them. A trailing `*` matches any suffix.
 const MACHINE_LOCAL_FLAGS: &str = "advertise-client-urls audit-log-outputs \
     autopilot autopilot-founders autopilot-restore* backend \
     backup-identity-file backup-spill-dir cert-file client-cert-auth client-cert-file \
@@ -27,7 +28,8 @@ const MACHINE_LOCAL_FLAGS: &str = "advertise-client-urls audit-log-outputs \
     peer-client-* peer-key-file peer-skip-client-san-verification peer-trusted-ca-file raft-log \
     root-password-file trusted-ca-file wal-dir";
 
-/// Whether other machines get a flag with this value.
+/// Returns whether other machines inherit this flag. A `listen-*` flag is inherited only if all of
+/// its URLs have a wildcard host.
 #[must_use]
 pub fn is_inherited(name: &str, value: &str) -> bool {
     let is_wildcard = |host: &str| host.parse::<IpAddr>().is_ok_and(|it| it.is_unspecified());
@@ -37,7 +39,8 @@ pub fn is_inherited(name: &str, value: &str) -> bool {
         && (!name.starts_with("listen-") || has_only_wildcard_urls())
 }
 
-/// What to write instead of a variable that looks like a flag, but that no member reads.
+/// Returns the correct environment variable for a name that resembles a flag but that a member
+/// would ignore, such as `ETCD_LOG_LEVEL` for `ETCDD_LOG_LEVEL`.
 #[must_use]
 pub fn suggest_env_var(name: &str) -> Option<String> {
     let lower = name.to_lowercase().replace('_', "-");
@@ -47,8 +50,11 @@ pub fn suggest_env_var(name: &str) -> Option<String> {
     (variable != name).then_some(variable)
 }
 
-/// What a joining machine needs on top of its defaults to run with these settings.
+/// Returns the flags that a joining machine needs, in addition to its defaults, to run with these
+/// settings.
 pub(crate) fn inherited_flags(settings: &RawSettings) -> BTreeMap<String, String> {
+    // If one of the `INIT_DEFAULTS` is not set here, pass on the flag's ordinary default. Otherwise
+    // `etcdd join` would apply its own default.
     let plain_defaults =
         INIT_DEFAULTS.iter().filter_map(|(name, _)| Some((*name, find(name)?.default)));
     let explicit = settings.raw_values.iter().map(|(name, text)| (*name, text.as_str()));

@@ -1,11 +1,11 @@
-//! Why a configuration is invalid.
+//! [`BadConfig`], the errors that configuration validation reports.
 
 use urls::BadUrl;
 
 /// The longest election timeout that etcd allows, in milliseconds.
 pub(crate) const ELECTION_MS_MAX: u64 = 50_000;
 
-/// Why a configuration is invalid. The messages are etcd's where etcd has one.
+/// A configuration validation error. The messages match etcd's where etcd has an equivalent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadConfig {
     /// `--listen-client-urls` is set, but `--advertise-client-urls` is not.
@@ -26,10 +26,11 @@ pub enum BadConfig {
     /// `--auto-compaction-mode` is empty or unknown.
     #[error("{}", describe_compaction_mode(.0))]
     AutoCompactionMode(String),
-    /// `--auto-compaction-retention` is neither a number nor a duration. The text says why.
+    /// `--auto-compaction-retention` is neither a number nor a duration. Contains the parse error.
     #[error("error parsing CompactionRetention: {0}")]
     AutoCompactionRetention(String),
-    /// A flag for discovery or for a check of the cluster is invalid.
+    /// A flag of [`ClusterConfig`](crate::ClusterConfig), such as one for discovery or a
+    /// consistency check, is invalid.
     #[error("{0}")]
     Cluster(String),
     /// A flag that must be positive is not.
@@ -52,13 +53,13 @@ pub enum BadConfig {
         /// `--heartbeat-interval`
         heartbeat_ms: u64,
     },
-    /// `--initial-cluster` is not a list of members.
+    /// `--initial-cluster` is not a valid member list.
     #[error("error setting up initial cluster: {0}")]
     InitialCluster(BadUrl),
-    /// A URL to listen on has no IP address.
+    /// A listen URL has no IP address.
     #[error("expected IP in URL for binding ({0})")]
     Listen(String),
-    /// A setting of the log is invalid.
+    /// A logging setting is invalid.
     #[error("{0}")]
     Log(String),
     /// The log level does not exist. etcd panics in this case.
@@ -84,7 +85,7 @@ pub enum BadConfig {
     /// The peer URL with this address needs TLS, but no certificate is configured.
     #[error("cannot listen on TLS for {0}: KeyFile and CertFile are not presented")]
     NoPeerCertificate(String),
-    /// A part is not available, or does not support the other settings.
+    /// A pluggable component is not compiled in, or does not support the other settings.
     #[error("{0}")]
     Part(String),
     /// This server does not support the scheme of a URL.
@@ -96,20 +97,20 @@ pub enum BadConfig {
          {0}"
     )]
     SameClientUrl(String),
-    /// The validity of certificates that the member makes is zero.
+    /// `--self-signed-cert-validity` is zero.
     #[error("selfSignedCertValidity is invalid,it should be greater than 0")]
     SelfSignedCertValidity,
-    /// The flags for the files or names of certificates contradict each other.
+    /// The flags for certificate files or allowed names contradict each other.
     #[error("{0}")]
     Tls(tls::BadSettings),
-    /// The versions or cipher suites of TLS are invalid.
+    /// The TLS versions or cipher suites are invalid.
     #[error("{0}")]
     TlsProtocol(tls::BadProtocol),
     /// `--max-learners` is negative, or the cluster has more learners than it allows.
     #[error("membership: too many learner members in cluster")]
     TooManyLearners,
-    /// Distributed tracing cannot be started. The text says why.
-    // The spelling is etcd's.
+    /// The distributed tracing settings are invalid. Contains the reason.
+    // The typo is etcd's.
     #[error("distributed tracing configurition is not valid: ({0})")]
     Tracing(String),
 }

@@ -1,11 +1,12 @@
-//! Flags of etcd 3.4 to 3.6 that have another name in etcd 3.7, or have become feature gates.
+//! The `--experimental-*` flags of etcd 3.4 to 3.6, which etcd 3.7 has renamed or turned into
+//! feature gates.
 //!
-//! etcdd accepts them because it replaces these versions without a change of their flags.
+//! etcdd accepts them so that it can replace those versions without any change to their flags.
 
-/// What all former names begin with.
+/// The prefix of all legacy flag names.
 const PREFIX: &str = "experimental-";
 
-/// Flags whose former name is the prefix and their name.
+/// Flags whose legacy name is the current name with the prefix.
 const RENAMED: [&str; 18] = [
     "backend-bbolt-freelist-type",
     "bootstrap-defrag-threshold-megabytes",
@@ -27,7 +28,7 @@ const RENAMED: [&str; 18] = [
     "watch-progress-notify-interval",
 ];
 
-/// Former switches without the prefix, each with its feature gate.
+/// Legacy boolean flags, without the prefix, each with the feature gate that replaces it.
 const GATE_FLAGS: [(&str, &str); 7] = [
     ("compact-hash-check-enabled", "CompactHashCheck"),
     ("enable-lease-checkpoint", "LeaseCheckpoint"),
@@ -38,14 +39,14 @@ const GATE_FLAGS: [(&str, &str); 7] = [
     ("txn-mode-write-with-shared-buffer", "TxnModeWriteWithSharedBuffer"),
 ];
 
-/// A flag of an earlier version of etcd.
+/// A flag from an earlier etcd version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LegacyFlag {
-    /// Its name without the prefix.
+    /// The legacy name without the prefix.
     stem: &'static str,
     /// The flag that replaces it.
     pub(crate) flag: &'static str,
-    /// The gate that it sets, if that flag is `--feature-gates`.
+    /// The feature gate that it sets, if its replacement is `--feature-gates`.
     pub(crate) gate: Option<&'static str>,
 }
 
@@ -62,9 +63,9 @@ impl LegacyFlag {
         Self::all().find(|legacy| legacy.stem == stem)
     }
 
-    /// The flag with this key in a configuration file. Case is ignored, as in all keys.
+    /// Finds the legacy flag for a key in a configuration file. As with all keys, case is ignored.
     pub(crate) fn find_by_file_key(key: &str) -> Option<Self> {
-        // etcd spells one key unlike its flag.
+        // etcd spells the key for `snapshot-catchup-entries` differently from the flag.
         Self::find(&key.to_lowercase().replace("-catch-up-", "-catchup-"))
     }
 
@@ -72,7 +73,7 @@ impl LegacyFlag {
         format!("{PREFIX}{}", self.stem)
     }
 
-    /// The value of the flag that replaces it, for this value of its own.
+    /// Converts a value of the legacy flag to the equivalent value of its replacement.
     pub(crate) fn translate(self, value: &str) -> String {
         self.gate.map_or_else(|| value.to_owned(), |gate| format!("{gate}={value}"))
     }

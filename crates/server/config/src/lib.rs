@@ -1,25 +1,26 @@
 //! The configuration of a member: etcd's flags, environment variables and configuration files.
 //!
 //! ```text
-//!   arguments, environment, file ──► parse ──► Settings ──┬──► Config
-//!                                                         └──► LogConfig
+//!   arguments, environment, file ──► parse ──► RawSettings ──┬──► Config
+//!                                                            └──► LogConfig
 //! ```
 //!
-//! `member` offers [`Config`] and its parts to other programs. Methods that are hidden in this
-//! documentation are for that crate alone.
+//! The `member` crate re-exports [`Config`] and its sub-configurations for applications that embed
+//! etcdd. Methods that are hidden from this documentation are only for that crate.
 //!
 //! # Invariants
 //!
-//! - Every flag is a row of one table. The help and `docs/reference/flags.md` are made from it.
-//! - Settings are checked in etcd's order, and refused in etcd's words.
+//! - Every flag is a row in one table, from which `--help` and `docs/reference/flags.md` are
+//!   generated.
+//! - Settings are validated in the same order as in etcd, and rejected with etcd's error messages.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! A running member, and which parts exist.
+//! This crate knows nothing about a running member, or about which components are compiled in.
 //!
 //! # Where to start
 //!
-//! `table.rs`, then [`parse`] and [`Config`].
+//! Read `table.rs`, then [`parse`] and [`Config`].
 
 mod advertise;
 mod audit;

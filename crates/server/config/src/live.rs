@@ -1,4 +1,4 @@
-//! The settings that `etcdctl config set` changes while members run.
+//! Live settings: the flags that `etcdctl config set` can change without restarting members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,11 +37,11 @@ pub enum SharedSettingError {
 
 #[doc(hidden)]
 impl Config {
-    /// The names of the flags that can change without a restart, and their values.
+    /// Returns the flags that can change without a restart, with their current values.
     #[must_use]
     pub fn live_settings(&self) -> BTreeMap<String, String> {
         let (mode, retention) = match self.auto_compaction {
-            // The mode has no effect then.
+            // The mode is irrelevant while compaction is disabled.
             disabled if disabled.retention().is_none() => ("periodic", "0".to_owned()),
             AutoCompaction::Periodic(period) => ("periodic", format_duration(period)),
             AutoCompaction::Revision(revisions) => ("revision", revisions.to_string()),
@@ -64,7 +64,8 @@ impl Config {
         values.map(|(name, value)| (name.to_owned(), value.unwrap_or_default())).into()
     }
 
-    /// This configuration with other values for some [live settings](Self::live_settings).
+    /// Returns a copy of this configuration with new values for some [live
+    /// settings](Self::live_settings).
     pub fn with_live_settings(
         &self,
         changed: &BTreeMap<String, String>,
@@ -86,7 +87,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Fails unless these are the names of live settings.
+    /// Fails if any of the names is not a live setting.
     pub fn check_live_names<'a>(
         &self,
         mut names: impl Iterator<Item = &'a String>,
@@ -99,7 +100,7 @@ impl Config {
         ))
     }
 
-    /// The SANs that the member's server certificate needs.
+    /// Returns the SANs that the member's server certificate needs.
     #[must_use]
     pub fn server_names(&self, own_host: &str) -> BTreeSet<String> {
         let advertised = self.advertise_client_urls.iter().filter(|url| !url.is_unix());
@@ -108,7 +109,8 @@ impl Config {
     }
 }
 
-/// Refuses a retention such as `1h` in the mode `revision`, where etcd takes it as nanoseconds.
+/// Rejects a retention such as `1h` in `revision` mode, where etcd would interpret its nanoseconds
+/// as a number of revisions.
 pub fn check_retention(flags: &BTreeMap<String, String>) -> Result<(), SharedSettingError> {
     let is_count =
         flags.get("auto-compaction-retention").is_some_and(|it| it.parse::<u64>().is_ok());

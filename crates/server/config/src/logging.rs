@@ -1,4 +1,4 @@
-//! The settings of the log: what is written, in which format, and where.
+//! The logging settings: level, format, outputs and rotation.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,42 +10,42 @@ use crate::{BadConfig, RawSettings};
 /// `--log-level`, `--log-format`, `--log-outputs` and the flags for rotation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// The lowest level that is written.
+    /// The minimum level that is logged.
     pub level: LogLevel,
     /// The format of a line.
     pub format: LogFormat,
-    /// The places where lines are written, without duplicates.
+    /// The log destinations, without duplicates.
     pub outputs: Vec<LogOutput>,
-    /// What happens to a log file that is full. `None` means that files have no limit.
+    /// The rotation settings, or `None` if log files grow without limit.
     pub rotation: Option<Rotation>,
 }
 
-/// `--log-rotation-config-json`: when a log file is full, and how long full files are kept.
+/// `--log-rotation-config-json`: when a log file is rotated, and how long rotated files are
+/// retained.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// The size of a full file.
+    /// The size at which a file is rotated.
     pub bytes_max: u64,
-    /// How many full files are kept. `usize::MAX` means all.
+    /// The maximum number of rotated files to retain. `usize::MAX` retains all.
     pub files_max: usize,
-    /// How long a full file is kept.
+    /// How long a rotated file is retained.
     pub age_max: Option<Duration>,
-    /// Whether the names of full files contain the local time instead of UTC.
+    /// Whether the names of rotated files contain the local time instead of UTC.
     pub is_local_time: bool,
-    /// Whether full files are compressed.
+    /// Whether rotated files are compressed.
     pub compresses: bool,
 }
 
-/// The severity of a line. A line of level `Panic` or `Fatal` means that the member has ended. Only
-/// the module `run` writes such lines.
+/// The severity of a log line. `Panic` and `Fatal` are only logged when the member exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// Helps to find a fault.
+    /// Details for troubleshooting.
     Debug,
-    /// Normal.
+    /// Normal operation.
     Info,
-    /// Unusual.
+    /// An unusual condition.
     Warn,
-    /// Something failed.
+    /// An operation has failed.
     Error,
     /// The member cannot trust its own state.
     Panic,
@@ -53,21 +53,21 @@ pub enum LogLevel {
     Fatal,
 }
 
-/// The format of a line.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// Text, with tabs between the columns.
     Console,
-    /// One JSON object.
+    /// One JSON object per line.
     Json,
 }
 
-/// A place where lines are written.
+/// A log destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogOutput {
-    /// The end of this file.
+    /// Appends to this file.
     File(PathBuf),
-    /// The journal of systemd.
+    /// The systemd journal.
     Journal,
     /// Standard error.
     Stderr,
@@ -90,20 +90,20 @@ impl LogLevel {
     const ALL: [Self; 6] =
         [Self::Debug, Self::Info, Self::Warn, Self::Error, Self::Panic, Self::Fatal];
 
-    /// Reads a level in upper or lower case, as etcd's logging library does.
+    /// Parses a level case-insensitively, with the names that zap, etcd's logging library, accepts.
     fn parse(text: &str) -> Result<Self, BadConfig> {
         let lowercase = text.to_ascii_lowercase();
         let known = match lowercase.as_str() {
             "" => Some(Self::Info),
             "warning" => Some(Self::Warn),
-            // In this library, a line of this level panics only in development.
+            // In zap, this level panics only in development mode.
             "dpanic" => Some(Self::Panic),
             word => Self::ALL.into_iter().find(|known| known.as_str() == word),
         };
         known.ok_or_else(|| BadConfig::LogLevel(text.to_owned()))
     }
 
-    /// The name of the level in a line.
+    /// Returns the level's name as it appears in log lines.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -118,7 +118,7 @@ impl LogLevel {
 }
 
 impl Default for LogConfig {
-    /// The settings without any flag.
+    /// Returns the settings that apply if no logging flag is set.
     fn default() -> Self {
         let (level, format) = (LogLevel::Info, LogFormat::Json);
         Self { level, format, outputs: vec![LogOutput::Stderr], rotation: None }
@@ -126,11 +126,11 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// Reads the settings of the log.
+    /// Reads the logging flags.
     ///
     /// # Errors
     ///
-    /// The first invalid setting.
+    /// Returns an error for the first invalid setting.
     pub fn from_settings(settings: &RawSettings) -> Result<Self, BadConfig> {
         match settings.text("logger") {
             "zap" => {}
@@ -165,7 +165,8 @@ impl LogConfig {
     }
 }
 
-/// Checks that one file is written. Other outputs may exist, except that one alone has no file.
+/// Checks that the outputs can be rotated: at most one may be a file, and if there is only one
+/// output, it must be a file. The systemd journal counts as a file here.
 fn check_rotation_outputs(outputs: &[LogOutput]) -> Result<(), BadConfig> {
     let is_file = |output: &&LogOutput| !matches!(output, LogOutput::Stderr | LogOutput::Stdout);
     let files = outputs.iter().filter(is_file).count();
@@ -193,14 +194,14 @@ impl Rotation {
     /// The unit of `maxsize`.
     const MEGABYTE: u64 = 1 << 20;
 
-    /// The size of a full file if none is set, in megabytes.
+    /// The default of `maxsize`.
     const MEGABYTES_DEFAULT: u64 = 100;
 
     /// The unit of `maxage`.
     const DAY: Duration = Duration::from_secs(86_400);
 
-    /// Reads the rules. Missing ones and 0 mean the default, as in etcd's library. The error begins
-    /// with etcd's words.
+    /// Parses `--log-rotation-config-json`. A missing or zero field selects the default, as in
+    /// etcd's rotation library. Error messages start with the same text as etcd's.
     fn parse(text: &str) -> Result<Self, RotationConfigError> {
         let options: Json = serde_json::from_str(text).map_err(|error| match error.is_eof() {
             true => RotationConfigError::Truncated,
@@ -240,7 +241,7 @@ impl Rotation {
     }
 }
 
-/// The error of Go's JSON library for a value of another type.
+/// Formats a type mismatch like Go's `encoding/json` does.
 fn unmarshal_error(value: &Json, target: &str) -> RotationConfigError {
     let found_type = match value {
         Json::Null => "null".to_owned(),
@@ -253,7 +254,7 @@ fn unmarshal_error(value: &Json, target: &str) -> RotationConfigError {
     RotationConfigError::WrongType { found_type, target: target.to_string() }
 }
 
-/// The word for the journal in `--log-outputs`.
+/// The name of the systemd journal in `--log-outputs`.
 const JOURNAL: &str = "systemd/journal";
 
 fn outputs(words: &[&str]) -> Result<Vec<LogOutput>, BadConfig> {

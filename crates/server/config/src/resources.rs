@@ -1,4 +1,4 @@
-//! The flag `--memory-limit`, and its default on this machine.
+//! Parses `--memory-limit`, and derives its default from the machine's RAM and cgroup limits.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ pub(crate) enum MemoryLimitError {
     NotASize(String),
 }
 
-/// The limit that the flag's text sets; `None` if the text is empty.
+/// Parses `--memory-limit` into bytes. Returns `None` if the text is empty.
 pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, MemoryLimitError> {
     if text.is_empty() {
         return Ok(None);
@@ -26,19 +26,22 @@ pub(crate) fn memory_limit(text: &str) -> Result<Option<u64>, MemoryLimitError> 
     }
 }
 
-/// Half of the machine's memory, because the system needs the rest to cache the engine's files, or
-/// three quarters of a cgroup's limit. There is no limit if the system does not report its memory.
-/// A single large read may also use the cgroup's last quarter, as it would in etcd.
+/// Creates the default memory budget: half of the machine's RAM, or three quarters of the cgroup
+/// limit if that is less. The other half of the RAM is left for the page cache, which holds the
+/// engine's files. There is no limit if the system does not report its memory. A single large read
+/// may also use the cgroup's last quarter, as it would in etcd.
 pub(crate) fn default_memory() -> Memory {
     detect_memory_budget(|path| fs::read_to_string(path).ok())
 }
 
-/// The caches grow only with a cgroup's limit, because other processes need the machine's memory.
+/// Computes the default budget from the `/proc` and `/sys` files that `read` returns. The caches
+/// scale only with a cgroup limit, because the machine's RAM is shared with other processes.
 fn detect_memory_budget(read: impl Fn(&Path) -> Option<String>) -> Memory {
     let machine = machine_bytes(&read).map_or(u64::MAX, |bytes| bytes / 2);
     let cgroup = cgroup_bytes(&read).map_or(u64::MAX, |bytes| bytes / 4 * 3);
     let limit = machine.min(cgroup);
-    // Kubernetes limits the cgroup of all pods to nearly the whole machine.
+    // A cgroup limit counts only if it is the tighter one, because Kubernetes limits the parent
+    // cgroup of all pods to nearly the whole machine.
     let create = if cgroup < machine { Memory::with_ceiling } else { Memory::with_usual_caches };
     create(limit, limit.saturating_add(limit / 3))
 }
@@ -49,13 +52,14 @@ fn machine_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     row.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
 }
 
-/// The lowest limit of this process's cgroup, and of those above it.
+/// Returns the lowest memory limit of this process's cgroup and its ancestors.
 fn cgroup_bytes(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let Some((_, line)) = line.split_once(':') else { continue };
         let (root, files, group): (_, &[&str], _) = match line.split_once(':') {
-            // Above `memory.high`, the kernel slows the process down until it nearly stops.
+            // cgroup v2. Above `memory.high`, the kernel throttles the process until it nearly
+            // stops.
             Some(("", group)) => ("/sys/fs/cgroup", &["memory.high", "memory.max"], group),
             Some((controllers, group)) if controllers.split(',').any(|one| one == "memory") => {
                 ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"], group)

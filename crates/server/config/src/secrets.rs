@@ -1,12 +1,12 @@
-//! Hides the passwords in a command line, for the log and for the pages below `/debug`.
+//! Redacts passwords in a command line, before it is logged or served under `/debug`.
 
 /// Flags whose values can contain a password.
 pub const SECRET_FLAGS: [&str; 3] = ["discovery-password", "discovery-user", "journal"];
 
-/// Replaces such a value.
+/// The placeholder for a redacted value.
 pub const HIDDEN: &str = "(hidden)";
 
-/// The arguments without such values.
+/// Returns the arguments with all passwords redacted.
 #[must_use]
 pub fn redact_arguments(arguments: &[String]) -> Vec<String> {
     let is_secret =
@@ -19,8 +19,8 @@ pub fn redact_arguments(arguments: &[String]) -> Vec<String> {
     arguments.iter().enumerate().map(redacted).collect()
 }
 
-/// The text without the rest of a URL that may contain a password. This covers a URL that is given
-/// to the wrong flag or variable.
+/// Redacts everything after the scheme of a URL that may contain a password. This covers a URL that
+/// is passed to the wrong flag or environment variable.
 #[must_use]
 pub fn redact_url_credentials(text: &str) -> String {
     match text.split_once("://") {
@@ -31,7 +31,7 @@ pub fn redact_url_credentials(text: &str) -> String {
     }
 }
 
-/// The arguments of this process, without such values.
+/// Returns this process's arguments, with passwords redacted.
 #[must_use]
 pub fn command_line() -> Vec<String> {
     let arguments = std::env::args_os().map(|word| word.to_string_lossy().into_owned());

@@ -6,13 +6,13 @@ use tls::{Allowed, Pair, Protocol};
 
 use crate::{BadConfig, RawSettings};
 
-/// The versions and cipher suites of TLS, for clients and peers alike.
+/// Reads the TLS versions and cipher suites, which apply to both clients and peers.
 pub(crate) fn protocol(settings: &RawSettings) -> Result<Protocol, BadConfig> {
     let (min, max) = (settings.text("tls-min-version"), settings.text("tls-max-version"));
     Protocol::of(min, max, &list(settings, "cipher-suites")).map_err(BadConfig::TlsProtocol)
 }
 
-/// The TLS settings for client connections.
+/// Reads the TLS settings for client connections.
 pub(crate) fn client_tls(
     settings: &RawSettings,
     protocol: &Protocol,
@@ -32,7 +32,7 @@ pub(crate) fn client_tls(
     })
 }
 
-/// The TLS settings for peer connections, for both sides.
+/// Reads the TLS settings for incoming and outgoing peer connections.
 pub(crate) fn peer_tls(
     settings: &RawSettings,
     protocol: &Protocol,
@@ -42,8 +42,9 @@ pub(crate) fn peer_tls(
         let common_names = list(settings, "peer-cert-allowed-cn");
         allowed(common_names, list(settings, "peer-cert-allowed-hostname"))
     };
-    // A forged SRV record can name any host with a public certificate. As in etcd, certificates
-    // must therefore be valid for the domain, unless the cluster has its own authority.
+    // A forged SRV record can name any host that has a publicly trusted certificate. As in etcd,
+    // peer certificates must therefore be valid for the discovery domain, unless the cluster has
+    // its own CA.
     let domain = settings.text("discovery-srv");
     Ok(tls::Settings {
         revoked: file(settings, "peer-crl-file"),
@@ -56,7 +57,7 @@ pub(crate) fn peer_tls(
     })
 }
 
-/// The settings whose flags differ only in their prefix.
+/// Reads the settings that clients and peers both have, whose flags differ only by `prefix`.
 fn common(settings: &RawSettings, prefix: &str) -> Result<tls::Settings, BadConfig> {
     let text = |flag: &str| settings.text(&format!("{prefix}{flag}"));
     let own = Pair::of(text("cert-file"), text("key-file"));

@@ -1,5 +1,6 @@
-//! The settings of a member as etcd's log line `starting an etcd server` lists them: the same
-//! fields in the same order, because tools read them. The metrics show some of them, too.
+//! Formats a member's settings for the `starting an etcd server` log line. The fields and their
+//! order match etcd's, because tools parse them. Some settings are also reported in metrics, or
+//! compared between members.
 
 use std::env::consts::OS;
 use std::thread;
@@ -17,7 +18,7 @@ use crate::{ClusterState, Config, LeaseCheckpoints};
 type StartupLogField = (&'static str, Json);
 
 impl Config {
-    /// All feature gates, for metrics.
+    /// Returns the state of every feature gate, for metrics.
     #[doc(hidden)]
     pub fn feature_gate_states(&self) -> Vec<GateState> {
         states(|gate| {
@@ -34,8 +35,8 @@ impl Config {
         })
     }
 
-    /// The fields of the line. `is_initialized` tells whether the member has a log, from which it
-    /// knows its cluster.
+    /// Returns the fields of the startup log line. `is_initialized` is whether the member already
+    /// has a Raft log, and therefore knows its cluster.
     #[doc(hidden)]
     pub fn startup_log_fields(&self, is_initialized: bool, release: &str) -> Vec<StartupLogField> {
         let mut fields = build_fields(release);
@@ -51,8 +52,8 @@ impl Config {
         fields
     }
 
-    /// The settings that should be equal on all members: the names of their flags, and their values
-    /// as these flags take them. This leaves out the [live ones](Self::live_settings).
+    /// Returns the settings that should be equal on all members, as flag names and values. The
+    /// [live settings](Self::live_settings) are not included.
     #[doc(hidden)]
     pub fn shared_settings(&self) -> Vec<(&'static str, String)> {
         let mut settings = vec![
@@ -73,7 +74,8 @@ impl Config {
         if autopilot.machine_dir.is_some() {
             settings.push(("certificate-life", go::format_duration(autopilot.certificate_life)));
         }
-        // Members with other kinds of consensus can be mixed.
+        // Only the journal is listed, because the other consensus implementations can be combined
+        // in one cluster.
         if let Some(journal) = &self.cluster.journal {
             settings.push(("consensus", "journal".to_owned()));
             settings.push(("journal-checkpoint-bytes", journal.checkpoint_bytes_min.to_string()));
@@ -102,7 +104,7 @@ impl Config {
 
     fn address_fields(&self, is_initialized: bool) -> [StartupLogField; 11] {
         let metrics = self.listen_metrics_urls.as_ref().map_or_else(Vec::new, Urls::to_strings);
-        // Etcd does not read these flags if the member knows its cluster.
+        // etcd ignores these flags once the member knows its cluster.
         let (cluster, token) = match is_initialized {
             true => (String::new(), ""),
             false => (format_initial_cluster(&self.initial_cluster), &*self.initial_cluster_token),
@@ -134,7 +136,7 @@ impl Config {
             ("max-concurrent-streams", json!(self.concurrent_streams_max)),
             ("pre-vote", json!(self.pre_vote)),
             ("feature-gates", json!(self.changed_gates())),
-            // An earlier flag of etcd, which the gate `InitialCorruptCheck` replaces.
+            // A legacy etcd flag, which the `InitialCorruptCheck` feature gate replaces.
             ("initial-corrupt-check", json!(false)),
         ]
     }
@@ -174,7 +176,7 @@ impl Config {
         ]
     }
 
-    /// The feature gates that do not have their defaults, by name.
+    /// Returns the feature gates that differ from their defaults, sorted by name.
     fn changed_gates(&self) -> String {
         let checkpoints = self.lease_checkpoints;
         let gates = [
@@ -204,7 +206,7 @@ fn build_fields(release: &str) -> Vec<StartupLogField> {
     ]
 }
 
-/// A duration as Go writes it. A check that is disabled has the interval 0.
+/// Formats a duration as Go does. `None`, as for a disabled check, is formatted as 0.
 fn duration(duration: impl Into<Option<Duration>>) -> Json {
     json!(go::format_duration(duration.into().unwrap_or_default()))
 }

@@ -1,4 +1,4 @@
-//! The flags of etcd 3.7 and of etcdd, by topic.
+//! The table of all flags of etcd 3.7 and etcdd, grouped by topic.
 
 mod cluster;
 mod ignored;
@@ -13,7 +13,7 @@ pub(crate) use self::cluster::NAME_DEFAULT;
 pub(crate) use self::ignored::IGNORED;
 pub(crate) use self::row::{FlagDefinition, FlagSupport};
 
-/// The headings of the help, each with its flags. The most common ones come first.
+/// The sections of `--help`, each with its flags. The most commonly used come first.
 pub(crate) static TOPICS: &[(&str, &[FlagDefinition])] = &[
     ("Common", cluster::COMMON),
     ("Client TLS", security::CLIENT_TLS),
@@ -40,7 +40,7 @@ pub(crate) static FLAGS: LazyLock<Vec<&FlagDefinition>> = LazyLock::new(|| {
     flags
 });
 
-/// The flag with this name.
+/// Returns the flag with this name.
 pub(crate) fn find(name: &str) -> Option<&'static FlagDefinition> {
     let index = FLAGS.binary_search_by_key(&name, |flag| flag.name).ok()?;
     Some(FLAGS[index])

@@ -17,7 +17,7 @@ pub(crate) fn config(arguments: &[&str]) -> Config {
     config.unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
 }
 
-/// Checks that each list of arguments is refused with its message.
+/// Asserts that each argument list is rejected with the expected message.
 pub(crate) fn assert_rejected(cases: &[(&[&str], &str)]) {
     for (arguments, message) in cases {
         let error = Config::from_flags(arguments.iter().copied()).expect_err(message);
@@ -241,7 +241,7 @@ fn the_local_address_is_the_first_advertised_one_that_others_can_reach() {
         let urls = format!("--initial-advertise-peer-urls={urls}");
         config(&[&gate, &urls]).local_address().map(|address| address.to_string())
     };
-    // The cases of etcd's own test, and one of IPv6.
+    // The cases from etcd's own test, plus IPv6.
     let several = "https://127.0.0.1:2380,https://192.168.100.110:2380";
     for (urls, address) in [
         ("https://192.168.100.110:2380", Some("192.168.100.110")),
@@ -274,7 +274,7 @@ fn http_flags_are_parsed_and_validated() {
 
 #[test]
 fn the_startup_log_line_has_etcds_fields() {
-    // The fields of the line `starting an etcd server` of etcd 3.7, in its order.
+    // The fields of etcd 3.7's `starting an etcd server` log line, in order.
     let names = "etcd-version git-sha go-version go-os go-arch max-cpu-set max-cpu-available \
         member-initialized name data-dir wal-dir wal-dir-dedicated member-dir force-new-cluster \
         heartbeat-interval election-timeout initial-election-tick-advance snapshot-count \

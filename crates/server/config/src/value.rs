@@ -1,4 +1,4 @@
-//! The kinds of values that flags have, read as Go's `flag` package reads them.
+//! The value types of flags, which are parsed as Go's `flag` package parses them.
 
 use std::time::Duration;
 
@@ -7,40 +7,40 @@ use urls::Urls;
 
 use crate::gates::{FeatureGates, GateError};
 
-/// What a flag holds.
+/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SettingType {
-    /// Needs no value: the flag alone means true.
+    /// A boolean. The flag without a value means true.
     Bool,
-    /// As in `1m30s`.
+    /// A Go duration, such as `1m30s`.
     Duration,
-    /// A duration that can begin with days, as in `7d12h`.
+    /// A duration that may start with days, such as `7d12h`.
     Period,
-    /// As in `Name=true,Other=false`; each further use adds to it.
+    /// Feature gates, such as `Name=true,Other=false`. Repeating the flag adds to them.
     Gates,
-    /// 64 bits.
+    /// A signed 64-bit integer.
     Int,
-    /// One of these words.
+    /// One of these choices.
     OneOf(&'static [&'static str]),
-    /// URLs, separated by commas, or `*` for all.
+    /// Comma-separated URLs, or `*` for all.
     Origins,
-    /// Some of these words, separated by commas.
+    /// A comma-separated subset of these choices.
     SomeOf(&'static [&'static str]),
-    /// Anything.
+    /// Any string.
     Text,
-    /// 64 bits.
+    /// An unsigned 64-bit integer.
     Uint,
-    /// 32 bits.
+    /// An unsigned 32-bit integer.
     Uint32,
-    /// URLs, separated by commas.
+    /// Comma-separated URLs.
     Urls,
 }
 
-/// A value of one of the kinds.
+/// The parsed value of a flag.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum SettingValue {
     Bool(bool),
-    /// Go's durations have a sign.
+    /// Go's durations are signed.
     Duration {
         nanoseconds: i64,
     },
@@ -73,7 +73,7 @@ pub(crate) enum ValueError {
 }
 
 impl SettingType {
-    /// Reads a value of this kind. The error is the reason that Go's message gives.
+    /// Parses a value of this type. The error is the reason as it appears in Go's error message.
     pub(crate) fn parse(self, text: &str) -> Result<SettingValue, ValueError> {
         match self {
             Self::Bool => go::parse_bool(text).map(SettingValue::Bool).map_err(ValueError::Number),
@@ -99,7 +99,7 @@ impl SettingType {
             Self::Uint => go::parse_uint(text, NumberBase::FromPrefix)
                 .map(SettingValue::Uint)
                 .map_err(ValueError::Number),
-            // etcd reads these flags itself, so the message is a different one.
+            // etcd parses these flags with its own code, so the error message differs.
             Self::Uint32 => go::parse_uint32(text, NumberBase::FromPrefix)
                 .map(|number| SettingValue::Uint(number.into()))
                 .map_err(ValueError::Uint32),
@@ -109,7 +109,7 @@ impl SettingType {
 }
 
 impl SettingValue {
-    /// The duration, or `None` if it is not positive.
+    /// Returns the duration, or `None` if it is not positive.
     pub(crate) fn positive_duration(&self) -> Option<Duration> {
         match self {
             Self::Duration { nanoseconds } if *nanoseconds > 0 => {

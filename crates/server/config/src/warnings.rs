@@ -1,4 +1,4 @@
-//! etcd's warnings about settings that are valid.
+//! Logs etcd's startup warnings about settings that are valid, but deprecated or discouraged.
 
 use tracing::warn;
 
@@ -6,7 +6,7 @@ use crate::config::WATCH_PROGRESS_MIN;
 use crate::table::NAME_DEFAULT;
 use crate::{Config, LeaseCheckpoints, RawSettings};
 
-/// Flags that etcd will remove, with its warnings.
+/// Deprecated flags, each with etcd's warning.
 const DEPRECATED: [(&str, &str); 2] = [
     ("max-snapshots", "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."),
     (
@@ -17,7 +17,7 @@ const DEPRECATED: [(&str, &str); 2] = [
 ];
 
 impl RawSettings {
-    /// Logs the warnings about these settings, from which `config` was read.
+    /// Logs the warnings for these settings. `config` must have been built from them.
     pub fn warn(&self, config: &Config) {
         for (_, warning) in DEPRECATED.iter().filter(|(flag, _)| self.is_set_explicitly(flag)) {
             warn!("{warning}");

@@ -1,7 +1,8 @@
-//! Reads YAML, and therefore JSON, into a tree.
+//! Parses YAML, and therefore JSON, into a tree.
 //!
-//! `syntax.rs` reads the syntax. This module decides what a plain word means. It follows the
-//! library that etcd uses, and thus YAML 1.1, in which `on` and `yes` are Boolean values.
+//! `syntax.rs` turns the text into events. This module builds the tree and resolves the types of
+//! unquoted scalars. Like etcd's YAML library, it follows YAML 1.1, in which `on` and `yes` are
+//! booleans.
 
 mod error;
 mod syntax;
@@ -18,25 +19,25 @@ pub(crate) enum Yaml {
     Null,
     Bool(bool),
     List(Vec<Self>),
-    /// A later value replaces an earlier one with the same key.
+    /// If a key is repeated, the last value wins.
     Map(BTreeMap<String, Self>),
-    /// A number as JSON writes it.
+    /// A number in JSON notation.
     Number(String),
     Text(String),
 }
 
-/// The deepest nesting. A configuration needs three levels. The limit exists because functions that
-/// visit a tree call themselves for each level.
+/// The maximum nesting depth. A configuration needs three levels. The limit exists because the
+/// functions that walk a tree are recursive.
 const DEPTH_MAX: usize = 64;
 
-/// How many values aliases may copy. Without a limit, a few lines of aliases to aliases fill the
-/// memory.
+/// The maximum number of values that aliases may copy. Without a limit, a few lines of nested
+/// aliases could exhaust memory (the "billion laughs" attack).
 const ALIAS_COPIES_MAX: usize = 10_000;
 
-/// The key that adds the content of another map.
+/// YAML's merge key, which inserts the entries of another map.
 const MERGE_KEY: &str = "<<";
 
-/// Reads the first document of a file. An empty file contains `Null`.
+/// Parses the first document of a file. An empty file yields `Null`.
 pub(crate) fn parse(text: &str) -> Result<Yaml, YamlError> {
     let mut builder = YamlTreeBuilder::default();
     for (event, anchor, line) in syntax::events(text)? {
@@ -45,20 +46,20 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, YamlError> {
     Ok(builder.root.unwrap_or(Yaml::Null))
 }
 
-/// A tree that is being built.
+/// Builds a [`Yaml`] tree from parser events.
 #[derive(Default)]
 struct YamlTreeBuilder {
     root: Option<Yaml>,
-    /// The lists and maps that have begun, each with its anchor.
+    /// The stack of unfinished lists and maps, each with its anchor.
     open: Vec<(OpenYamlCollection, Option<String>)>,
-    /// The values that have an anchor, by its name.
+    /// The anchored values, by anchor name.
     anchored: BTreeMap<String, Yaml>,
     copies: usize,
 }
 
 enum OpenYamlCollection {
     List(Vec<Yaml>),
-    /// The entries, and the key whose value comes next.
+    /// The entries so far, and the key whose value comes next.
     Map(BTreeMap<String, Yaml>, Option<YamlMapKey>),
 }
 
@@ -144,8 +145,9 @@ fn to_map_key(value: Yaml) -> Result<String, YamlStructureError> {
     }
 }
 
-/// Adds the entries of one map or of several to another one. Among several, the first one counts.
-/// In etcd's library they replace entries that stand before them, although YAML says otherwise.
+/// Merges one map or a list of maps into `entries`. Within a list, the first map takes precedence.
+/// As in etcd's library, merged entries overwrite keys that precede the merge key, although the
+/// YAML specification says otherwise.
 fn merge(entries: &mut BTreeMap<String, Yaml>, value: Yaml) -> Result<(), YamlStructureError> {
     let maps = if let Yaml::List(maps) = value { maps } else { vec![value] };
     for map in maps.into_iter().rev() {
@@ -178,7 +180,8 @@ fn resolve_plain_scalar(text: &str) -> Yaml {
     }
 }
 
-/// A number as JSON writes it, or `None` for other text. Underscores may separate digits.
+/// Converts a number to JSON notation, or returns `None` if the text is not a number. Underscores
+/// may separate digits.
 fn normalize_number(text: &str) -> Option<String> {
     if !text.starts_with(|c: char| c.is_ascii_digit() || "+-.".contains(c)) {
         return None;
@@ -190,7 +193,7 @@ fn normalize_number(text: &str) -> Option<String> {
     if let Ok(number) = go::parse_uint(&digits, go::NumberBase::FromPrefix) {
         return Some(number.to_string());
     }
-    // Rust also reads words such as `inf` as numbers.
+    // Rust would also parse words such as `inf` as floats.
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     let number: f64 = digits.parse().ok().filter(|_| is_number)?;
     number.is_finite().then(|| number.to_string())

@@ -129,7 +129,7 @@ fn boolean_flags_need_no_value() {
     assert!(settings(&["--pre-vote=true"]).bool("pre-vote"));
     assert!(settings(&["--unsafe-no-fsync"]).bool("unsafe-no-fsync"));
     assert!(!settings(&["-pre-vote=false"]).bool("pre-vote"));
-    // The argument after a switch is not its value.
+    // The argument after a boolean flag is not its value.
     assert_eq!(
         parse_error(&["--pre-vote", "false"], &[]),
         FlagParseError::Invalid("\"false\" is not a valid flag".to_owned())
@@ -202,7 +202,7 @@ fn environment_variables_set_flags() {
     );
 }
 
-/// Writes a configuration file, and reads the settings with `--config-file` and these arguments.
+/// Writes a configuration file, and parses `--config-file` together with these arguments.
 fn settings_from_file(text: &str, arguments: &[&str]) -> Result<RawSettings, FlagParseError> {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("etcd.yml");

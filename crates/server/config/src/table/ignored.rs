@@ -1,4 +1,4 @@
-//! etcd's flags that change nothing here.
+//! etcd flags that etcdd accepts, but that have no effect.
 
 use super::row::{FlagDefinition, no_effect};
 use crate::value::SettingType;

@@ -1,16 +1,16 @@
-//! A row of the table of flags.
+//! The definition of one flag, which is a row in the flag table.
 
 use crate::value::SettingType;
 
-/// A flag. Its environment variable is `ETCD_` and its name in capitals, with underscores for
-/// dashes.
+/// A flag's name, type, default and help text. Its environment variable is `ETCD_` followed by the
+/// name in upper case, with underscores instead of dashes.
 #[derive(Debug)]
 pub(crate) struct FlagDefinition {
     pub(crate) name: &'static str,
     pub(crate) kind: SettingType,
     /// The default value, as a user would write it.
     pub(crate) default: &'static str,
-    /// What the flag sets. For a flag without effect, the reason why it has none.
+    /// The help text. For a flag without effect, this is the reason why it has none.
     pub(crate) description: &'static str,
     pub(crate) support: FlagSupport,
 }
@@ -20,7 +20,8 @@ pub(crate) struct FlagDefinition {
 pub(crate) enum FlagSupport {
     /// The flag works.
     Full,
-    /// The flag is accepted with a warning, because it sets something that does not exist here.
+    /// The flag is accepted with a warning, because it configures something that etcdd does not
+    /// have.
     WithoutEffect,
 }
 

@@ -1,8 +1,8 @@
-//! Reads the syntax of YAML.
+//! Turns YAML text into a flat list of parser events.
 //!
-//! etcd's parser and `libyaml-safer` are ports of the same library, so they accept the same files,
+//! etcd's parser and `libyaml-safer` are both ports of libyaml, so they accept the same files,
 //! including some that the standard forbids. They reject some valid YAML 1.2, such as a line with
-//! only a tab. `saphyr-parser` reads those files.
+//! only a tab. `saphyr-parser` is the fallback for those files.
 
 use std::panic::catch_unwind;
 
@@ -11,9 +11,9 @@ use saphyr_parser::Event as Standard;
 
 use super::error::YamlError;
 
-/// A step through a document.
+/// A parser event. `List` and `Map` open a collection, and `End` closes it.
 pub(super) enum YamlEvent {
-    /// The value that has the anchor with this name.
+    /// A reference to the value with this anchor.
     Alias(String),
     /// The end of the innermost list or map.
     End,
@@ -22,26 +22,27 @@ pub(super) enum YamlEvent {
     Scalar(String, ScalarForm),
 }
 
-/// What a scalar can mean.
+/// Whether a scalar is always a string (`Text`), or has its type inferred (`Plain`).
 pub(super) enum ScalarForm {
-    /// It is what it looks like, for example a number.
+    /// The type is inferred from the text, for example as a number or a boolean.
     Plain,
     Text,
 }
 
-/// Events, each with the name of its anchor and its line.
+/// A list of events, each with its anchor name and line number.
 type YamlEvents = Vec<(YamlEvent, Option<String>, u64)>;
 
-/// The events of the first document. The error has the words of etcd's parser.
+/// Returns the events of the first document. The error messages match those of etcd's parser.
 pub(super) fn events(text: &str) -> Result<YamlEvents, YamlError> {
-    // `libyaml-safer` panics at some malformed tags.
+    // `libyaml-safer` panics on some malformed tags.
     let parsed = catch_unwind(|| parse_with_libyaml(text));
     let parsed = parsed.unwrap_or(Err(YamlError::ParserPanicked));
     parsed.or_else(|error| parse_yaml_1_2(text).ok_or(error))
 }
 
 fn parse_with_libyaml(text: &str) -> Result<YamlEvents, YamlError> {
-    // The library cannot read a block of text whose last line has no end.
+    // `libyaml-safer` cannot parse a block scalar whose last line lacks a newline. Add one here,
+    // and remove it from the scalar below.
     let terminated = if text.ends_with('\n') { text.to_owned() } else { format!("{text}\n") };
     let mut parser = libyaml_safer::Parser::new();
     parser.set_input(terminated.as_bytes());
@@ -71,7 +72,8 @@ fn parse_with_libyaml(text: &str) -> Result<YamlEvents, YamlError> {
     }
 }
 
-/// Go counts lines from 0, and corrects that only for errors of the scanner.
+/// Formats an error like etcd's Go parser, which counts lines from 0 and corrects that only for
+/// scanner errors.
 fn format_error(error: &libyaml_safer::Error) -> YamlError {
     let line = error.problem_mark().map_or(0, |mark| mark.line);
     let line = line + u64::from(line == 0 || error.kind() == ErrorKind::Scanner);
@@ -102,7 +104,8 @@ fn parse_yaml_1_2(text: &str) -> Option<YamlEvents> {
     Some(events)
 }
 
-/// The tag `!!str` makes a plain word text, and other tags make a quoted word what it looks like.
+/// Applies an explicit tag: `!!str` makes any scalar a string, and any other tag has the type
+/// inferred even if the scalar is quoted.
 fn apply_tag(form_from_style: ScalarForm, tag: Option<&str>) -> ScalarForm {
     match tag {
         None => form_from_style,

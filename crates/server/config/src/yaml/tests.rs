@@ -72,7 +72,7 @@ fn aliases_and_merge_keys_are_resolved() {
     assert!(error.contains("map merge requires map"), "{error}");
 }
 
-/// The results are those of etcd 3.7.
+/// The expected results were taken from etcd 3.7.
 #[test]
 fn unusual_syntax_is_parsed_as_in_etcd() {
     for (source, equivalent) in [
