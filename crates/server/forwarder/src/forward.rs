@@ -1,4 +1,5 @@
-//! Accepts connections, and copies their bytes.
+//! The TCP gateway's main loop: accepts connections, and copies bytes between each client and a
+//! member.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -20,37 +21,37 @@ use urls::{Url, Urls};
 
 use crate::rotation::{Endpoint, EndpointRotation};
 
-/// How long connecting to an endpoint may take. This leaves time for one lost packet, and for a
+/// The timeout for connecting to an endpoint. It allows for one lost packet, and leaves time for a
 /// second endpoint within the five seconds that etcd's clients wait.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// etcd's replacement for a retry delay of 0.
+/// The retry delay to use if 0 is configured, as in etcd.
 const RETRY_DELAY_FOR_ZERO: Duration = Duration::from_secs(300);
 
-/// File descriptors that connections leave for the runtime, name lookups and retries.
+/// The file descriptors reserved for the runtime, DNS lookups and retries.
 const RESERVED_DESCRIPTORS: u64 = 64;
 
-/// The settings of a gateway.
+/// The configuration of a gateway.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// `--listen-addr`, as one URL with the scheme `http`.
+    /// `--listen-addr`, as one `http` URL.
     pub listen: Urls,
     /// `--endpoints`, or the SRV records.
     pub endpoints: Vec<Endpoint>,
-    /// `--retry-delay`: the time between two attempts to reach an inactive endpoint.
+    /// `--retry-delay`: the interval between attempts to reach an inactive endpoint.
     pub retry_delay: Duration,
 }
 
 impl Config {
-    /// The settings with these values.
+    /// Creates a gateway configuration.
     #[must_use]
     pub fn new(listen: Urls, endpoints: Vec<Endpoint>, retry_delay: Duration) -> Self {
         Self { listen, endpoints, retry_delay }
     }
 }
 
-/// Why a gateway cannot start. The texts are etcd's.
+/// An error that prevents a gateway from starting. The messages match etcd's.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -63,11 +64,11 @@ pub enum Error {
          ({own})"
     )]
     Loop {
-        /// The host and the port of the endpoint.
+        /// The endpoint's host and port.
         endpoint: String,
-        /// Its address.
+        /// The address that the endpoint resolves to.
         resolved: SocketAddr,
-        /// The address of the gateway.
+        /// The gateway's listen address.
         own: SocketAddr,
     },
     /// There is no endpoint.
@@ -75,12 +76,13 @@ pub enum Error {
     NoEndpoints,
 }
 
-/// Begins to listen. The returned future forwards connections until `stop` is true, and then closes
-/// all of them.
+/// Binds the listener. The returned future forwards connections until `stop` is true, and then
+/// closes them all.
 ///
 /// # Errors
 ///
-/// When the address cannot be bound, when there is no endpoint, or when one is the gateway itself.
+/// Fails if the address cannot be bound, if there is no endpoint, or if an endpoint is the gateway
+/// itself.
 pub async fn start(
     config: Config,
     mut stop: watch::Receiver<bool>,
@@ -120,8 +122,8 @@ async fn reject_loops(endpoints: &[Endpoint], own: SocketAddr) -> Result<(), Err
     Ok(())
 }
 
-/// An address of the endpoint at which connections arrive at a listener at `own`. A host that
-/// cannot be resolved is logged and has none, because its name may exist later.
+/// Resolves `endpoint`, and returns the address, if any, at which it would reach the listener at
+/// `own`. A host that cannot be resolved is only logged, because its name may exist later.
 pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> {
     match lookup_host((endpoint.host(), endpoint.port())).await {
         Ok(mut addresses) => addresses.find(|address| reaches_listener(*address, own)),
@@ -132,10 +134,10 @@ pub async fn resolves_to(endpoint: &Url, own: SocketAddr) -> Option<SocketAddr> 
     }
 }
 
-/// Whether a connection to `address` arrives at a listener at `own`.
+/// Returns whether a connection to `address` would reach the listener at `own`.
 fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
     let ip = address.ip();
-    // Only an address of this machine can be bound.
+    // Binding succeeds only for an address of this machine.
     let is_local = || UdpSocket::bind((ip, 0)).is_ok();
     address.port() == own.port()
         && (ip == own.ip()
@@ -145,12 +147,12 @@ fn reaches_listener(address: SocketAddr, own: SocketAddr) -> bool {
 
 /// Forwards connections until the future is dropped, which closes them.
 async fn accept_loop(listening: &Listeners, pool: &Arc<EndpointPool>) {
-    // Each connection takes two descriptors. Further connections wait in the kernel, because an
-    // endpoint would seem to fail if no descriptor were left for it.
+    // Each connection uses two descriptors. Excess connections wait in the listen backlog, because
+    // running out of descriptors would make a healthy endpoint look unreachable.
     let connections_max = listen::connections_max(RESERVED_DESCRIPTORS).div_ceil(2);
     let mut connections = JoinSet::new();
     loop {
-        // The set keeps every ended task until its result is taken.
+        // A `JoinSet` retains finished tasks until they are joined.
         while connections.try_join_next().is_some() {}
         if connections.len() >= connections_max {
             connections.join_next().await;
@@ -160,7 +162,7 @@ async fn accept_loop(listening: &Listeners, pool: &Arc<EndpointPool>) {
     }
 }
 
-/// The endpoints, and which of them answer.
+/// The endpoints, and which of them are reachable.
 struct EndpointPool {
     endpoints: Vec<Endpoint>,
     rotation: Mutex<EndpointRotation>,

@@ -1,19 +1,21 @@
-//! etcd's gateway: forwards each TCP connection to one member of a cluster.
+//! The equivalent of etcd's gateway: a TCP proxy that forwards each connection to one cluster
+//! member.
 //!
 //! ```text
-//!   client ──► accept ──► Rotation: choose an active endpoint ──► connect ──► copy both ways
-//!                            ▲ answers again                         │ fails
-//!                            └───────── inactive, tried after each delay ◄┘
+//!   client ──► accept ──► choose an active endpoint ──► connect ──► copy both ways
+//!                            ▲ reachable again             │ fails
+//!                            └── inactive, retried later ◄─┘
 //! ```
 //!
 //! # Invariants
 //!
-//! - A connection tries each endpoint at most once. It is closed if none accepts it.
-//! - If one side ends its direction of a connection, the other direction stays open.
+//! - Each connection tries each endpoint at most once, and is closed if none accepts it.
+//! - Half-closes are forwarded: if one side stops sending, the other direction stays open.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The bytes that it forwards. TLS passes through it, and ends at the member.
+//! The gateway does not interpret the bytes that it forwards. TLS passes through, and terminates at
+//! the member.
 //!
 //! # Where to start
 //!

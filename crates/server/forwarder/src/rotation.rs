@@ -1,35 +1,37 @@
-//! Chooses the endpoint for each connection.
+//! The gateway's load balancer: chooses the endpoint for each connection, by SRV priority and
+//! weight.
 
 use std::cmp::Reverse;
 
 use urls::Url;
 
-/// A weight counts this many times as much as the weight 0. RFC 2782 gives records without a weight
-/// a very small share, if other records have one.
+/// Weights are multiplied by this factor, and weight 0 counts as 1. So, as RFC 2782 asks, a record
+/// with weight 0 gets a very small share if other records have a weight.
 const WEIGHT_FACTOR: i64 = 100;
 
 /// A member to which connections are forwarded.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Endpoint {
-    /// Its host and port. The scheme does not matter.
+    /// The member's host and port. The scheme is ignored.
     pub url: Url,
-    /// Only the active endpoints with the lowest number get connections.
+    /// The SRV priority. Only the active endpoints with the lowest value get connections.
     pub priority: u16,
-    /// Its share of the connections, among the endpoints of its priority.
+    /// The endpoint's relative share of connections, among those with the same priority.
     pub weight: u16,
 }
 
 impl Endpoint {
-    /// An endpoint with the priority and the weight of its SRV record, or with 0 for both.
+    /// Creates an endpoint with the priority and weight of its SRV record. Pass 0 for both if it
+    /// has none.
     #[must_use]
     pub fn new(url: Url, priority: u16, weight: u16) -> Self {
         Self { url, priority, weight }
     }
 }
 
-/// Smooth weighted round robin: in each turn, every candidate gains its weight as credit. The one
-/// with the most credit is chosen, and pays for all.
+/// Smooth weighted round-robin. On each choice, every eligible endpoint gains its weight as credit.
+/// The one with the most credit is chosen, and the total weight is subtracted from its credit.
 pub(crate) struct EndpointRotation(Vec<WeightedEndpoint>);
 
 struct WeightedEndpoint {
@@ -40,7 +42,8 @@ struct WeightedEndpoint {
 }
 
 impl EndpointRotation {
-    /// All endpoints are active at first. Other methods refer to them by their positions.
+    /// Creates a rotation with all endpoints active. The other methods identify an endpoint by its
+    /// index in `endpoints`.
     pub(crate) fn new(endpoints: &[Endpoint]) -> Self {
         let weighted = |endpoint: &Endpoint| WeightedEndpoint {
             priority: endpoint.priority,
@@ -51,7 +54,7 @@ impl EndpointRotation {
         Self(endpoints.iter().map(weighted).collect())
     }
 
-    /// The endpoint for the next connection; `None` if all are inactive.
+    /// Returns the index of the endpoint for the next connection, or `None` if all are inactive.
     pub(crate) fn choose(&mut self) -> Option<usize> {
         let best_priority = self
             .0
