@@ -1,7 +1,7 @@
-//! Errors of tokens and passwords. They begin with the text of etcd or of its libraries, and name
-//! the option or file in parentheses.
+//! Token and password errors. Each message starts with the text that etcd or its libraries use, and
+//! names the option or file in parentheses.
 
-/// Why an option, a key or a password was rejected.
+/// An error from parsing token options, loading a key, signing a token or hashing a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The value of `--auth-token` is malformed, or names a file that cannot be read.
@@ -13,19 +13,19 @@ pub enum Error {
     /// The signing method needs a key, but the options name no file that contains one.
     #[error("auth: missing key data ({0})")]
     MissingKey(String),
-    /// The private key does not belong to the public key.
+    /// The private key does not match the public key.
     #[error("auth: public and private keys don't match")]
     KeyMismatch,
     /// There is only a public key, so this member cannot create tokens.
     #[error("auth: token signing attempted with verify-only key")]
     VerifyOnly,
-    /// The private key did not create a signature.
+    /// Signing with the private key failed.
     #[error("auth: the private key failed to sign a token")]
     Signature,
-    /// The password is too long for a hash.
+    /// The password is too long for bcrypt.
     #[error("bcrypt: password length exceeds 72 bytes")]
     PasswordTooLong,
-    /// Too many passwords wait for their check, or the member stops.
+    /// Too many password checks are queued, or the member is shutting down.
     #[error("auth: too many passwords wait for their check")]
     Busy,
 }

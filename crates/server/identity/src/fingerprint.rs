@@ -1,11 +1,11 @@
-//! Names for tokens in the log.
+//! Fingerprints that identify tokens in logs.
 
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// The number of bytes of the hash in a fingerprint. etcd's value.
+/// The number of hash bytes in a fingerprint, as in etcd.
 const FINGERPRINT_BYTES: usize = 6;
 
-/// Hexadecimal digits that tell tokens apart in the log. They do not reveal the token.
+/// Returns a short hexadecimal hash that identifies `token` in logs without revealing it.
 #[must_use]
 pub fn fingerprint(token: &str) -> String {
     let hash = digest(&SHA256, token.as_bytes());

@@ -1,4 +1,4 @@
-//! JSON Web Tokens, with the rules of the library `golang-jwt` that etcd uses.
+//! JSON Web Tokens, following the rules of `golang-jwt`, the library that etcd uses.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -18,7 +18,7 @@ use crate::method::SigningMethod;
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// Tokens whose signature is remembered. They take about 2 MB.
+/// The maximum number of verified tokens to cache. This many use about 2 MB.
 const VERIFIED_MAX: usize = 1_024;
 
 /// Signs and verifies tokens.
@@ -26,20 +26,20 @@ pub struct Jwt {
     key: JwtKey,
     /// The name of the signing method.
     method: &'static str,
-    /// The encoded header of the tokens that this value signs.
+    /// The encoded JOSE header for the tokens that this instance signs.
     header: String,
     ttl: Duration,
-    /// The claims of recent tokens. A signature check costs more than a request, and rate limits
-    /// and the audit log identify a caller again.
+    /// The claims of recently verified tokens. They are cached because a signature check costs more
+    /// than a request, and because rate limits and the audit log each identify the caller again.
     verified: RwLock<HashMap<Box<str>, Map<String, Value>>>,
 }
 
-/// What a valid token says.
+/// The claims of a valid token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
     /// The name of the user.
     pub user: String,
-    /// The revision of the authentication data for which the token was created.
+    /// The auth revision for which the token was issued.
     pub revision: u64,
 }
 
@@ -55,11 +55,11 @@ impl Jwt {
         }
     }
 
-    /// Creates a token for a user. It expires when the configured time has passed.
+    /// Creates a token for `user` that expires after the configured TTL.
     ///
     /// # Errors
     ///
-    /// [`Error::VerifyOnly`] if there is no private key.
+    /// Returns [`Error::VerifyOnly`] if there is no private key.
     pub fn sign(&self, user: &str, revision: u64, now: SystemTime) -> Result<String, Error> {
         let expires = (since_epoch(now) + self.ttl).as_secs();
         let claims = json!({ "exp": expires, "revision": revision, "username": user });
@@ -70,7 +70,7 @@ impl Jwt {
         Ok(token)
     }
 
-    /// The claims of a token, or `None` if it is not valid.
+    /// Returns the claims of `token`, or `None` if it is invalid.
     #[must_use]
     pub fn verify(&self, token: &str, now: SystemTime) -> Option<Claims> {
         if let Some(claims) = self.verified.read().get(token) {
@@ -78,7 +78,8 @@ impl Jwt {
         }
         let (signing_input, signature) = token.rsplit_once('.')?;
         let (header, claims) = signing_input.split_once('.')?;
-        // Most tokens have the header that this value writes, so it need not be decoded.
+        // Fast path: most tokens have exactly the header that `sign` writes, which needs no
+        // decoding.
         if header != self.header && decode_segment(header)?.get("alg")?.as_str()? != self.method {
             return None;
         }
@@ -105,8 +106,8 @@ impl fmt::Debug for Jwt {
 }
 
 impl Claims {
-    /// The claims of a token that is valid at this time. All numbers are read as floating point,
-    /// because `golang-jwt` does that.
+    /// Extracts the claims if the token is valid at `now`. All numbers are read as floating point,
+    /// as in `golang-jwt`.
     fn validate(claims: &Map<String, Value>, now: SystemTime) -> Option<Self> {
         let now = since_epoch(now).as_secs() as f64;
         let not_before = date_claim(claims, "nbf", f64::NEG_INFINITY)?;
@@ -120,13 +121,14 @@ impl Claims {
     }
 }
 
-/// A date in whole seconds, or `None` if it is not a number. A zero counts as a missing date.
+/// Returns a date claim in whole seconds, or `None` if it is not a number. An absent or zero claim
+/// yields `default`.
 fn date_claim(claims: &Map<String, Value>, name: &str, default: f64) -> Option<f64> {
     let seconds = claims.get(name).map_or(Some(0.0), Value::as_f64)?;
     Some(if seconds == 0.0 { default } else { seconds.floor() })
 }
 
-/// Reads the JSON object in a part of a token.
+/// Decodes the JSON object in one Base64 segment of a token.
 fn decode_segment(segment: &str) -> Option<Map<String, Value>> {
     serde_json::from_slice(&BASE64.decode(segment).ok()?).ok()
 }

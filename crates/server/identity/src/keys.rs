@@ -1,4 +1,4 @@
-//! Reads keys, and signs and verifies with them.
+//! Loads the keys for JSON Web Tokens, and signs and verifies with them.
 
 use aws_lc_rs::encoding::{AsDer, PublicKeyX509Der};
 use aws_lc_rs::error::Unspecified;
@@ -17,11 +17,11 @@ use crate::Error;
 use crate::method::{KeyPairAlgorithm, SigningMethod, SigningScheme};
 use crate::pss::{self, PssHash};
 
-/// A file that an option names.
+/// A key file named by the `priv-key` or `pub-key` option.
 pub(crate) struct KeyFile<'a> {
     pub(crate) option: &'static str,
     pub(crate) path: &'a str,
-    /// The contents, which are not empty.
+    /// The file's contents, which are never empty.
     pub(crate) bytes: Vec<u8>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) enum JwtKey {
     Pair {
         private: Option<JwtPrivateKey>,
         public: ParsedPublicKey,
-        /// For methods with PSS: their hash, and the public key in PKCS #1.
+        /// For RSA-PSS methods: the hash algorithm, and the public key in PKCS #1 format.
         pss: Option<(PssHash, Vec<u8>)>,
     },
 }
@@ -44,7 +44,7 @@ pub(crate) enum JwtPrivateKey {
 }
 
 impl JwtKey {
-    /// Reads the keys for a method, and checks that they belong together.
+    /// Parses the keys for `method`, and checks that the private and public keys match.
     pub(crate) fn load(
         method: SigningMethod,
         private: Option<KeyFile<'_>>,
@@ -53,7 +53,7 @@ impl JwtKey {
         let missing = |files: &str| Error::MissingKey(format!("{} needs {files}", method.name));
         let algorithm = match method.scheme {
             SigningScheme::Pair(algorithm) => algorithm,
-            // As in etcd, the secret consists of all bytes of the file, even the end of its line.
+            // As in etcd, the secret is the whole file, including any trailing newline.
             SigningScheme::Secret(algorithm) => {
                 let secret = private.ok_or_else(|| missing("a secret in the file priv-key"))?;
                 return Ok(Self::Secret(hmac::Key::new(algorithm, &secret.bytes)));
@@ -99,11 +99,12 @@ impl JwtKey {
         }
     }
 
-    /// Whether this key signed the message.
+    /// Returns whether `signature` is this key's signature of `message`.
     pub(crate) fn is_valid_signature(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Secret(key) => hmac::verify(key, message, signature).is_ok(),
-            // The parsed key is faster, and accepts the salt with which members sign.
+            // Try the parsed key first: it is faster, and accepts the PSS salt length that members
+            // use. Then fall back to accepting any salt length.
             Self::Pair { public, pss, .. } => {
                 let any_salt = |(hash, key): &(PssHash, Vec<u8>)| {
                     pss::is_valid_signature(key, *hash, message, signature)
@@ -115,7 +116,7 @@ impl JwtKey {
 }
 
 impl KeyFile<'_> {
-    /// Reads the key in the first PEM block. As in etcd, the label of the block has no influence.
+    /// Parses the key in the first PEM block. As in etcd, the block's label is ignored.
     fn parse_pem<T>(
         &self,
         key_role: &str,
@@ -146,8 +147,8 @@ impl KeyFile<'_> {
 }
 
 impl KeyPairAlgorithm {
-    /// Reads a private key in PKCS #8, an RSA key also in PKCS #1, and an ECDSA key also in SEC 1.
-    /// Returns it with its public key.
+    /// Parses a private key in PKCS #8 format, or in PKCS #1 for RSA or SEC 1 for ECDSA. Returns it
+    /// with its public key.
     fn parse_private_key(self, der: &[u8]) -> Option<(JwtPrivateKey, ParsedPublicKey)> {
         let private = match self {
             Self::Rsa { signing: signs, .. } => {
@@ -163,7 +164,7 @@ impl KeyPairAlgorithm {
         Some((private, public))
     }
 
-    /// Reads a public key: PKIX, the key of a certificate, or an RSA key in PKCS #1.
+    /// Parses a public key in PKIX format, from a certificate, or in PKCS #1 for RSA.
     fn parse_public_key(self, der: &[u8]) -> Option<ParsedPublicKey> {
         let certificate =
             Certificate::from_der(if tls::has_valid_lengths(der) { der } else { &[] });
@@ -173,7 +174,8 @@ impl KeyPairAlgorithm {
         match self {
             Self::Rsa { verification: verifies, .. } => {
                 let key = ParsedPublicKey::new(verifies, der).ok()?;
-                // `ParsedPublicKey` checks the size only when it verifies. This type checks it now.
+                // `ParsedPublicKey` checks the key size only when it verifies. Parse the key as
+                // `PublicEncryptingKey` too, to check the size now.
                 PublicEncryptingKey::from_der(to_pkix(&key)?.as_ref()).ok()?;
                 Some(key)
             }
@@ -215,12 +217,12 @@ fn is_same_key(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
     }
 }
 
-/// The encoding that all public keys have in common.
+/// Encodes a public key in PKIX format, which all key types support.
 fn to_pkix(key: &ParsedPublicKey) -> Option<PublicKeyX509Der<'static>> {
     key.as_der().ok()
 }
 
-/// The encoding of an RSA key without the name of its algorithm.
+/// Encodes an RSA public key in PKCS #1 format, which has no algorithm identifier.
 fn to_pkcs1(key: &ParsedPublicKey) -> Option<Vec<u8>> {
     let pkix = to_pkix(key)?;
     let info = SubjectPublicKeyInfoRef::from_der(pkix.as_ref()).ok()?;

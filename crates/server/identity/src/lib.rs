@@ -1,25 +1,26 @@
-//! Signed tokens and password hashes, as etcd has them.
+//! Auth tokens and password hashes, compatible with etcd's.
 //!
 //! ```text
 //!   --auth-token ──► AuthToken ──► Jwt: sign(user, revision), verify(token)
 //!   --bcrypt-cost ─► Passwords: hash(password), matches(password, hash)
 //! ```
 //!
-//! [`AuthToken`] tells which kind of token the members use. This crate signs and verifies tokens of
-//! the kind `jwt`. Tokens of the kind `simple` are entries in the memory of each member; for them,
-//! this crate only creates the random part ([`fresh_prefix`]). [`Passwords`] computes hashes on
-//! threads for blocking calls, because a hash takes tens of milliseconds.
+//! [`AuthToken`] selects the kind of token that members use. This crate signs and verifies `jwt`
+//! tokens. `simple` tokens are stored in each member's memory, and this crate only generates their
+//! random prefix ([`fresh_prefix`]). [`Passwords`] computes hashes on Tokio's blocking threads,
+//! because each takes tens of milliseconds.
 //!
 //! # Invariants
 //!
-//! - Genuine etcd accepts the tokens and hashes of this crate, and this crate accepts etcd's.
-//! - A token is valid only if the configured key signed it by the configured method.
-//! - The time is an argument. The time of a password check does not tell whether the user exists.
-//! - No key and no password appears in an error, a log line or the output of `Debug`.
+//! - etcd accepts this crate's tokens and hashes, and this crate accepts etcd's.
+//! - A token is valid only if it was signed with the configured key and method.
+//! - The current time is always an argument.
+//! - The duration of a password check does not reveal whether the user exists.
+//! - Keys and passwords never appear in errors, log lines or `Debug` output.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Users, roles and gRPC.
+//! This crate knows nothing about users, roles or gRPC.
 //!
 //! # Where to start
 //!

@@ -1,4 +1,4 @@
-//! The methods by which tokens can be signed.
+//! The supported signing methods for JSON Web Tokens.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, EcdsaSigningAlgorithm, RsaParameters, RsaSignatureEncoding};
@@ -9,7 +9,7 @@ use crate::pss::PssHash;
 /// A signing method.
 #[derive(Clone, Copy)]
 pub(crate) struct SigningMethod {
-    /// The name in tokens and in the option `sign-method`.
+    /// The name used in a token's `alg` header and in the `sign-method` option.
     pub(crate) name: &'static str,
     pub(crate) scheme: SigningScheme,
 }
@@ -22,10 +22,10 @@ pub(crate) enum SigningScheme {
     Pair(KeyPairAlgorithm),
 }
 
-/// An algorithm with key pairs.
+/// An asymmetric signature algorithm.
 #[derive(Clone, Copy)]
 pub(crate) enum KeyPairAlgorithm {
-    /// `pss` is the hash of a method with the padding PSS.
+    /// `pss` is the hash algorithm if the method uses PSS padding.
     Rsa {
         signing: &'static RsaSignatureEncoding,
         verification: &'static RsaParameters,
@@ -35,7 +35,7 @@ pub(crate) enum KeyPairAlgorithm {
     Ed25519,
 }
 
-/// All methods of etcd, except `none`, which etcd refuses for tokens.
+/// All methods that etcd knows, except `none`, which it rejects for tokens.
 const METHODS: [SigningMethod; 13] = [
     secret("HS256", hmac::HMAC_SHA256),
     secret("HS384", hmac::HMAC_SHA384),
@@ -85,7 +85,7 @@ const fn pair(name: &'static str, algorithm: KeyPairAlgorithm) -> SigningMethod 
 }
 
 impl SigningMethod {
-    /// The method with this name. The error lists the names of all methods.
+    /// Looks up a method by name. The error lists all valid names.
     pub(crate) fn from_name(name: &str) -> Result<Self, Error> {
         METHODS.into_iter().find(|method| method.name == name).ok_or_else(|| {
             let names = METHODS.map(|method| method.name).join(", ");

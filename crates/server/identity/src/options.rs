@@ -1,4 +1,4 @@
-//! The value of the server's flag `--auth-token`.
+//! Parses the value of the server's `--auth-token` flag.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,27 +9,28 @@ use crate::keys::{JwtKey, KeyFile};
 use crate::method::SigningMethod;
 use crate::{Error, Jwt};
 
-/// How long a token is valid if the options do not contain `ttl`.
+/// The token lifetime if there is no `ttl` option.
 const TTL_DEFAULT: Duration = Duration::from_secs(5 * 60);
 
-/// The kind of token that users get for their password.
+/// The kind of token that users receive when they authenticate.
 #[derive(Debug)]
 pub enum AuthToken {
-    /// Tokens are entries in the memory of each member.
+    /// Tokens are stored in each member's memory.
     Simple,
-    /// Tokens are signed, and valid on each member that has the key.
+    /// Tokens are signed, and valid on every member that has the key.
     Jwt(Box<Jwt>),
-    /// No token is valid. etcd answers each request for a token as if the password were wrong.
+    /// No token is valid. As in etcd, every attempt to authenticate fails as if the password were
+    /// wrong.
     Disabled,
 }
 
 impl AuthToken {
-    /// Reads a value such as `simple` or `jwt,priv-key=a.pem,sign-method=RS256,ttl=10m`, and the
-    /// files that it names.
+    /// Parses a value such as `simple` or `jwt,priv-key=a.pem,sign-method=RS256,ttl=10m`, and loads
+    /// the files that it names.
     ///
     /// # Errors
     ///
-    /// If the value is malformed, a file cannot be read, or the keys do not match the signing
+    /// Fails if the value is malformed, a file cannot be read, or the keys do not match the signing
     /// method or each other.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut fields = text.split(',');

@@ -1,7 +1,7 @@
-//! Hashes passwords by bcrypt.
+//! Password hashing with bcrypt.
 //!
-//! A hash takes tens of milliseconds of a processor. So hashes are computed on threads for blocking
-//! calls, a few at a time, and the other processors stay free for requests.
+//! A hash takes tens of milliseconds of CPU time. So hashes are computed on Tokio's blocking
+//! threads with limited concurrency, which leaves the other CPUs free for requests.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -19,43 +19,43 @@ const COST_MIN: u32 = 4;
 const COST_MAX: u32 = 31;
 const COST_DEFAULT: u32 = 10;
 
-/// The length above which a password cannot be hashed. When a password is compared with a hash,
-/// only this many bytes count.
+/// The maximum length of a password that can be hashed. Verification ignores any bytes beyond it.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// How many requests may wait. After a restart, all clients authenticate again at the same time, so
-/// the limit is above the usual number of clients. A waiting request needs less than a kibibyte.
+/// The maximum number of queued requests. All clients authenticate at once after a restart, so the
+/// limit exceeds the usual number of clients. A queued request uses less than 1 KiB.
 const WAITING_MAX: usize = 4096;
 
-/// A password. Its memory is overwritten when the last copy of this value is dropped.
+/// A password. Its memory is zeroed when the last clone is dropped.
 #[derive(Clone)]
 pub struct Password(Arc<Zeroizing<Vec<u8>>>);
 
 impl Password {
-    /// Takes a password out of a request. The memory of the argument is overwritten, too.
+    /// Takes ownership of a password, and zeroes the argument's buffer.
     #[must_use]
     pub fn new(password: impl Into<Vec<u8>>) -> Self {
         let password = Zeroizing::new(password.into());
-        // One more byte than the limit is enough to tell that a password is too long.
+        // One byte beyond the limit is enough to detect that a password is too long.
         let length = password.len().min(PASSWORD_BYTES_MAX + 1);
         Self(Arc::new(Zeroizing::new(password[..length].to_vec())))
     }
 }
 
-/// Hashes passwords, and compares them with hashes.
+/// Hashes and verifies passwords.
 pub struct Passwords {
     cost: u32,
-    /// A hash of this cost, for which no password is known.
+    /// A hash with the configured cost that matches no known password. Unknown users are checked
+    /// against it.
     decoy_hash: String,
-    /// One permit for each hash that is computed at the same time.
+    /// Limits how many hashes are computed concurrently.
     hash_permits: Arc<Semaphore>,
-    /// One permit for each request that has a turn or waits for one.
+    /// Limits how many requests are hashing or waiting to hash.
     queue_permits: Arc<Semaphore>,
 }
 
 impl Passwords {
-    /// Hashes with this cost, or with 10 if the cost is not in 4..=31. At most half of the
-    /// processors hash at the same time.
+    /// Creates a hasher with this bcrypt cost, or with 10 if `cost` is outside 4..=31. At most half
+    /// of the CPUs hash concurrently.
     #[must_use]
     pub fn new(cost: u64) -> Self {
         let valid = u32::try_from(cost).ok().filter(|cost| (COST_MIN..=COST_MAX).contains(cost));
@@ -73,7 +73,7 @@ impl Passwords {
     }
 
     fn with_limits(cost: u32, concurrency: usize, waiting: usize) -> Self {
-        // A dot is a zero in the base64 of bcrypt.
+        // A dot encodes zero in bcrypt's Base64 alphabet.
         let decoy_hash = format!("$2a${cost:02}${}", ".".repeat(53));
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
         Self {
@@ -84,11 +84,11 @@ impl Passwords {
         }
     }
 
-    /// The hash of a password, in the form in which etcd stores it.
+    /// Hashes a password, in the format that etcd stores.
     ///
     /// # Errors
     ///
-    /// [`Error::PasswordTooLong`], and [`Error::Busy`] if too many requests wait.
+    /// Returns [`Error::PasswordTooLong`] above 72 bytes, or [`Error::Busy`] if the queue is full.
     pub async fn hash(&self, password: &Password) -> Result<String, Error> {
         if password.0.len() > PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
@@ -101,29 +101,29 @@ impl Passwords {
         self.run_blocking(hash).await
     }
 
-    /// Whether a hash belongs to a password. A malformed hash belongs to none.
+    /// Returns whether `password` matches `hash`. A malformed hash matches no password.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`] if too many requests wait.
+    /// Returns [`Error::Busy`] if the queue is full.
     pub async fn matches(&self, password: &Password, hash: &[u8]) -> Result<bool, Error> {
         let Ok(hash) = str::from_utf8(hash) else { return Ok(false) };
         let (password, hash) = (password.clone(), hash.to_owned());
         self.run_blocking(move || bcrypt::verify(&password.0[..], &hash).unwrap_or(false)).await
     }
 
-    /// Takes as long as [`matches`](Self::matches), for the name of a user that does not exist. So
-    /// the time of the answer does not tell which users exist.
+    /// Runs a dummy check that takes as long as [`matches`](Self::matches). Call it for an unknown
+    /// user, so that the response time does not reveal which users exist.
     ///
     /// # Errors
     ///
-    /// [`Error::Busy`] if too many requests wait.
+    /// Returns [`Error::Busy`] if the queue is full.
     pub async fn match_unknown_user(&self, password: &Password) -> Result<(), Error> {
         self.matches(password, self.decoy_hash.as_bytes()).await.map(drop)
     }
 
-    /// Runs a function on a thread for blocking calls, when it is this request's turn. If the
-    /// request is cancelled, the function ends nevertheless, and keeps its turn until then.
+    /// Waits for a permit, and runs `function` on a blocking thread. If the request is canceled,
+    /// the function still runs to completion, and holds its permits until then.
     async fn run_blocking<T: Send + 'static>(
         &self,
         function: impl FnOnce() -> T + Send + 'static,
@@ -146,7 +146,7 @@ impl Passwords {
 
 #[cfg(test)]
 mod tests {
-    //! Hashes of Go's bcrypt, and the limits for requests.
+    //! Tests of compatibility with Go's bcrypt, and of the request limits.
 
     use std::future::poll_fn;
     use std::pin::pin;

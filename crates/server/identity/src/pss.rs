@@ -1,16 +1,16 @@
 //! Verifies RSA-PSS signatures with a salt of any length, as `golang-jwt` does.
 //!
-//! `aws-lc-rs` accepts only a salt that is as long as the hash. Go and OpenSSL sign with the
-//! longest possible salt by default, so this module calls AWS-LC, the C library below it.
+//! `aws-lc-rs` accepts only a salt as long as the hash. Go and OpenSSL sign with the longest
+//! possible salt by default, so this module calls the underlying C library, AWS-LC, directly.
 #![expect(unsafe_code, reason = "the library is written in C")]
 
 use aws_lc_rs::digest;
 use aws_lc_sys as aws_lc;
 
-/// The value with which the library finds the length of the salt in the signature.
+/// The salt length that makes AWS-LC recover the actual length from the signature.
 const ANY_SALT_LENGTH: i32 = -2;
 
-/// The hash of a signing method.
+/// The hash algorithm of an RSA-PSS signing method.
 #[derive(Clone, Copy)]
 pub(crate) enum PssHash {
     Sha256,
@@ -18,7 +18,8 @@ pub(crate) enum PssHash {
     Sha512,
 }
 
-/// Whether the key, an `RSAPublicKey` of PKCS #1, has signed the message.
+/// Returns whether `signature` is a valid signature of `message` for `key`, a PKCS #1
+/// `RSAPublicKey`.
 pub(crate) fn is_valid_signature(
     key: &[u8],
     hash: PssHash,

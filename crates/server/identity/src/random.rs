@@ -1,16 +1,16 @@
-//! Random numbers that cannot be predicted.
+//! Cryptographically secure random values, for salts and simple tokens.
 
 use aws_lc_rs::rand;
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-/// The length of a prefix, which is etcd's.
+/// The length of a token prefix, as in etcd.
 const PREFIX_LETTERS: usize = 16;
-/// Bytes below this limit stand for a letter. It is a multiple of the number of letters, so that
-/// all letters are equally likely.
+/// Random bytes at or above this limit are discarded. It is a multiple of the alphabet's size,
+/// which avoids modulo bias.
 const UNBIASED_LIMIT: u8 = 208;
 
-/// The random part of a simple token: 16 letters. The complete token also has the index of the log
-/// entry that created it.
+/// Generates the random prefix of a simple token: 16 letters. The full token also contains the
+/// index of the Raft log entry that created it.
 #[must_use]
 pub fn fresh_prefix() -> String {
     let mut prefix = String::with_capacity(PREFIX_LETTERS);
@@ -30,7 +30,6 @@ pub(crate) fn bytes<const LENGTH: usize>() -> [u8; LENGTH] {
 
 #[cfg(test)]
 mod tests {
-    //! The prefixes of tokens.
 
     use std::collections::BTreeSet;
 
@@ -41,7 +40,7 @@ mod tests {
         let prefixes: BTreeSet<String> = (0..200).map(|_| fresh_prefix()).collect();
         assert_eq!(prefixes.len(), 200);
         assert!(prefixes.iter().all(|prefix| prefix.len() == 16));
-        // A letter is missing in 3,200 random ones with a probability below 10⁻²⁵.
+        // The probability that any letter is missing from 3,200 random ones is below 10⁻²⁵.
         let letters: BTreeSet<u8> = prefixes.iter().flat_map(|prefix| prefix.bytes()).collect();
         assert_eq!(letters, LETTERS.iter().copied().collect());
     }

@@ -1,7 +1,7 @@
-//! Tokens and the options for them, as a server uses them.
+//! Tests of tokens and the `--auth-token` options, through the API that the server uses.
 //!
-//! The folder `fixtures` contains keys, and the file `tokens` with a token for each signing method,
-//! which golang-jwt v5.3.1 signed. These commands create the keys again:
+//! The `fixtures` directory contains keys, and a `tokens` file with one token per signing method,
+//! signed by golang-jwt v5.3.1. These commands regenerate the keys:
 //!
 //! ```sh
 //! openssl genrsa -traditional -out rsa-pkcs1.pem 2048
@@ -24,7 +24,8 @@
 //! echo "a secret" >secret
 //! ```
 //!
-//! In Go, `key` is what golang-jwt reads from a file above, and `name` is the name of a method:
+//! This Go code regenerates the tokens. `key` is a key that golang-jwt parsed from one of those
+//! files, and `name` is the signing method:
 //!
 //! ```go
 //! claims := jwt.MapClaims{"username": "alice", "revision": uint64(7), "exp": 1700000300}
@@ -40,7 +41,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use identity::{AuthToken, Claims, Error, Jwt};
 
-/// The signing methods, each with the names of its private and its public key.
+/// The signing methods, each with the file names of its private and public key.
 const METHODS: [(&str, &str, &str); 13] = [
     ("HS256", "secret", ""),
     ("HS384", "secret", ""),
@@ -61,7 +62,7 @@ fn fixture_path(fixture: &str) -> String {
     format!("{}/tests/tokens/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Reads options in which `@` stands for the folder of fixtures.
+/// Parses JWT options in which `@` stands for the fixtures directory.
 fn load(options: &str) -> Result<Jwt, Error> {
     match AuthToken::parse(&format!("jwt,{}", options.replace('@', &fixture_path(""))))? {
         AuthToken::Jwt(jwt) => Ok(*jwt),
@@ -73,7 +74,7 @@ fn jwt(options: &str) -> Jwt {
     load(options).unwrap_or_else(|error| panic!("{options}: {error}"))
 }
 
-/// The token that golang-jwt signed by a method.
+/// Returns the token that golang-jwt signed with `method`.
 fn golang_token(method: &str) -> String {
     let tokens =
         std::fs::read_to_string(fixture_path("tokens")).expect("the fixtures are complete");
@@ -86,10 +87,10 @@ fn unix_time(seconds: f64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs_f64(seconds)
 }
 
-/// When the tokens of golang-jwt were created. They expire 5 minutes later.
+/// The Unix time at which the golang-jwt tokens were issued. They expire 5 minutes later.
 const CREATED: f64 = 1_700_000_000.0;
 
-/// What the tokens of golang-jwt say.
+/// Returns the claims in the golang-jwt tokens.
 fn alice() -> Claims {
     Claims { user: "alice".to_owned(), revision: 7 }
 }

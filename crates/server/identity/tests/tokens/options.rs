@@ -1,4 +1,4 @@
-//! Values of `--auth-token`.
+//! Tests of parsing `--auth-token` values.
 
 use identity::AuthToken;
 

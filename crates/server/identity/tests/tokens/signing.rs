@@ -1,4 +1,4 @@
-//! All signing methods and all forms of keys.
+//! Tests of all signing methods and key formats.
 
 use identity::Error;
 
@@ -28,7 +28,7 @@ fn tokens_are_interchangeable_with_those_of_golang_jwt() {
         let signer = jwt(&format!("sign-method={method},priv-key=@{private}"));
         let token = golang_token(method);
         assert_eq!(signer.verify(&token, unix_time(CREATED)), Some(alice()), "{method}");
-        // The other methods sign with a random number.
+        // Only these methods are deterministic; the others use randomized signatures.
         if ["HS", "RS", "Ed"].contains(&&method[..2]) {
             assert_eq!(signer.sign("alice", 7, unix_time(CREATED)), Ok(token), "{method}");
         }
@@ -88,7 +88,7 @@ fn only_the_configured_method_and_key_are_valid() {
         jwt("sign-method=ES256,priv-key=@p256.pem").verify(&token, unix_time(CREATED)),
         None
     );
-    // A public key is no secret, so it must not serve as one.
+    // Algorithm confusion: a token signed with the public key as an HMAC secret must be rejected.
     let public = jwt("sign-method=HS256,priv-key=@rsa-public.pem");
     let token = public.sign("alice", 7, unix_time(CREATED)).expect("there is a secret");
     assert_eq!(
@@ -148,7 +148,8 @@ fn unusable_keys_are_rejected() {
     }
 }
 
-/// OpenSSL signed these tokens with `-sigopt rsa_pss_saltlen:max`, and that of PS384 with `0`.
+/// OpenSSL signed these tokens with `-sigopt rsa_pss_saltlen:max`, except the PS384 one, which has
+/// salt length 0.
 #[test]
 fn a_pss_salt_can_have_any_length() {
     for line in include_str!("fixtures/salted-tokens").lines() {

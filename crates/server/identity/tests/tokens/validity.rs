@@ -1,4 +1,4 @@
-//! Which claims are valid, and that altered tokens are not.
+//! Tests of claim validation, and that tampered tokens are rejected.
 
 use aws_lc_rs::hmac;
 use base64::Engine;
@@ -11,7 +11,7 @@ fn verifier() -> Jwt {
     jwt("sign-method=HS256,priv-key=@secret")
 }
 
-/// A correctly signed token with any contents.
+/// Returns a correctly signed token with an arbitrary header and claims.
 fn signed_token(header: &str, claims: &str) -> String {
     let secret = std::fs::read(fixture_path("secret")).expect("the fixtures are complete");
     let message = format!("{}.{}", BASE64.encode(header), BASE64.encode(claims));
@@ -136,8 +136,8 @@ fn malformed_tokens_are_not_valid() {
     }
 }
 
-/// Shortened and altered tokens are not valid. The exception is the last character of a signature:
-/// some of its bits have no meaning.
+/// Truncated and altered tokens are invalid. The signature's last character is left alone, because
+/// some of its bits are unused.
 #[test]
 fn altered_tokens_are_not_valid() {
     let mut random = fastrand::Rng::with_seed(7);
