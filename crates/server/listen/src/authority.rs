@@ -1,33 +1,35 @@
-//! Replaces invalid `:authority` values before `h2` reads them.
+//! Replaces invalid `:authority` pseudo-header values before `h2` reads them.
 //!
-//! Some clients of etcd send values that HTTP/2 does not allow. `etcdctl` 3.4 sends the whole
-//! endpoint (`http://127.0.0.1:2379`), Go's naming resolver the name of the service
-//! (`some/service`, or with `%2F`). Go's server accepts any value and does not use it. `h2` resets
-//! the stream (`malformed authority`), and nothing above `h2` can prevent that. So [`AuthorityFixer`]
-//! reads the socket for `h2`, and replaces the invalid characters of such a value by `-`.
+//! Some etcd clients send values that HTTP/2 does not allow. `etcdctl` 3.4 sends the whole endpoint
+//! (`http://127.0.0.1:2379`), and the Go client's naming resolver sends the service name
+//! (`some/service`, possibly with `%2F`). Go's server accepts any value and ignores it. `h2` resets
+//! the stream (`malformed authority`), and no layer above `h2` can prevent that. [`AuthorityFixer`]
+//! therefore sits between the socket and `h2`, and replaces the invalid characters in such a value
+//! with `-`.
 //!
 //! ```text
-//!   socket ──▶ Tolerant: preface, frames, header blocks ──▶ h2
-//!                 └─▶ stops parsing when the first block is valid, or when bytes are malformed
+//!   socket ──▶ AuthorityFixer: preface, frames, header blocks ──▶ h2
+//!                 └─▶ stops parsing if the first block is valid, or the input is malformed
 //! ```
 //!
-//! A gRPC client has one authority per connection, so the first header block decides. For an
-//! ordinary connection, this module parses that block and copies the bytes before it. It does not
-//! parse later bytes. If the authority is invalid, it rewrites the connection until its end,
-//! because the client sends the value again whenever it has left the client's dynamic table. That
-//! takes two copies of all received bytes.
+//! A gRPC client uses one `:authority` per connection, so the first header block is enough to
+//! decide. On an ordinary connection, this module parses and copies only up to the end of that
+//! block. If the value is invalid, it rewrites for the lifetime of the connection, because the
+//! client resends the value whenever it has been evicted from the dynamic table. Rewriting copies
+//! all received bytes twice.
 //!
-//! # Why no table is kept
+//! # Why no HPACK table is needed
 //!
-//! HPACK (RFC 7541) has a table of earlier fields on both sides. A replacement has the length of
-//! the original value and is sent in the same kind of field. So the reader's table has the same
-//! names, sizes and evictions as the writer's, and a reference to a replaced entry finds the
-//! replacement. Thus each block can be rewritten alone, and this module needs no table.
+//! In HPACK (RFC 7541), both sides keep a dynamic table of earlier fields. A replacement has the
+//! same length and field representation as the original value. The decoder's table therefore has
+//! the same names, sizes and evictions as the encoder's, and a reference to a replaced entry
+//! resolves to the replacement. So each block can be rewritten independently.
 //!
-//! # What is left to `h2`
+//! # Cases that are not rewritten
 //!
-//! An empty authority (no value of its length is valid), an authority whose name is in the dynamic
-//! table (no known client changes the authority within a connection), and malformed blocks.
+//! These are left to `h2`: an empty value (no valid value has that length), a field whose name
+//! comes from the dynamic table (no known client changes `:authority` within a connection), and
+//! malformed blocks.
 
 use std::borrow::Cow;
 use std::io;
@@ -45,13 +47,13 @@ mod hpack;
 /// The first bytes of an HTTP/2 connection (RFC 9113, §3.4).
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The longest headers of a request, in bytes as HTTP/2 counts them. Go's `net/http`, with which
-/// etcd serves TLS clients, has the same limit. So the headers of a request take no more memory
-/// than its message.
+/// The maximum size of a request's header list, as HTTP/2 measures it. Go's `net/http`, which etcd
+/// uses for TLS clients, has the same limit. It keeps the headers of a request from using more
+/// memory than its message can.
 pub(crate) const HEADERS_BYTES_MAX: u32 = 1 << 20;
 
-/// The most bytes that are held back for one header block, including the heads of its frames. It is
-/// the same as the limit on the headers of a request.
+/// The maximum number of bytes buffered for one header block, including frame headers. It equals
+/// the limit on a request's headers.
 const BLOCK_BYTES_MAX: usize = HEADERS_BYTES_MAX as usize;
 
 /// The largest frame that a server must accept by default (RFC 9113, §4.2).
@@ -67,12 +69,12 @@ pub(crate) const END_HEADERS: u8 = 0x04;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
-/// A reader whose HTTP/2 requests have a valid authority or none. The bytes are not encrypted: with
-/// TLS, this reads the decrypted bytes.
+/// A reader that makes the `:authority` of each HTTP/2 request valid. It works on plaintext, so it
+/// goes above the TLS layer.
 #[derive(Debug)]
 pub(crate) struct AuthorityFixer<S> {
     stream: S,
-    /// `None` once parsing has stopped and all bytes of the rewriter are read.
+    /// `None` once parsing has stopped and the rewriter's output has been read.
     rewriter: Option<AuthorityRewriter>,
 }
 
@@ -89,8 +91,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFixer<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // A read into a full buffer returns no bytes, and would look like the end of the stream
-        // below.
+        // A read into a full buffer returns no bytes, which the code below would mistake for EOF.
         if buffer.remaining() == 0 {
             return Poll::Ready(Ok(()));
         }
@@ -104,12 +105,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFixer<S> {
                 this.rewriter = None;
                 break;
             }
-            // The raw bytes use the caller's buffer, so no other one is needed. They leave it again
-            // below, because the caller gets only bytes that the rewriter has passed.
+            // Borrow the caller's buffer for the raw bytes, to avoid allocating another. They are
+            // removed again below, because the caller must see only the rewriter's output.
             let filled = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
             match &buffer.filled()[filled..] {
-                // The stream has ended. `h2` must still see the bytes that were held back.
+                // EOF. `h2` must still get the bytes that were buffered.
                 [] => rewriter.stop(),
                 bytes => rewriter.feed(bytes),
             }
@@ -119,8 +120,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityFixer<S> {
     }
 }
 
-/// Parsing stops, because there is nothing to rewrite or because bytes are malformed. All further
-/// bytes pass unchanged.
+/// Signals that parsing should stop, because there is nothing to rewrite or the input is malformed.
+/// All later bytes pass through unchanged.
 struct StopParsing;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -130,24 +131,26 @@ enum RewriteStage {
     Preface,
     /// The protocol is HTTP/2, and no header block has arrived.
     FirstBlock,
-    /// The first block had an invalid authority.
+    /// The first header block had an invalid `:authority`, so every block is checked.
     Rewriting,
-    /// Parsing has stopped. All bytes pass unchanged.
+    /// Parsing has stopped. All bytes pass through unchanged.
     Stopped,
 }
 
-/// Takes the bytes of the socket and returns those that the server reads.
+/// The state machine that turns the bytes from the socket into the bytes that `h2` reads.
 ///
-/// Invariant: between two calls of `feed`, `held` is shorter than a frame's head and
-/// [`BLOCK_BYTES_MAX`] together.
+/// Invariant: between calls to `feed`, `input` is shorter than one frame header plus
+/// [`BLOCK_BYTES_MAX`].
 #[derive(Debug, Default)]
 struct AuthorityRewriter {
     stage: RewriteStage,
-    /// Bytes that are not parsed yet. After the first `pass` bytes they begin with a frame.
+    /// Bytes that have not been parsed yet. A frame starts after the first `passthrough_bytes` of
+    /// them.
     input: BytesMut,
-    /// How many of the next bytes pass unchanged. Some of them may not have arrived yet.
+    /// The number of upcoming bytes to pass through unchanged. Some of them may not have arrived
+    /// yet.
     passthrough_bytes: usize,
-    /// Bytes that the server can read.
+    /// Bytes that are ready for `h2` to read.
     output: BytesMut,
 }
 
@@ -210,7 +213,7 @@ impl AuthorityRewriter {
     }
 }
 
-/// The head of a frame (RFC 9113, §4.1).
+/// An HTTP/2 frame header (RFC 9113, §4.1).
 #[derive(Clone, Copy, Debug)]
 struct FrameHeader {
     length: usize,
@@ -238,16 +241,16 @@ impl FrameHeader {
 #[derive(Debug)]
 struct HeaderBlock {
     frame: FrameHeader,
-    /// The priority fields of the HEADERS frame, or nothing.
+    /// The priority fields of the HEADERS frame, or empty if it has none.
     priority: Vec<u8>,
     /// The header fields, encoded with HPACK.
     block: Vec<u8>,
-    /// The length of all frames.
+    /// The total length of the frames.
     size: usize,
 }
 
 impl HeaderBlock {
-    /// Parses the headers at the beginning of `bytes`. Returns `None` if their end has not arrived.
+    /// Parses the header block at the start of `bytes`. Returns `None` if it is incomplete.
     fn parse(bytes: &[u8]) -> Result<Option<Self>, StopParsing> {
         let Some(frame) = FrameHeader::parse(bytes) else { return Ok(None) };
         let Some(size) = Self::size(bytes, frame)? else { return Ok(None) };
@@ -264,8 +267,9 @@ impl HeaderBlock {
         Ok(Some(Self { frame, priority: priority.to_vec(), block, size }))
     }
 
-    /// The length of all frames that belong to the first one. Reads only their heads, because this
-    /// function is called again after each read until the last frame has arrived.
+    /// Returns the total length of the HEADERS frame `first` and its CONTINUATION frames, or `None`
+    /// if they are incomplete. Inspects only the frame headers, because it runs again after every
+    /// read until the last frame has arrived.
     fn size(bytes: &[u8], first: FrameHeader) -> Result<Option<usize>, StopParsing> {
         let mut size = 0;
         loop {
@@ -287,12 +291,13 @@ impl HeaderBlock {
         }
     }
 
-    /// Writes the frames with another block and without padding.
+    /// Writes the frames with `block` in place of the original block, and without padding.
     fn write_with_block(&self, block: &[u8], to: &mut BytesMut) {
         let payload = [&self.priority, block].concat();
         let mut frame =
             FrameHeader { flags: self.frame.flags & !(PADDED | END_HEADERS), ..self.frame };
-        // The new block can be longer than the old one, because its authority is not Huffman-coded.
+        // The new block can be longer than the old one, because the replacement is not
+        // Huffman-coded.
         let mut chunks = payload.chunks(FRAME_BYTES_MAX).peekable();
         while let Some(chunk) = chunks.next() {
             if chunks.peek().is_none() {
@@ -304,7 +309,8 @@ impl HeaderBlock {
     }
 }
 
-/// The priority and the fields in a HEADERS frame, without the padding (RFC 9113, §6.2).
+/// Splits the payload of a HEADERS frame into its priority fields and its block fragment, and drops
+/// the padding (RFC 9113, §6.2).
 fn split_headers_payload(flags: u8, mut payload: &[u8]) -> Option<(&[u8], &[u8])> {
     if flags & PADDED != 0 {
         let (&padding, rest) = payload.split_first()?;
@@ -313,23 +319,23 @@ fn split_headers_payload(flags: u8, mut payload: &[u8]) -> Option<(&[u8], &[u8])
     payload.split_at_checked(if flags & PRIORITY != 0 { PRIORITY_BYTES } else { 0 })
 }
 
-/// The block with a valid authority. Returns it borrowed if its authority is valid or missing, and
-/// `None` if the block is malformed.
+/// Returns the block with any invalid `:authority` value replaced. The result is borrowed if
+/// nothing changed, and `None` if the block is malformed.
 fn with_valid_authority(block: &[u8]) -> Option<Cow<'_, [u8]>> {
     let mut rewritten = Vec::new();
-    // How many bytes of the block `rewritten` replaces.
+    // The length of the prefix of `block` that `rewritten` already covers.
     let mut done = 0;
     let mut rest = block;
     while let Some(&first) = rest.first() {
-        // The kinds of fields, by their first bits (RFC 7541, §6).
+        // The leading bits select the field representation (RFC 7541, §6).
         let index_bits = match first {
-            // A whole field of the table.
+            // An indexed field.
             0x80.. => 7,
-            // A name, from the table or in plain, and a value. The field is added to the table.
+            // A literal field that is added to the table. Its name is indexed or literal.
             0x40.. => 6,
-            // A new size of the table.
+            // A dynamic table size update.
             0x20.. => 5,
-            // A name and a value. The field is not added to the table.
+            // A literal field that is not added to the table.
             _ => 4,
         };
         let index = take_integer(&mut rest, index_bits)?;

@@ -1,5 +1,6 @@
-//! Ends a connection: in order when its listener stops or its server dismisses it, and at once when
-//! its memory is needed.
+//! Closes connections. A connection is shut down gracefully when its listener stops, or when the
+//! server dismisses it to make the client reconnect. It is closed immediately when it is evicted to
+//! reclaim memory.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -10,10 +11,12 @@ use hyper_util::server::graceful::GracefulConnection;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// No younger connection is dismissed. This bounds the handshakes of a client that always returns.
+/// A dismissal is delayed until the connection is this old. This limits the handshake rate of a
+/// client that keeps reconnecting to the same member.
 const LIFETIME_MIN: Duration = Duration::from_millis(250);
 
-/// Runs a connection. After `stop` or a dismissal, it takes no further requests.
+/// Drives a connection to completion. After `stop` or a dismissal, the connection accepts no new
+/// requests.
 pub(crate) async fn with_graceful_shutdown<C: GracefulConnection>(
     mut connection: Pin<&mut C>,
     mut stop: watch::Receiver<bool>,
@@ -35,7 +38,8 @@ pub(crate) async fn with_graceful_shutdown<C: GracefulConnection>(
     connection.await
 }
 
-/// Waits until other clients need the memory that this connection's client does not free.
+/// Waits until the connection is evicted, because it is stalled and other clients need its memory.
+/// Never returns if there is no `holder`.
 pub(crate) async fn wait_for_eviction(holder: Option<&Holder>) {
     let Some(holder) = holder else { return pending().await };
     holder.evicted().await;

@@ -1,14 +1,13 @@
-//! Wraps a connection's socket. Collects small writes and limits reads.
+//! A socket wrapper that coalesces small writes, and limits how much a connection reads.
 //!
-//! `h2` writes each larger piece of data to the socket separately and flushes after it. That is one
-//! write for each of many answers, and two for a single one, because its trailers are separate. So
-//! this module collects the data that the connection's task writes. It writes the data to the
-//! socket when the task has nothing more to do.
+//! `h2` writes each larger chunk of data to the socket separately, and flushes after it. That costs
+//! one system call per response, or two for a lone response, whose trailers are written separately.
+//! This module instead buffers what the connection's task writes during one poll, and writes it to
+//! the socket when the poll ends.
 //!
-//! `h2` also reads until there is nothing more to read, and only then returns the requests that it
-//! has read. So the task may read at most [`POLL_READ_BYTES_MAX`] in one turn, which is one poll of the
-//! task. If a client does not read its answers, the task stops reading after
-//! [`BLOCKED_READ_BYTES_MAX`].
+//! `h2` also reads until the socket is empty before it yields any of the requests that it has read.
+//! The task may therefore read at most [`POLL_READ_BYTES_MAX`] per poll. If the client does not
+//! read its responses, the task stops reading after [`BLOCKED_READ_BYTES_MAX`].
 
 use std::convert::Infallible;
 use std::future;
@@ -25,59 +24,62 @@ use tokio::sync::oneshot;
 
 mod hangup;
 
-/// The most bytes that are collected: a thousand small answers, or 15 frames of a long one.
+/// The maximum size of the write buffer: a thousand small responses, or 15 frames of a large one.
 const WRITE_BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// The first room for collected bytes, so that it does not grow for each frame of a short answer.
+/// The minimum capacity of the write buffer, so that it does not grow for each frame of a small
+/// response.
 const WRITE_BUFFER_BYTES_MIN: usize = 1 << 10;
 
-/// Pieces up to this size are copied and collected. Larger ones are written directly, because a
-/// separate write is then cheap in comparison.
+/// Writes up to this size are copied into the buffer. Larger ones go directly to the socket,
+/// because the system call is then cheap by comparison.
 const SMALL_WRITE_BYTES_MAX: usize = 32 << 10;
 
-/// The most bytes that the task reads in one turn. A large request takes several turns. Between
-/// them, the task begins the requests that it has read, and the thread's other connections have
-/// their turns. These bytes are about a thousand small requests, or a few milliseconds of work.
+/// The maximum number of bytes that the task reads per poll, so a large request takes several
+/// polls. Between polls, the task starts the requests that it has read, and the thread's other
+/// connections run. This is about a thousand small requests, or a few milliseconds of work.
 pub(crate) const POLL_READ_BYTES_MAX: usize = 64 << 10;
 
-/// The bytes after which the task writes no more in one turn: about half a millisecond of work. A
-/// client that reads long answers quickly would otherwise keep the thread for tens of milliseconds.
+/// The task yields after writing this many bytes in one poll, which takes about half a millisecond.
+/// A client that reads large responses quickly would otherwise occupy the thread for tens of
+/// milliseconds.
 const POLL_WRITE_BYTES_MAX: usize = 512 << 10;
 
-/// The most bytes that are read while the socket accepts no writes. `h2` may queue a frame in
-/// return for each frame that it reads. So this limits the memory that a client can occupy by not
-/// reading. If a client writes all its requests before it reads an answer, it can write this much,
-/// and as much more as the kernel's buffers hold.
+/// The maximum number of bytes read while writes to the socket are blocked. `h2` can queue a reply
+/// for each frame that it reads, so this bounds the memory that a client can tie up by not reading.
+/// A client that sends all its requests before reading any response can send this much, plus what
+/// the kernel buffers hold.
 pub(crate) const BLOCKED_READ_BYTES_MAX: usize = 4 << 20;
 
-/// A socket that one task reads and writes. Clones share the socket.
+/// A socket with write coalescing, used by a single task. Clones share the socket.
 #[derive(Debug)]
 pub(crate) struct CoalescingSocket<S>(Arc<Mutex<SocketState<S>>>);
 
 #[derive(Debug)]
 struct SocketState<S> {
     socket: S,
-    /// Collected bytes, which are written before any others.
+    /// Buffered bytes, which must be written before any others.
     write_buffer: BytesMut,
-    /// Whether the task is being polled, so that it may write more.
+    /// Whether the task is being polled. While it is, more writes may follow, so flushing is
+    /// deferred.
     is_polling: bool,
-    /// An error of a write after the task's turn. The task's next write returns it.
+    /// An error from the flush at the end of a poll. It is returned by the task's next write.
     deferred_error: Option<io::Error>,
     /// Bytes read so far.
     total_read: u64,
-    /// Bytes read in this turn of the task.
+    /// Bytes read during the current poll.
     read_in_poll: usize,
-    /// Bytes written to the socket in this turn.
+    /// Bytes written to the socket during the current poll.
     written_in_poll: usize,
-    /// While the socket accepts no writes, the number of bytes read since then.
+    /// The bytes read since writes to the socket became blocked, or `None` if they are not blocked.
     read_while_blocked: Option<usize>,
-    /// Whether the task waits for bytes, because its last read in this turn returned none.
+    /// Whether the task is waiting for input, because its last read in this poll was pending.
     is_reading: bool,
-    /// Bytes that were read while the task did not read.
+    /// Bytes read by `hangup.rs` while the task was not reading.
     read_ahead: BytesMut,
-    /// Dropped with the socket, for [`CoalescingSocket::closed`].
+    /// Dropped together with the socket, which wakes [`CoalescingSocket::closed`].
     drop_signal: Option<oneshot::Sender<Infallible>>,
-    /// Learns how many bytes the socket transfers.
+    /// The connection's account in the memory budget, to which transferred bytes are reported.
     holder: Option<Holder>,
 }
 
@@ -105,18 +107,18 @@ impl<S: AsyncWrite + Unpin> CoalescingSocket<S> {
         })))
     }
 
-    /// Reports the bytes that the socket transfers to this holder.
+    /// Reports the bytes that the socket sends and receives to `holder`.
     pub(crate) fn reporting_to(self, holder: Option<Holder>) -> Self {
         self.state().holder = holder;
         self
     }
 
-    /// Runs the work that uses this socket. After each poll of the work, writes everything that was
-    /// collected to the socket.
+    /// Drives `work`, which uses this socket. Flushes the write buffer after each poll of `work`.
     pub(crate) async fn run<F: Future>(&self, work: F) -> F::Output {
         let mut work = pin!(work);
         future::poll_fn(|context| {
-            // The lock is free during the poll, because the work takes it for each read and write.
+            // The lock is not held during the poll, because `work` takes it for each read and
+            // write.
             self.state().begin_poll();
             let done = work.as_mut().poll(context);
             self.state().end_poll(context);
@@ -130,16 +132,16 @@ impl<S: AsyncWrite + Unpin> CoalescingSocket<S> {
         let (drop_signal, closed) = oneshot::channel();
         self.state().drop_signal = Some(drop_signal);
         drop(self);
-        // Nothing is ever sent.
+        // Nothing is ever sent, so this completes when the sender is dropped.
         drop(closed.await);
     }
 
-    /// How many bytes the task has read so far.
+    /// Returns the number of bytes that the task has read so far.
     pub(crate) fn bytes_read(&self) -> u64 {
         self.state().total_read
     }
 
-    /// The lock is always free, because only one task uses the socket.
+    /// Locks the state. There is no contention, because only one task uses the socket.
     fn state(&self) -> MutexGuard<'_, SocketState<S>> {
         self.0.lock()
     }
@@ -160,18 +162,17 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
 
     fn end_poll(&mut self, context: &mut Context<'_>) {
         self.is_polling = false;
-        // If the socket has no room, it wakes the task when there is room again.
+        // If the flush is pending, the socket wakes the task when it becomes writable.
         if let Poll::Ready(Err(error)) = self.poll_flush(context) {
             self.write_buffer = BytesMut::new();
             self.deferred_error = Some(error);
-            // The task learns of the error only when it uses the socket again, so it must run once
-            // more.
+            // The task sees the error only when it next uses the socket, so wake it once more.
             context.waker().wake_by_ref();
         }
     }
 
-    /// Whether a piece of this size can be collected. If not, this function has written everything
-    /// that was collected, and the caller must write the piece directly.
+    /// Returns whether a write of `size` bytes can be buffered. If not, the buffer has been
+    /// drained, and the caller must write directly to the socket.
     fn poll_can_buffer(
         &mut self,
         context: &mut Context<'_>,
@@ -181,7 +182,7 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
             return Poll::Ready(Err(error));
         }
         if self.is_polling && self.written_in_poll >= POLL_WRITE_BYTES_MAX {
-            // The thread's other tasks have their turns before this one continues.
+            // Yield to the thread's other tasks.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -193,9 +194,9 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
         Poll::Ready(Ok(false))
     }
 
-    /// Records whether the socket accepts writes. If the task had to stop reading and the socket
-    /// accepts writes again, wakes the task, because its last attempt to read may have been earlier
-    /// in this turn.
+    /// Records the result of a write, including whether the socket is blocked. If reading was
+    /// suspended and the socket is writable again, wakes the task, which may already have tried to
+    /// read earlier in this poll.
     fn record_write(
         &mut self,
         context: &mut Context<'_>,
@@ -225,7 +226,7 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
                 written => self.write_buffer.advance(written),
             }
         }
-        // An idle connection uses no memory for writes.
+        // Free the buffer, so that an idle connection holds no memory for writes.
         if !self.is_polling {
             self.write_buffer = BytesMut::new();
         }
@@ -236,8 +237,7 @@ impl<S: AsyncWrite + Unpin> SocketState<S> {
         if let Some(error) = self.deferred_error.take() {
             return Poll::Ready(Err(error));
         }
-        // `end_poll` flushes at the end of the turn. If that fails, `broken` keeps the error for the
-        // task.
+        // `end_poll` flushes when the poll ends, and stores any error in `deferred_error`.
         if self.is_polling {
             return Poll::Ready(Ok(()));
         }
@@ -261,12 +261,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CoalescingSocket<S> {
             return Poll::Ready(Ok(()));
         }
         if state.is_polling && state.read_in_poll >= POLL_READ_BYTES_MAX {
-            // The thread's other tasks have their turns before this one continues.
+            // Yield to the thread's other tasks.
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         if state.read_while_blocked.is_some_and(|bytes| bytes >= BLOCKED_READ_BYTES_MAX) {
-            // The socket wakes the task when it accepts writes again.
+            // The socket wakes the task when it becomes writable again.
             return Poll::Pending;
         }
         let before = buffer.filled().len();
@@ -302,7 +302,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingSocket<S> {
             return state.record_write(context, written);
         }
         if state.write_buffer.capacity() == 0 {
-            // More frames usually follow, and growing would copy this one again.
+            // Allocate extra capacity: more frames usually follow, and growing would copy this one
+            // again.
             state.write_buffer = BytesMut::with_capacity((3 * size).max(WRITE_BUFFER_BYTES_MIN));
         }
         for slice in slices {

@@ -1,9 +1,9 @@
-//! Escapes the characters of an HTTP/1 request's target that Go accepts and `hyper` rejects.
+//! Percent-encodes the characters in an HTTP/1 request target that Go accepts but `hyper` rejects.
 //!
-//! Scripts for etcd's v2 API send `?prevValue={"a":1}` or `?value=<none>` as they are. [`TargetEscaper`]
-//! reads the socket for `hyper`, and follows the requests so that it changes only their first
-//! lines. It stops for good at input it cannot follow with certainty: HTTP/2, an upgrade, a body
-//! in chunks, or a doubtful length.
+//! Scripts for etcd's v2 API send `?prevValue={"a":1}` or `?value=<none>` unescaped.
+//! [`TargetEscaper`] sits between the socket and `hyper`, and tracks request boundaries so that it
+//! changes only request lines. It stops permanently on any input whose boundaries it cannot track
+//! reliably: HTTP/2, an upgrade, a chunked body, or an ambiguous `Content-Length`.
 
 use std::io;
 use std::pin::Pin;
@@ -12,28 +12,29 @@ use std::task::{Context, Poll, ready};
 use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncRead, ReadBuf};
 
-/// So many bytes of a header's line are kept. That is enough for the names and lengths that matter.
+/// The number of bytes retained from each header line. This is enough for the header names and
+/// lengths that matter here.
 const LINE_PREFIX_BYTES_MAX: usize = 48;
 
-/// A reader whose request targets `hyper` accepts.
+/// A reader that escapes request targets so that `hyper` accepts them.
 #[derive(Debug)]
 pub(crate) struct TargetEscaper<S> {
     stream: S,
     state: Http1ParseState,
-    /// The beginning of the current line, in lower case.
+    /// The start of the current line, in lowercase.
     line: Vec<u8>,
-    /// The length of the current request's body, if a header has named it.
+    /// The `Content-Length` of the current request, once that header has been seen.
     body_bytes: Option<u64>,
-    /// Bytes that the server has not read, because escapes have made them more.
+    /// Escaped bytes that `hyper` has not read yet. Escaping can make them overflow its buffer.
     output: BytesMut,
 }
 
-/// What the next byte belongs to.
+/// The section of a request that the next byte belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Http1ParseState {
     RequestLine,
     Headers,
-    /// So many bytes are missing.
+    /// The body, with the number of bytes that remain.
     Body(u64),
     Stopped,
 }
@@ -73,7 +74,8 @@ impl<S> TargetEscaper<S> {
         }
     }
 
-    /// Follows a byte of a request's head.
+    /// Consumes one byte of the request line or headers, and updates the state at the end of a
+    /// line.
     fn parse_head_byte(&mut self, byte: u8) {
         if byte != b'\n' {
             self.line.extend(
@@ -128,7 +130,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for TargetEscaper<S> {
         }
         buffer.put_slice(&this.output.split_to(this.output.len().min(buffer.remaining())));
         if this.output.is_empty() {
-            // An idle connection keeps no buffer.
+            // Free the buffer, so that an idle connection holds no memory for it.
             this.output = BytesMut::new();
         }
         Poll::Ready(Ok(()))

@@ -1,4 +1,4 @@
-//! TLS for incoming connections, and the log line for each that is rejected.
+//! Performs the TLS handshake for incoming connections, and logs the connections that are rejected.
 
 use std::net::SocketAddr;
 
@@ -6,18 +6,19 @@ use tls::{Acceptor, Names, Rejected};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-/// Performs handshakes with clients or peers. Clones share the contents of the TLS files.
+/// Performs TLS handshakes with clients or peers. Clones share the loaded certificates and keys.
 #[derive(Clone, Debug)]
 pub struct Handshaker {
-    /// Performs the handshakes.
+    /// The TLS acceptor.
     pub acceptor: Acceptor,
-    /// The message of the log line for a rejected connection, in etcd's words.
+    /// The message to log for a rejected connection, with etcd's wording.
     pub rejection_message: &'static str,
 }
 
 impl Handshaker {
-    /// Performs the handshake, unless the server stops first. Also returns the common name in the
-    /// client's certificate, if the client has presented one.
+    /// Performs the handshake. Returns the TLS stream, and the common name in the client's
+    /// certificate if it presented one. Returns `None` if the handshake fails or the server stops
+    /// first.
     pub(crate) async fn accept<S>(
         self,
         stream: S,
@@ -29,19 +30,19 @@ impl Handshaker {
     {
         let accepted = tokio::select! {
             accepted = self.acceptor.accept(stream, from.map(|from| from.ip())) => accepted,
-            // A client that never completes its handshake must not delay the stop.
+            // A client that never completes its handshake must not delay shutdown.
             _ = stop.wait_for(|stop| *stop) => return None,
         };
         let stream = accepted.map_err(|rejected| self.log_rejection(&rejected, from)).ok()?;
         let (_, connection) = stream.get_ref();
         let chain = connection.peer_certificates().unwrap_or_default().to_vec();
-        // This cannot fail, because the certificate was parsed when it was verified.
+        // Parsing cannot fail here, because the certificate was already parsed during verification.
         let name = chain.first().and_then(|it| Names::of(it).ok()).map(|names| names.common_name);
         Some((self.acceptor.revocations().guard_chain(stream, &chain), name))
     }
 
-    /// Logs a rejected connection. The level is `debug` if the client sent nothing, because
-    /// monitors that only check whether the port is open do that.
+    /// Logs a rejected connection. If the client sent nothing, as with a TCP health probe, the
+    /// level is only `debug`.
     fn log_rejection(&self, rejected: &Rejected, from: Option<SocketAddr>) {
         // Go shows the address of a Unix socket's client as `@`.
         let from = from.map_or_else(|| "@".to_owned(), |from| from.to_string());

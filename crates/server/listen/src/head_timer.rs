@@ -1,8 +1,9 @@
-//! The timer for the head of an HTTP/1 request.
+//! The timer for reading the head (request line and headers) of an HTTP/1 request.
 //!
-//! `hyper` starts its timeout when the connection has become idle. Then a connection could be
-//! closed just when the client sends its next request. In Go's server, the time between two
-//! requests does not count. So this timer starts when the first byte of the next request arrives.
+//! `hyper` starts its header timeout as soon as the connection becomes idle, so it could close a
+//! connection just as the client sends its next request. Go's server does not count the time
+//! between requests. This timer does the same, by starting only when the first byte of the next
+//! request arrives.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,11 +16,11 @@ use tokio::time;
 
 use crate::coalescing::CoalescingSocket;
 
-/// Times the heads of the requests that are read from a socket.
+/// A `hyper` timer whose timeouts start at the first byte of a request.
 pub(crate) struct HeadTimer<S> {
     socket: CoalescingSocket<S>,
-    /// Whether the first head is still to come. The connection has begun to read it before it asks
-    /// for its timer.
+    /// Whether the next timeout is for the first request. The connection has already started
+    /// reading that request when `hyper` creates the timeout.
     is_first: AtomicBool,
 }
 
@@ -42,10 +43,10 @@ impl<S: AsyncWrite + Send + Unpin + 'static> Timer for HeadTimer<S> {
     }
 }
 
-/// Completes when a head takes too long.
+/// A future that completes when a request head takes too long to arrive.
 struct HeadTimeout<S> {
     socket: CoalescingSocket<S>,
-    /// The bytes that were read before this head.
+    /// The number of bytes read from the socket before this request.
     bytes_before: u64,
     timeout: Duration,
     /// `None` until the first byte has arrived.

@@ -1,26 +1,29 @@
-//! Accepts connections and serves HTTP/1 or HTTP/2 on them. The client's first bytes decide which.
+//! Accepts connections, and serves HTTP/1 or HTTP/2 on them. The protocol is detected from the
+//! client's first bytes.
 //!
 //! ```text
-//!   Bound ──► Listening ──► serve: a task per connection
-//!               socket ─► Handshaker ─► Gathering ─► Metered ─► Escaping ─► Tolerant ─► hyper
+//!   BoundSockets ──► Listeners ──► serve: one task per connection
+//!
+//!   socket ─► Handshaker ─► CoalescingSocket ─► MeteredReader ─┐
+//!   hyper ◄── AuthorityFixer ◄── TargetEscaper ◄───────────────┘
 //! ```
 //!
-//! The caller passes the URLs at which to listen, and a function that makes a service for each
-//! connection. That function gets the client's address and the name in its certificate.
+//! The caller provides the URLs to listen on, and a function that creates a service for each
+//! connection. That function receives the client's address and the common name in its certificate.
 //!
 //! # Invariants
 //!
-//! - A connection may carry thousands of leases, watchers and calls, and all of them fail if it
-//!   ends. So nothing that an honest client does may end it. If a client sends too much, flow
-//!   control holds it back. The limits are the constants in `serve.rs`, `gathering.rs` and
-//!   `requests.rs`. The exception is a connection that holds memory that other clients need, and
-//!   has stalled or has the most unread bytes; see [`Listeners::with_memory_budget`].
-//! - A connection stays on one thread, with all its requests. A busy one takes turns with the
-//!   others on that thread.
+//! - A connection can carry thousands of leases, watchers and calls, all of which fail if it
+//!   closes. So nothing that a well-behaved client does may close it. If a client sends too much,
+//!   flow control applies backpressure. The limits are the constants in `serve.rs`, `coalescing.rs`
+//!   and `requests.rs`. The exception is a connection that holds memory needed by other clients,
+//!   and either has stalled or has the most unread bytes; see [`TlsListeners::with_memory_budget`].
+//! - A connection and all its requests stay on one thread. A busy connection yields to the others
+//!   on that thread.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The services, and the contents of requests and answers.
+//! The services, and the contents of requests and responses.
 //!
 //! # Where to start
 //!
@@ -51,6 +54,6 @@ pub use startup::StartupGate;
 pub use unread::RequestBody;
 pub use workers::ConnectionThreads;
 
-// Released names, which programs may still use.
+// Aliases for released names, which applications may still use.
 #[cfg_attr(not(semver_check), doc(hidden))]
 pub use self::{IncomingTunnels as Visitors, Tunnel as Passage};

@@ -1,16 +1,17 @@
-//! Limits the HTTP/2 requests that are in progress at the same time.
+//! Limits the number of in-flight HTTP/2 requests, and the memory used by connections.
 //!
 //! By default, a connection can have any number of streams, as in etcd. Each takes a few kilobytes,
-//! even if the client only opens it and never sends a message. So this module counts the requests
-//! of all connections together, until their answers are sent. If there are too many, it refuses
-//! further ones with the code 503, which gRPC clients read as `Unavailable`.
+//! even if the client never sends a message on it. This module therefore counts the requests of all
+//! connections together, until their responses are sent. Above the limit, it rejects new requests
+//! with HTTP 503, which gRPC clients report as `Unavailable`.
 //!
-//! A connection with few requests is always served. So one client that opens streams without end
-//! does not lock the others out.
+//! A connection with few requests is exempt from that limit, so one client that keeps opening
+//! streams cannot lock out the others.
 //!
-//! Connections and their requests also count in the member's memory budget, if there is one. When
-//! they take too much of it, further requests are refused with `ResourceExhausted`. So are the
-//! requests of connections for which it has no room, except health checks and keep-alives.
+//! Connections and their requests also count toward the member's memory budget, if there is one.
+//! When they use too much of it, new requests are rejected with `ResourceExhausted`. On a
+//! connection that does not fit in the budget, all requests are rejected except health checks and
+//! lease keep-alives.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -28,23 +29,24 @@ use tower_service::Service;
 
 use crate::unread::{RequestBody, UnreadTracker};
 
-/// The default of [`Options::requests_max`](crate::Options::requests_max). A few clients that each
-/// watch tens of thousands of keys, with a stream for each, stay below it.
+/// The default for [`Options::requests_max`](crate::Options::requests_max). It allows several
+/// clients to each watch tens of thousands of keys, with one stream per key.
 pub(crate) const REQUESTS_MAX: usize = 250_000;
 
-/// A connection with no more requests than these in progress is always served.
+/// A connection with at most this many in-flight requests is exempt from the global request limit.
 pub(crate) const GUARANTEED_REQUESTS: usize = 1_000;
 
-/// The resident memory of an idle connection: its task, and the used pages of HTTP/2's buffers.
+/// The resident memory of an idle connection: its task, and the touched pages of its HTTP/2
+/// buffers.
 const CONNECTION_BYTES: usize = 24 << 10;
 
-/// Idle connections take at most this fraction of the memory for work.
+/// Idle connections may use at most the budget's working memory divided by this number.
 const IDLE_DIVISOR: usize = 3;
 
-/// The most connections of the kind [`ConnectionSlot::Overflow`]. They take 6 MiB.
+/// The maximum number of [`ConnectionSlot::Overflow`] connections. Together they use 6 MiB.
 const OVERFLOW_MAX: usize = 256;
 
-/// The beginnings of the paths that are served although memory is short.
+/// The path prefixes that are still served under memory pressure.
 const ESSENTIAL_PATHS: [&str; 7] = [
     "/etcdserverpb.Lease/LeaseKeepAlive",
     "/grpc.health.v1.Health/",
@@ -55,35 +57,37 @@ const ESSENTIAL_PATHS: [&str; 7] = [
     "/v3/lease/keepalive",
 ];
 
-/// The memory of a request in progress, without a long message.
+/// The memory of an in-flight request, excluding any large message.
 const REQUEST_BYTES: usize = 6 << 10;
 
-/// Requests are charged in groups of this size, so that most of them do not touch the budget. A
-/// connection's first group is never refused.
+/// Requests are charged to the budget in batches of this size, so that most requests do not touch
+/// it. The first batch of a connection is never rejected.
 const CHARGE_BATCH: usize = 16;
 
-/// The requests in progress in all connections.
+/// Tracks and limits the connections and in-flight requests of a server.
 #[derive(Clone)]
 pub(crate) struct RequestLimiter {
     count: Arc<AtomicUsize>,
     max: usize,
     memory: Option<Memory>,
-    /// The free seats of each kind, in the order in which they are taken.
+    /// The free slots of each kind, in the order in which they are used.
     slots: Vec<(ConnectionSlot, Arc<Semaphore>)>,
     warning: Arc<Once>,
 }
 
-/// Where the memory of an idle connection comes from.
+/// How the base memory of a connection is accounted for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ConnectionSlot {
-    /// From memory that the process may use beyond its budget.
+    /// Not charged: it comes from memory that the process may use beyond its budget.
     Spare,
+    /// Charged to the memory budget.
     Charged,
-    /// The budget has no room. The connection stays only to be told so, or to check the health.
+    /// Over budget. The connection is kept briefly, only to report that or to serve health checks
+    /// and keep-alives.
     Overflow,
 }
 
-/// The requests in progress in one connection.
+/// The slot and the in-flight request count of one connection. Clones share them.
 #[derive(Clone)]
 pub(crate) struct ConnectionLoad(Arc<UsageCounters>);
 
@@ -94,7 +98,7 @@ struct UsageCounters {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Counts one request until this is dropped.
+/// A guard that counts one request as in flight until it is dropped.
 pub(crate) struct RequestPermit(ConnectionLoad);
 
 impl RequestLimiter {
@@ -108,8 +112,8 @@ impl RequestLimiter {
         }
     }
 
-    /// Also limits connections and requests by this budget. Idle connections may take `spare_bytes`
-    /// beyond it.
+    /// Also limits connections and requests by `memory`. Idle connections may use `spare_bytes`
+    /// beyond that budget.
     pub(crate) fn with_memory_budget(self, memory: Option<Memory>, spare_bytes: usize) -> Self {
         let Some(memory) = memory else { return self };
         let slots = [
@@ -121,7 +125,8 @@ impl RequestLimiter {
         Self { memory: Some(memory), slots, ..self }
     }
 
-    /// The share of a new connection; `None` if it must be closed at once.
+    /// Assigns a slot to a new connection. Returns `None` if there is none, and the connection must
+    /// be closed immediately.
     pub(crate) fn admit(&self) -> Option<ConnectionLoad> {
         let Some(memory) = &self.memory else { return Some(self.usage_without_slot()) };
         let (slot, permit) = self
@@ -139,7 +144,7 @@ impl RequestLimiter {
         Some(self.usage_with_slot(slot, Some(permit)))
     }
 
-    /// The share of a connection that takes no seat.
+    /// Returns the counters for a connection that does not occupy a slot.
     pub(crate) fn usage_without_slot(&self) -> ConnectionLoad {
         self.usage_with_slot(ConnectionSlot::Charged, None)
     }
@@ -162,24 +167,24 @@ impl ConnectionLoad {
         RequestPermit(self.clone())
     }
 
-    /// Whether the budget has no room for the connection, so that it must end soon.
+    /// Returns whether the connection is over budget, and must be closed soon.
     pub(crate) fn is_overflow(&self) -> bool {
         self.0.slot == ConnectionSlot::Overflow
     }
 
-    /// What the connection is charged without requests.
+    /// Returns the bytes to charge for the connection when it has no requests.
     pub(crate) fn idle_bytes(&self) -> usize {
         if self.0.slot == ConnectionSlot::Spare { 0 } else { CONNECTION_BYTES }
     }
 
-    /// The memory of the connection with its requests.
+    /// Returns the bytes to charge for the connection, including its in-flight requests.
     pub(crate) fn bytes(&self) -> usize {
         let in_flight = self.0.in_flight.load(Ordering::Relaxed);
         self.idle_bytes() + (in_flight - in_flight % CHARGE_BATCH) * REQUEST_BYTES
     }
 
-    /// The refusal of a request, if connections take too much of the budget. Connections with many
-    /// requests are refused first.
+    /// Returns an error for `request` if connections use too much of the memory budget. Connections
+    /// with many in-flight requests are rejected first.
     fn check_memory<T>(&self, request: &Request<T>) -> Option<Exhausted> {
         let (memory, in_flight) =
             (self.0.limiter.memory.as_ref()?, self.0.in_flight.load(Ordering::Relaxed));
@@ -193,7 +198,7 @@ impl ConnectionLoad {
         is_refused.then(|| memory.refuse(Purpose::Connection, REQUEST_BYTES))
     }
 
-    /// Whether there are too many requests, including the one that is about to be served.
+    /// Returns whether too many requests are in flight, counting the one about to be served.
     fn is_over_limit(&self) -> bool {
         let Self(counts) = self;
         counts.in_flight.load(Ordering::Relaxed) > GUARANTEED_REQUESTS
@@ -209,7 +214,7 @@ impl Drop for RequestPermit {
     }
 }
 
-/// Refuses requests while too many are in progress.
+/// A service wrapper that rejects requests while too many are in flight or memory is short.
 #[derive(Clone)]
 pub(crate) struct LimitedService<S> {
     service: S,
@@ -253,13 +258,15 @@ where
     }
 }
 
-/// Whether a request is a health check or a keep-alive. A websocket would outlive its seat.
+/// Returns whether a request is a health check or a lease keep-alive. WebSocket upgrades are
+/// excluded, because a WebSocket would outlive the connection's slot.
 fn is_essential<T>(request: &Request<T>) -> bool {
     ESSENTIAL_PATHS.iter().any(|path| request.uri().path().starts_with(path))
         && !request.headers().contains_key(UPGRADE)
 }
 
-/// The refusal of a request for which there is no memory, in the request's protocol.
+/// Builds the response for a request that is rejected for lack of memory: `ResourceExhausted` for
+/// gRPC, and otherwise HTTP 429.
 fn exhausted_response<T, B: Default>(request: &Request<T>, error: Exhausted) -> Response<B> {
     const GRPC: &str = "application/grpc";
     const RESOURCE_EXHAUSTED: &str = "8";

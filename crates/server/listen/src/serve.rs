@@ -1,4 +1,4 @@
-//! Serves connections, from their acceptance to their end.
+//! Binds the listen addresses, accepts connections, and serves each one until it closes.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -40,65 +40,70 @@ use crate::time_slices::{TIME_SLICE, with_time_slices};
 use crate::unread::{MeteredReader, RequestBody, UnreadTracker};
 use crate::workers::{ConnectionThreads, ThreadAssignment};
 
-/// How long to wait when the system has no descriptor for a new connection.
+/// The backoff after a failed `accept`, as when the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a connection stays for which the budget has no room. This is enough for a health check.
+/// How long a connection stays open if it does not fit in the memory budget. This is enough for a
+/// health check.
 const OVERFLOW_LIFETIME: Duration = Duration::from_secs(5);
 
-/// Flow-control window of a client's stream, in bytes. A large request takes a few round trips, as
-/// with grpc-go, whose window begins with 64 KiB and grows.
+/// The flow-control window of a client stream, in bytes. A large request takes a few round trips,
+/// as it does with grpc-go, whose window starts at 64 KiB and grows.
 ///
-/// The window also limits how many requests a client sends before it gets answers: here 17,000
-/// keep-alives. For each lease whose renewal is due, Go's client sends two requests a second until
-/// it gets an answer or flow control stops it. With a larger window, some leases would be renewed
-/// several times while others wait and expire.
+/// The window also limits how many requests a client can send before it gets responses: about
+/// 17,000 lease keep-alives. For each lease that is due for renewal, the Go client sends two
+/// requests per second until it gets a response or flow control stops it. With a larger window,
+/// some leases would be renewed several times while others expire waiting.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 
-/// Flow-control window of a peer's stream, in bytes: 1 Gbit/s for a round trip of 32 ms.
+/// The flow-control window of a peer stream, in bytes. It sustains 1 Gbit/s at a round-trip time of
+/// 32 ms.
 const PEER_STREAM_WINDOW_BYTES: u32 = 4 << 20;
 
-/// The largest HTTP/2 frame of a peer, in bytes. `h2` writes each frame with its own system call,
-/// and a batch of raft messages has up to this size.
+/// The maximum HTTP/2 frame size for peers, in bytes. `h2` writes each frame with a separate system
+/// call, and a batch of Raft messages can be this large.
 const PEER_FRAME_BYTES_MAX: u32 = 256 << 10;
 
-/// Flow-control window of a connection, in bytes. As in grpc-go, it is so large that only the
-/// windows of streams limit a client. So a stream that is not read does not block the others.
+/// The flow-control window of a connection, in bytes. As in grpc-go, it is so large that only the
+/// stream windows limit a client, so a stream that is not being read does not block the others.
 ///
-/// `h2` also derives a limit from this window. It counts each unread DATA frame of less than 256
-/// bytes as 256 bytes, and closes the connection (`too_many_data_frames`) when they fill half of
-/// the window. A client that keeps leases alive sends only such frames, and it sends them faster
-/// than they are answered. So flow control must stop it before it reaches that limit. With this
-/// window the limit is two million unread messages, so 120 streams may be full of keep-alives.
+/// `h2` also derives a limit from this window. It counts each unread DATA frame smaller than 256
+/// bytes as 256 bytes, and closes the connection (`too_many_data_frames`) when these fill half the
+/// window. A client that keeps leases alive sends only such frames, and sends them faster than they
+/// are served, so flow control must stop it before it reaches that limit. This window allows two
+/// million unread messages, or 120 streams full of keep-alives.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
-/// The most requests of a connection that the client cancels before this member begins them. `h2`
-/// closes a connection that has more (`too_many_resets`). Its default is 20, but a member that was
-/// paused for a few seconds may find thousands. All requests that a turn reads are begun in the
-/// same turn, so the limit is the number of requests that fit into a turn.
+/// The maximum number of requests per connection that the client has canceled before this member
+/// started them. Above it, `h2` closes the connection (`too_many_resets`). The default is 20, but a
+/// member that was paused for a few seconds can find thousands. All requests read during one poll
+/// of the connection are started in that poll, so the limit is derived from the number of requests
+/// that fit into one poll's reads.
 const CANCELLED_MAX: usize = 2 * POLL_READ_BYTES_MAX / CANCELLED_BYTES_MIN;
 
-/// The shortest cancelled request, in bytes: a HEADERS frame with one byte, and RST_STREAM.
+/// The size of the smallest canceled request, in bytes: a HEADERS frame with a one-byte payload,
+/// and a RST_STREAM frame.
 const CANCELLED_BYTES_MIN: usize = 23;
 
-/// How long the head of an HTTP/1 request may take from its first byte on. etcd has the same limit.
+/// The timeout for reading the head of an HTTP/1 request, measured from its first byte. etcd has
+/// the same limit.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How many file descriptors are reserved for other uses than accepted connections and their
-/// threads: files of the log and the engine, further files for each long read, and connections to
+/// The number of file descriptors reserved for uses other than accepted connections and their
+/// threads: Raft log and engine files, additional files for each long read, and connections to
 /// peers.
 const DESCRIPTORS_RESERVED: u64 = 400;
 
-/// When idle connections are tested with HTTP/2 pings.
+/// The settings for HTTP/2 keep-alive pings on idle connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keepalive {
     /// How long a connection is idle before a ping is sent.
     pub interval: Duration,
-    /// How long the answer may take before the connection is closed.
+    /// How long to wait for the acknowledgement before closing the connection.
     pub timeout: Duration,
 }
 
-/// The client of a connection.
+/// The address and TLS identity of the client on a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientInfo {
     /// The client's address, or `None` if it has connected to a Unix socket.
@@ -109,28 +114,28 @@ pub struct ClientInfo {
     pub is_secure: bool,
 }
 
-/// An error of the body of an answer.
+/// The error type of a response body.
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How connections are served.
+/// The settings for serving connections.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Authenticates clients on listeners with TLS.
+    /// Performs the TLS handshake on listeners that use TLS.
     pub handshaker: Option<Handshaker>,
-    /// The most concurrent HTTP/2 streams of a connection.
+    /// The maximum number of concurrent HTTP/2 streams per connection.
     pub streams_max: u32,
-    /// When an idle HTTP/2 connection is tested.
+    /// The keep-alive pings for idle HTTP/2 connections.
     pub keepalive: Keepalive,
     /// Flow-control window of a stream, in bytes.
     pub stream_window_bytes: u32,
-    /// HTTP/2 requests in progress, in all connections together, above which connections with many
-    /// requests get no further ones answered.
+    /// The limit on in-flight HTTP/2 requests across all connections. Above it, connections that
+    /// already have many requests get their new ones rejected.
     pub requests_max: usize,
 }
 
 impl Options {
-    /// Options for connections between members without TLS. A lost connection is noticed within
-    /// five seconds, as in etcd.
+    /// Options for peer connections without TLS. A lost connection is detected within five seconds,
+    /// as in etcd.
     pub const PEERS: Self = Self {
         handshaker: None,
         streams_max: u32::MAX,
@@ -139,7 +144,7 @@ impl Options {
         requests_max: REQUESTS_MAX,
     };
 
-    /// Options for connections between members. They use TLS if there is an acceptor.
+    /// Returns options for peer connections, with TLS if there is an `acceptor`.
     #[must_use]
     pub fn peers(acceptor: Option<Acceptor>) -> Self {
         let rejection_message = "rejected connection on peer endpoint";
@@ -147,7 +152,7 @@ impl Options {
         Self { handshaker, ..Self::PEERS }
     }
 
-    /// Options for connections of clients. They use TLS if there is an acceptor.
+    /// Returns options for client connections, with TLS if there is an `acceptor`.
     #[must_use]
     pub fn clients(streams_max: u32, keepalive: Keepalive, acceptor: Option<Acceptor>) -> Self {
         let rejection_message = "rejected connection on client endpoint";
@@ -161,21 +166,22 @@ impl Options {
     }
 }
 
-/// Uses the same service for all clients.
+/// Returns a service factory that gives every client a clone of `service`.
 pub fn for_all_clients<S: Clone>(service: S) -> impl Fn(ClientInfo) -> S + Clone {
     move |_| service.clone()
 }
 
-/// Addresses that are bound and do not listen yet. The kernel refuses connections at once, so
-/// clients do not wait for an answer.
+/// Sockets that are bound but not listening yet. The kernel refuses connections to them
+/// immediately, so clients fail fast.
 #[derive(Debug)]
 pub struct BoundSockets {
     sockets: Vec<BoundAddress>,
 }
 
-/// Addresses that listen. Connections wait in the kernel until [`serve`](Self::serve) accepts them.
+/// Listening sockets. Connections wait in the kernel's backlog until [`serve`](Self::serve) accepts
+/// them.
 pub struct Listeners {
-    /// The listeners, each with which of its connections use TLS.
+    /// Each listener, with its TLS mode.
     listeners: Vec<(AnyListener, TlsMode)>,
     memory: Option<Memory>,
     spare_bytes: usize,
@@ -183,12 +189,12 @@ pub struct Listeners {
 }
 
 impl BoundSockets {
-    /// Binds the addresses of all URLs. URLs with and without TLS may have the same address. Each
-    /// client then decides whether its connection uses TLS.
+    /// Binds the addresses of all URLs. A TLS URL and a plaintext URL may share an address, in
+    /// which case each client chooses whether to use TLS.
     ///
     /// # Errors
     ///
-    /// When an address cannot be bound.
+    /// Returns an error if an address cannot be bound.
     pub async fn bind(urls: &Urls, ports: PortSharing) -> Result<Self, BindError> {
         let mut sockets: Vec<BoundAddress> = Vec::new();
         for url in urls.iter() {
@@ -199,7 +205,7 @@ impl BoundSockets {
         Ok(Self { sockets })
     }
 
-    /// Takes the UDP sockets, which belong to the transport between members.
+    /// Removes and returns the UDP sockets, which are for the peer transport.
     #[must_use]
     pub fn take_udp(&mut self) -> Vec<UdpSocket> {
         let sockets = std::mem::take(&mut self.sockets).into_iter();
@@ -209,11 +215,11 @@ impl BoundSockets {
         udp.into_iter().flatten().flatten().collect()
     }
 
-    /// Starts to listen on all addresses.
+    /// Starts listening on all addresses.
     ///
     /// # Errors
     ///
-    /// When the system refuses to listen on one of them.
+    /// Returns an error if `listen` fails for any of them.
     pub fn listen(self) -> Result<Listeners, BindError> {
         let listeners =
             self.sockets.into_iter().map(BoundAddress::listen).collect::<Result<_, _>>()?;
@@ -222,7 +228,7 @@ impl BoundSockets {
 }
 
 impl Listeners {
-    /// Serves the HTTP connections inside a transport's own connections as well.
+    /// Also serves the HTTP connections that are tunneled through the peer transport.
     #[must_use]
     pub fn with_tunnels(mut self, incoming: Option<IncomingTunnels>) -> Self {
         let listener = |incoming| AnyListener::Tunnels(Mutex::new(incoming));
@@ -231,39 +237,42 @@ impl Listeners {
         self
     }
 
-    /// Counts connections and their requests in this budget, and limits them by it. While memory is
-    /// short, connections that hold some without making progress are closed. So are those with the
-    /// most headers and unread requests, if these exceed their share.
+    /// Charges connections and their requests to `memory`, and limits them accordingly. Under
+    /// memory pressure, connections that hold memory without making progress are closed. If headers
+    /// and unread requests exceed their share of the budget, the connections with the most of them
+    /// are closed too.
     #[must_use]
     pub fn with_memory_budget(mut self, memory: Memory) -> Self {
         self.memory = Some(memory);
         self
     }
 
-    /// Lets idle connections take so many bytes beyond the budget.
+    /// Allows idle connections to use `bytes` beyond the memory budget.
     #[must_use]
     pub fn with_spare_memory(mut self, bytes: usize) -> Self {
         self.spare_bytes = bytes;
         self
     }
 
-    /// Lets connections wait until the server has started. Their services are made only then.
+    /// Holds new connections until the server has started. Their services are created only then.
     #[must_use]
     pub fn with_startup_gate(self, starting: StartupGate) -> Self {
         Self { with_startup_gate: Some(starting), ..self }
     }
 
-    /// The first address, with the port that the system chose if the URL has none.
+    /// Returns the TCP address of the first listener, with the port that the OS assigned if the URL
+    /// has port 0.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         self.listeners.first()?.0.tcp_address()
     }
 
-    /// The next connection to the first address, for a program that does not serve HTTP on it.
+    /// Accepts a raw connection on the first listener, for an application that does not serve HTTP
+    /// on it.
     ///
     /// # Panics
     ///
-    /// When that is not an address for TCP.
+    /// Panics if the first listener is not a TCP listener.
     pub async fn accept_tcp(&self) -> TcpStream {
         loop {
             match self.listeners[0].0.accept().await {
@@ -274,9 +283,9 @@ impl Listeners {
         }
     }
 
-    /// Serves connections on the threads of `workers` until `stop` is true. `service` makes the
-    /// service of each connection. After `stop`, unfinished requests have the time `drain` to
-    /// complete. If the returned future is dropped, all connections end at once.
+    /// Serves connections on the threads of `workers` until `stop` becomes true. `service` creates
+    /// the service for each connection. After `stop`, in-flight requests have up to `drain` to
+    /// complete. Dropping the returned future closes all connections immediately.
     pub async fn serve<S, B>(
         self,
         service: impl Fn(ClientInfo) -> S + Clone + Send + 'static,
@@ -294,12 +303,12 @@ impl Listeners {
         self.serve_with_holders(service, workers, options, stop, drain).await;
     }
 
-    /// Like [`serve`](Self::serve). `service` also gets the connection's part in the budget, if
-    /// [`with_memory_budget`](Self::with_memory_budget) has set one.
+    /// Like [`serve`](Self::serve), but `service` also receives the connection's account in the
+    /// memory budget, if [`with_memory_budget`](Self::with_memory_budget) has set one.
     ///
     /// # Panics
     ///
-    /// When a listener uses TLS, and the options have no guard.
+    /// Panics if a listener uses TLS and `options` has no handshaker.
     pub async fn serve_with_holders<S, B>(
         self,
         service: impl Fn(ClientInfo, Option<Holder>) -> S + Clone + Send + 'static,
@@ -337,7 +346,7 @@ impl Listeners {
             accept_loop.serve(service.clone(), options, stop.clone(), drain)
         });
         serving.collect::<JoinSet<()>>().join_all().await;
-        // All listeners have ended, so this is the last reference.
+        // All accept loops have finished, so this is the last reference.
         if let Some(workers) = Arc::into_inner(workers) {
             workers.shutdown().await;
         }
@@ -372,7 +381,7 @@ impl AcceptLoop {
         let graceful = GracefulShutdown::new();
         let mut connections = JoinSet::new();
         loop {
-            // The set keeps every ended task until its result is taken.
+            // Reap finished tasks, because a `JoinSet` keeps them until their results are taken.
             while connections.try_join_next().is_some() {}
             let accepted = tokio::select! {
                 accepted = self.accept() => accepted,
@@ -401,7 +410,8 @@ impl AcceptLoop {
                 starting: self.starting.clone(),
                 _guards,
             };
-            // There are two kinds of tasks, so that those without TLS do not reserve memory for it.
+            // Spawn a different future for plaintext, so that those tasks do not reserve space for
+            // TLS state.
             let task = match options.handshaker.clone() {
                 None => {
                     let client = ClientInfo { address: from, ..ClientInfo::default() };
@@ -423,7 +433,8 @@ impl AcceptLoop {
             }
         }
         let Self { listener, workers, .. } = self;
-        // The kernel refuses new connections from here on, so that clients turn to another member.
+        // Close the listener first, so that the kernel refuses new connections and clients fail
+        // over.
         drop(listener);
         if time::timeout(drain, graceful.shutdown()).await.is_err() && !drain.is_zero() {
             tracing::warn!("took" = ?drain, "stopped before all requests were answered");
@@ -434,8 +445,8 @@ impl AcceptLoop {
 
     /// Accepts the next connection and assigns it to a thread.
     async fn accept(&self) -> io::Result<AcceptedConnection> {
-        // The permit comes first. Without one, connections wait in the kernel and take no
-        // descriptors.
+        // Acquire the permit first. Without one, connections wait in the kernel's backlog, where
+        // they use no file descriptors.
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(io::Error::other)?;
         let (stream, from) = self.listener.accept().await?;
         let worker = self.workers.assign()?;
@@ -464,12 +475,12 @@ struct ConnectionTask {
     stop: watch::Receiver<bool>,
     holder: Option<Holder>,
     starting: Option<StartupGate>,
-    /// The connection's thread, its permit, and a value for which a stopping listener waits. All
-    /// are released when the connection has ended.
+    /// The connection's thread assignment, its permit, and the token that a graceful shutdown waits
+    /// for. All are released when the connection closes.
     _guards: (ThreadAssignment, OwnedSemaphorePermit, Watcher),
 }
 
-/// How a client is admitted that may use TLS.
+/// The inputs to the TLS handshake of a new connection.
 struct TlsParams {
     handshaker: Handshaker,
     encryption: TlsMode,
@@ -477,8 +488,9 @@ struct TlsParams {
 }
 
 impl ConnectionTask {
-    /// Performs the TLS handshake, unless the client may do without and does, and serves the
-    /// connection. A client that never completes its handshake does not delay the stop.
+    /// Performs the TLS handshake, and serves the connection. The handshake is skipped if TLS is
+    /// optional and the client speaks plaintext. A client that never completes its handshake does
+    /// not delay shutdown.
     async fn handshake_and_serve<S, B>(
         self,
         stream: ClientStream,
@@ -508,7 +520,7 @@ impl ConnectionTask {
         }
     }
 
-    /// Serves the connection until it ends.
+    /// Serves the connection until it closes.
     async fn serve<S, B>(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -556,37 +568,39 @@ impl ConnectionTask {
         if let Some(Err(error)) = served {
             tracing::debug!("error" = %error, "a connection ended");
         }
-        // After an upgrade to a websocket, another task has the socket. It still counts as a
-        // connection. The builder's timer has a clone of the socket, too.
+        // After a WebSocket upgrade, another task owns the socket, but it still counts as a
+        // connection. Wait until it is closed. The builder must be dropped first, because its timer
+        // holds a clone of the socket.
         drop(builder);
         outgoing.closed().await;
     }
 }
 
-/// Configures HTTP for a connection. The libraries' defaults protect a public web server from
-/// hostile clients. Here they would end connections on which honest clients have thousands of calls
-/// in flight. The comment of each limit gives the reason for its value.
+/// Configures HTTP for a connection. The defaults of `hyper` and `h2` protect a public web server
+/// from hostile clients. Here they would close connections on which well-behaved clients have
+/// thousands of calls in flight. Each constant documents the reason for its value.
 fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamExecutor> {
     let is_for_peers = options.stream_window_bytes >= PEER_STREAM_WINDOW_BYTES;
     let mut builder = auto::Builder::new(streams);
     builder
         .http1()
-        // `Connection::serve` sets the timer for this timeout.
+        // `ConnectionTask::serve` installs the timer for this timeout.
         .header_read_timeout(HEAD_TIMEOUT)
-        // A client may close its sending half after its request. It still gets the answer.
+        // A client that half-closes the connection after its request still gets the response.
         .half_close(true);
     builder
         .http2()
         .timer(TokioTimer::new())
-        // etcd's answers do not have this header.
+        // etcd does not send this header.
         .auto_date_header(false)
         .max_concurrent_streams(options.streams_max)
         .max_frame_size(is_for_peers.then_some(PEER_FRAME_BYTES_MAX))
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(CANCELLED_MAX)
-        // `h2` counts these resets over the whole life of a connection, and honest clients cause
-        // some. If a request is refused before all of it has arrived, its stream is reset, and its
-        // remaining frames count. `coalescing::BLOCKED_READ_BYTES_MAX` bounds the memory for resets.
+        // `h2` counts these resets over the lifetime of a connection, and well-behaved clients
+        // cause some: if a request is rejected before it has fully arrived, its stream is reset and
+        // its remaining frames count. `coalescing::BLOCKED_READ_BYTES_MAX` bounds the memory for
+        // resets instead.
         .max_local_error_reset_streams(None)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .initial_stream_window_size(options.stream_window_bytes)
@@ -595,15 +609,17 @@ fn builder(options: &Options, streams: StreamExecutor) -> auto::Builder<StreamEx
     builder
 }
 
-/// The further descriptors that connections leave for a Raft log that is kept for a slow peer: a
-/// sixteenth of those beyond the usual reserve, which is 32 GB of log with a limit of 65,536.
+/// Returns the number of additional file descriptors reserved for Raft log segments that are
+/// retained for a slow peer. This is a sixteenth of the descriptors beyond the usual reserve, or 32
+/// GB of log at a limit of 65,536.
 #[doc(hidden)]
 #[must_use]
 pub fn log_descriptors() -> u64 {
     (connections_max(DESCRIPTORS_RESERVED) as u64 / 16).min(16 << 10)
 }
 
-/// The most connections of this process, if it keeps so many descriptors for other uses.
+/// Returns the maximum number of connections that this process can accept while reserving
+/// `descriptors_reserved` file descriptors for other uses.
 #[must_use]
 pub fn connections_max(descriptors_reserved: u64) -> usize {
     let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;

@@ -1,8 +1,9 @@
-//! Listeners: on a TCP address, on a Unix socket, or inside the connections of a transport.
+//! Binds and accepts on the three kinds of listeners: TCP, Unix sockets, and tunnels inside the
+//! peer transport's connections.
 //!
-//! This module chooses addresses in the same way as Go's `net.Listen`, so that each URL reaches the
-//! same clients as with etcd. If a name has an IPv4 address, that one is used. A wildcard address
-//! accepts IPv4 and IPv6.
+//! Addresses are chosen as Go's `net.Listen` chooses them, so that each URL is reachable by the
+//! same clients as with etcd. If a host name has an IPv4 address, that address is used. A wildcard
+//! address accepts both IPv4 and IPv6.
 
 use std::fs;
 use std::future::pending;
@@ -26,14 +27,13 @@ use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use urls::{Scheme, Url};
 
-/// The most connections that wait to be accepted. As in Go, the kernel's limit applies
-/// (`somaxconn`, by default 4,096). If there is no room, the client retries after a second.
+/// The listen backlog. As in Go, the kernel's limit (`somaxconn`, 4,096 by default) is what
+/// applies. If the backlog is full, the client retries after a second.
 const BACKLOG: u32 = 65_535;
 
-/// When the kernel sends keep-alive probes on an idle TCP connection. It notices a client that has
-/// vanished after a minute. The first probe is sent after 30 seconds, as in etcd. While data waits
-/// for an acknowledgement, the kernel sends no probes, and closes the connection after about 15
-/// minutes. The same is true for etcd.
+/// The TCP keep-alive settings, which detect a vanished client after a minute. The first probe is
+/// sent after 30 idle seconds, as in etcd. While data is unacknowledged, the kernel sends no
+/// probes, and closes the connection after about 15 minutes. The same is true for etcd.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 6;
@@ -45,20 +45,20 @@ const TLS_HANDSHAKE: u8 = 22;
 /// Whether other processes may listen on the same ports at the same time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PortSharing {
-    /// A port that another process uses is refused.
+    /// Binding fails if another process uses the port.
     #[default]
     Exclusive,
-    /// Processes that all ask for this can share a port (`SO_REUSEPORT`). The kernel assigns each
-    /// connection to one of them. So a process can start before its predecessor has ended.
+    /// Processes that all choose this can share a port (`SO_REUSEPORT`), and the kernel assigns
+    /// each connection to one of them. This lets a process start before its predecessor has exited.
     Shared,
 }
 
-/// Which connections of an address use TLS.
+/// Whether the connections to an address use TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TlsMode {
     Never,
     Always,
-    /// Each client decides, because there are URLs with both kinds of schemes.
+    /// Each client chooses, because the address has both a TLS URL and a plaintext URL.
     Optional,
 }
 
@@ -68,7 +68,7 @@ impl TlsMode {
     }
 }
 
-/// A bound address that does not listen yet.
+/// An address that is bound but not listening yet.
 #[derive(Debug)]
 pub(crate) struct BoundAddress {
     /// Network and address, for error messages.
@@ -85,25 +85,25 @@ enum BoundSocket {
     Udp(Vec<UdpSocket>),
 }
 
-/// Why an address cannot be bound or listened on.
+/// The error for an address that cannot be bound or listened on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("listen {address}: bind: {error}")]
 pub struct BindError {
-    /// The kind of network, and then the host and port or the path.
+    /// The network type, followed by the host and port or by the socket path.
     pub address: String,
-    /// The error of the operating system.
+    /// The operating system's error message.
     pub error: String,
 }
 
-/// A bidirectional stream of bytes inside a connection of a transport.
+/// A bidirectional byte stream inside a connection of the peer transport.
 pub trait Tunnel: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Tunnel for T {}
 
-/// Incoming HTTP connections inside the connections of a transport.
+/// The incoming HTTP connections that are tunneled through the peer transport.
 pub type IncomingTunnels = Pin<Box<dyn futures_util::Stream<Item = Box<dyn Tunnel>> + Send>>;
 
-/// An address that accepts connections.
+/// A listener of any kind.
 pub(crate) enum AnyListener {
     Tcp(TcpListener),
     Unix {
@@ -111,7 +111,7 @@ pub(crate) enum AnyListener {
         /// Removes the socket's file when the listener is dropped.
         _file: SocketFile,
     },
-    /// HTTP connections inside a transport's own connections.
+    /// HTTP connections that are tunneled through the peer transport.
     Tunnels(Mutex<IncomingTunnels>),
 }
 
@@ -119,7 +119,7 @@ pub(crate) enum AnyListener {
 #[derive(Debug)]
 pub(crate) struct SocketFile(PathBuf);
 
-/// A connection.
+/// An accepted connection of any kind.
 pub(crate) enum ClientStream {
     Tcp(TcpStream),
     Unix(UnixStream),
@@ -143,8 +143,8 @@ impl BoundAddress {
         }
     }
 
-    /// Also serves this URL, if it has the address of this socket. As in etcd, the addresses are
-    /// compared as texts.
+    /// Makes this socket serve `url` too, if the URL has the same address, and returns whether it
+    /// does. As in etcd, addresses are compared as strings.
     pub(crate) fn try_add_url(&mut self, url: &Url) -> bool {
         let is_same = self.address == address(url);
         if is_same && self.encryption != TlsMode::of(url) {
@@ -153,7 +153,7 @@ impl BoundAddress {
         is_same
     }
 
-    /// Returns the sockets if they are UDP sockets, or else this value.
+    /// Returns the sockets if they are UDP sockets, and otherwise gives `self` back.
     pub(crate) fn into_udp(self) -> Result<Vec<UdpSocket>, Self> {
         match self {
             Self { kind: BoundSocket::Udp(sockets), .. } => Ok(sockets),
@@ -161,7 +161,7 @@ impl BoundAddress {
         }
     }
 
-    /// Starts to listen. Returns the listener, and which of its connections use TLS.
+    /// Starts listening. Returns the listener and its TLS mode.
     pub(crate) fn listen(self) -> Result<(AnyListener, TlsMode), BindError> {
         let listener = match self.kind {
             BoundSocket::Tcp(socket) => socket.listen(BACKLOG).map(AnyListener::Tcp),
@@ -181,7 +181,7 @@ impl BoundAddress {
     }
 }
 
-/// The network and the address of a URL, in Go's words.
+/// Formats the network and address of a URL as Go does.
 fn address(url: &Url) -> String {
     let network = match url.scheme() {
         Scheme::Http | Scheme::Https => "tcp",
@@ -201,8 +201,8 @@ enum BindTarget {
 }
 
 impl BindTarget {
-    /// Chooses among the addresses of a host, as Go does. IPv4 comes first, because clients try it
-    /// first, or try only IPv4.
+    /// Chooses one of a host's addresses, as Go does. IPv4 is preferred, because clients try it
+    /// first or exclusively.
     fn choose(addresses: &[SocketAddr]) -> Option<Self> {
         let first_ipv4 = addresses.iter().find(|address| address.is_ipv4());
         let address = *first_ipv4.or(addresses.first())?;
@@ -216,7 +216,7 @@ impl BindTarget {
     }
 }
 
-/// Whether an error means that IPv6 is missing in the kernel or disabled on this machine.
+/// Returns whether an error means that IPv6 is unsupported or disabled on this machine.
 fn lacks_ipv6(error: &io::Error) -> bool {
     matches!(
         Errno::from_io_error(error),
@@ -240,26 +240,26 @@ async fn bind_tcp(url: &Url, ports: PortSharing) -> io::Result<TcpSocket> {
 fn bind_tcp_at(address: SocketAddr, ports: PortSharing) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if address.ip() == Ipv6Addr::UNSPECIFIED {
-        // The system's default may be a socket for IPv6 only.
+        // The system default may be an IPv6-only socket.
         sockopt::set_ipv6_v6only(&socket, false)?;
     }
-    // Without this, connections of an earlier run of the member block the address for a minute. Go
-    // always sets it too.
+    // Without this, TIME_WAIT connections from the member's previous run would block the address
+    // for a minute. Go always sets it too.
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(ports == PortSharing::Shared)?;
     socket.bind(address)?;
     Ok(socket)
 }
 
-/// Binds a socket for each address family. A socket for both would report the IPv4 addresses of
-/// peers as IPv6 addresses, which are not in their certificates.
+/// Binds one socket per address family. A dual-stack socket would report IPv4 peers with
+/// IPv4-mapped IPv6 addresses, which are not in their certificates.
 async fn bind_udp(url: &Url, ports: PortSharing) -> io::Result<Vec<UdpSocket>> {
     let port = match BindTarget::resolve(url).await? {
         BindTarget::One(address) => return Ok(vec![bind_udp_at(address, ports)?]),
         BindTarget::Any { port } => port,
     };
     let ipv4 = bind_udp_at((Ipv4Addr::UNSPECIFIED, port).into(), ports)?;
-    // For port 0 the system has chosen a port, and both families must have the same one.
+    // For port 0, the OS has now picked a port, and both families must use the same one.
     let port = ipv4.local_addr()?.port();
     match bind_udp_at((Ipv6Addr::UNSPECIFIED, port).into(), ports) {
         Ok(ipv6) => Ok(vec![ipv4, ipv6]),
@@ -279,13 +279,14 @@ fn bind_udp_at(address: SocketAddr, ports: PortSharing) -> io::Result<UdpSocket>
     Ok(socket.into())
 }
 
-/// A socket that programs started by this process do not inherit.
+/// Creates a UDP socket that child processes do not inherit.
 #[cfg(not(target_vendor = "apple"))]
 fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
     rustix::net::socket_with(family, SocketType::DGRAM, rustix::net::SocketFlags::CLOEXEC, None)
 }
 
-/// macOS has no flag for that in the call that creates a socket.
+/// Creates a UDP socket that child processes do not inherit. macOS has no `SOCK_CLOEXEC`, so this
+/// takes a second call.
 #[cfg(target_vendor = "apple")]
 fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
     let socket = rustix::net::socket(family, SocketType::DGRAM, None)?;
@@ -293,8 +294,8 @@ fn udp_socket(family: AddressFamily) -> rustix::io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Binds a Unix socket. Replaces the socket of a program that was killed, but never a socket that
-/// is in use or another kind of file. (etcd replaces any file.)
+/// Binds a Unix socket. Replaces a stale socket left by a killed process, but never a socket that
+/// is in use or any other kind of file. (etcd replaces any file.)
 fn bind_unix(path: &Path) -> io::Result<(UnixSocket, SocketFile)> {
     let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket && std::os::unix::net::UnixStream::connect(path).is_err() {
@@ -313,16 +314,16 @@ impl Drop for SocketFile {
 }
 
 impl AnyListener {
-    /// The next connection, and the client's address if it came over TCP.
+    /// Accepts the next connection. Also returns the client's address for a TCP connection.
     pub(crate) async fn accept(&self) -> io::Result<(ClientStream, Option<SocketAddr>)> {
         match self {
             Self::Tcp(listener) => {
                 let (stream, from) = listener.accept().await?;
-                // The connection works without them.
+                // The connection still works if the options cannot be set.
                 if let Err(error) = set_options(&stream) {
                     tracing::debug!("error" = %error, "failed to set the options of a connection");
                 }
-                // A socket for both families reports an IPv4 client with an IPv6 address.
+                // A dual-stack socket reports an IPv4 client with an IPv4-mapped IPv6 address.
                 let from = SocketAddr::new(from.ip().to_canonical(), from.port());
                 Ok((ClientStream::Tcp(stream), Some(from)))
             }
@@ -332,7 +333,7 @@ impl AnyListener {
             }
             Self::Tunnels(incoming) => match incoming.lock().await.next().await {
                 Some(tunnel) => Ok((ClientStream::Tunnel(tunnel), None)),
-                // The transport has ended, so the member is about to stop this listener.
+                // The transport has shut down, so the member is about to stop this listener too.
                 None => pending().await,
             },
         }
@@ -347,7 +348,7 @@ impl AnyListener {
 }
 
 fn set_options(stream: &TcpStream) -> io::Result<()> {
-    // Without this, answers would wait for acknowledgements of earlier ones.
+    // Disable Nagle's algorithm, which would delay responses until earlier ones are acknowledged.
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
@@ -357,8 +358,7 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
 }
 
 impl ClientStream {
-    /// Waits for the client's first byte and leaves it in the socket. Returns whether it begins a
-    /// TLS handshake.
+    /// Peeks at the client's first byte, and returns whether it starts a TLS handshake.
     pub(crate) async fn begins_with_tls(&self) -> bool {
         let mut first = [0];
         let peeked = match self {
@@ -367,10 +367,10 @@ impl ClientStream {
                 let peek = || Ok(recv(stream, &mut first, RecvFlags::PEEK)?.1);
                 stream.async_io(Interest::READABLE, peek).await
             }
-            // Only listeners for URLs accept both kinds of connections.
+            // Tunnels never use optional TLS; only listeners for URLs do.
             Self::Tunnel(_) => return false,
         };
-        // If there is no first byte, the next read has the same result.
+        // After an error or EOF, the next read gets the same result and handles it.
         peeked.is_ok() && first == [TLS_HANDSHAKE]
     }
 
@@ -385,7 +385,7 @@ impl ClientStream {
     }
 }
 
-/// Does the same for each kind of stream.
+/// Evaluates `$act` on the pinned inner stream, whichever kind it is.
 macro_rules! with_stream {
     ($this:expr, $stream:ident => $act:expr) => {
         match $this.get_mut() {

@@ -1,7 +1,7 @@
-//! Connections that arrive before their server can serve.
+//! Holds connections that arrive while the server is still starting.
 //!
-//! They wait, as they do with etcd. A client of HTTP/2 gets no answer to its preface, so its
-//! balancer chooses another server. Only a health check over HTTP/1 is answered meanwhile.
+//! As with etcd, these connections wait. An HTTP/2 client gets no response to its preface, so its
+//! load balancer picks another server. Only HTTP/1 health checks get a response in the meantime.
 
 use std::time::Duration;
 
@@ -10,38 +10,41 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// So many bytes of a connection are read to find the path of its first request.
+/// The number of bytes read from a connection to find the path of its first request.
 const LINE_BYTES_MAX: usize = 256;
 
-/// How long the rest of a request is read after the answer. A close with unread bytes would reset
-/// the connection, and the client could lose the answer.
+/// How long to drain the rest of the request after responding. Closing with unread bytes would
+/// reset the connection, and the client could lose the response.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// What a server that cannot serve yet answers.
+/// Holds connections until the server has started, and defines the responses to health checks until
+/// then.
 #[derive(Clone, Debug)]
 pub struct StartupGate {
-    /// What the server waits for; `None` once it serves. If the sender is dropped before that, the
-    /// connections are closed.
+    /// A description of what the server is waiting for, or `None` once it is serving. If the sender
+    /// is dropped before then, the held connections are closed.
     pub waiting_for: watch::Receiver<Option<String>>,
-    /// When the server began to start.
+    /// When startup began.
     pub started_at: Instant,
-    /// From how long after that [`response`](Self::response) answers a `GET` of this path; `None` if the
-    /// request waits for the server without a limit.
+    /// Given the path of a `GET` request, returns how long after `started_at` the request gets a
+    /// [`response`](Self::response). `None` means that it waits until the server is serving.
     pub respond_after: fn(&str) -> Option<Duration>,
-    /// The status and the text for this path and this wait.
+    /// Given the path and what the server is waiting for, returns the status and body of the
+    /// response.
     pub response: fn(&str, &str) -> (StatusCode, String),
 }
 
-/// Returns the stream with all its bytes once the server serves; `None` if it has been answered, or
-/// if the server never will.
+/// Waits until the server is serving, and returns the stream with none of its bytes consumed.
+/// Returns `None` if the request got a response here instead, or if the server will never start.
 pub(crate) async fn until_serving<S: AsyncRead + AsyncWrite + Unpin>(
     starting: Option<StartupGate>,
     stream: S,
 ) -> Option<BufReader<S>> {
     match starting.filter(|starting| starting.waiting_for.borrow().is_some()) {
-        // Boxed, so that the tasks of all other connections stay small.
+        // Boxed, to keep the tasks of all other connections small.
         Some(starting) => Box::pin(starting.hold(stream)).await,
-        // Reads that are at least as large as the buffer go straight to the stream.
+        // `BufReader` bypasses its buffer for reads that are at least as large, so this adds no
+        // buffering.
         None => Some(BufReader::with_capacity(1, stream)),
     }
 }
@@ -88,7 +91,7 @@ impl StartupGate {
     }
 }
 
-/// The path of a `GET` request that begins with these bytes.
+/// Extracts the path from the first bytes of a `GET` request.
 fn parse_get_path(bytes: &[u8]) -> Option<String> {
     let target = bytes.strip_prefix(b"GET ")?;
     let end = target.iter().position(|byte| b" ?".contains(byte))?;

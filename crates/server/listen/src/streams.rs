@@ -1,9 +1,9 @@
-//! Runs the requests of a connection in the task that reads the connection.
+//! A `hyper` executor that runs all HTTP/2 streams of a connection in the connection's own task.
 //!
-//! A request mostly waits for the log or for a quorum. If each request were a task, those of a busy
-//! connection would run on several threads. The threads would wait for the connection's lock, and
-//! each answer would wake a thread. With one task, one write sends all answers that are ready. The
-//! API does long work on other threads.
+//! A request spends most of its time waiting for the Raft log or a quorum. If each request were a
+//! task, those of a busy connection would run on several threads. The threads would contend for the
+//! connection's lock, and each response would wake a thread. With a single task, one write sends
+//! all responses that are ready. The API moves long-running work to other threads.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
@@ -21,7 +21,7 @@ use crate::unread::UnreadTracker;
 
 type StreamFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The HTTP/2 streams of a connection that have begun and have not been polled yet.
+/// The executor for one connection. It queues new streams until [`serve`](Self::serve) polls them.
 #[derive(Clone)]
 pub(crate) struct StreamExecutor {
     spawned: Arc<Mutex<Vec<StreamFuture>>>,
@@ -31,41 +31,42 @@ pub(crate) struct StreamExecutor {
 
 impl<F: Future<Output: Send> + Send + 'static> Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        // `hyper` calls this right after the service has received the stream's request.
+        // `hyper` calls this immediately after it has passed the stream's request to the service.
         let guards =
             (self.usage.start_request(), self.unread.as_ref().and_then(UnreadTracker::take_head));
-        // A panic in one request ends that request, not the others of the connection.
+        // A panic fails only that request, and not the others on the connection.
         let stream = AssertUnwindSafe(stream).catch_unwind().map(move |_| drop(guards));
         self.spawned.lock().push(Box::pin(stream));
     }
 }
 
 impl StreamExecutor {
-    /// A connection without requests, which are counted in this share.
+    /// Creates an executor that counts its in-flight requests in `usage`.
     pub(crate) fn new(usage: ConnectionLoad) -> Self {
         Self { spawned: Arc::default(), usage, unread: None }
     }
 
-    /// Also counts the headers of the requests.
+    /// Also accounts for the headers of each request in `unread`.
     pub(crate) fn with_unread(self, unread: Option<UnreadTracker>) -> Self {
         Self { unread: unread.map(Arc::new), ..self }
     }
 
-    /// The unread bytes of the connection, if they are counted.
+    /// Returns the tracker of the connection's unread bytes, if there is one.
     pub(crate) fn unread(&self) -> Option<Arc<UnreadTracker>> {
         self.unread.clone()
     }
 
-    /// The number of requests in progress.
+    /// Returns the connection's in-flight request counter.
     pub(crate) fn usage(&self) -> ConnectionLoad {
         self.usage.clone()
     }
 
-    /// Drives a connection and its streams until the connection ends.
+    /// Drives a connection and its streams until the connection closes.
     pub(crate) async fn serve<C: Future>(self, connection: C) -> C::Output {
         let mut connection = pin!(connection);
-        // The set wakes its own task whenever it has polled all its futures. Without this idle
-        // one, each step of a lone request would cost a further poll of the connection.
+        // `FuturesUnordered` wakes its own task whenever it has polled all of its futures. This
+        // always-pending future prevents that. Without it, each step of a lone request would cost
+        // an extra poll of the connection.
         let mut in_flight =
             FuturesUnordered::from_iter([Box::pin(future::pending()) as StreamFuture]);
         future::poll_fn(|context| {
@@ -74,7 +75,7 @@ impl StreamExecutor {
                     return Poll::Ready(output);
                 }
                 in_flight.extend(mem::take(&mut *self.spawned.lock()));
-                // If streams have ended, the connection is polled again to write their answers.
+                // If any stream has finished, poll the connection again to write its response.
                 if !poll_streams(&mut in_flight, context) {
                     return Poll::Pending;
                 }
@@ -84,7 +85,7 @@ impl StreamExecutor {
     }
 }
 
-/// Polls all streams that were woken. Returns whether any has ended.
+/// Polls all streams that were woken. Returns whether any of them finished.
 fn poll_streams(in_flight: &mut FuturesUnordered<StreamFuture>, context: &mut Context<'_>) -> bool {
     let mut any_finished = false;
     while let Poll::Ready(Some(())) = in_flight.poll_next_unpin(context) {

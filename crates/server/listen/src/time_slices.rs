@@ -1,8 +1,8 @@
-//! Keeps a busy connection from occupying the thread that it shares with others.
+//! Keeps a busy connection from monopolizing the thread that it shares with other connections.
 //!
-//! A connection that floods requests always has more to read, so its task wakes itself. While any
-//! task is ready, Tokio looks at the sockets only after every 61st poll. A request on another
-//! connection would wait for all these turns.
+//! A connection that floods requests always has more to read, so its task keeps waking itself.
+//! While any task is ready, Tokio checks for I/O events only every 61 polls. A request on another
+//! connection would have to wait for all of those polls.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use tokio::task::yield_now;
 
-/// How long a connection works before the others get their turn. A pause costs one system call, so
-/// all pauses together take far less than a percent of the time.
+/// How long a connection may run before it yields to the others. Yielding costs one system call, so
+/// the total overhead is far below one percent.
 pub(crate) const TIME_SLICE: Duration = Duration::from_millis(1);
 
-/// Runs the work. Each time it has used a slice of time, it pauses until the thread has
-/// looked at its sockets.
+/// Drives `work`. Each time `work` has used up `slice`, pauses it until the runtime has checked for
+/// I/O events.
 pub(crate) async fn with_time_slices<F: Future>(
     mut work: Pin<&mut F>,
     slice: Duration,
@@ -34,8 +34,8 @@ pub(crate) async fn with_time_slices<F: Future>(
         if let Some(done) = polls.await {
             return done;
         }
-        // Tokio resumes a task that yields after it has looked at the sockets. Another task must
-        // yield, because the work has woken this one already.
+        // Tokio resumes a task that calls `yield_now` only after checking for I/O events. The yield
+        // must happen in another task, because `work` has already woken this one.
         drop(tokio::spawn(yield_now()).await);
     }
 }

@@ -1,9 +1,11 @@
-//! Counts what a connection has received and no request has read: headers, and the bytes of bodies.
+//! Estimates the memory that `hyper` holds for a connection: request headers, and body bytes that
+//! have been received but not yet read by their request.
 //!
-//! `hyper` does not tell how much it holds. So [`MeteredReader`] counts what enters it, and
-//! [`RequestBody`] counts what leaves it. The difference includes bytes that `hyper` has discarded,
-//! because their request had ended. It is therefore limited to the flow-control windows of the
-//! bodies that may have unread bytes, and reset whenever all bodies wait for the client.
+//! `hyper` does not report this. So [`MeteredReader`] counts the bytes going in, and
+//! [`RequestBody`] counts the bytes coming out. The difference also includes bytes that `hyper`
+//! discarded because their request had ended. To correct for that, the estimate is capped at the
+//! flow-control windows of the *lagging* bodies, which are those that may have unread bytes. It
+//! drops to zero whenever all bodies are waiting for the client.
 
 use std::io;
 use std::pin::Pin;
@@ -23,58 +25,61 @@ use self::frames::{FRAME_OVERHEAD_BYTES, FrameTracker, HEADER_OVERHEAD_BYTES};
 
 mod frames;
 
-/// Up to so many bytes of a connection, and of each request's headers, are covered by their fixed
-/// charges. Ordinary requests therefore do not touch the budget.
+/// This many unread bytes per connection, and header bytes per request, are covered by the fixed
+/// charges for connections and requests. Ordinary requests therefore do not touch the budget.
 const COVERED_BYTES: usize = 4 << 10;
 
-/// The longest read of an HTTP/1 connection. `hyper` doubles its buffer of 8 KiB after a read that
-/// fills it, up to 400 KiB. An idle connection would keep that memory, beyond its fixed charge.
+/// The maximum size of a read on an HTTP/1 connection. `hyper` doubles its 8 KiB buffer, up to 400
+/// KiB, after each read that fills it. An idle connection would keep that memory, exceeding its
+/// fixed charge.
 const HTTP1_READ_BYTES_MAX: usize = (8 << 10) - 1;
 
-/// The unread bytes of one connection.
+/// Tracks the unread bytes of one connection.
 #[derive(Debug)]
 pub(crate) struct UnreadTracker {
     holder: Holder,
     /// The flow-control window of a stream.
     window_bytes: usize,
     received: Mutex<FrameTracker>,
-    /// The payload and the number of the frames that bodies have returned since the last report.
+    /// The payload bytes and the number of frames that bodies have yielded since the last report.
     consumed: AtomicUsize,
     consumed_frames: AtomicUsize,
-    /// Whether a request has begun since the last report.
+    /// Whether an HTTP/1 request has started since the last report.
     http1_request_started: AtomicBool,
-    /// The bodies that have not ended and do not wait for the client.
+    /// The number of bodies that have not ended and are not waiting for the client.
     lagging_bodies: AtomicUsize,
-    /// The headers of the latest request, until [`UnreadTracker::take_head`]. In HTTP/1 they stay.
+    /// The size of the latest request's headers, until [`UnreadTracker::take_head`] takes it. For
+    /// HTTP/1, it is never taken.
     latest_head_bytes: AtomicUsize,
-    /// The headers of the HTTP/2 requests in progress.
+    /// The total size of the headers of in-flight HTTP/2 requests.
     head_bytes: AtomicUsize,
 }
 
-/// Counts the headers of an HTTP/2 request until this is dropped.
+/// A guard that counts the headers of an HTTP/2 request until it is dropped.
 pub(crate) struct HeadersGuard(Arc<UnreadTracker>, usize);
 
-/// Counts the bytes that are read from a socket.
+/// A reader that reports the bytes from a socket to an [`UnreadTracker`].
 pub(crate) struct MeteredReader<S> {
     pub(crate) socket: S,
     pub(crate) unread: Option<Arc<UnreadTracker>>,
 }
 
-/// The body of a request. Its bytes count for the connection until they are read.
+/// The body of a request. Its bytes are charged to the connection until they are read.
 #[derive(Debug)]
 pub struct RequestBody {
     body: Incoming,
     /// `None` after the end of the body.
     unread: Option<Arc<UnreadTracker>>,
-    /// Made when the body first has to wait, which most never do.
+    /// Created the first time that the body has to wait, which most bodies never do.
     body_waker: Option<Arc<BodyWaker>>,
 }
 
-/// Notices that bytes arrive for a body, even if its reader does not come back for them.
+/// A waker that marks a body as lagging when bytes arrive for it, even if its reader never polls it
+/// again. It then wakes the reader.
 #[derive(Debug)]
 struct BodyWaker {
     unread: Arc<UnreadTracker>,
-    /// The reader, while the body waits for the client.
+    /// The reader's waker, while the body is waiting for the client.
     reader: Mutex<Option<Waker>>,
 }
 
@@ -93,7 +98,8 @@ impl UnreadTracker {
         }
     }
 
-    /// Takes over the headers of the request that has just begun, if they count.
+    /// Moves the header size of the request that has just started into a guard. Returns `None` if
+    /// the headers are too small to count.
     pub(crate) fn take_head(self: &Arc<Self>) -> Option<HeadersGuard> {
         let bytes = self.latest_head_bytes.load(Relaxed);
         (bytes > 0).then(|| {
@@ -103,13 +109,14 @@ impl UnreadTracker {
         })
     }
 
-    /// Reports the memory to the budget, and returns it. Call this after each turn.
+    /// Reports the current estimate to the memory budget, and returns it. Call this after each poll
+    /// of the connection.
     pub(crate) fn report(&self) -> usize {
         let mut received = self.received.lock();
         let consumed = self.consumed.swap(0, Relaxed);
         let frames = self.consumed_frames.swap(0, Relaxed);
         let http1_request_started = self.http1_request_started.swap(false, Relaxed);
-        // Requests that wait for a grant have taken memory for their bytes.
+        // Requests that are queued for a memory grant have already been charged for their bytes.
         let (queued, queued_bytes) = self.holder.queued();
         if received.is_http2() {
             let lagging_bodies = self.lagging_bodies.load(Relaxed);
@@ -140,7 +147,8 @@ impl UnreadTracker {
             + uri.path_and_query().map_or(0, |path| path.as_str().len())
             + request.method().as_str().len();
         if bytes > COVERED_BYTES {
-            // The buffer of an HTTP/1 connection keeps the size of its longest head.
+            // Keep the maximum, because the buffer of an HTTP/1 connection stays as large as its
+            // largest request head.
             self.latest_head_bytes.fetch_max(bytes, Relaxed);
         }
         self.http1_request_started.store(request.version() < Version::HTTP_2, Relaxed);
@@ -179,7 +187,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for MeteredReader<S> {
 }
 
 impl RequestBody {
-    /// Counts a request that begins, if its connection has a budget.
+    /// Wraps the body of a new request, and starts tracking it if the connection has a budget.
     pub(crate) fn wrap(
         request: Request<Incoming>,
         unread: Option<Arc<UnreadTracker>>,
@@ -190,7 +198,8 @@ impl RequestBody {
         request.map(|body| Self { body, unread, body_waker: None })
     }
 
-    /// Stops counting the body. A stream can keep its body long after the client has ended it.
+    /// Stops tracking the body. This cannot wait for drop, because a stream can keep its body long
+    /// after the client has finished sending.
     fn end(&mut self) {
         if let Some(body_waker) = self.body_waker.take() {
             body_waker.end_wait();
@@ -231,7 +240,7 @@ impl Body for RequestBody {
             unread.consumed.fetch_add(data.len(), Relaxed);
             unread.consumed_frames.fetch_add(1, Relaxed);
         } else {
-            // Trailers and errors end a body, too.
+            // The body has ended, with EOF, trailers or an error.
             this.end();
         }
         Poll::Ready(frame)
@@ -253,6 +262,7 @@ impl Drop for RequestBody {
 }
 
 impl BodyWaker {
+    /// Marks the body as waiting for the client, and stores the reader's waker.
     fn wait(&self, waker: &Waker) {
         let mut reader = self.reader.lock();
         if reader.replace(waker.clone()).is_none() {
@@ -260,7 +270,8 @@ impl BodyWaker {
         }
     }
 
-    /// Returns the reader if the body was waiting.
+    /// Marks the body as lagging again if it was waiting, and in that case returns the reader's
+    /// waker.
     fn end_wait(&self) -> Option<Waker> {
         let mut reader = self.reader.lock();
         let waker = reader.take()?;

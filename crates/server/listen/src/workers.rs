@@ -1,17 +1,17 @@
-//! The threads that serve connections. Each has a Tokio runtime of its own.
+//! The threads that serve connections. Each runs its own single-threaded Tokio runtime.
 //!
-//! A connection stays on its thread with all its requests. In a runtime whose threads take work
-//! from each other, a single client's request would pass through two or three of them: one reads
-//! it, wakes another to poll in its place, and is woken again for the answer. Here an answer wakes
-//! only the thread that sends it.
+//! A connection and all its requests stay on one thread. In a work-stealing runtime, a lone
+//! client's request would involve two or three threads: one reads it, wakes another to take over
+//! polling, and is woken again for the response. Here, a response wakes only the thread that sends
+//! it.
 //!
-//! While a thread computes for one connection, its other connections wait. So the API moves work
-//! that takes longer than about a millisecond to other threads. It reads single keys on these
-//! threads, although a key that is not in a cache waits for the disk. Changing threads for each
-//! read would take more time than all these waits.
+//! While a thread is busy with one connection, its other connections wait. The API therefore moves
+//! any work that takes more than about a millisecond to other threads. Single-key reads stay on
+//! these threads, even though a cache miss blocks on the disk, because switching threads for every
+//! read would cost more than those waits.
 //!
-//! All connections with peers, incoming and outgoing, have one thread of this kind. A message from
-//! a peer mostly causes messages to peers, and this thread is already awake when it has read one.
+//! All peer connections, incoming and outgoing, share one such thread. A message from a peer
+//! usually triggers messages to peers, and the thread that read it is already awake.
 
 use std::convert::Infallible;
 use std::num::NonZeroUsize;
@@ -25,15 +25,15 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time;
 
-/// Interval of a timer that each thread always has. The deadline of a request is several seconds
-/// away, so it is never the runtime's next timer. If it were, each request would have to wake the
-/// thread to shorten its sleep.
+/// The interval of a timer that always runs on each thread. Request deadlines are several seconds
+/// away, so they are never the runtime's earliest timer. If they were, each request would have to
+/// wake the thread to shorten its sleep.
 const TICK: Duration = Duration::from_secs(1);
 
-/// How many file descriptors a runtime uses: for events, signals and wake-ups.
+/// The number of file descriptors that a runtime uses, for I/O events, signals and wake-ups.
 const DESCRIPTORS_PER_RUNTIME: u64 = 4;
 
-/// Threads that serve connections.
+/// A pool of threads that serve connections.
 #[derive(Debug)]
 pub struct ConnectionThreads {
     workers: Mutex<Vec<ConnectionThread>>,
@@ -43,22 +43,23 @@ pub struct ConnectionThreads {
 #[derive(Debug)]
 struct ConnectionThread {
     runtime: Handle,
-    /// Each connection on this thread holds a clone, so that they can be counted.
+    /// Each connection on this thread holds a clone, so the strong count gives the number of
+    /// connections.
     ref_count: Arc<()>,
-    /// `None` for the runtime of a test.
+    /// `None` if a test uses its own runtime.
     thread: Option<ThreadHandles>,
 }
 
-/// A thread that has been started.
+/// The channels for stopping a thread and waiting for it to exit.
 #[derive(Debug)]
 struct ThreadHandles {
-    /// When this is dropped, the thread ends with all its tasks.
+    /// Dropping this stops the thread and all its tasks.
     stop: oneshot::Sender<Infallible>,
-    /// The thread drops the other end as its last action.
+    /// The thread drops the sender just before it exits.
     exited: oneshot::Receiver<Infallible>,
 }
 
-/// Assigns a connection to a thread until this is dropped.
+/// A guard that counts a connection toward its thread's load until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ThreadAssignment {
     pub(crate) runtime: Handle,
@@ -66,15 +67,16 @@ pub(crate) struct ThreadAssignment {
 }
 
 impl ConnectionThreads {
-    /// One thread for each processor. A thread starts when there are connections for it.
+    /// Creates a pool with up to one thread per core. Threads are started on demand, as connections
+    /// arrive.
     #[must_use]
     pub fn per_core() -> Self {
         let workers_max = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         Self { workers: Mutex::default(), workers_max }
     }
 
-    /// Starts one thread with this name. Also returns its runtime, on which the caller can start
-    /// further tasks. The thread ends when the returned value is dropped.
+    /// Creates a pool of one thread called `name`. Also returns the thread's runtime, on which the
+    /// caller can spawn other tasks. The thread stops when the pool is dropped.
     pub fn single(name: &str) -> io::Result<(Self, Handle)> {
         let worker = ConnectionThread::spawn(name.to_owned())?;
         let runtime = worker.runtime.clone();
@@ -92,7 +94,8 @@ impl ConnectionThreads {
         Self { workers: Mutex::new(vec![worker]), workers_max: NonZeroUsize::MIN }
     }
 
-    /// Assigns a connection to the thread that has the fewest.
+    /// Assigns a connection to the thread with the fewest connections. Starts a new thread if none
+    /// is idle and the pool is not full.
     pub(crate) fn assign(&self) -> io::Result<ThreadAssignment> {
         let mut workers = self.workers.lock();
         let any_is_idle = workers.iter().any(|worker| worker.connections() == 0);
@@ -110,7 +113,7 @@ impl ConnectionThreads {
         Ok(least_loaded.expect("a thread was started if there was none").assign())
     }
 
-    /// Stops the threads with all their tasks, and waits until they have ended.
+    /// Stops the threads and all their tasks, and waits for them to exit.
     pub async fn shutdown(self) {
         let workers = self.workers.into_inner();
         for ThreadHandles { stop, exited } in workers.into_iter().filter_map(|worker| worker.thread)
@@ -121,20 +124,20 @@ impl ConnectionThreads {
         }
     }
 
-    /// The most file descriptors that the threads use.
+    /// Returns the maximum number of file descriptors that the threads use.
     pub(crate) fn descriptors_max(&self) -> u64 {
         self.workers_max.get() as u64 * DESCRIPTORS_PER_RUNTIME
     }
 }
 
 impl ConnectionThread {
-    /// How many connections this thread has.
+    /// Returns the number of connections on this thread.
     fn connections(&self) -> usize {
         Arc::strong_count(&self.ref_count) - 1
     }
 
-    /// Starts a thread. It creates its runtime itself, because an unused runtime must not be
-    /// dropped in an asynchronous task, where this is called.
+    /// Starts a thread. The new thread builds its own runtime: the caller is an async task, where
+    /// the runtime could not be dropped if spawning failed.
     fn spawn(name: String) -> io::Result<Self> {
         let (stop, stopped) = oneshot::channel();
         let (exit_signal, exited) = oneshot::channel();
@@ -142,7 +145,7 @@ impl ConnectionThread {
         let run = move || {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
-                    // The receiver exists, because `stop` waits for the runtime.
+                    // The receiver still exists, because `spawn` is waiting for the runtime.
                     drop(runtime_sender.send(Ok(runtime.handle().clone())));
                     runtime.block_on(run_until_stopped(stopped));
                 }
@@ -164,7 +167,7 @@ impl ConnectionThread {
     }
 }
 
-/// Runs the thread's tasks until it is closed.
+/// Keeps the runtime running, with a periodic tick, until the sender of `stopped` is dropped.
 async fn run_until_stopped(mut stopped: oneshot::Receiver<Infallible>) {
     let mut ticks = time::interval(TICK);
     loop {

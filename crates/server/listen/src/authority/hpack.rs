@@ -1,36 +1,39 @@
-//! Reads and writes numbers and strings of HPACK, as far as authorities need them (RFC 7541, §5).
+//! Reads and writes HPACK integers and strings (RFC 7541, §5), to the extent needed for rewriting
+//! `:authority`.
 
 use std::borrow::Cow;
 
 /// The index of the name `:authority` in the static table (appendix A).
 pub(super) const AUTHORITY_INDEX: usize = 1;
 
-/// The longest number, in bits after its prefix. It is enough for every length in a header block.
+/// The maximum number of bits in an integer after its prefix. This is enough for any length in a
+/// header block.
 const INTEGER_BITS_MAX: u32 = 28;
 
-/// The bit in the first byte of a string that means that the string is Huffman-coded.
+/// The flag in the first byte of a string that marks it as Huffman-coded.
 const HUFFMAN: u8 = 0x80;
 
-/// How many codes there are of each length in bits (appendix B). The code is canonical: ordered by
-/// length, then by symbol, each code is its predecessor plus one.
+/// The number of Huffman codes of each bit length (appendix B). The code is canonical: when the
+/// codes are ordered by length and then by symbol, each is its predecessor plus one.
 pub(super) const CODE_COUNTS: [u32; 31] = [
     0, 0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19,
     29, 0, 4,
 ];
 
-/// The symbols with codes of up to 15 bits, in the order of their codes. An authority can contain
-/// no others.
+/// The symbols whose codes have at most 15 bits, in code order. A valid `:authority` contains no
+/// others.
 const SYMBOLS: &[u8] =
     b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ\
     !\"()?'+|#>\0$@[]~^}<`{";
 
-/// Replaces every other symbol. It is also invalid in an authority.
+/// Stands for any symbol that is not in `SYMBOLS`. Like those symbols, it is invalid in
+/// `:authority`.
 const PLACEHOLDER: u8 = 0xff;
 
-/// A symbol that a string must not contain.
+/// The EOS symbol, which must not appear in a string.
 const END_OF_STRING: u32 = 256;
 
-/// A string in its encoded form.
+/// A string literal as it appears on the wire.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HpackString<'a> {
     huffman: bool,
@@ -38,7 +41,8 @@ pub(super) struct HpackString<'a> {
 }
 
 impl<'a> HpackString<'a> {
-    /// The decoded string, with [`PLACEHOLDER`] for rare symbols. `None` if it is malformed.
+    /// Decodes the string, substituting [`PLACEHOLDER`] for rare symbols. Returns `None` if it is
+    /// malformed.
     pub(super) fn decode(self) -> Option<Cow<'a, [u8]>> {
         if self.huffman {
             huffman_decode(self.bytes).map(Cow::Owned)
@@ -48,7 +52,7 @@ impl<'a> HpackString<'a> {
     }
 }
 
-/// Reads a number whose first byte contains `prefix_bits` bits of it (§5.1).
+/// Reads an integer with a prefix of `prefix_bits` bits (§5.1).
 pub(super) fn take_integer(rest: &mut &[u8], prefix_bits: u32) -> Option<usize> {
     let prefix = (1 << prefix_bits) - 1;
     let mut value = usize::from(*rest.split_off_first()?) & prefix;

@@ -23,10 +23,11 @@ const END_STREAM: u8 = 1;
 /// `:method: GET`, `:scheme: http`, `:path: /`, all from the static table.
 const REQUEST: &[u8] = &[0x82, 0x86, 0x84];
 
-/// The name `:authority`, for a field that is added to the table. Its value follows.
+/// The start of a literal `:authority` field that is added to the dynamic table. The value must
+/// follow.
 const AUTHORITY: &[u8] = &[0x41];
 
-/// The newest field of the dynamic table.
+/// A reference to the newest entry in the dynamic table.
 const NEWEST_ENTRY: &[u8] = &[0xbe];
 
 fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
@@ -49,8 +50,8 @@ fn preface_and_settings() -> Vec<u8> {
     [PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()
 }
 
-/// The bytes that the server reads when it receives these pieces, and whether parsing has stopped
-/// before their end.
+/// Feeds `chunks` to a rewriter. Returns its output, and whether it stopped parsing before the end
+/// of the input.
 fn rewrite<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Vec<u8>, bool) {
     let mut rewriter = AuthorityRewriter::default();
     let mut output = Vec::new();
@@ -79,8 +80,8 @@ fn invalid_authorities_are_replaced_regardless_of_how_reads_split_them() {
     let second = frame(CONTINUATION, END_HEADERS, 1, two);
     let data = frame(DATA, END_STREAM, 1, b"some bytes, \x01 and not fields");
     let by_index = headers(3, &[REQUEST, NEWEST_ENTRY]);
-    // This block has a new size of the table, and a Huffman-coded name and value in a field that is
-    // never added to the table.
+    // This block has a table size update, and a never-indexed field whose name and value are
+    // Huffman-coded.
     let name = [0x10, 0x88, 0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
     let coded = [0x89, 0x41, 0xe9, 0x2b, 0x08, 0x2d, 0x9d, 0xcc, 0x42, 0xff];
     let again = headers(5, &[&[0x3f, 0xe1, 0x1f], REQUEST, &name, &coded]);
@@ -159,7 +160,8 @@ fn malformed_blocks_pass_unchanged() {
         &[0x41],
         &[0x41, 0x05, b'a'],
         &[0x41, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
-        // Two Huffman-coded strings: one contains the end of a string, one is padded with zeros.
+        // Two Huffman-coded strings: one contains the EOS symbol, and the other is padded with
+        // zeros.
         &[0x41, 0x84, 0xff, 0xff, 0xff, 0xff],
         &[0x41, 0x81, 0x00],
         &[0xff],
@@ -206,7 +208,7 @@ fn random_bytes_give_the_same_result_regardless_of_how_reads_split_them() {
 
 #[test]
 fn huffman_decoding_matches_rfc_7541() {
-    // Two examples of the standard (C.4.1, C.6.3), and one with long codes.
+    // Two examples from RFC 7541 (C.4.1, C.6.3), and one with long codes.
     let coded = [
         (&b"\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"[..], &b"www.example.com"[..]),
         (
@@ -224,7 +226,7 @@ fn huffman_decoding_matches_rfc_7541() {
         let string = take_string(&mut coded).and_then(|sent| sent.decode());
         assert_eq!(string.as_deref(), Some(text));
     }
-    // The code is complete, and it has a symbol for each byte and one for the end of a string.
+    // The Huffman code is complete, with one symbol for each byte value and one for EOS.
     let share = |(bits, &codes): (usize, &u32)| u64::from(codes) << (30 - bits);
     assert_eq!(CODE_COUNTS.iter().enumerate().map(share).sum::<u64>(), 1 << 30);
     assert_eq!(CODE_COUNTS.iter().sum::<u32>(), 257);
@@ -244,7 +246,7 @@ async fn buffered_bytes_are_delivered_at_eof() {
     }
 }
 
-/// Starts a server that answers each request with its authority.
+/// Starts a server that responds to each request with the request's `:authority`.
 async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
     let urls = Urls::parse(&["http://127.0.0.1:0"]).expect("it is a URL");
     let bound = BoundSockets::bind(&urls, PortSharing::Exclusive)
@@ -265,7 +267,7 @@ async fn serve_authorities(stop: watch::Receiver<bool>) -> SocketAddr {
     address
 }
 
-/// Reads frames up to one of these kinds.
+/// Skips frames until one of these kinds arrives, and returns its kind and payload.
 async fn read_frame_of_kind(kinds: [u8; 2], stream: &mut TcpStream) -> (u8, Vec<u8>) {
     loop {
         let mut head = [0; 9];

@@ -1,8 +1,8 @@
-//! Ends the requests of clients that have hung up.
+//! Cancels the requests of clients that have disconnected.
 //!
-//! `hyper` does not read an HTTP/1 connection while it answers a request. So a watch, or a call
-//! that waits for a lock, would continue for ever after its client has gone. This module reads the
-//! connection when `hyper` does not, and keeps the bytes for it.
+//! `hyper` does not read from an HTTP/1 connection while it is serving a request. A watch, or a
+//! call that waits for a lock, would therefore run forever after its client has gone. This module
+//! reads from the connection whenever `hyper` does not, and buffers the bytes for it.
 
 use std::future;
 use std::pin::{Pin, pin};
@@ -14,17 +14,18 @@ use tokio::time::{Sleep, sleep};
 
 use super::{CoalescingSocket, SocketState};
 
-/// How long a request may continue after the client has closed its sending half. Some clients do
-/// that after their last request, and wait for the answer, which seldom takes longer. A client that
-/// has gone looks the same. If it waits for a lock, it must not get it, so this time is short.
+/// How long a request may continue after the client half-closes the connection. Some clients
+/// half-close after their last request and then wait for the response, which rarely takes longer
+/// than this. A client that has disconnected looks the same, and must not be granted a lock that it
+/// was waiting for, so the time is short.
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(500);
 
-/// The most bytes that are read ahead. When the client has sent more, its end is noticed later.
+/// The limit on bytes read ahead. If the client has sent more, its disconnect is detected later.
 const READ_AHEAD_BYTES_MAX: usize = 1 << 10;
 
 impl<S: AsyncRead + AsyncWrite + Unpin> CoalescingSocket<S> {
-    /// Does the same as [`run`](Self::run). Returns `None` if the client hangs up before the
-    /// work is done.
+    /// Like [`run`](Self::run), but returns `None` if the client disconnects before `work`
+    /// completes.
     pub(crate) async fn until_hangup<F: Future>(&self, work: F) -> Option<F::Output> {
         let mut work = pin!(self.run(work));
         let mut grace_timer: Option<Pin<Box<Sleep>>> = None;
@@ -46,7 +47,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CoalescingSocket<S> {
 }
 
 impl<S: AsyncRead + Unpin> SocketState<S> {
-    /// Waits until the client sends no more, if the task does not wait for that itself.
+    /// Reads ahead, and is ready on EOF or an error. Does nothing if the task is itself waiting to
+    /// read.
     fn poll_eof(&mut self, context: &mut Context<'_>) -> Poll<()> {
         while !self.is_reading && self.read_ahead.len() < READ_AHEAD_BYTES_MAX {
             let mut bytes = [0; READ_AHEAD_BYTES_MAX];

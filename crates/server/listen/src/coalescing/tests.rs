@@ -15,7 +15,7 @@ use super::{
     SMALL_WRITE_BYTES_MAX, WRITE_BUFFER_BYTES_MAX,
 };
 
-/// Accepts and records all writes. If it is broken, every write fails.
+/// Accepts and records all writes, or fails every write if `is_broken` is set.
 #[derive(Clone, Debug, Default)]
 struct MockSocket {
     writes: Arc<Mutex<Vec<Vec<u8>>>>,
@@ -95,7 +95,7 @@ fn small_writes_are_coalesced() {
     assert_eq!(socket.writes(), [b"one two three"]);
 }
 
-/// The writes that a socket receives if a task writes these pieces in one turn.
+/// Returns the writes that reach the socket when a task writes `chunks` in one poll.
 fn writes_of(chunks: &[&[u8]]) -> Vec<Vec<u8>> {
     let socket = MockSocket::default();
     let mut coalescing = CoalescingSocket::new(socket.clone());
@@ -131,7 +131,7 @@ async fn a_full_socket_gets_the_remaining_bytes_when_writable() {
     let driver = coalescing.clone();
     let work = async move {
         coalescing.write_all(b"longer than that").await.expect("it is gathered");
-        // A connection that waits for requests does the same.
+        // Stay pending, like a connection that is waiting for requests.
         poll_fn(|_| Poll::<()>::Pending).await;
     };
     let served = tokio::spawn(async move { driver.run(work).await });
@@ -186,7 +186,7 @@ async fn reads_are_limited_per_poll() {
 #[tokio::test]
 async fn reading_stops_if_the_peer_does_not_read() {
     let (socket, mut peer) = duplex(8 * BLOCKED_READ_BYTES_MAX);
-    // This pipe has no room for the answer.
+    // This pipe is too small for the response.
     let (blocked, mut responses) = duplex(4);
     let mut coalescing = CoalescingSocket::new(join(socket, blocked));
     let driver = coalescing.clone();
@@ -202,7 +202,7 @@ async fn reading_stops_if_the_peer_does_not_read() {
         }
     };
     let mut served = pin!(driver.run(work));
-    // These are more turns than reading up to the limit takes.
+    // Poll more often than is needed to reach the read limit.
     for _ in 0..10 * BLOCKED_READ_BYTES_MAX / POLL_READ_BYTES_MAX {
         assert!((&mut served).now_or_never().is_none());
     }

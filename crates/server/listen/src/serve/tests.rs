@@ -24,7 +24,7 @@ async fn listening_at(url: &str) -> Result<Listeners, BindError> {
     BoundSockets::bind(&urls, PortSharing::Exclusive).await.and_then(BoundSockets::listen)
 }
 
-/// Serves in a task, until the sender says to stop.
+/// Spawns a server, which runs until `true` is sent on the returned channel.
 fn serve(listeners: Listeners, router: Router, options: Options) -> (Sender<bool>, JoinHandle<()>) {
     let (stop, stopped) = watch::channel(false);
     let service = for_all_clients(router);
@@ -40,7 +40,7 @@ fn serve(listeners: Listeners, router: Router, options: Options) -> (Sender<bool
     )
 }
 
-/// Requests a page over HTTP/1.1, and returns the whole answer.
+/// Sends an HTTP/1.1 GET request, and returns the whole response.
 async fn http_get(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.expect("written");
@@ -52,7 +52,7 @@ async fn http_get(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin, path: &
 
 #[tokio::test]
 async fn in_flight_requests_complete_before_shutdown() {
-    // No other test uses this host, so the port stays closed after the end.
+    // No other test uses this address, so the port stays closed after shutdown.
     let listeners = listening_at("http://127.0.0.2:0").await.expect("a port is free");
     let address = listeners.address().expect("it is bound");
     let (started, has_started) = watch::channel(false);
@@ -121,7 +121,7 @@ async fn the_file_of_a_unix_socket_exists_as_long_as_the_server_listens() {
     let dir = tempfile::tempdir().expect("a folder can be created");
     let path = dir.path().join("socket");
     let url = format!("unix://{}", path.display());
-    // A socket that a killed program has left behind is replaced.
+    // A stale socket file left by a killed process is replaced.
     drop(std::os::unix::net::UnixListener::bind(&path).expect("it is free"));
     assert!(path.exists());
     let listeners = listening_at(&url).await.expect("the socket is not in use");

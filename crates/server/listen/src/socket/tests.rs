@@ -53,7 +53,8 @@ async fn a_wildcard_address_accepts_both_families() {
         {
             let client = TcpStream::connect(address).await.expect("it listens");
             let (_, from) = listener.accept().await.expect("a client has connected");
-            // A certificate of this client names its IPv4 address.
+            // The address must be reported as IPv4, which is what a client certificate would
+            // contain.
             assert_eq!(from, client.local_addr().ok(), "{url}");
         }
     }

@@ -1,38 +1,42 @@
-//! Follows the heads of the HTTP/2 frames that arrive, and estimates their memory in `h2`.
+//! Parses the headers of incoming HTTP/2 frames, to estimate the memory that the frames use in
+//! `h2`.
 
 use crate::authority::{
     CONTINUATION, END_HEADERS, FRAME_HEADER_BYTES, HEADERS, HEADERS_BYTES_MAX, PREFACE,
 };
 
-/// The memory of a header besides its name and its value.
+/// The memory used by one HTTP header, in addition to its name and value.
 pub(super) const HEADER_OVERHEAD_BYTES: usize = 128;
 
-/// The memory of an unread DATA frame besides its payload: its entry in the queue of `h2`.
+/// The memory used by an unread DATA frame in addition to its payload: its entry in `h2`'s queue.
 pub(super) const FRAME_OVERHEAD_BYTES: usize = 256;
 
-/// The most memory of a block of headers. HTTP/2 counts 32 bytes for each header towards its limit,
-/// a quarter of [`HEADER_OVERHEAD_BYTES`].
+/// The maximum memory used by a header block. HTTP/2 counts 32 bytes per header toward the size
+/// limit, which is a quarter of [`HEADER_OVERHEAD_BYTES`].
 const BLOCK_BYTES_MAX: usize = 4 * HEADERS_BYTES_MAX as usize;
 
 const DATA: u8 = 0;
 
-/// What a connection has received.
+/// Tracks frame boundaries on a connection, and totals what has been received.
 #[derive(Debug, Default)]
 pub(super) struct FrameTracker {
-    /// The payload of DATA frames; in HTTP/1, all bytes. The owner subtracts from it.
+    /// The payload bytes of DATA frames, or all bytes for HTTP/1. `UnreadTracker` subtracts the
+    /// bytes that are consumed.
     pub(super) bytes: usize,
-    /// The memory that flow control does not limit: that of trailers, and [`FRAME_OVERHEAD_BYTES`] for each
-    /// DATA frame. The owner subtracts from it.
+    /// The memory that flow control does not limit: trailers, and [`FRAME_OVERHEAD_BYTES`] per DATA
+    /// frame. `UnreadTracker` subtracts from this too.
     pub(super) overhead: usize,
     /// How many bytes of the preface have arrived.
     preface_bytes: usize,
     pub(super) is_http1: bool,
-    /// The head of the frame that is arriving, and how many bytes of that frame have arrived.
+    /// The header of the current frame, and how many bytes of that frame have arrived.
     frame_header: [u8; FRAME_HEADER_BYTES],
     frame_bytes: usize,
-    /// The payload of the complete frames of an unfinished block of headers.
+    /// The payload bytes received so far for an unfinished header block, counting only complete
+    /// frames.
     block_bytes: usize,
-    /// The stream of the latest request. Further headers on it or an earlier one are trailers.
+    /// The stream ID of the latest request. Any later headers on this stream or an earlier one are
+    /// trailers.
     latest_stream: u32,
 }
 
@@ -41,12 +45,13 @@ impl FrameTracker {
         self.preface_bytes == PREFACE.len()
     }
 
-    /// The memory of an unfinished block of headers. In HPACK, each byte can be a whole header.
+    /// Returns the worst-case memory for the unfinished header block. In HPACK, a single byte can
+    /// encode a whole header.
     pub(super) fn unfinished_headers(&self) -> usize {
         self.block_bytes.saturating_mul(HEADER_OVERHEAD_BYTES).min(BLOCK_BYTES_MAX)
     }
 
-    /// Goes on with the next bytes of the connection.
+    /// Advances over the next bytes received on the connection.
     pub(super) fn advance(&mut self, mut bytes: &[u8]) {
         if !self.is_http2() {
             let size = bytes.len().min(PREFACE.len() - self.preface_bytes);
@@ -63,7 +68,7 @@ impl FrameTracker {
                 self.frame_header[self.frame_bytes..][..size].copy_from_slice(&bytes[..size]);
                 (self.frame_bytes, bytes) = (self.frame_bytes + size, &bytes[size..]);
             }
-            // If the head is incomplete, no bytes are left and the length has no effect.
+            // If the frame header is incomplete, `bytes` is empty, so a stale length has no effect.
             let [high, middle, low, ..] = self.frame_header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
             let size = bytes.len().min(FRAME_HEADER_BYTES + length - self.frame_bytes);
@@ -75,7 +80,7 @@ impl FrameTracker {
         }
     }
 
-    /// Counts the frame that has just become complete.
+    /// Accounts for the frame that has just been fully received.
     fn count_frame(&mut self, length: usize) {
         let [_, _, _, kind, flags, stream @ ..] = self.frame_header;
         if kind == DATA {

@@ -1,4 +1,5 @@
-//! Tests of limits. With the HTTP libraries' defaults, the connections of these clients would end.
+//! Tests of connection limits. With the defaults of `hyper` and `h2`, these clients would be
+//! disconnected.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -41,7 +42,7 @@ const REQUEST: &[u8] = &[0x83, 0x86, 0x84];
 /// The same with `:method: GET`.
 const GET_REQUEST: &[u8] = &[0x82, 0x86, 0x84];
 
-/// The status code 503 in Huffman code.
+/// The status code 503, Huffman-coded.
 const UNAVAILABLE: &[u8] = &[0x6c, 0x0c, 0xff];
 
 /// The error code CANCEL.
@@ -74,7 +75,7 @@ async fn serve_with_budget(router: Router, memory: &Memory) -> (SocketAddr, watc
 async fn serve_with(router: Router, options: Options) -> SocketAddr {
     let listening = listening().await;
     let address = listening.address().expect("it is bound");
-    // The server ends with the test's runtime. The sender must live as long.
+    // The server stops when the test's runtime does. The sender must live that long.
     let stop = watch::Sender::new(false);
     let stopped = stop.subscribe();
     tokio::spawn(async move {
@@ -92,14 +93,15 @@ async fn serve_with(router: Router, options: Options) -> SocketAddr {
     address
 }
 
-/// A client that writes frames itself.
+/// An HTTP/2 client that reads and writes raw frames.
 struct RawH2Client(TcpStream);
 
 impl RawH2Client {
     async fn connect(address: SocketAddr) -> Self {
         let mut client = Self(TcpStream::connect(address).await.expect("it listens"));
         client.write(&[PREFACE, &frame(SETTINGS, 0, 0, &[])].concat()).await;
-        // The server's settings arrive before this frame. They apply once they are acknowledged.
+        // The server's SETTINGS frame arrives before this one, and takes effect once it is
+        // acknowledged.
         client.read(WINDOW_UPDATE).await;
         client.write(&frame(SETTINGS, ACK, 0, &[])).await;
         client
@@ -109,7 +111,7 @@ impl RawH2Client {
         self.0.write_all(bytes).await.expect("the connection is open");
     }
 
-    /// The payload of the next frame of a kind.
+    /// Returns the payload of the next frame of type `wanted`.
     async fn read(&mut self, wanted: u8) -> Vec<u8> {
         loop {
             let mut head = [0; FRAME_HEADER_BYTES];
@@ -150,7 +152,7 @@ async fn thousands_of_calls_may_be_cancelled_before_they_begin() {
 #[tokio::test]
 async fn thousands_of_small_messages_may_wait_to_be_read() {
     const MESSAGES: usize = 40_000;
-    /// As long as a request to keep a lease alive.
+    /// The same size as a lease keep-alive request.
     const MESSAGE: [u8; 15] = [b'x'; 15];
     let (release, released) = watch::channel(false);
     let count = move |request: Request<Body>| {
@@ -255,8 +257,8 @@ async fn a_client_may_half_close_after_its_request() {
     let mut client = TcpStream::connect(address).await.expect("it listens");
     send_get(&mut client).await;
     client.shutdown().await.expect("it is open");
-    // All connections are on one thread. When this client gets its answer, the server has read that
-    // the first client has closed its sending half.
+    // All connections share one thread. By the time the second client gets its response, the server
+    // has seen the first client's half-close.
     let mut other = TcpStream::connect(address).await.expect("it listens");
     other.write_all(b"GET /other HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
     read_response(&mut other).await;
@@ -264,12 +266,12 @@ async fn a_client_may_half_close_after_its_request() {
     assert!(read_response(&mut client).await.starts_with("HTTP/1.1 200"));
 }
 
-/// Such a request may be a watch, or wait for a lock.
+/// Examples of such requests are watches, and calls that wait for a lock.
 #[tokio::test(start_paused = true)]
 async fn an_endless_request_is_dropped_when_its_client_disconnects() {
     let (started, mut requests) = mpsc::unbounded_channel();
     let endless = move || {
-        // The request holds the sender of this channel, which therefore closes when it is dropped.
+        // The request owns the sender, so the channel closes when the request is dropped.
         let (request, dropped) = oneshot::channel::<()>();
         started.send(dropped).expect("the test goes on");
         async move {
@@ -285,7 +287,7 @@ async fn an_endless_request_is_dropped_when_its_client_disconnects() {
     dropped.await.expect_err("the request is dropped");
 }
 
-/// The test controls the clock, which also advances to the next timer if there is nothing to do.
+/// The clock is paused, and auto-advances to the next timer whenever all tasks are idle.
 #[tokio::test(start_paused = true)]
 async fn a_connection_may_be_idle_between_two_requests() {
     let address = serve(Router::new().route("/", get(async || "done"))).await;
@@ -297,12 +299,13 @@ async fn a_connection_may_be_idle_between_two_requests() {
     }
 }
 
-/// Whether the server has closed the connection. Also lets it read what was written before.
+/// Returns whether the server has closed the connection. Also gives the server time to read earlier
+/// writes.
 async fn is_closed(client: &mut TcpStream) -> bool {
     time::timeout(Duration::from_millis(1), client.read(&mut [0])).await.is_ok()
 }
 
-/// Writes a byte every minute until the server closes the connection. Returns the minutes.
+/// Writes one byte per minute until the server closes the connection. Returns the elapsed minutes.
 async fn trickle(client: &mut TcpStream) -> usize {
     let mut minutes = 0;
     loop {
@@ -330,7 +333,7 @@ async fn an_incomplete_request_head_times_out_after_five_minutes() {
 
 #[tokio::test]
 async fn a_stream_flood_does_not_lock_out_other_clients() {
-    // All requests wait for messages that never come, except those with the method GET.
+    // Every POST request waits for a body that never arrives. GET requests complete immediately.
     let wait = async |request: Request<Body>| {
         to_bytes(request.into_body(), usize::MAX).await.map_or(0, |body| body.len()).to_string()
     };
@@ -353,7 +356,7 @@ async fn a_stream_flood_does_not_lock_out_other_clients() {
     let mut other = RawH2Client::connect(address).await;
     other.write(&frame(HEADERS, END_HEADERS | END_STREAM, 1, GET_REQUEST)).await;
     assert_eq!(other.read(DATA).await, b"done");
-    // When a request ends, there is room for another one.
+    // Canceling requests frees capacity for a new one.
     for stream in [1, 3] {
         flood.write(&frame(RST_STREAM, 0, stream, CANCEL)).await;
     }

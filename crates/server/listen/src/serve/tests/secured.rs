@@ -16,10 +16,11 @@ use tokio::time;
 use super::super::ClientInfo;
 use super::{ConnectionThreads, Options, WAIT_MAX, http_get, listening_at};
 
-/// More than the buffers of sockets hold, so that the server has to wait for the reader.
+/// Larger than the socket buffers, so that the server has to wait for the reader.
 const LARGE_BYTES: usize = 16 << 20;
 
-/// A server, the sender that stops it, and a client that it accepts.
+/// A running TLS server, the sender that stops it, and a connector with a certificate that it
+/// accepts.
 struct TlsFixture {
     address: Option<SocketAddr>,
     connector: Connector,
@@ -29,7 +30,8 @@ struct TlsFixture {
     directory: TempDir,
 }
 
-/// Serves a short answer, a large one, and the name in the client's certificate.
+/// Starts a server with three endpoints: a small response, a large one, and the name in the
+/// client's certificate.
 async fn serving(workers: ConnectionThreads, url: impl FnOnce(&TempDir) -> String) -> TlsFixture {
     let directory = TempDir::new().expect("a folder can be created");
     let settings =
@@ -107,13 +109,13 @@ async fn clients_without_tls_or_certificate_are_disconnected() {
     let mut plain = TcpStream::connect(fixture.address()).await.expect("it listens");
     plain.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("written");
     let mut response = Vec::new();
-    // The client gets an alert or nothing, but never an answer.
+    // The client gets a TLS alert or nothing, but never an HTTP response.
     drop(plain.read_to_end(&mut response).await);
     assert!(!response.starts_with(b"HTTP"), "{response:?}");
     let anonymous = Settings { own: None, ..fixture.settings.clone() };
     let port = fixture.address().port();
     let anonymous = Connector::new(&anonymous, &[]).connect("127.0.0.1", port).await;
-    // With TLS 1.3 the client's handshake is complete before the server refuses the client.
+    // With TLS 1.3, the client completes its handshake before the server rejects it.
     if let Ok(mut stream) = anonymous {
         let error = stream.read_u8().await.expect_err("it has no certificate").to_string();
         assert!(error.contains("certificate required"), "{error}");
@@ -134,7 +136,7 @@ async fn tls_works_on_a_unix_socket() {
     fixture.shut_down().await;
 }
 
-/// A URL with TLS and one without, for the same address.
+/// Listens on a TLS URL and a plaintext URL with the same address.
 #[tokio::test]
 async fn tls_is_optional_if_both_schemes_share_an_address() {
     let fixture = serving(ConnectionThreads::per_core(), |_| {
@@ -146,7 +148,8 @@ async fn tls_is_optional_if_both_schemes_share_an_address() {
     assert!(http_get(plain, "/name").await.ends_with("None"));
     let stream = fixture.connector.connect("127.0.0.1", port).await.expect("it is valid");
     assert!(http_get(stream, "/name").await.ends_with("Some(\"client\")"));
-    // Like a handshake that is never completed, a missing first byte does not delay the end.
+    // Like an unfinished handshake, a client that never sends its first byte does not delay
+    // shutdown.
     let silent = TcpStream::connect(fixture.address()).await.expect("it listens");
     fixture.shut_down().await;
     drop(silent);
