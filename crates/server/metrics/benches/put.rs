@@ -1,7 +1,7 @@
-//! Measures what counting adds to a put, with the same operations as a member.
+//! Measures the overhead that metrics add to a put, using the same operations as a member.
 //!
-//! Threads share the metrics, as those of connections do. Each counts a put at the rate of a busy
-//! member, so that lines of the processors' caches move between them as often.
+//! The threads share the metrics, as connection threads do. Each records puts at the rate of a busy
+//! member, so that cache lines bounce between CPUs at a realistic rate.
 
 use std::hint::black_box;
 use std::thread;
@@ -12,11 +12,11 @@ use metrics::{Buckets, Counter, Gauge, Histogram, PerThread};
 /// The CPU time of a put with one member and 1,000 clients, from `benches/README.md`.
 const PUT_CPU_TIME: Duration = Duration::from_micros(55);
 
-/// The puts of each thread in one measurement.
+/// The number of puts per thread in one measurement.
 const PUTS_PER_THREAD: usize = 50_000;
 
 struct Metrics {
-    /// Started calls, received bytes, sent bytes and ended calls.
+    /// Calls started, bytes received, bytes sent and calls finished.
     calls: PerThread<[Counter; 4]>,
     version: PerThread<Counter>,
     pending: PerThread<Gauge>,
@@ -24,8 +24,9 @@ struct Metrics {
 }
 
 impl Metrics {
-    /// What `api::ApiMetrics` and `host::Metrics` do for each put. The log and the engine count once
-    /// for a whole group of puts. `start` is also needed without metrics, for timeouts.
+    /// Does what `api::ApiMetrics` and `host::Metrics` do for each put. The Raft log and the storage
+    /// engine are omitted, because they update metrics once per batch. Reading `start` is not
+    /// counted, because timeouts need it anyway.
     fn count_put(&self, start: Instant) {
         (0..4).for_each(|count| self.calls.local()[count].add(1));
         self.version.local().add(1);
@@ -53,7 +54,7 @@ fn main() {
     }
 }
 
-/// The mean duration of `work`, without the runs in which the thread lost its processor.
+/// Returns the mean duration of `work`, excluding the runs in which the thread was preempted.
 fn mean_ns(threads: usize, work: &(dyn Fn(Instant) + Sync)) -> f64 {
     let put = |_| {
         let start = Instant::now();

@@ -1,9 +1,11 @@
-//! The families about Go's memory and garbage collector, for a program that has no collector.
+//! Emulates the Go runtime's memory and garbage collector metrics, which etcd exports, in a process
+//! that has no garbage collector.
 
 use crate::page::Page;
 use crate::process::{heap_bytes, read_status};
 
-/// Families about collections, and about structures that only Go's runtime has.
+/// Metric families that are always zero: garbage collection, and structures that only the Go
+/// runtime has.
 const ZERO_FAMILIES: [&str; 7] = [
     "go_memstats_gc_sys_bytes",
     "go_memstats_last_gc_time_seconds",
@@ -14,13 +16,13 @@ const ZERO_FAMILIES: [&str; 7] = [
     "go_memstats_next_gc_bytes",
 ];
 
-/// Adds all these families, except those that only the allocator knows.
+/// Adds the Go memory metrics, except those that only the allocator can supply.
 pub(crate) fn add(page: &mut Page) {
     for family in ZERO_FAMILIES {
         page.add(family, &[], 0.0);
     }
     page.add_empty_summary("go_gc_duration_seconds", &["0", "0.25", "0.5", "0.75", "1"]);
-    // In Go, these values turn the collector and the limit off.
+    // In Go, these values mean that the collector and the memory limit are disabled.
     page.add("go_gc_gogc_percent", &[], -1.0);
     page.add("go_gc_gomemlimit_bytes", &[], i64::MAX as f64);
     for (family, bytes) in sizes().into_iter().flatten() {
@@ -28,11 +30,12 @@ pub(crate) fn add(page: &mut Page) {
     }
 }
 
-/// The sizes that the system reports.
+/// Returns the memory metrics that can be derived from `/proc/self/status`.
 fn sizes() -> Option<[(&'static str, u64); 8]> {
     let (in_use, stack, page_tables) =
         (heap_bytes()?, read_status("VmStk:")?, read_status("VmPTE:")?);
-    // Go keeps the addresses of memory that it releases, so its heap has its largest size so far.
+    // Go retains the address space of memory that it releases, so its heap size corresponds to the
+    // peak resident size.
     let released = read_status("VmHWM:")?.saturating_sub(read_status("VmRSS:")?);
     Some([
         ("go_memstats_heap_idle_bytes", released),

@@ -1,45 +1,47 @@
-//! Histograms.
+//! Lock-free Prometheus histograms with fixed buckets.
 
 use std::time::Duration;
 
 use crate::number::Counter;
 use crate::per_thread::PerThread;
 
-/// The most bounds of a histogram. That of the TTLs of leases has so many.
+/// The maximum number of bucket bounds. The lease TTL histogram has this many.
 const BOUNDS_MAX: usize = 24;
 
-/// Nanoseconds of a second and of a millisecond.
+/// One second and one millisecond, in nanoseconds.
 const SECOND: u64 = 1_000_000_000;
 const MILLISECOND: u64 = 1_000_000;
 
-/// The upper bounds of a histogram's buckets, in a unit that is small enough for whole numbers.
+/// The upper bounds of a histogram's buckets, as integers. Durations are stored in nanoseconds.
 #[derive(Clone, Debug)]
 pub struct Buckets {
     bounds: Vec<u64>,
-    /// How many of these units are shown as 1.
+    /// The divisor that converts stored values to the exported unit.
     unit: u64,
 }
 
 impl Buckets {
-    /// Buckets for durations, which are shown in seconds. Each bound is twice the one before.
+    /// Creates buckets for durations that are exported in seconds. Each bound is twice the previous
+    /// one.
     #[must_use]
     pub fn seconds(first: Duration, count: usize) -> Self {
         Self::exponential(nanoseconds(first), count, SECOND)
     }
 
-    /// Buckets for durations, which are shown in milliseconds. Each bound is twice the one before.
+    /// Creates buckets for durations that are exported in milliseconds. Each bound is twice the
+    /// previous one.
     #[must_use]
     pub fn milliseconds(first: Duration, count: usize) -> Self {
         Self::exponential(nanoseconds(first), count, MILLISECOND)
     }
 
-    /// Buckets for whole numbers. The first bound is 1, and each other is twice the one before.
+    /// Creates buckets for integers, with the bounds 1, 2, 4, and so on.
     #[must_use]
     pub fn numbers(count: usize) -> Self {
         Self::exponential(1, count, 1)
     }
 
-    /// Buckets with these bounds for durations, which are shown in seconds.
+    /// Creates buckets with explicit bounds, for durations that are exported in seconds.
     #[must_use]
     pub fn up_to(bounds: &[Duration]) -> Self {
         Self { bounds: bounds.iter().copied().map(nanoseconds).collect(), unit: SECOND }
@@ -50,7 +52,7 @@ impl Buckets {
     }
 }
 
-/// How often values of different sizes occurred, and their sum.
+/// The distribution of observed values, and their sum.
 #[derive(Debug)]
 pub struct Histogram {
     buckets: Buckets,
@@ -59,39 +61,40 @@ pub struct Histogram {
 
 #[derive(Debug, Default)]
 struct HistogramShard {
-    /// The values up to each bound that are above the one before. Larger values follow them.
+    /// The non-cumulative count of each bucket, followed by the count of values above the last
+    /// bound.
     counts: [Counter; BOUNDS_MAX + 1],
     sum: Counter,
 }
 
 impl Histogram {
-    /// A histogram without values.
+    /// Creates an empty histogram.
     ///
     /// # Panics
     ///
-    /// When there are more than 24 bounds.
+    /// Panics if there are more than 24 bounds.
     #[must_use]
     pub fn new(buckets: Buckets) -> Self {
         assert!(buckets.bounds.len() <= BOUNDS_MAX, "too many bounds: {buckets:?}");
         Self { buckets, shards: Box::default() }
     }
 
-    /// Counts a duration.
+    /// Records one observation of a duration.
     pub fn took(&self, duration: Duration) {
         self.add(nanoseconds(duration), 1);
     }
 
-    /// Counts a duration as often as something took it.
+    /// Records the same duration `times` times.
     pub fn took_each(&self, duration: Duration, times: u64) {
         self.add(nanoseconds(duration), times);
     }
 
-    /// Counts a whole number, for [`Buckets::numbers`].
+    /// Records one observation of an integer, for [`Buckets::numbers`].
     pub fn note(&self, number: u64) {
         self.add(number, 1);
     }
 
-    /// How many values were counted.
+    /// Returns the number of recorded values.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.shards.sum(|values| values.counts.iter().map(Counter::get).sum())
@@ -104,7 +107,7 @@ impl Histogram {
         values.sum.add(value.saturating_mul(times));
     }
 
-    /// Each bound with the number of values up to it, and infinity at the end.
+    /// Returns each bound with its cumulative count, ending with infinity.
     pub(crate) fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let bounds = self.buckets.bounds.iter().map(|bound| self.to_exported_unit(*bound));
         let bounds = bounds.chain([f64::INFINITY]);
@@ -115,7 +118,7 @@ impl Histogram {
         bounds.zip(counts)
     }
 
-    /// The sum of all values.
+    /// Returns the sum of all values, in the exported unit.
     pub(crate) fn sum(&self) -> f64 {
         self.to_exported_unit(self.shards.sum(|values| values.sum.get()))
     }

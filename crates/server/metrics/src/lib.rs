@@ -1,23 +1,23 @@
-//! Figures for monitoring, and the page that shows them in Prometheus' text format.
+//! Counters, gauges and histograms, and their export in Prometheus' text format.
 //!
 //! ```text
-//!   Counter, Gauge, Histogram  ◄── threads that work: relaxed atomics, no lock
+//!   Counter, Gauge, Histogram  ◄── worker threads: relaxed atomics, no lock
 //!             │
 //!             └──► Page ──► /metrics        families.txt: etcd's names, types and help texts
 //! ```
 //!
-//! The owner of some figures has them as fields of a struct. When the page is requested, the owner
-//! adds each of them to a [`Page`], under the name that etcd gives it. So counting never looks up a
-//! name or a label.
+//! There is no global registry. Each component keeps its metrics as struct fields. On a scrape, it
+//! adds them to a [`Page`], which builds the response, under their etcd names. So updating a metric
+//! never looks up a name or a label.
 //!
 //! # Invariants
 //!
-//! - Counting neither blocks nor allocates.
-//! - A page contains only families that `families.txt` lists, and each of them once.
+//! - Updating a metric neither blocks nor allocates.
+//! - The output contains only the metric families listed in `families.txt`, each at most once.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! What the figures mean, and who requests them.
+//! This crate does not know what the metrics mean, or how they are served.
 //!
 //! # Where to start
 //!

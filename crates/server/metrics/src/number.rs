@@ -1,54 +1,54 @@
-//! Counters and gauges, and how Go writes numbers.
+//! Counters and gauges, and Go-compatible number formatting.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// A number that only grows.
+/// A metric that only increases.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds to the number.
+    /// Increases the counter by `amount`.
     pub fn add(&self, amount: u64) {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
-    /// The number.
+    /// Returns the current value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A number that grows and shrinks.
+/// A metric that can increase and decrease.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicI64);
 
 impl Gauge {
-    /// Adds to the number. `change` may be negative.
+    /// Adds `change`, which may be negative.
     pub fn add(&self, change: i64) {
         self.0.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// Replaces the number.
+    /// Sets the gauge to `number`.
     pub fn set(&self, number: i64) {
         self.0.store(number, Ordering::Relaxed);
     }
 
-    /// The number.
+    /// Returns the current value.
     #[must_use]
     pub fn get(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A value that a page can show.
+/// A value that can be exported as a Prometheus sample.
 pub trait Number {
-    /// The value as Prometheus stores it.
+    /// Converts the value to `f64`, the only type that Prometheus stores.
     fn number(&self) -> f64;
 }
 
-/// Implements [`Number`] for types whose conversion may round. Prometheus has only `f64`, and
-/// numbers up to 2^53 are exact.
+/// Implements [`Number`] for types whose conversion to `f64` may round. Integers up to 2^53 are
+/// exact.
 macro_rules! rounded {
     ($($kind:ty)*) => {
         $(impl Number for $kind {
@@ -85,14 +85,14 @@ impl<N: Number> Number for &N {
     }
 }
 
-/// Numbers from here on have an exponent.
+/// Numbers with at least this decimal exponent use scientific notation.
 const PLAIN_EXPONENT_END: i32 = 6;
 
-/// Numbers with a lower exponent have one, too.
+/// Numbers with a decimal exponent below this also use scientific notation.
 const PLAIN_EXPONENT_MIN: i32 = -4;
 
-/// The number as Go's format `g` writes it: the label `le` of a histogram contains such texts, and
-/// queries may compare them.
+/// Formats a number like Go's `%g`. The exact text matters, because it appears in a histogram's
+/// `le` label, which queries may match as a string.
 pub(crate) fn format_float(number: f64) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "+Inf".to_owned() } else { "-Inf".to_owned() };

@@ -1,4 +1,4 @@
-//! The page with all figures.
+//! Builds the body of a `/metrics` response in Prometheus' text format.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,12 +6,12 @@ use std::fmt::Write as _;
 use crate::histogram::Histogram;
 use crate::number::{Number, format_float};
 
-/// All families that a page can show, one a line: the name, the type and the help text. All three
-/// are etcd's, because dashboards and alert rules depend on them. Only the families `etcdd_*` are
-/// not in etcd.
+/// All metric families that can be exported, one per line: name, type and help text. All three
+/// match etcd's, because dashboards and alert rules depend on them. Only the `etcdd_*` families are
+/// specific to etcdd.
 const FAMILIES: &str = include_str!("families.txt");
 
-/// Collects figures, and writes them in Prometheus' text format.
+/// Collects the samples for one scrape, and renders them in Prometheus' text format.
 #[derive(Debug)]
 pub struct Page {
     families: BTreeMap<&'static str, MetricFamily>,
@@ -21,7 +21,7 @@ pub struct Page {
 struct MetricFamily {
     kind: &'static str,
     help: &'static str,
-    /// The lines with the figures.
+    /// The rendered sample lines.
     samples: String,
 }
 
@@ -37,11 +37,11 @@ impl Default for Page {
 }
 
 impl Page {
-    /// Adds a figure. The labels are names with their values.
+    /// Adds a counter or gauge sample. `labels` holds name-value pairs.
     ///
     /// # Panics
     ///
-    /// When there is no family of this name.
+    /// Panics if `name` is not in `families.txt`.
     pub fn add(&mut self, name: &str, labels: &[(&str, &str)], value: impl Number) {
         self.family(name).write_sample(name, "", &sorted(labels), value.number());
     }
@@ -50,7 +50,7 @@ impl Page {
     ///
     /// # Panics
     ///
-    /// When there is no family of this name.
+    /// Panics if `name` is not in `families.txt`.
     pub fn histogram(&mut self, name: &str, labels: &[(&str, &str)], histogram: &Histogram) {
         let (family, labels) = (self.family(name), sorted(labels));
         let mut total = 0;
@@ -74,7 +74,7 @@ impl Page {
         family.write_sample(name, "_count", &[], 0.0);
     }
 
-    /// The text. Families without figures are left out.
+    /// Renders the output. Families without samples are omitted.
     #[must_use]
     pub fn finish(self) -> String {
         let mut page = String::new();
@@ -92,7 +92,7 @@ impl Page {
     }
 }
 
-/// Labels in the order of their names, as Go's library writes them.
+/// Sorts labels by name, as Go's Prometheus client does.
 fn sorted<'a>(labels: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     let mut labels = labels.to_vec();
     labels.sort_unstable();

@@ -1,21 +1,21 @@
-//! Figures about this process, as the operating system reports them.
+//! The standard `process_*` metrics, read from `/proc`.
 
 use std::{fs, thread};
 
 use crate::go_memory;
 use crate::page::Page;
 
-/// Clock ticks in a second. Linux reports times to programs in this unit on all its platforms.
+/// Clock ticks per second (`USER_HZ`). Linux reports process times in this unit on all its
+/// platforms.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The open file descriptors of this process.
+/// The number of open file descriptors of this process, and its limit.
 struct DescriptorUsage {
     open: u64,
     max: u64,
 }
 
-/// Adds the figures about this process. Systems without `/proc` do not report them, and their
-/// families are left out.
+/// Adds the process metrics. On systems without `/proc`, the unavailable families are omitted.
 pub fn add_process(page: &mut Page) {
     if let Some(descriptors) = DescriptorUsage::read() {
         for name in ["process_open_fds", "os_fd_used"] {
@@ -25,7 +25,7 @@ pub fn add_process(page: &mut Page) {
             page.add(name, &[], descriptors.max);
         }
     }
-    // A member serves clients on as many threads as there are processors.
+    // A member serves clients on one thread per CPU.
     let threads = thread::available_parallelism().map_or(1, usize::from);
     page.add("go_sched_gomaxprocs_threads", &[], threads);
     add_times(page);
@@ -34,14 +34,14 @@ pub fn add_process(page: &mut Page) {
     add_network(page);
 }
 
-/// The most files that this process can open, if the system reports it.
+/// Returns this process's limit on open files, if the system reports it.
 #[must_use]
 pub fn descriptors_max() -> Option<u64> {
     soft_limit("Max open files")
 }
 
-/// The resident memory that belongs to no file, if the system reports it. Apart from the stacks of
-/// a few threads, this is the heap.
+/// Returns the anonymous resident memory, if the system reports it. Apart from a few thread stacks,
+/// this is the heap.
 #[must_use]
 pub fn heap_bytes() -> Option<u64> {
     read_status("RssAnon:")
@@ -50,26 +50,26 @@ pub fn heap_bytes() -> Option<u64> {
 impl DescriptorUsage {
     fn read() -> Option<Self> {
         let open = fs::read_dir("/proc/self/fd").ok()?.count();
-        // Reading the directory opens it, which is one of the descriptors.
+        // Do not count the descriptor that was opened to list the directory.
         let open = u64::try_from(open).ok()?.saturating_sub(1);
         Some(Self { open, max: descriptors_max()? })
     }
 }
 
-/// A limit of this process; `None` if there is none.
+/// Returns a soft resource limit of this process, or `None` if it is unlimited or unknown.
 fn soft_limit(name: &str) -> Option<u64> {
     let limits = fs::read_to_string("/proc/self/limits").ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse().ok()
 }
 
-/// Adds when the process has started, and how long it has used processors.
+/// Adds the process's start time and CPU time.
 fn add_times(page: &mut Page) {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
-    // The second field is the program's name in parentheses, which may contain spaces.
+    // The second field is the executable's name in parentheses, which may contain spaces.
     let Some((_, fields)) = stat.rsplit_once(") ") else { return };
     let fields: Vec<&str> = fields.split(' ').collect();
-    // The manual proc(5) counts the fields from 1, and the third one is the first of these.
+    // proc(5) numbers the fields from 1, and `fields` starts at the third.
     let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse::<u64>().ok());
     if let (Some(user), Some(system)) = (field(14), field(15)) {
         page.add("process_cpu_seconds_total", &[], (user + system) as f64 / TICKS_PER_SECOND);
@@ -83,7 +83,7 @@ fn add_times(page: &mut Page) {
     }
 }
 
-/// Adds the memory and the threads of the process.
+/// Adds the process's memory use and thread count.
 fn add_memory(page: &mut Page) {
     for (family, number) in [
         ("process_resident_memory_bytes", read_status("VmRSS:")),
@@ -98,7 +98,7 @@ fn add_memory(page: &mut Page) {
     page.add("process_virtual_memory_max_bytes", &[], memory_max);
 }
 
-/// A row of the process's status. Sizes are in bytes.
+/// Reads a numeric field of `/proc/self/status`. Sizes are converted to bytes.
 pub(crate) fn read_status(field_name: &str) -> Option<u64> {
     let contents = fs::read_to_string("/proc/self/status").ok()?;
     let value = contents.lines().find_map(|line| line.strip_prefix(field_name))?.trim();
@@ -108,7 +108,7 @@ pub(crate) fn read_status(field_name: &str) -> Option<u64> {
     }
 }
 
-/// When the machine has started, in seconds since 1970.
+/// Returns the machine's boot time as a Unix time in seconds.
 fn boot_time() -> Option<u64> {
     let stat = fs::read_to_string("/proc/stat").ok()?;
     stat.lines().find_map(|line| line.strip_prefix("btime "))?.parse().ok()
@@ -117,7 +117,7 @@ fn boot_time() -> Option<u64> {
 /// Adds the bytes that the process's network namespace has received and sent.
 fn add_network(page: &mut Page) {
     let Ok(statistics) = fs::read_to_string("/proc/self/net/netstat") else { return };
-    // A line with names precedes the line with their values.
+    // A line of names precedes the line with their values.
     let mut lines = statistics.lines().filter_map(|line| line.strip_prefix("IpExt: "));
     let (Some(names), Some(values)) = (lines.next(), lines.next()) else { return };
     for (name, value) in names.split(' ').zip(values.split(' ')) {
