@@ -1,4 +1,4 @@
-//! Measures what `ProfiledAllocator` adds to an allocation and its free, without sampling.
+//! Measures the overhead of `ProfiledAllocator` per allocation and free, with sampling off.
 
 #![expect(unsafe_code, reason = "calls allocators")]
 
@@ -8,7 +8,8 @@ use std::time::Instant;
 
 use profile::ProfiledAllocator;
 
-/// The allocations of one measurement. It is so short that it is seldom interrupted.
+/// The number of allocations per measurement. It is small, so that a measurement is rarely
+/// interrupted.
 const ALLOCATIONS: u32 = 20_000;
 
 fn main() {
@@ -24,10 +25,10 @@ fn mean_ns(allocator: &impl GlobalAlloc) -> f64 {
     let start = Instant::now();
     for _ in 0..ALLOCATIONS {
         let layout = black_box(Layout::new::<[u8; 256]>());
-        // SAFETY: The layout is not empty.
+        // SAFETY: The layout has a non-zero size.
         let memory = black_box(unsafe { allocator.alloc(layout) });
         assert!(!memory.is_null(), "there is no memory");
-        // SAFETY: This allocator has returned the memory for this layout.
+        // SAFETY: `memory` was allocated by this allocator with this layout.
         unsafe { allocator.dealloc(memory, layout) };
     }
     start.elapsed().as_nanos() as f64 / f64::from(ALLOCATIONS)

@@ -1,7 +1,7 @@
-//! Samples the stacks of the threads that use a processor.
+//! The CPU profiler: samples the stacks of running threads on a `SIGPROF` timer.
 //!
-//! The crate `pprof` works in the same way. It is not used because it keeps a table of more than
-//! 60 MB after the first profile, and does not know when the heap profile uses the unwinder.
+//! The `pprof` crate works in the same way. It is not used because it retains a table of more than
+//! 60 MB after the first profile, and cannot tell when the heap profiler is using the unwinder.
 
 #![expect(unsafe_code, reason = "sets a timer")]
 
@@ -22,15 +22,16 @@ use crate::stack::{STACKS_MAX, Stack};
 /// The CPU time between two samples, as in Go.
 const PERIOD_US: u16 = 10_000;
 
-/// The samples of 100 busy processors in one [`CpuRecording::INTERVAL`]. Further ones are lost.
+/// The capacity of the sample buffer: enough for 100 busy CPUs during one
+/// [`CpuRecording::INTERVAL`]. Excess samples are dropped.
 const PENDING_MAX: usize = 1_000;
 
 static IS_RECORDING: AtomicBool = AtomicBool::new(false);
 
-/// The samples that are not collected yet. The signal handler only uses existing capacity.
+/// The samples that have not been collected yet. The signal handler never grows the vector.
 static PENDING_SAMPLES: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
 
-/// A CPU profile that is being recorded. Sampling ends when it is dropped.
+/// A CPU profile that is being recorded. Dropping it stops the sampling.
 #[derive(Debug)]
 pub struct CpuRecording {
     started_at: Instant,
@@ -41,11 +42,11 @@ impl CpuRecording {
     /// How often [`collect`](Self::collect) must be called.
     pub const INTERVAL: Duration = Duration::from_millis(100);
 
-    /// Starts to sample all threads. Replaces the handler of `SIGPROF`.
+    /// Starts sampling all threads. Replaces the `SIGPROF` handler.
     ///
     /// # Errors
     ///
-    /// When another recording runs, or the system refuses the timer.
+    /// Fails if another recording is running, or the timer cannot be set.
     pub fn start() -> io::Result<Self> {
         if IS_RECORDING.swap(true, Ordering::Acquire) {
             return Err(io::Error::other("cpu profiling already in use"));
@@ -57,7 +58,7 @@ impl CpuRecording {
         Ok(recording)
     }
 
-    /// Takes over the samples since the last call.
+    /// Adds the samples taken since the last call to the recording.
     pub fn collect(&mut self) {
         for stack in take_pending(PENDING_MAX) {
             let has_capacity = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
@@ -65,7 +66,7 @@ impl CpuRecording {
         }
     }
 
-    /// Ends the recording.
+    /// Stops the recording, and returns the profile.
     #[must_use]
     pub fn finish(mut self) -> Profile {
         self.collect();
@@ -85,25 +86,25 @@ impl CpuRecording {
 
 impl Drop for CpuRecording {
     fn drop(&mut self) {
-        // This fails only if starting the timer has failed, too. The handler stays installed,
-        // because a pending signal would end the process without it.
+        // This fails only if starting the timer also failed. The handler stays installed, because a
+        // pending signal would otherwise terminate the process.
         _ = set_timer(0);
         take_pending(0);
         IS_RECORDING.store(false, Ordering::Release);
     }
 }
 
-/// Takes the waiting samples, and leaves room for `capacity` new ones.
+/// Takes the pending samples, and leaves an empty buffer for `capacity` new ones.
 fn take_pending(capacity: usize) -> Vec<Stack> {
     let empty = Vec::with_capacity(capacity);
     mem::replace(&mut PENDING_SAMPLES.lock().unwrap_or_else(PoisonError::into_inner), empty)
 }
 
-/// A period of 0 stops the timer.
+/// Sets the profiling timer. A period of 0 stops it.
 fn set_timer(period_us: u16) -> nix::Result<()> {
     let period = libc::timeval { tv_sec: 0, tv_usec: period_us.into() };
     let timer = libc::itimerval { it_interval: period, it_value: period };
-    // SAFETY: `timer` lives during the call, and the pointer for the former timer may be null.
+    // SAFETY: `timer` is valid for the duration of the call, and the old-value pointer may be null.
     Errno::result(unsafe { libc::setitimer(libc::ITIMER_PROF, &timer, ptr::null_mut()) }).map(drop)
 }
 

@@ -1,4 +1,4 @@
-//! Writes profiles: as the compressed protobuf message that pprof reads, and as text.
+//! Serializes profiles, as pprof's gzipped protobuf message or as text.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -12,29 +12,30 @@ use prost::Message;
 
 use crate::stack::{SourceLocation, Stack, clear_symbol_cache, resolve_address};
 
-/// Stacks with measured values. Writing it reads the program's file, which can take seconds.
+/// A set of call stacks with measured values. Serializing it reads the binary's debug information,
+/// which can take seconds.
 #[derive(Debug)]
 pub struct Profile {
-    /// The name and the unit of each value of a sample.
+    /// The name and unit of each value in a sample.
     pub(crate) columns: &'static [(&'static str, &'static str)],
     pub(crate) default_column: usize,
-    /// The distance between samples, in the unit of the default column.
+    /// The sampling period, in the unit of the default column.
     pub(crate) period: i64,
     pub(crate) duration: Duration,
-    /// Whether a function with this name is left out at the inner end of a stack.
+    /// Returns whether frames of this function are trimmed from the innermost end of a stack.
     pub(crate) is_hidden: fn(&str) -> bool,
     pub(crate) samples: Vec<(Stack, Vec<i64>)>,
-    /// The thread of each sample, if known. It is shown as the outermost function.
+    /// The thread name of each sample, if known. It appears as the outermost frame.
     pub(crate) threads: Vec<String>,
 }
 
 impl Profile {
-    /// The file that `go tool pprof` reads.
+    /// Encodes the profile in the format that `go tool pprof` reads.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (samples, sources) = self.symbolize();
         let mut strings = Interner::default();
-        // The format counts strings from 0, and the first one must be empty.
+        // The string table is indexed from 0, and its first entry must be empty.
         let mut string = |text: &str| strings.intern(text.to_owned()) - 1;
         string("");
         let columns = self.columns.iter();
@@ -67,7 +68,7 @@ impl Profile {
         written.and_then(|()| gzip.finish()).expect("writing to a vector does not fail")
     }
 
-    /// A paragraph for each stack, the largest first.
+    /// Formats the profile as text, with one paragraph per stack, largest first.
     #[must_use]
     pub fn text(&self) -> String {
         let (mut samples, sources) = self.symbolize();
@@ -86,7 +87,8 @@ impl Profile {
         text
     }
 
-    /// The samples, and the places whose numbers they contain.
+    /// Resolves addresses to source locations. Returns the samples, and the locations that their
+    /// 1-based IDs refer to.
     fn symbolize(&self) -> (Vec<PprofSample>, Vec<SourceLocation>) {
         let mut interner = Interner::<SourceLocation>::default();
         let mut cache = HashMap::<usize, Vec<u64>>::new();
@@ -118,7 +120,7 @@ impl Profile {
     }
 }
 
-/// Different values, numbered from 1.
+/// Assigns IDs to distinct values, starting at 1.
 #[derive(Default)]
 struct Interner<T> {
     values: Vec<T>,
@@ -134,8 +136,8 @@ impl<T: Clone + Eq + Hash> Interner<T> {
     }
 }
 
-/// The fields of `perftools.profiles.Profile` that are used. Names, units and files are positions
-/// in `strings`.
+/// The subset of `perftools.profiles.Profile` that this crate writes. Names, units and files are
+/// indexes into `strings`.
 #[derive(Message)]
 struct PprofProfile {
     #[prost(message, repeated, tag = "1")]

@@ -1,7 +1,7 @@
-//! Samples allocations, and notices when the sampled ones are freed.
+//! The heap profiler: samples allocations, and tracks when the sampled ones are freed.
 //!
-//! Each allocated byte has the same chance to be sampled. A sample counts for as many allocations
-//! as the inverse of its chance, so the sums estimate the whole heap.
+//! Every allocated byte is equally likely to be sampled. Each sample is weighted by the inverse of
+//! its probability, so the sums estimate the whole heap.
 
 #![expect(unsafe_code, reason = "implements an allocator")]
 
@@ -20,80 +20,82 @@ use crate::totals::HeapOperation;
 /// The average number of allocated bytes between two samples, as in Go.
 const PERIOD_BYTES: u32 = 512 << 10;
 
-/// A prime, so that aligned addresses use all slots. A heap of 1 GiB occupies 3 % of them.
+/// The size of `LIVE_SAMPLE_COUNTS`. It is prime, so that aligned addresses use all slots. A 1 GiB
+/// heap occupies 3% of them.
 const SLOTS: usize = 65_521;
 
 static IS_SAMPLING: AtomicBool = AtomicBool::new(false);
 
-/// How many distances between samples were drawn. It is the seed for the next one.
+/// The number of sampling intervals drawn so far. It seeds the next draw.
 static DRAWS: AtomicU64 = AtomicU64::new(0);
 
-/// The number of live samples by the remainder of their addresses. Freeing memory takes no lock if
-/// its slot is 0.
+/// The number of live samples per slot, where an address's slot is `address % SLOTS`. Freeing
+/// memory takes no lock if its slot's count is 0.
 static LIVE_SAMPLE_COUNTS: [AtomicU32; SLOTS] = [const { AtomicU32::new(0) }; SLOTS];
 
 static SAMPLES: Mutex<HeapSamples> =
     Mutex::new(HeapSamples { sites: BTreeMap::new(), live: BTreeMap::new() });
 
 thread_local! {
-    /// The bytes that this thread allocates before its next sample.
+    /// The number of bytes that this thread may allocate before its next sample.
     static BYTES_UNTIL_SAMPLE: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-/// Wraps the global allocator of a program, so that the program has heap profiles and totals.
+/// A wrapper for the global allocator that provides heap profiles and allocation totals.
 #[derive(Debug)]
 pub struct ProfiledAllocator<A>(pub A);
 
-// SAFETY: Each method passes its arguments to `A` and returns the result. Sampling does not access
-// the memory and does not panic.
+// SAFETY: Each method forwards its arguments to `A` and returns the result. Sampling does not
+// access the allocated memory and does not panic.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for ProfiledAllocator<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller keeps the same contract.
+        // SAFETY: The caller upholds the same contract.
         record_alloc(unsafe { self.0.alloc(layout) }, layout.size())
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: The caller keeps the same contract.
+        // SAFETY: The caller upholds the same contract.
         record_alloc(unsafe { self.0.alloc_zeroed(layout) }, layout.size())
     }
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
         record_free(memory, layout.size());
-        // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
+        // SAFETY: The caller upholds the same contract, and `A` allocated the memory.
         unsafe { self.0.dealloc(memory, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         record_free(memory, layout.size());
-        // SAFETY: The caller keeps the same contract, and `A` has allocated the memory.
+        // SAFETY: The caller upholds the same contract, and `A` allocated the memory.
         let resized = unsafe { self.0.realloc(memory, layout, bytes) };
         if resized.is_null() {
-            // The caller keeps the memory.
+            // A failed `realloc` leaves the original allocation valid.
             record_alloc(memory, layout.size());
         }
         record_alloc(resized, bytes)
     }
 }
 
-/// Samples allocations from now until the process ends.
+/// Enables allocation sampling for the rest of the process's life.
 pub fn sample_heap() {
     IS_SAMPLING.store(true, Relaxed);
 }
 
-/// Which allocations a heap profile shows by default. It always contains both.
+/// Which allocations a heap profile displays by default. The profile always contains both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allocations {
-    /// All since [`sample_heap`].
+    /// All allocations since [`sample_heap`] was called.
     All,
-    /// Those that are not freed.
+    /// The allocations that have not been freed.
     Live,
 }
 
-/// The heap profile; `None` before [`sample_heap`], and without a [`ProfiledAllocator`].
+/// Returns the heap profile, or `None` if [`sample_heap`] has not been called or the global
+/// allocator is not a [`ProfiledAllocator`].
 #[must_use]
 pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
     if DRAWS.load(Relaxed) == 0 {
@@ -115,13 +117,13 @@ pub fn heap_profile(default_view: Allocations) -> Option<Profile> {
     })
 }
 
-/// The size of the stacks that the heap profile keeps.
+/// Returns the memory used by the stacks that the heap profiler stores.
 #[must_use]
 pub fn heap_profile_bytes() -> usize {
     unsampled(|| lock_samples().sites.len()).unwrap_or(0) * size_of::<Stack>()
 }
 
-/// Whether a function belongs to the allocator, or to the containers of the standard library.
+/// Returns whether a function belongs to the allocator or to the standard library's containers.
 fn is_allocator_frame(function: &str) -> bool {
     let function = function.trim_start_matches('<');
     ["profile::", "alloc::", "core::"].iter().any(|module| function.starts_with(module))
@@ -130,9 +132,9 @@ fn is_allocator_frame(function: &str) -> bool {
 }
 
 struct HeapSamples {
-    /// Each stack with its number, and all that it has allocated.
+    /// For each allocation site, its ID and its estimated total allocations.
     sites: BTreeMap<Stack, (usize, AllocationEstimate)>,
-    /// The address of each live sample, with the number of its stack and its size.
+    /// For the address of each live sample, its site ID and size.
     live: BTreeMap<usize, (usize, usize)>,
 }
 
@@ -175,7 +177,8 @@ impl HeapSamples {
     }
 }
 
-/// Must be called inside [`unsampled`], because the maps allocate while the lock is held.
+/// Locks the samples. Must be called inside [`unsampled`], because the maps allocate while the lock
+/// is held.
 fn lock_samples() -> MutexGuard<'static, HeapSamples> {
     SAMPLES.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -191,7 +194,7 @@ fn record_alloc(memory: *mut u8, bytes: usize) -> *mut u8 {
     memory
 }
 
-/// Must be called before the memory is freed. Afterwards, another thread can get the same address.
+/// Must be called before the memory is freed, because another thread can then get the same address.
 #[inline]
 fn record_free(memory: *mut u8, bytes: usize) {
     HeapOperation::Freed.count(bytes);
@@ -224,8 +227,8 @@ fn remove_if_sampled(address: usize) {
     }
 }
 
-/// Distances are distributed exponentially. A fixed one could always miss the same allocation of a
-/// loop.
+/// Draws the number of bytes until the next sample from an exponential distribution. A fixed
+/// interval could always miss the same allocation in a loop.
 fn draw_sample_interval() -> usize {
     // The factor spreads consecutive seeds over all bits.
     let seed = DRAWS.fetch_add(1, Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -243,7 +246,7 @@ mod tests {
     #[global_allocator]
     static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
-    /// Allocates 128 MiB, and enlarges them to 256 MiB.
+    /// Allocates 128 MiB, and grows the allocations to 256 MiB.
     #[inline(never)]
     fn hoard() -> Vec<Vec<u8>> {
         let mut blocks: Vec<Vec<u8>> = (0..4_096).map(|_| Vec::with_capacity(32 << 10)).collect();
@@ -251,7 +254,7 @@ mod tests {
         std::hint::black_box(blocks)
     }
 
-    /// The MiB that `hoard` has allocated, and those that are live.
+    /// Returns the total and the live MiB that the profile attributes to `hoard`.
     fn hoarded() -> [i64; 2] {
         let mut rows = heap_profile(Allocations::Live).expect("sampling is on").samples;
         rows.retain(|(stack, _)| {

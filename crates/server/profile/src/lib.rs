@@ -6,17 +6,18 @@
 //!   ProfiledAllocator, after about 512 KiB ─► Stack ──► heap_profile ──┴─► Profile ──► bytes
 //! ```
 //!
-//! A profile contains the names of its functions, so its reader does not need the program.
+//! Profiles are symbolized in the process, so reading one does not require the binary.
 //!
 //! # Invariants
 //!
-//! - No timer runs without a [`CpuRecording`]. Before [`sample_heap`], the allocator only counts.
-//! - A signal handler neither allocates nor waits for a lock of this crate.
-//! - A thread does not take a sample while it takes another one.
+//! - No timer runs unless a [`CpuRecording`] exists. Until [`sample_heap`] is called, the allocator
+//!   only counts.
+//! - Signal handlers neither allocate nor wait for any of this crate's locks.
+//! - Sampling is not reentrant: a thread never takes a sample while it is taking another.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! The program that it measures, and HTTP.
+//! This crate knows nothing about the application that it measures, or about HTTP.
 //!
 //! # Where to start
 //!

@@ -15,20 +15,21 @@ use crate::stack::{Stack, unsampled};
 type OnSignal = extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void);
 
 pub(crate) fn install(signal: c_int, on_signal: OnSignal) -> nix::Result<()> {
-    // The unwinder initializes itself on its first use, which a signal handler must not do.
+    // Warm up the unwinder: it initializes itself on first use, which must not happen in a signal
+    // handler.
     unsampled(|| Stack::capture_above(0));
     // SAFETY: The struct consists of numbers and optional pointers, for which zero is valid.
     let mut action: libc::sigaction = unsafe { mem::zeroed() };
     action.sa_sigaction = on_signal as usize;
     action.sa_flags = libc::SA_SIGINFO | libc::SA_RESTART;
-    // SAFETY: `on_signal` has the signature that `SA_SIGINFO` requires. Both handlers of this crate
-    // keep the rules of `OnSignal`.
+    // SAFETY: `on_signal` has the signature that `SA_SIGINFO` requires. Both handlers in this crate
+    // follow the rules of `OnSignal`.
     Errno::result(unsafe { libc::sigaction(signal, &action, ptr::null_mut()) }).map(drop)
 }
 
-/// Passes the interrupted stack to `record`, and restores `errno`.
+/// Passes the interrupted stack to `record`, and preserves `errno`.
 pub(crate) fn with_stack(context: *mut c_void, record: impl FnOnce(Stack)) {
-    // A thread that panics uses the unwinder itself.
+    // A panicking thread is already using the unwinder.
     if thread::panicking() {
         return;
     }
@@ -37,7 +38,7 @@ pub(crate) fn with_stack(context: *mut c_void, record: impl FnOnce(Stack)) {
     Errno::set_raw(errno);
 }
 
-/// The kernel's id of the calling thread. Only Linux has one.
+/// Returns the kernel's ID for the calling thread, or 0 on systems other than Linux.
 pub(crate) fn current_thread_id() -> c_int {
     // SAFETY: The call has no arguments and cannot fail.
     #[cfg(target_os = "linux")]
@@ -49,7 +50,7 @@ pub(crate) fn current_thread_id() -> c_int {
 /// Sends a signal to a thread of this process.
 #[cfg(target_os = "linux")]
 pub(crate) fn send(signal: c_int, thread: c_int) -> nix::Result<()> {
-    // SAFETY: The calls take only numbers. The kernel refuses a thread of another process.
+    // SAFETY: The calls take only integers. The kernel rejects a thread ID of another process.
     Errno::result(unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, signal) })
         .map(drop)
 }

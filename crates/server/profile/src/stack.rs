@@ -1,4 +1,4 @@
-//! Call stacks, and the names of their functions.
+//! Captures call stacks, and resolves their addresses to function names.
 
 #![expect(unsafe_code, reason = "a signal handler cannot take the lock of `backtrace::trace`")]
 
@@ -6,27 +6,31 @@ use std::cell::Cell;
 use std::ptr;
 use std::sync::atomic::{Ordering, compiler_fence};
 
-/// The innermost frames of a stack that are kept. Go keeps as many.
+/// The maximum stack depth, as in Go. Only the innermost frames are kept.
 const FRAMES_MAX: usize = 128;
 
-/// Different stacks in one profile. They take 16 MiB. Further ones count as [`Stack::EMPTY`].
+/// The maximum number of distinct stacks in one profile, which use 16 MiB. Additional stacks are
+/// counted as [`Stack::EMPTY`].
 pub(crate) const STACKS_MAX: usize = 1 << 14;
 
-/// The name for an address that belongs to no function.
+/// The name for an address that cannot be resolved.
 const UNKNOWN: &str = "(unknown)";
 
 thread_local! {
-    /// Has no destructor and needs no initialization, so allocators and signal handlers can use it.
+    /// Set while this thread must not take samples. It has no destructor or lazy initialization, so
+    /// allocators and signal handlers can use it.
     static IS_UNSAMPLED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `work`, during which this thread takes no samples. Returns `None` if the thread is already
-/// inside such a call. It may then hold a lock of the heap profile or of the unwinder.
+/// Runs `work` with sampling disabled on this thread. Returns `None` without running it if the
+/// thread is already inside such a call, because it may then hold a lock of the heap profiler or
+/// the unwinder.
 pub(crate) fn unsampled<T>(work: impl FnOnce() -> T) -> Option<T> {
     if IS_UNSAMPLED.replace(true) {
         return None;
     }
-    // The fences order the flag and the work for a signal handler on this thread.
+    // The fences keep the compiler from moving `work` across the flag updates, which a signal
+    // handler on this thread could observe.
     compiler_fence(Ordering::SeqCst);
     let result = work();
     compiler_fence(Ordering::SeqCst);
@@ -34,15 +38,15 @@ pub(crate) fn unsampled<T>(work: impl FnOnce() -> T) -> Option<T> {
     Some(result)
 }
 
-/// Return addresses, the innermost first, followed by zeros.
+/// A call stack: return addresses, innermost first, padded with zeros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Stack([usize; FRAMES_MAX]);
 
 impl Stack {
     pub(crate) const EMPTY: Self = Self([0; FRAMES_MAX]);
 
-    /// The callers of the frame that contains the address `marker`. Does not allocate. Must be
-    /// called inside [`unsampled`].
+    /// Captures the callers of the stack frame that contains the address `marker`. Does not
+    /// allocate. Must be called inside [`unsampled`].
     pub(crate) fn capture_above(marker: usize) -> Self {
         let (mut stack, mut depth) = (Self::EMPTY, 0);
         let visit = |frame: &backtrace::Frame| {
@@ -52,16 +56,18 @@ impl Stack {
             }
             depth < FRAMES_MAX
         };
-        // SAFETY: Only the unwinder of Windows needs a lock between threads, and this crate is for
-        // Unix. `visit` does not panic, because the walk ends when the array is full.
+        // SAFETY: Only the Windows unwinder needs synchronization between threads, and this crate
+        // is Unix-only. `visit` does not panic, because the walk stops when the array is full.
         unsafe { backtrace::trace_unsynchronized(visit) };
         stack
     }
 
-    /// The same for a signal handler, whose context the kernel stores on the stack.
+    /// Captures the stack that a signal interrupted. The kernel stores the handler's `context` on
+    /// the stack, so its address serves as the marker.
     pub(crate) fn capture_interrupted(context: usize) -> Self {
         let mut stack = Self::capture_above(context);
-        // `places` looks at the instruction before a return address, but this is not one.
+        // Resolving subtracts one from a return address, but this address is the interrupted
+        // instruction itself, so compensate.
         stack.0[0] += 1;
         stack
     }
@@ -71,7 +77,7 @@ impl Stack {
     }
 }
 
-/// A place in the source code. Without debug information, only the function is known.
+/// A location in the source code. Without debug information, only the function is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SourceLocation {
     pub(crate) function: String,
@@ -79,7 +85,8 @@ pub(crate) struct SourceLocation {
     pub(crate) line: u32,
 }
 
-/// The places of a return address: those in inlined functions first. Reads the program's file.
+/// Resolves a return address to its source locations, inlined functions first. Reads the binary's
+/// debug information.
 pub(crate) fn resolve_address(address: usize) -> Vec<SourceLocation> {
     let mut locations = Vec::new();
     unsampled(|| {
@@ -97,11 +104,12 @@ pub(crate) fn resolve_address(address: usize) -> Vec<SourceLocation> {
     locations
 }
 
-/// The addresses that are in a function, each with its name. Reads the program's file.
+/// Returns each address that lies within a function, with that function's name. Reads the binary's
+/// debug information.
 #[must_use]
 pub fn functions(addresses: &[usize]) -> Vec<(usize, String)> {
     let named = addresses.iter().filter_map(|address| {
-        // `resolve_address` looks at the byte before its address.
+        // Add one, because `resolve_address` looks up the byte before its argument.
         let function = resolve_address(address.checked_add(1)?).pop()?.function;
         (function != UNKNOWN).then_some((*address, function))
     });
@@ -110,13 +118,14 @@ pub fn functions(addresses: &[usize]) -> Vec<(usize, String)> {
     named
 }
 
-/// Frees the debug information that [`resolve_address`] has read.
+/// Frees the debug information that [`resolve_address`] has loaded.
 pub(crate) fn clear_symbol_cache() {
     unsampled(backtrace::clear_symbol_cache);
 }
 
-/// Debug information with only line tables has bare names, such as `poll`. This derives the crate
-/// and the module from the file. `None` if the name has them, or the file is not in a Rust crate.
+/// Prefixes a bare function name, such as `poll`, with the crate and module derived from its file.
+/// Line-tables-only debug information has such names. Returns `None` if the name is already
+/// qualified, or the file is not in a Rust crate.
 fn qualify_name(name: &str, file: &str) -> Option<String> {
     let name = name.split('<').next().filter(|name| !name.is_empty() && !name.contains("::"))?;
     let (directory, module) = file.strip_suffix(".rs")?.rsplit_once("/src/")?;

@@ -1,4 +1,4 @@
-//! Profiles of the threads: which exist, what each is doing, and where they wait.
+//! Thread profiles: which threads exist, their current stacks, and where they wait.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::{c_int, c_void};
@@ -13,17 +13,19 @@ use crate::format::Profile;
 use crate::signal;
 use crate::stack::{STACKS_MAX, Stack, resolve_address};
 
-/// Programs seldom use this signal, and it is ignored by default.
+/// The signal that makes a thread record its stack. Applications rarely use it, and it is ignored
+/// by default.
 const SIGNAL: c_int = libc::SIGURG;
 
-/// How long a thread has to record its stack. It cannot do that while it waits for a disk.
+/// How long to wait for a thread to record its stack. A thread cannot handle the signal while it is
+/// blocked on disk I/O.
 const CAPTURE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// About the time in which a sleeping thread wakes up and records its stack.
+/// Roughly the time that a sleeping thread needs to wake up and record its stack.
 const CAPTURE_POLL_INTERVAL: Duration = Duration::from_micros(100);
 
-/// Parts of the names of the functions that wait for a lock: in the standard library, in
-/// `parking_lot`, and in C.
+/// Substrings of the names of functions that wait for a lock, in the standard library,
+/// `parking_lot` and libc.
 const LOCK_FUNCTIONS: [&str; 7] = [
     "lock_contended",
     "read_contended",
@@ -34,38 +36,39 @@ const LOCK_FUNCTIONS: [&str; 7] = [
     "pthread_mutex_lock",
 ];
 
-/// One thread is asked at a time.
+/// Ensures that only one thread's stack is captured at a time.
 static CAPTURE_LOCK: Mutex<()> = Mutex::new(());
 
-/// The last recorded stack, and the id of its thread. An id is set only under the lock.
+/// The last captured stack, and the ID of its thread. The ID is set only while this lock is held.
 static CAPTURED_STACK: Mutex<Stack> = Mutex::new(Stack::EMPTY);
 static CAPTURED_THREAD: AtomicI32 = AtomicI32::new(0);
 
-/// A profile with the name of each thread.
+/// Returns a profile with the name of each thread.
 ///
 /// # Errors
 ///
-/// When the system has no `/proc`.
+/// Fails if the system has no `/proc`.
 pub fn thread_names() -> io::Result<Profile> {
     profile_each_thread(&[("threadcreate", "count")], |_| Stack::EMPTY)
 }
 
-/// A profile with the current stack of each thread. Blocks, and replaces the handler of `SIGURG`.
+/// Returns a profile with the current stack of each thread. Blocks, and replaces the `SIGURG`
+/// handler.
 ///
 /// # Errors
 ///
-/// When the system has no `/proc`.
+/// Fails if the system has no `/proc`.
 pub fn thread_stacks() -> io::Result<Profile> {
     signal::install(SIGNAL, on_signal)?;
     profile_each_thread(&[("goroutine", "count")], ThreadInfo::capture_stack)
 }
 
-/// Which waits a profile shows.
+/// Which waits a profile includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waits {
-    /// Waits for work, disks and locks.
+    /// All waits: for work, disk I/O and locks.
     All,
-    /// Waits for locks.
+    /// Only waits for locks.
     Locks,
 }
 
@@ -74,7 +77,8 @@ pub enum Waits {
 pub struct WaitRecording {
     started_at: Instant,
     collected_at: Instant,
-    /// For the name of a thread and a stack, the samples and the nanoseconds that they stand for.
+    /// For each thread name and stack, the number of samples and the nanoseconds that they
+    /// represent.
     waits: BTreeMap<(String, Stack), [i64; 2]>,
 }
 
@@ -82,22 +86,23 @@ impl WaitRecording {
     /// The pause between calls of [`collect`](Self::collect), each of which wakes all threads.
     pub const INTERVAL: Duration = Duration::from_millis(10);
 
-    /// Starts a recording. Replaces the handler of `SIGURG`.
+    /// Starts a recording. Replaces the `SIGURG` handler.
     ///
     /// # Errors
     ///
-    /// When the system refuses the handler.
+    /// Fails if the signal handler cannot be installed.
     pub fn start() -> io::Result<Self> {
         signal::install(SIGNAL, on_signal)?;
         let started_at = Instant::now();
         Ok(Self { started_at, collected_at: started_at, waits: BTreeMap::new() })
     }
 
-    /// Takes a sample of each waiting thread. It stands for the time since the last call. Blocks.
+    /// Samples each waiting thread, and attributes the time since the last call to that sample.
+    /// Blocks.
     ///
     /// # Errors
     ///
-    /// When the system has no `/proc`.
+    /// Fails if the system has no `/proc`.
     pub fn collect(&mut self) -> io::Result<()> {
         let elapsed = mem::replace(&mut self.collected_at, Instant::now()).elapsed();
         for thread in threads()?.filter(|thread| thread.is_waiting) {
@@ -110,7 +115,8 @@ impl WaitRecording {
         Ok(())
     }
 
-    /// Ends the recording. Reads the program's file to recognize locks.
+    /// Stops the recording, and returns the profile. Reads the binary's debug information to
+    /// recognize lock waits.
     #[must_use]
     pub fn finish(mut self, filter: Waits) -> Profile {
         if filter == Waits::Locks {
@@ -134,14 +140,14 @@ impl WaitRecording {
     }
 }
 
-/// Whether an address is in a function that waits for a lock.
+/// Returns whether `address` is in a function that waits for a lock.
 fn is_lock_wait(address: usize) -> bool {
     resolve_address(address)
         .iter()
         .any(|location| LOCK_FUNCTIONS.iter().any(|name| location.function.contains(name)))
 }
 
-/// A profile with one sample for each thread.
+/// Builds a profile with one sample per thread.
 fn profile_each_thread(
     columns: &'static [(&str, &str)],
     stack: fn(&ThreadInfo) -> Stack,
@@ -158,7 +164,7 @@ struct ThreadInfo {
     is_waiting: bool,
 }
 
-/// The threads of this process, except those that end while they are listed.
+/// Lists the threads of this process, skipping any that exit in the meantime.
 fn threads() -> io::Result<impl Iterator<Item = ThreadInfo>> {
     Ok(fs::read_dir("/proc/self/task")?.filter_map(|entry| {
         let status = fs::read(entry.ok()?.path().join("stat")).ok()?;
@@ -171,7 +177,8 @@ fn threads() -> io::Result<impl Iterator<Item = ThreadInfo>> {
 }
 
 impl ThreadInfo {
-    /// The current stack. It is empty if the thread has ended or does not answer in time.
+    /// Signals the thread to capture its stack. Returns an empty stack if the thread has exited or
+    /// does not respond in time.
     fn capture_stack(&self) -> Stack {
         let _guard = CAPTURE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         CAPTURED_THREAD.store(0, Ordering::Relaxed);

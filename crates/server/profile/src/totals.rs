@@ -1,23 +1,27 @@
 //! Counts all allocations and frees.
 //!
-//! An atomic addition would take as long as the allocation. So each thread counts in a variable of
-//! its own, and adds it to the totals after [`BATCH_BYTES`] and when the thread ends.
+//! An atomic addition would take as long as the allocation itself. So each thread counts in a
+//! thread-local batch, and flushes it to the totals after [`BATCH_BYTES`] and when the thread
+//! exits.
 
 use std::cell::Cell;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The totals lack less than this for each thread. A batch has a few hundred allocations.
+/// The batch size, which bounds how far the totals lag behind per thread. A batch covers a few
+/// hundred allocations.
 const BATCH_BYTES: u64 = 64 << 10;
 
-/// A batch is one number, so that one addition counts an object and its bytes. These low bits are
-/// the objects. They do not overflow, because each object has at least one byte.
+/// A batch is packed into one integer, so that one addition counts both an object and its bytes.
+/// This many low bits hold the object count. They cannot overflow, because each object has at least
+/// one byte.
 const OBJECT_BITS: u32 = BATCH_BYTES.ilog2() + 1;
 
-/// Makes a batch look full. It is set while no destructor would add the batch to the totals.
+/// A flag that makes a batch look full, which forces a flush. It is set while the thread has no
+/// destructor registered that would flush the batch.
 const UNBATCHED: u64 = 1 << 63;
 
-/// For each [`HeapOperation`], the objects and their bytes.
+/// For each [`HeapOperation`], the number of objects and of bytes.
 static TOTALS: [[AtomicU64; 2]; 2] = [const { [const { AtomicU64::new(0) }; 2] }; 2];
 
 thread_local! {
@@ -25,22 +29,23 @@ thread_local! {
     static FLUSH_ON_EXIT: FlushOnExit = const { FlushOnExit };
 }
 
-/// What a program has allocated and freed since its start. Resizing counts as both.
+/// The allocations and frees since the process started. A reallocation counts as both.
 #[derive(Clone, Copy, Debug)]
 pub struct HeapTotals {
     /// The number of allocations.
     pub allocations: u64,
-    /// The bytes of all allocations.
+    /// The total size of all allocations.
     pub allocated_bytes: u64,
     /// The number of allocations that were freed.
     pub frees: u64,
-    /// The number of allocations that are not freed.
+    /// The number of allocations that have not been freed.
     pub live_objects: u64,
-    /// The bytes that are not freed.
+    /// The total size of the allocations that have not been freed.
     pub live_bytes: u64,
 }
 
-/// The totals; `None` without a [`ProfiledAllocator`](crate::ProfiledAllocator).
+/// Returns the totals, or `None` if the global allocator is not a
+/// [`ProfiledAllocator`](crate::ProfiledAllocator).
 #[must_use]
 pub fn heap_totals() -> Option<HeapTotals> {
     let read = |operation: HeapOperation| {
@@ -57,7 +62,7 @@ pub fn heap_totals() -> Option<HeapTotals> {
     })
 }
 
-/// What happens to an object.
+/// An operation that the totals count.
 #[derive(Clone, Copy)]
 pub(crate) enum HeapOperation {
     Allocated,
@@ -79,8 +84,9 @@ impl HeapOperation {
     #[cold]
     #[inline(never)]
     fn flush_batch(self) {
-        // The first access registers the destructor, without using the global allocator. Accesses
-        // fail as soon as the destructor runs.
+        // The first access registers the destructor, without using the global allocator. Access
+        // fails once the destructor has started, and from then on every operation is flushed
+        // immediately.
         let next = FLUSH_ON_EXIT.try_with(|_| 0).unwrap_or(UNBATCHED);
         let batch = BATCHES.with(|batches| batches[self as usize].replace(next)) & !UNBATCHED;
         let [objects, bytes] = &TOTALS[self as usize];

@@ -1,4 +1,4 @@
-//! The totals of the heap. This test has its own process, because other tests would change them.
+//! Tests the heap totals. The test runs in its own process, because other tests would change them.
 
 use std::alloc::System;
 use std::thread;
@@ -10,7 +10,8 @@ static ALLOCATOR: ProfiledAllocator<System> = ProfiledAllocator(System);
 
 #[test]
 fn allocations_of_short_lived_threads_are_counted() {
-    // In millions of bytes and ten thousands of objects, which hides the batches of live threads.
+    // Round to millions of bytes and tens of thousands of objects, to hide the unflushed batches of
+    // live threads.
     let live = || {
         let totals = heap_totals().expect("the allocator counts");
         ((totals.live_bytes + 500_000) / 1_000_000, (totals.live_objects + 5_000) / 10_000)

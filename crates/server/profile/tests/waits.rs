@@ -1,4 +1,5 @@
-//! Profiles of waiting threads. This test has its own process, because it interrupts all threads.
+//! Tests the profiles of waiting threads. The test runs in its own process, because it signals all
+//! threads.
 
 #![cfg(target_os = "linux")]
 
@@ -9,7 +10,7 @@ use harness::{WAIT_MAX, eventually};
 use parking_lot::Mutex;
 use profile::{WaitRecording, Waits};
 
-/// Records profiles until one contains a text.
+/// Records profiles until one contains `expected`, and returns its text.
 fn profile_with(filter: Waits, expected: &str) -> String {
     eventually(WAIT_MAX, expected, || {
         let mut recording = WaitRecording::start().expect("the signal is valid");
