@@ -1,4 +1,5 @@
-//! Logs each call. Messages are left out, because they contain passwords, tokens and values.
+//! Logs each gRPC call that the proxy serves. Message bodies are omitted, because they contain
+//! passwords, tokens and values.
 
 use std::net::SocketAddr;
 
@@ -7,7 +8,7 @@ use services::{Code, Connection, Step, Trace, Tracer};
 use tracing::field::display;
 use tracing::info;
 
-/// Writes a line at the end of each call.
+/// A tracer that logs one line when a call finishes.
 pub(crate) struct CallLogger;
 
 impl Tracer for CallLogger {

@@ -1,4 +1,4 @@
-//! The settings of a proxy, and why it can fail to start.
+//! The gRPC proxy's configuration and startup errors.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,35 +6,38 @@ use std::time::Duration;
 use listen::{BindError, Keepalive};
 use urls::Urls;
 
-/// The settings of a proxy.
+/// The configuration of a gRPC proxy.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// `--listen-addr`, with the scheme `https` if clients use TLS.
+    /// `--listen-addr`, with the `https` scheme if clients use TLS.
     pub listen: Urls,
-    /// `--metrics-addr`: further URLs for the pages about health and metrics.
+    /// `--metrics-addr`: additional URLs for the health and metrics endpoints.
     pub listen_metrics: Option<Urls>,
-    /// The TLS settings for all of these URLs that have the scheme `https`.
+    /// The TLS settings for the `https` URLs in `listen` and `listen_metrics`.
     pub listen_tls: tls::Settings,
-    /// `--max-concurrent-streams`: the most calls of one connection.
+    /// `--max-concurrent-streams`: the maximum number of concurrent calls per connection.
     pub streams_max: u32,
     /// `--grpc-keepalive-interval` and `--grpc-keepalive-timeout`.
     pub keepalive: Keepalive,
-    /// How the cluster is reached. `send_bytes_max` limits the requests of clients, before the
-    /// namespace lengthens them. `timeout` applies only to the proxy's own requests.
+    /// The options for connecting to the cluster. `send_bytes_max` limits client requests before
+    /// the namespace prefix is added. `timeout` applies only to the proxy's own requests.
     pub cluster: client::Options,
-    /// `--endpoints-auto-sync-interval`: how often the members' client URLs replace the endpoints.
+    /// `--endpoints-auto-sync-interval`: how often the endpoints are refreshed from the members'
+    /// client URLs.
     pub sync_interval: Option<Duration>,
-    /// `--namespace`: the prefix of all keys. It may be empty.
+    /// `--namespace`: the prefix added to all keys. It may be empty.
     pub namespace: String,
-    /// `--experimental-leasing-prefix`: the prefix of leasing keys, inside the namespace. If it is
-    /// empty, the proxy owns no keys and waits for no owner.
+    /// `--experimental-leasing-prefix`: the prefix of leasing keys, inside the namespace. These
+    /// keys mark the keys that a proxy owns and serves from memory. If it is empty, leasing is
+    /// disabled.
     pub leasing_prefix: String,
-    /// `--advertise-client-url`. With it, the list of members shows proxies instead of members.
+    /// `--advertise-client-url`. If it is set, `MemberList` returns proxies instead of members.
     pub advertised: Option<String>,
-    /// Where the advertised address is stored in the cluster.
+    /// Where the proxy registers its advertised address in the cluster.
     pub registration: Option<ProxyRegistration>,
-    /// `--experimental-serializable-ordering`: whether a range is never older than a former answer.
+    /// `--experimental-serializable-ordering`: whether to ensure that a read is never older than an
+    /// earlier response.
     pub orders_reads: bool,
     /// `--experimental-enable-grpc-logging`: whether each call is logged.
     pub logs_calls: bool,
@@ -43,7 +46,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// A proxy without TLS for its clients, a namespace, a limit of streams and any other option.
+    /// Creates a configuration with no client TLS, no namespace, no stream limit, and all optional
+    /// features disabled.
     #[must_use]
     pub fn new(listen: Urls, keepalive: Keepalive, cluster: client::Options) -> Self {
         Self {
@@ -65,25 +69,25 @@ impl Config {
     }
 }
 
-/// The keys by which proxies find each other.
+/// The settings for the keys through which proxies discover each other.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ProxyRegistration {
-    /// `--resolver-prefix`. The key of a proxy is this prefix, a slash and its address.
+    /// `--resolver-prefix`. Each proxy registers under the key `<prefix>/<address>`.
     pub prefix: String,
-    /// `--resolver-ttl`: how long the key outlasts a proxy that has crashed, in seconds.
+    /// `--resolver-ttl`: the TTL in seconds after which a crashed proxy's key expires.
     pub ttl_s: i64,
 }
 
 impl ProxyRegistration {
-    /// A registration with these values.
+    /// Creates registration settings with a key prefix and a TTL in seconds.
     #[must_use]
     pub fn new(prefix: String, ttl_s: i64) -> Self {
         Self { prefix, ttl_s }
     }
 }
 
-/// Why a proxy cannot start.
+/// An error that prevents a proxy from starting.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -97,12 +101,12 @@ pub enum Error {
     /// The proxy would forward calls to itself.
     #[error("the endpoint {endpoint} is the proxy's own address ({own})")]
     Loop {
-        /// The endpoint, as it was given.
+        /// The endpoint, as it was configured.
         endpoint: String,
-        /// The address of the proxy.
+        /// The proxy's listen address.
         own: SocketAddr,
     },
-    /// Profiles are configured, but the program does not contain them.
+    /// Profiling is enabled, but the binary was built without the `profile` feature.
     #[error("--enable-pprof is not compiled in: build with the feature profile")]
     NoProfiles,
     /// A certificate or a key cannot be used.

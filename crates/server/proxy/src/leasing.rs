@@ -1,4 +1,5 @@
-//! Adds the layer for leasing keys, and runs its sessions.
+//! Sets up the proxy's leasing layer, which serves the keys that it owns from memory, and runs the
+//! layer's sessions.
 
 use std::time::Duration;
 
@@ -8,25 +9,28 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
 
-/// The pause after a session has failed. It is longer than an election.
+/// The delay before a failed session is restarted. It is longer than a leader election.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// The services with leasing keys below `prefix`; the same services if it is empty.
+/// Wraps `services` in the leasing layer, with leasing keys under `prefix`. Returns them unchanged
+/// if `prefix` is empty.
 pub(crate) fn with_leasing(services: Services, prefix: &str) -> (Services, Option<KeyOwner>) {
     if prefix.is_empty() {
         return (services, None);
     }
     let (services, owner) = layers::leasing(services, prefix.as_bytes());
-    // The cluster's own services for locks and elections would write keys that have an owner.
+    // Run locks and elections on top of this layer, because the cluster's own services would write
+    // owned keys without revoking them.
     (concurrency::with_locks_and_elections(services), Some(owner))
 }
 
-/// Runs one session after another, until `stop` is true.
+/// Runs leasing sessions, starting a new one after each failure, until `stop` is true.
 pub(crate) async fn run_sessions(owner: Option<KeyOwner>, mut stop: watch::Receiver<bool>) {
     let Some(mut owner) = owner else { return };
     let mut last_error = String::new();
     while let Err(status) = owner.run_session(stopped(&mut stop)).await {
-        // While authentication is enabled, each session fails in the same way.
+        // Log only when the error changes: with authentication enabled, every session fails in the
+        // same way.
         if last_error != status.message() {
             last_error = status.message().to_owned();
             warn!("error" = last_error, "leasing session failed; reads go to the cluster");
@@ -38,6 +42,6 @@ pub(crate) async fn run_sessions(owner: Option<KeyOwner>, mut stop: watch::Recei
 }
 
 async fn stopped(stop: &mut watch::Receiver<bool>) {
-    // A sender that is gone also stops the proxy.
+    // A dropped sender also counts as a stop.
     let _ = stop.wait_for(|stop| *stop).await;
 }

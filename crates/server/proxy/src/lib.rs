@@ -1,31 +1,33 @@
-//! etcd's gRPC proxy: serves the client API of a cluster at another address.
+//! The equivalent of etcd's gRPC proxy: serves a cluster's client API at another address.
 //!
 //! ```text
 //!   clients ─► grpc ─► member list ─► ordering ─► merged keep-alives and watches ─► cache ─┐
-//!           └► pages: health, metrics   cluster ◄─ remote client ◄─ namespace ◄─ leasing ◄─┘
+//!           └► HTTP: health, metrics    cluster ◄─ remote client ◄─ namespace ◄─ leasing ◄─┘
 //! ```
 //!
-//! The proxy limits only the time in which it looks for a member, because a long range must not
-//! fail for passing a proxy. A client cancels its own call.
+//! The proxy limits only the time that it spends finding a reachable member. Calls have no other
+//! deadline, because a long range read must not fail just because it goes through a proxy. Clients
+//! cancel their own calls.
 //!
 //! # The path of a call
 //!
 //! 1. `grpc` serves the `layers`, which call the cluster through `client`. Each call carries its
 //!    caller's token.
 //! 2. The cluster authorizes the caller, even for a cache hit or a new shared watcher. With a
-//!    leasing prefix, anonymous callers read owned keys from memory.
-//! 3. The watchers of a range share one upstream watcher. Its events are encoded once, into a ring
-//!    that each stream reads at its own pace.
+//!    leasing prefix, anonymous callers read the keys that the proxy owns from memory.
+//! 3. All watchers of a range share one upstream watcher. Its events are encoded once, into a ring
+//!    buffer that each stream reads at its own pace.
 //!
 //! # Invariants
 //!
-//! - The proxy has no user. Each call carries the token of its caller, and the cluster decides. So
-//!   the proxy never presents a client certificate that has a common name.
-//! - It stores nothing on disk.
+//! - The proxy has no identity of its own. Each call carries its caller's token, and the cluster
+//!   authorizes it. So the proxy never presents a client certificate with a common name, which the
+//!   cluster would treat as a user.
+//! - The proxy stores nothing on disk.
 //!
-//! # What it does not know
+//! # Out of scope
 //!
-//! Flags, and whether the cluster runs etcdd or etcd.
+//! This crate knows nothing about command-line parsing, or whether the cluster runs etcdd or etcd.
 //!
 //! # Where to start
 //!

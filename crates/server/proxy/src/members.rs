@@ -1,4 +1,5 @@
-//! Shows proxies in the list of members, so that clients that follow the list stay with them.
+//! Registers this proxy in the cluster, and makes `MemberList` return the registered proxies.
+//! Clients that sync their endpoints from that list then keep using proxies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +14,16 @@ use tracing::{info, warn};
 
 use crate::config::ProxyRegistration;
 
-/// The time between two attempts to register. etcd's value.
+/// The delay between registration attempts, as in etcd.
 const REGISTER_RETRY: Duration = Duration::from_secs(1);
 
-/// How long a proxy that stops tries to remove its key. After that, the key expires.
+/// How long a stopping proxy tries to delete its key. If that fails, the key expires with its
+/// lease.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// This proxy, and the keys of all proxies.
+/// Registers this proxy, and lists all registered proxies.
 pub(crate) struct ProxyDiscovery {
-    /// A client of the namespace, without a user.
+    /// An anonymous client inside the proxy's namespace.
     client: Client,
     address: String,
     host_name: String,
@@ -38,13 +40,14 @@ impl ProxyDiscovery {
         Self { client, address, host_name, registration }
     }
 
-    /// The same services, whose list of members has the proxies.
+    /// Wraps `services` so that `MemberList` returns the proxies.
     pub(crate) fn override_member_list(self: Arc<Self>, mut services: Services) -> Services {
         services.cluster = Arc::new(MemberListLayer { upstream: services.cluster, proxies: self });
         services
     }
 
-    /// Keeps this proxy's key in the cluster until `stop` is true, if it is to have one.
+    /// Keeps this proxy registered until `stop` is true. Does nothing if registration is not
+    /// configured.
     pub(crate) async fn stay_registered(&self, mut stop: watch::Receiver<bool>) {
         let Some(registration) = &self.registration else { return };
         let mut session = None;
@@ -89,11 +92,12 @@ impl ProxyDiscovery {
         Ok(session)
     }
 
-    /// The registered proxies. As in etcd, this one alone if none is known.
+    /// Returns the registered proxies. As in etcd, falls back to this proxy alone if none is found.
     async fn list(&self) -> Vec<pb::Member> {
         let mut members = Vec::new();
         if let Some(ProxyRegistration { prefix, .. }) = &self.registration {
-            // Clients also ask for the list while the cluster has no leader.
+            // Use a serializable read, because clients also request the list while the cluster has
+            // no leader.
             let get = Get::new(Keys::prefix(format!("{prefix}/"))).serializable();
             match self.client.get(get).await {
                 Ok(found) => {
@@ -111,13 +115,14 @@ impl ProxyDiscovery {
     }
 }
 
-/// The value of a proxy's key, which etcd's resolver for gRPC reads.
+/// Encodes the value of a proxy's key, in the format that etcd's gRPC resolver reads.
 fn encode_record(address: &str, host_name: &str) -> String {
     let metadata = Value::from(json!({ "name": host_name }).to_string());
     format!(r#"{{"Op":0,"Addr":{},"Metadata":{metadata}}}"#, Value::from(address))
 }
 
-/// The proxy in such a value; `None` if another program has written the key.
+/// Parses the value of a proxy's key. Returns `None` if another application wrote the key in a
+/// different format.
 fn parse_record(record: &[u8]) -> Option<pb::Member> {
     let record: Value = serde_json::from_slice(record).ok()?;
     let metadata: Value = serde_json::from_str(record["Metadata"].as_str()?).ok()?;

@@ -1,4 +1,5 @@
-//! The pages about the health and the metrics of the cluster, and those of the proxy.
+//! The proxy's HTTP endpoints: `/health` and `/metrics` for the cluster, and `/proxy/health` and
+//! `/proxy/metrics` for the proxy itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,28 +21,28 @@ use tokio::time::timeout;
 use tracing::warn;
 use urls::EndpointTarget;
 
-/// The key that health checks read and watch, and how long each may take. etcd's values.
+/// The key that health checks read and watch, and the timeouts for both. These are etcd's values.
 const HEALTH_KEY: &str = "a";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long one member may take for its metrics. Prometheus waits for ten seconds by default, which
-/// leaves time for three members.
+/// The timeout for fetching one member's metrics. Prometheus waits ten seconds by default, which
+/// leaves time to try three members.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The longest page of a member's metrics. With all histograms, it has less than 1 MiB.
+/// The maximum size of a member's metrics response. Even with all histograms, it is below 1 MiB.
 const METRICS_BYTES_MAX: usize = 16 << 20;
 
 /// The content type of Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4";
 
-/// What the pages report on.
+/// The state shared by the health and metrics endpoints.
 pub(crate) struct MonitoringEndpoints {
-    /// A client of the cluster.
+    /// A client that calls the cluster directly.
     pub(crate) cluster: Client,
-    /// A client whose requests pass all layers of the proxy.
+    /// A client whose requests pass through all layers of the proxy.
     pub(crate) proxy: Client,
-    /// Opens the connections on which pages of members are requested.
+    /// Opens the HTTP connections for fetching members' metrics.
     pub(crate) connector: Connector,
     /// Whether endpoints without a scheme use TLS.
     pub(crate) has_tls: bool,
@@ -77,12 +78,14 @@ async fn proxy_health(State(state): State<Arc<MonitoringEndpoints>>) -> Response
     if let Err(reason) = check_read(&state.proxy).await {
         return health_response(Err(reason));
     }
-    // As in etcd, any answer counts, because the proxy may lack the permission to watch.
+    // As in etcd, any response counts as healthy, because the proxy may not have permission to
+    // watch.
     let watching = timeout(WATCH_TIMEOUT, state.proxy.watch(Watch::new(HEALTH_KEY))).await;
     health_response(watching.map(drop).map_err(|_| HealthFailure::WatchTimeout))
 }
 
-/// Reads a key. A cluster that refuses the proxy, which has no user, has answered too.
+/// Checks that the cluster responds to a read. The proxy has no credentials, so an auth error also
+/// counts as healthy.
 async fn check_read(client: &Client) -> Result<(), HealthFailure> {
     let client = client.with_timeout(Some(READ_TIMEOUT));
     match client.get(Get::new(HEALTH_KEY)).await {
@@ -101,7 +104,7 @@ fn health_response(checked: Result<(), HealthFailure>) -> Response {
     text_response(code, output + "\n")
 }
 
-/// The metrics of the first member that answers.
+/// Serves the metrics of the first member that responds.
 async fn cluster_metrics(State(state): State<Arc<MonitoringEndpoints>>) -> Response {
     for endpoint in state.cluster.endpoints() {
         let error = match timeout(METRICS_TIMEOUT, fetch_metrics(&state, endpoint)).await {

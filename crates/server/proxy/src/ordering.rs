@@ -1,4 +1,5 @@
-//! Keeps serializable ranges from going back in time.
+//! A proxy layer that makes serializable reads monotonic, so that they never go back to an older
+//! revision.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,10 +9,10 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 use services::{Caller, Kv, Messages, Services, Status, async_trait};
 
-/// The same services, in which no range is older than an answer that `Kv` has given before.
+/// Wraps `services` so that no range response is older than any earlier `Kv` response.
 ///
-/// A serializable range whose answer is too old is repeated as a linearizable one. Ranges in
-/// streams and in transactions are always linearizable, because they cannot be repeated.
+/// A serializable read whose response is too old is retried as a linearizable one. Streamed ranges
+/// and ranges in transactions are always made linearizable, because they cannot be retried.
 pub(crate) fn with_monotonic_reads(mut services: Services) -> Services {
     services.kv = Arc::new(OrderedKv { upstream: services.kv, newest: Arc::default() });
     services
@@ -22,7 +23,7 @@ struct OrderedKv {
     newest: Arc<NewestRevision>,
 }
 
-/// The newest revision in any answer; 0 before the first one.
+/// The highest revision in any response so far; 0 before the first response.
 #[derive(Default)]
 struct NewestRevision(AtomicI64);
 
@@ -40,7 +41,7 @@ impl Kv for OrderedKv {
         mut request: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
         let floor = self.newest.0.load(Ordering::Acquire);
-        // The first range is linearizable, so that the order also holds across a restart.
+        // The first read is linearizable, so that the order also holds across a proxy restart.
         if request.serializable && floor > 0 {
             let serializable_response = self.upstream.range(caller, request.clone()).await?;
             if serializable_response.header.is_some_and(|header| header.revision >= floor) {

@@ -1,4 +1,4 @@
-//! Joins the front end, the layers and the remote cluster, and serves them.
+//! Assembles the proxy from the gRPC front end, the layers and the cluster client, and serves it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -24,20 +24,20 @@ use crate::monitoring::MonitoringEndpoints;
 use crate::ordering::with_monotonic_reads;
 use crate::upstream;
 
-/// How long calls may continue after the proxy was told to stop. Streams of watchers take all of
-/// this time, so it is short.
+/// How long in-flight calls may continue after the proxy is told to stop. It is short, because
+/// watch streams always use all of it.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A future that is compiled in this crate. Without the box, the program would compile it, with the
-/// optimization that only members need.
+/// A boxed future, so that its code is generated in this crate. Otherwise it would be generated in
+/// the binary's crate, at the higher optimization level that only members need.
 type BoxedFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// Begins to listen. The returned future serves clients until `stop` is true. The cluster need not
-/// be reachable yet.
+/// Binds the listeners. The returned future serves clients until `stop` is true. The cluster need
+/// not be reachable yet.
 ///
 /// # Errors
 ///
-/// When an address, an endpoint or a TLS file cannot be used, or an endpoint is the proxy itself.
+/// Fails if an address, endpoint or TLS file cannot be used, or if an endpoint is the proxy itself.
 pub fn start(
     config: Config,
     stop: watch::Receiver<bool>,
@@ -115,14 +115,14 @@ async fn prepare(
     })
 }
 
-/// The services that clients call, the proxies if these are listed instead of the members, and the
-/// owner of keys if there is a leasing prefix.
+/// Stacks the layers on top of `cluster`. Returns the services that clients call, the proxy
+/// discovery if a client URL is advertised, and the key owner if there is a leasing prefix.
 fn build_layers(
     config: &Config,
     cluster: &Client,
     counters: &Arc<Counters>,
 ) -> (Services, Option<Arc<ProxyDiscovery>>, Option<KeyOwner>) {
-    // A client cancels its call when its own timeout expires.
+    // Set no timeout: each client cancels its call when its own deadline expires.
     let remote = cluster.with_timeout(None).remote_retrying_for(upstream::FAILOVER_TIMEOUT);
     let namespace = layers::namespace(remote, config.namespace.clone().into());
     let proxies = config.advertised.clone().map(|address| {
@@ -134,7 +134,7 @@ fn build_layers(
     services = layers::merge_watches_counted(services, Arc::clone(counters));
     services = layers::merge_keep_alives(services);
     if config.orders_reads {
-        // This layer is outside the cache, because answers of the cache can be too old as well.
+        // This layer wraps the cache, because cached responses can be stale too.
         services = with_monotonic_reads(services);
     }
     if let Some(proxies) = &proxies {
@@ -147,7 +147,7 @@ async fn listen_at(urls: &Urls, config: &Config) -> Result<(Listeners, Options),
     let is_secure = urls.iter().any(Url::is_secure);
     let acceptor = is_secure.then(|| Acceptor::new(&config.listen_tls, &[b"h2", b"http/1.1"]));
     if let Some(acceptor) = &acceptor {
-        // This reports unusable files at once. Otherwise only handshakes would fail.
+        // Load the TLS files now, so that a bad file fails startup instead of every handshake.
         acceptor.config()?;
     }
     let listening = BoundSockets::bind(urls, PortSharing::Exclusive).await?.listen()?;
@@ -169,7 +169,7 @@ async fn serve_metrics(
 fn pprof_router() -> Result<Router, Error> {
     profile::sample_heap();
     info!("path" = "/debug/pprof", "gRPC proxy enabled pprof");
-    // No flag of a proxy contains a password.
+    // The command line is safe to expose, because no proxy flag contains a password.
     let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     Ok(debug::pprof_router(&args.collect::<Vec<_>>()))
 }

@@ -1,4 +1,4 @@
-//! The connections to the cluster.
+//! The proxy's connections to the cluster.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -12,21 +12,22 @@ use urls::{EndpointTarget, Urls};
 
 use crate::config::Error;
 
-/// How long a call tries further members. That is enough for an election, and a client with etcd's
-/// usual timeout of five seconds still receives the reason.
+/// How long a call keeps trying other members. This is enough for a leader election, and a client
+/// with etcd's usual five-second timeout still receives the error.
 pub(crate) const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Creates the client of the cluster. It connects when it is first used.
+/// Creates the cluster client, which connects on first use.
 pub(crate) fn client(mut options: Options) -> Result<Client, Error> {
-    // The front end limits requests. A namespace makes them longer, once for each key.
+    // The front end already limits the request size, and a namespace then adds its prefix to every
+    // key. So apply no second limit.
     options.send_bytes_max = i32::MAX as usize;
     Ok(Client::for_proxy(options)?)
 }
 
-/// Fails if an endpoint leads to the proxy's listener at `own`.
+/// Fails if an endpoint resolves to the proxy's own listener at `own`.
 pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(), Error> {
     for endpoint in &options.endpoints {
-        // The client reports invalid endpoints. Only those with a host and a port are compared.
+        // Skip Unix sockets, and invalid endpoints, which the client reports.
         let target = EndpointTarget::parse(endpoint, options.tls.is_some()).ok();
         let target = target.filter(|target| target.socket.is_none());
         let Some(urls) = target.and_then(|target| Urls::parse(&[target.uri]).ok()) else {
@@ -41,18 +42,18 @@ pub(crate) async fn reject_loops(options: &Options, own: SocketAddr) -> Result<(
     Ok(())
 }
 
-/// Creates the connector with which pages of members are requested.
+/// Creates the HTTP connector for fetching members' metrics.
 pub(crate) fn metrics_connector(options: &Options) -> Result<Connector, Error> {
     let connector = Connector::anonymous(&options.tls.clone().unwrap_or_default(), &[b"http/1.1"])
         .with_proxy_of_environment();
     if options.tls.is_some() {
-        // These contents of the files stay in use if later ones are refused.
+        // Load the TLS files now. These contents stay in use if a later reload is rejected.
         connector.config()?;
     }
     Ok(connector)
 }
 
-/// Makes the client URLs of the voters the client's endpoints, after each interval. Never returns.
+/// Replaces the client's endpoints with the voters' client URLs at every `interval`. Never returns.
 pub(crate) async fn sync_endpoints_loop(client: &Client, interval: Option<Duration>) {
     let Some(interval) = interval else { return pending().await };
     let mut current = client.endpoints().to_vec();
