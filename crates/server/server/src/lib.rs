@@ -1,18 +1,20 @@
-//! Runs a member of an etcdd cluster, as a program of its own or inside another program.
+//! Runs an etcdd cluster member, as a standalone process or embedded in an application.
 //!
-//! This crate is the crate `member` with all front ends. Its features choose the parts. A program
-//! that leaves out front ends depends on `member` instead.
+//! This crate is the `member` crate with all front ends (client protocols, such as gRPC and the
+//! JSON gateway) enabled. Its Cargo features choose the components: the Raft log, storage engine,
+//! transport and consensus implementation. To leave out front ends, depend on `member` instead.
 //!
-//! The features for front ends are in `member`, because features only add: a program that uses this
-//! crate with `default-features = false` must keep all front ends.
+//! The front end features are in `member`, because Cargo features are additive: an application that
+//! uses this crate with `default-features = false` must still get all front ends.
 //!
 //! # Where to start
 //!
-//! The [`guide`], then [`Config`] and [`Member`].
+//! Read the [`guide`], then [`Config`] and [`Member`].
 
 pub mod guide;
 
-// The items are listed, because each one is promised. `member::run_service` is only for `etcdd`.
+// The items are listed explicitly, because each one is part of the stable API.
+// `member::run_service` is left out, because only the `etcdd` binary uses it.
 pub use member::{
     Assembly, AutoCompaction, BadConfig, Carrier, Choices, ClusterConfig, ClusterState,
     CompactionSteps, Config, ConsensusPart, Conversion, Converted, DiagnosticsConfig, EnginePart,
